@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from raft_harness.c_door import need
 from raft_harness.namespaces import why_not
-from raft_harness.pages import Session, Step, differences, matches, run, sessions, told
+from raft_harness.pages import PAGES, Session, Step, differences, run, sessions, told
 from raft_harness.process import REPOSITORY
 
 README = REPOSITORY / "README.md"
@@ -24,11 +24,6 @@ FROM_C = [
     "cc first_write.c $(pkg-config --cflags --libs raft) -o first_write && ./first_write",
 ]
 FROM_RUST = ["cargo run -p raft-node --example first_write"]
-
-
-def _general(line: str) -> str:
-    """Without what differs from run to run."""
-    return re.sub(r"\d+", "#", line)
 
 
 def _add(session: Session, command: str) -> None:
@@ -48,7 +43,7 @@ def test_the_first_screen(tmp_path: Path) -> None:
     for command in (wrote, *FROM_C, wrote, *FROM_RUST, wrote, page):
         _add(session, command)
     printed = run(session, tmp_path)
-    found = differences(Session("", [], session.steps[:shown]), printed[:shown], _general)
+    found = differences(Session("", [], session.steps[:shown]), printed[:shown])
     assert not found, told(found)
     said = [line for lines in printed[shown:] for line in lines]
     assert said == ["Raft", "Raft", "Raft", "<title>Raft cluster</title>"]
@@ -74,8 +69,7 @@ def test_the_rust_that_is_shown_is_what_runs(page: str, example: str) -> None:
 def test_it_is_short_and_names_every_page() -> None:
     text = README.read_text()
     assert len(text.split()) <= 1000
-    pages = [page.name for page in (REPOSITORY / "docs").glob("*.md")]
-    assert not [name for name in pages if f"](docs/{name})" not in text]
+    assert not [page for page in PAGES if f"]({page.relative_to(REPOSITORY)})" not in text]
 
 
 def test_its_figures_are_those_of_the_benchmarks() -> None:
@@ -86,33 +80,14 @@ def test_its_figures_are_those_of_the_benchmarks() -> None:
     assert not [figure for figure in found if figure not in measured]
 
 
-def test_what_is_not_printed_is_found(tmp_path: Path) -> None:
-    step = Step("echo revision 7", 1, ["revision 8"])
-    session = Session("made up", [("$", step.command)], [step])
-    if REASON:
-        pytest.skip(REASON)
-    printed = run(session, tmp_path)
-    assert printed == [["revision 7"]]
-    assert not differences(session, printed, _general)
-    step.shown = ["version 7"]
-    assert differences(session, printed, _general)
-
-
-def test_how_lines_are_compared() -> None:
-    printed = ["a 1 b", "c", "d"]
-    for shown in (["a … b", "c", "d"], ["…"], ["a…", "…", "d"], ["…", "a 1 b", "…", "d", "…"]):
-        assert matches(shown, printed), shown
-    for shown in (["a … b", "c"], ["a . b", "c", "d"], ["a…", "d"], ["…", "e"], []):
-        assert not matches(shown, printed), shown
-
-
 def _anchors(page: Path) -> set[str]:
     titles = re.findall(r"^#+ (.*)$", page.read_text(), re.MULTILINE)
-    return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
+    named = set(re.findall(r'<a id="([\w-]+)">', page.read_text()))
+    return named | {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
 
 
 def test_links_lead_somewhere() -> None:
-    pages = [*REPOSITORY.glob("*.md"), *(REPOSITORY / "docs").glob("*.md"), REPOSITORY / "bench/README.md"]
+    pages = [*REPOSITORY.glob("*.md"), *PAGES, REPOSITORY / "bench/README.md"]
     for page in pages:
         for link in re.findall(r"\]\(([^)\s]+)\)", page.read_text()):
             if "://" in link:

@@ -8,62 +8,50 @@ RAFT_README_PYTHON names another interpreter to run it with, such as that of a f
 import os
 import re
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from raft_harness import Process
 from raft_harness.namespaces import why_not
-from raft_harness.pages import FILE, matches
-from raft_harness.process import REPOSITORY, server_binary
+from raft_harness.pages import PAGES, SESSIONS, Session, Step, blocks, matches, run
+from raft_harness.process import REPOSITORY
 
 PYTHON = os.environ.get("RAFT_README_PYTHON", sys.executable)
-PAGES = [REPOSITORY / "README.md", *sorted((REPOSITORY / "docs").rglob("*.md"))]
 # What a block prints is shown as `# → …` behind the line that prints it; `…` within stands for any text.
 SHOWN = re.compile(r"#\s*→ (.*)$", re.MULTILINE)
+PROGRAMS = [
+    pytest.param(block.text, block.before, id=f"{page.relative_to(REPOSITORY)}-{number}")
+    for page in [REPOSITORY / "README.md", *PAGES, *SESSIONS]
+    for number, block in enumerate(block for block in blocks(page) if block.is_program)
+]
 
 REASON = why_not()
 pytestmark = pytest.mark.skipif(REASON is not None, reason=str(REASON))
 
 
-def _blocks() -> Iterator[tuple[str, str]]:
-    for page in PAGES:
-        for number, block in enumerate(
-            re.findall(r"^```python\n(.*?)^```", page.read_text(), re.MULTILINE | re.DOTALL)
-        ):
-            if FILE.match(block):
-                continue
-            yield f"{page.relative_to(REPOSITORY)}-{number}", block
+def _nodes_beside(program: str) -> str:
+    """The commands that start those nodes of the default cluster which the program needs."""
+    if "peers=" in program:
+        return ""
+    own = set(re.findall(r"RaftNode\(\"node_(\d)\"", program))
+    if own:
+        return "".join(f"node {number}\n" for number in "012" if number not in own)
+    return "cluster\n" if "Client(" in program else ""
 
 
-def _run(block: str, directory: Path) -> tuple[int, list[str]]:
-    """Runs a block; its exit code, and the lines it printed."""
-    (directory / "block.py").write_text(block)
-    started = set() if "peers=" in block else set(re.findall(r"RaftNode\(\"node_(\d)\"", block))
-    beside = [] if "peers=" in block else sorted({"0", "1", "2"} - started)
-    lines = ["ip link set lo up", "trap 'kill $(jobs -p) 2>/dev/null' EXIT"]
-    lines += [f"{server_binary()} node_{n} 1200{n} >node_{n}.log 2>&1 &" for n in beside]
-    lines += [f"{PYTHON} -u block.py"]
-    process = Process(["unshare", "--net", "bash", "-c", "\n".join(lines)], directory / "log", directory)
-    try:
-        return process.wait(60), process.output().splitlines()
-    finally:
-        process.kill()
-
-
-def _check(block: str, directory: Path) -> None:
-    code, printed = _run(block, directory)
-    assert code == 0, "\n".join([block, *printed])
+def _check(program: str, directory: Path, before: str = "") -> None:
+    command = f'{PYTHON} -u block.py; echo "exit code $?"'
+    parts = [("block.py", program), ("!", f"{_nodes_beside(program)}{before}:"), ("$", command)]
+    (printed,) = run(Session("a program", parts, [Step(command, 1)]), directory)
+    assert printed[-1] == "exit code 0", "\n".join([program, *printed])
     later = iter(printed)
-    for line in SHOWN.findall(block):
+    for line in SHOWN.findall(program):
         found = any(matches([line], [one]) for one in later)
         assert found, "\n".join([f"{line!r} was not printed, or not in this order:", *printed])
 
 
-@pytest.mark.parametrize(("name", "block"), [pytest.param(*pair, id=pair[0]) for pair in _blocks()])
-def test_a_block_runs_and_prints_what_it_says(name: str, block: str, tmp_path: Path) -> None:
-    assert name
-    _check(block, tmp_path)
+@pytest.mark.parametrize(("program", "before"), PROGRAMS)
+def test_a_block_runs_and_prints_what_it_says(program: str, before: str, tmp_path: Path) -> None:
+    _check(program, tmp_path, before)
 
 
 NODE = """

@@ -5,7 +5,12 @@ of its own, so that the documented ports are free. In it
 
 - each line of a `sh` block runs in a terminal of its own, until the session ends;
 - each `$` line of a `console` block runs in one shell, one after the other; what it prints stands below it;
-- a block that begins with a comment of a file's name is that file.
+- a block that begins with a comment of a file's name is that file;
+- a comment `<!-- test COMMANDS -->`, which readers do not see, runs in that shell too. It prepares the next
+  block, may use the commands of `HELPERS`, and must succeed.
+
+Any other `python` block is a program with a session of its own, to which a comment right above it belongs.
+What would show a reader nothing stands in python-tests/sessions, in the same form.
 
 The binaries are those that were built: `cargo run` and `raft-ffi/install` build nothing here.
 
@@ -17,18 +22,14 @@ import re
 import shlex
 import sys
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from raft_harness.process import REPOSITORY, Process, server_binary
 
-# The manual: whatever these pages show is run.
-TOPICS = (
-    "cluster settings client http errors status values members operations recording python c rust limits"
-    " state-machines transactions locks watch tls tokens monitoring"
-)
-MANUAL = [REPOSITORY / f"docs/{name}.md" for name in TOPICS.split()]
+PAGES = sorted((REPOSITORY / "docs").rglob("*.md"))
+SESSIONS = sorted((REPOSITORY / "python-tests/sessions").glob("*.md"))
 # What a session finds of the repository.
 LINKED = ["Cargo.toml", "LICENSE", "check", "examples", "include", "raft-ffi"]
 # ./test compiles them with the Rust tests; .ci/run builds those like the release.
@@ -40,9 +41,34 @@ case "$1 $2 $3 $4" in
 esac
 echo "cargo stands for a build that was made already: $*" >&2; exit 2
 """
+HELPERS = """
+# Repeats a command until it succeeds, for 20 seconds at most.
+eventually() {
+  local end=$((SECONDS + 20))
+  until "$@"; do ((SECONDS < end)) || return 1; sleep 0.05; done
+}
+# Starts the default node with this number, and with these options. It logs to ../node_NUMBER.log.
+node() { (raft-server "node_$1" "1200$1" "${@:2}" >>"../node_$1.log" 2>&1 &); }
+# Waits until the three default nodes know a leader.
+led() {
+  local port
+  for port in 12000 12001 12002; do eventually curl -sf -o /dev/null localhost:$port/health || return; done
+}
+# Starts the three default nodes with these options, and waits for a leader.
+cluster() { node 0 "$@"; node 1 "$@"; node 2 "$@"; led; }
+"""
+FAIL_LOUDLY = """trap 'echo "this failed in a comment of the page: $BASH_COMMAND"; exit 1' ERR"""
 DOCUMENTED = [f"raft-server node_{n} 1200{n}" for n in range(3)]
 FILE = re.compile(r"(?:#|//!?|/\*) ([\w-]+\.[a-z]+)\b")
-FENCE = re.compile(r"```(\w*)$")
+FENCE = re.compile(r"( *)```(\w*)$")
+HIDDEN = "<!-- test"
+# What differs from run to run: revisions and the like, times, ids, and numbers in the columns of a table.
+VARIES = re.compile(
+    r"((?:\b(?:revision|created|term|index|lease|pid)|_index|_term|_ms)\W{1,3})\d+(?:\.\d+)?\b"
+    r"|\b\d+(?:\.\d+)?(?= ?m?s\b)"
+    r"|\b[0-9a-f]{16,32}\b"
+    r"|(?<=  )\d+(?=  |$)|^\d+(?=  | set | delete )"
+)
 
 
 @dataclass
@@ -64,43 +90,83 @@ class Session:
 
     title: str
     parts: list[tuple[str, str]] = field(default_factory=list)
-    """Files as name and content, terminals as "" and command, steps as "$" and command; in their order."""
+    """In their order: a file's name and content, or a kind and a command. The kinds are "" for a terminal,
+    "$" for a step, and "!" for a comment."""
     steps: list[Step] = field(default_factory=list)
 
 
+@dataclass
+class Block:
+    """A fenced block, or a comment for the test, whose language is "!"."""
+
+    title: str
+    """The heading of the second level above it."""
+    language: str
+    start: int
+    """How many lines of the page stand before `lines`."""
+    lines: list[str]
+    before: str = ""
+    """For a program: the commands of the comment right above it."""
+
+    @property
+    def text(self) -> str:
+        return "\n".join([*self.lines, ""])
+
+    @property
+    def is_program(self) -> bool:
+        return self.language == "python" and not FILE.match(self.lines[0])
+
+
+def blocks(page: Path) -> list[Block]:
+    """The blocks of a page, also those that are indented in a list."""
+    found: list[Block] = []
+    title = "top"
+    comment_end = -1
+    lines = enumerate(page.read_text().splitlines(), 1)
+    for number, line in lines:
+        if line.startswith("## "):
+            title = line[3:]
+        elif line.lstrip().startswith(HIDDEN):
+            commands = [line.lstrip().removeprefix(HIDDEN)]
+            while not commands[-1].endswith("-->"):
+                commands.append(next(lines)[1])
+            comment_end = number + len(commands) - 1
+            commands[-1] = commands[-1].removesuffix("-->")
+            found.append(Block(title, "!", number - 1, commands))
+        elif fence := FENCE.match(line):
+            block = Block(title, fence[2], number, list(_until_fence(lines, fence[1])))
+            if block.is_program and comment_end == number - 1:
+                block.before = found.pop().text
+            found.append(block)
+    return found
+
+
+def _until_fence(lines: Iterator[tuple[int, str]], indent: str) -> Iterator[str]:
+    for _, line in lines:
+        if line == f"{indent}```":
+            return
+        yield line.removeprefix(indent)
+
+
 def sessions(page: Path) -> list[Session]:
-    """The sessions of a page that have something to run."""
-    found = [Session("top")]
-    lines = page.read_text().splitlines()
-    for language, start, end in _blocks(lines):
-        for line in lines[start - 1 :: -1]:
-            if line.startswith("## "):
-                if found[-1].title != line[3:]:
-                    found.append(Session(line[3:]))
-                break
-        _take(found[-1], language, lines[start:end], start)
-    return [session for session in found if session.parts]
+    """The sessions of a page. A page without a `console` block has none: its `sh` blocks are not for here."""
+    found: dict[str, Session] = {}
+    for block in blocks(page):
+        _take(found.setdefault(block.title, Session(block.title)), block)
+    if not any(session.steps for session in found.values()):
+        return []
+    return [session for session in found.values() if session.parts]
 
 
-def _blocks(lines: list[str]) -> Iterator[tuple[str, int, int]]:
-    """Each fenced block: its language, the number of its first line, and of the fence after it."""
-    start, language = 0, ""
-    for number, line in enumerate(lines):
-        if start and line == "```":
-            yield language, start, number
-            start = 0
-        elif not start and (fence := FENCE.match(line)):
-            start, language = number + 1, fence[1]
-
-
-def _take(session: Session, language: str, lines: list[str], start: int) -> None:
-    name = FILE.match(lines[0]) if lines else None
-    if language == "console":
-        _take_console(session, lines, start)
-    elif language == "sh":
-        session.parts += [("", line) for line in lines if not line.startswith("#")]
-    elif name:
-        session.parts.append((name[1], "\n".join([*lines, ""])))
+def _take(session: Session, block: Block) -> None:
+    if block.language == "!":
+        session.parts.append(("!", block.text))
+    elif block.language == "console":
+        _take_console(session, block.lines, block.start)
+    elif block.language == "sh":
+        session.parts += [("", line) for line in block.lines if not line.startswith("#")]
+    elif name := FILE.match(block.text):
+        session.parts.append((name[1], block.text))
 
 
 def _take_console(session: Session, lines: list[str], start: int) -> None:
@@ -119,7 +185,19 @@ def _take_console(session: Session, lines: list[str], start: int) -> None:
 
 
 def matches(shown: list[str], printed: list[str]) -> bool:
-    """Whether the lines are the same. `…` stands for any text, and alone on a line for any lines."""
+    """Whether the lines are the same, except for what `VARIES` finds.
+
+    `…` stands for any text, and alone on a line for any lines.
+    """
+    return _same(shown, printed) or _same(list(map(_alike, shown)), list(map(_alike, printed)))
+
+
+def _alike(line: str) -> str:
+    """Without what differs from run to run. The width of a column differs with its numbers."""
+    return re.sub(r"  +", "  ", VARIES.sub(lambda found: (found[1] or "") + "#", line))
+
+
+def _same(shown: list[str], printed: list[str]) -> bool:
     pattern = "".join(
         r"(?:.*\n)*" if line == "…" else ".*".join(map(re.escape, line.rstrip().split("…"))) + r"\n"
         for line in shown
@@ -127,15 +205,10 @@ def matches(shown: list[str], printed: list[str]) -> bool:
     return re.fullmatch(pattern, "".join(f"{line.rstrip()}\n" for line in printed)) is not None
 
 
-def differences(
-    session: Session, printed: list[list[str]], general: Callable[[str], str] = str
-) -> list[tuple[Step, list[str]]]:
-    """The steps that printed something else than they are said to, after `general` on every line."""
-    return [
-        (step, lines)
-        for step, lines in zip(session.steps, printed, strict=True)
-        if not matches(list(map(general, step.shown)), list(map(general, lines)))
-    ]
+def differences(session: Session, printed: list[list[str]]) -> list[tuple[Step, list[str]]]:
+    """The steps that printed something else than they are said to."""
+    pairs = zip(session.steps, printed, strict=True)
+    return [(step, lines) for step, lines in pairs if not matches(step.shown, lines)]
 
 
 def told(found: list[tuple[Step, list[str]]]) -> str:
@@ -154,6 +227,7 @@ def run(session: Session, directory: Path, timeout: float = 60) -> list[list[str
         path.mkdir(parents=True)
     for name in LINKED:
         (home / name).symlink_to(REPOSITORY / name)
+    (directory / ".curlrc").write_text("no-progress-meter\n")  # as on a terminal
     (directory / "bin/raft-server").symlink_to(server_binary())
     (directory / "bin/cargo").write_text(CARGO)
     (directory / "bin/cargo").chmod(0o755)
@@ -177,33 +251,39 @@ def _script(session: Session, directory: Path) -> str:
         f"export CARGO_TARGET_DIR={shlex.quote(str(REPOSITORY / 'target'))}",
         f"export EXAMPLES={shlex.quote(str(EXAMPLES))}",
         f"export PROFILE={shlex.quote(os.environ.get('RAFT_C_PROFILE', 'release'))}",
+        f"export CURL_HOME={shlex.quote(str(directory))}",
         "ip link set lo up",
+        HELPERS,
     ]
     terminals = steps = 0
     for kind, text in session.parts:
+        command = text.replace("raft-ffi/install", "raft-ffi/install --no-build")
         if kind == "$":
-            command = text.replace("raft-ffi/install", "raft-ffi/install --no-build")
             lines.append(f"{{ {command}\n}} >../printed/{steps} 2>&1 </dev/null")
             steps += 1
+        elif kind == "!":
+            lines += [FAIL_LOUDLY, f"{{ {command}\n}} </dev/null", "trap - ERR"]
         elif kind:
             (directory / "home" / kind).write_text(text)
         else:
             lines += [f"{{ {text}\n}} >../terminal{terminals} 2>&1 </dev/null &", _runs(text, terminals)]
             terminals += 1
             if text == DOCUMENTED[-1] and ("", DOCUMENTED[0]) in session.parts:
-                lines += [_until(f"curl -sf -o /dev/null localhost:1200{n}/health") for n in range(3)]
+                lines.append("led")
     return "\n".join([*lines, "exit 0", ""])
 
 
 def _runs(command: str, terminal: int) -> str:
     """Waits as a reader does: until the node answers, or the cluster says that it runs."""
     if port := re.search(r" (\d{4,5})\b", command):
-        return _until(f"curl -s -o /dev/null localhost:{port[1]}/health")
-    return _until(f"grep -q 'Ctrl-C stops' ../terminal{terminal}")
+        return f"eventually curl -s -o /dev/null localhost:{port[1]}/health"
+    return f"eventually grep -qs 'Ctrl-C stops' ../terminal{terminal}"
 
 
-def _until(command: str) -> str:
-    return f"for n in {{1..500}}; do {command} && break; sleep 0.02; done"
+def check(session: Session, directory: Path) -> None:
+    """Runs a session, and fails if a step prints something else than it is said to."""
+    found = differences(session, run(session, directory))
+    assert not found, told(found)
 
 
 def rewrite(page: Path) -> int:
@@ -214,7 +294,9 @@ def rewrite(page: Path) -> int:
         with tempfile.TemporaryDirectory() as directory:
             changed += differences(session, run(session, Path(directory)))
     for step, printed in sorted(changed, key=lambda change: change[0].first, reverse=True):
-        lines[step.first : step.last] = [line.rstrip() for line in printed]
+        command = lines[step.first - 1]
+        indent = command.removesuffix(command.lstrip())
+        lines[step.first : step.last] = [(indent + line).rstrip() for line in printed]
         count += 1
     page.write_text("\n".join([*lines, ""]))
     return count
