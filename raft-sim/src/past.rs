@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
-use raft_core::kv::{Answer, Command, Keys, LeaseId, Operation, OperationResult, Transacted, Transaction};
+use raft_core::kv::{
+    Answer, Command, Effect, Keys, LeaseId, Operation, OperationResult, Transacted, Transaction,
+};
 use raft_core::types::LogIndex;
 
 use crate::linearizable::Action;
@@ -26,7 +28,8 @@ pub(crate) struct Past {
 impl Past {
     /// Applies the commands to the model. Transactions are possible after the log index `raised`.
     pub(crate) fn of(executed: &[Executed], raised: Option<LogIndex>) -> Past {
-        let (mut past, mut model) = (Past::default(), Model::default());
+        let mut past = Past::default();
+        let mut model = Model::default();
         for (position, Executed { index, command, answer }) in executed.iter().enumerate() {
             model.has_transactions = raised.is_some_and(|raised| raised < *index);
             let Some(decoded) = Command::decode(command) else {
@@ -99,7 +102,8 @@ pub(crate) fn seen(transaction: &Transaction, answer: &Transacted, keys: usize) 
                 let found = page.items.first().and_then(value);
                 seen.extend(registers(&listing.keys, keys).map(|key| (key, Action::Read(found))));
             }
-            (Operation::Increment { .. }, OperationResult::Incremented { .. }) => {}
+            // Clients update only keys that are not registers. The model checks these results.
+            (update, _) if matches!(update.effect(), Effect::Update { .. }) => {}
             (operation, result) => panic!("Transactions: {operation:?} was answered {result:?}"),
         }
     }

@@ -1,7 +1,7 @@
 //! What the owner of a token may do with the store.
 
 use super::{Change, Token, TokenRole, Tokens};
-use crate::kv::{Command, Keys, Listing, Operation, Query, Set};
+use crate::kv::{Command, Effect, Keys, Listing, Operation, Query, Set};
 
 impl Token {
     /// Whether the token has no limits but its role.
@@ -31,11 +31,11 @@ impl Token {
         self.role.includes(TokenRole::Write)
             && match command {
                 Command::Set { key, .. } | Command::Delete { key } => self.has_key(key.as_str().as_bytes()),
-                Command::Transact(transaction) => transaction.blocks.iter().all(|block| {
-                    let operations = block.then.iter().chain(&block.otherwise);
-                    block.conditions.iter().all(|condition| self.has_keys(&condition.keys))
-                        && operations.into_iter().all(|operation| self.allows_operation(operation))
-                }),
+                Command::Transact(transaction) => {
+                    let mut conditions = transaction.blocks.iter().flat_map(|block| &block.conditions);
+                    conditions.all(|condition| self.has_keys(&condition.keys))
+                        && transaction.operations().all(|operation| self.allows_operation(operation))
+                }
                 Command::Grant { .. } | Command::Keep { .. } | Command::Revoke { .. } => true,
                 // Only leaders send this.
                 Command::Expire { .. } => false,
@@ -64,11 +64,11 @@ impl Token {
     }
 
     fn allows_operation(&self, operation: &Operation) -> bool {
-        match operation {
-            Operation::Set(Set { key, .. }) | Operation::Increment { key, .. } => self.has_key(key),
-            Operation::Delete { keys, .. } | Operation::Get(Listing { keys, .. }) => self.has_keys(keys),
-            // The nested transaction is checked as a block of its own.
-            Operation::Transact(_) => true,
+        match operation.effect() {
+            Effect::Set(Set { key, .. }) | Effect::Update { key, .. } => self.has_key(key),
+            Effect::Delete { keys, .. } | Effect::Get(Listing { keys, .. }) => self.has_keys(keys),
+            // The operations of the nested transaction are checked like all others.
+            Effect::Transact(_) => true,
         }
     }
 }

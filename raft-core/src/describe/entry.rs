@@ -9,12 +9,12 @@ use bytes::Bytes;
 
 use crate::access;
 use crate::entry::{self, Entry, Payload, Sequence};
-use crate::kv::{Attach, Command, Comparison, Condition, Keys, Operand, Operation, Set, Transaction, Value};
+pub use crate::kv::shown::is_command;
+use crate::kv::shown::{keys, text, value};
+use crate::kv::{Command, Comparison, Condition, Operand, Operation, Transaction};
 use crate::members::{Configuration, Member, MemberRole};
 use crate::types::{NodeId, Term};
 
-/// The most characters of a key or value that are shown.
-const MOST_CHARACTERS: usize = 60;
 /// The most parts of a transaction that are shown.
 const MOST_PARTS: usize = 5;
 
@@ -87,7 +87,7 @@ fn transaction(transaction: &Transaction) -> String {
     let Some(block) = transaction.blocks.first() else { return "an empty transaction".to_owned() };
     let run = |operations: &[Operation]| match operations {
         [] => "nothing".to_owned(),
-        _ => listed(operations, operation, ", "),
+        _ => listed(operations, Operation::to_string, ", "),
     };
     if block.conditions.is_empty() {
         return run(&block.then);
@@ -98,26 +98,6 @@ fn transaction(transaction: &Transaction) -> String {
         operations => format!("; otherwise {}", run(operations)),
     };
     format!("if {conditions}: {}{otherwise}", run(&block.then))
-}
-
-fn operation(operation: &Operation) -> String {
-    match operation {
-        Operation::Set(Set { key, value, lease, .. }) => {
-            let lasts = match lease {
-                Attach::Nothing | Attach::Same => String::new(),
-                Attach::Lease(lease) => format!(" with lease {lease}"),
-                Attach::New { ttl_ms } => format!(" for {ttl_ms} ms"),
-            };
-            match value {
-                Some(value) => format!("set {} {}{lasts}", text(key), self::value(value)),
-                None => format!("keep {}{lasts}", text(key)),
-            }
-        }
-        Operation::Delete { keys, .. } => format!("delete {}", self::keys(keys)),
-        Operation::Get(listing) => format!("get {}", keys(&listing.keys)),
-        Operation::Increment { key, by } => format!("add {by} to {}", text(key)),
-        Operation::Transact(_) => "another transaction".to_owned(),
-    }
 }
 
 fn condition(condition: &Condition) -> String {
@@ -139,25 +119,6 @@ fn condition(condition: &Condition) -> String {
     }
 }
 
-fn keys(keys: &Keys) -> String {
-    match keys {
-        Keys::One(key) => text(key),
-        all if *all == Keys::all() => "all keys".to_owned(),
-        Keys::Range { from, .. } if *keys == Keys::starting_with(from) => {
-            format!("keys with {}…", text(from))
-        }
-        Keys::Range { from, to: None } => format!("keys from {}", text(from)),
-        Keys::Range { from, to: Some(to) } => format!("keys from {} to {}", text(from), text(to)),
-    }
-}
-
-fn value(value: &Value) -> String {
-    match value {
-        Value::Json(json) => text(json),
-        Value::Bytes(bytes) => format!("{} bytes", bytes.len()),
-    }
-}
-
 /// Joins descriptions. Those after the first few are only counted.
 fn listed<T>(items: &[T], describe: impl Fn(&T) -> String, separator: &str) -> String {
     let mut shown: Vec<String> = items.iter().take(MOST_PARTS).map(describe).collect();
@@ -176,33 +137,6 @@ pub fn data(data: &Bytes) -> String {
     }
 }
 
-/// Returns the start of a user's text, on one line. Escapes characters that would change how a terminal shows
-/// the rest of the line.
-fn text(bytes: &[u8]) -> String {
-    // A character has at most four bytes. A value may have megabytes.
-    let start = &bytes[..bytes.len().min(4 * (MOST_CHARACTERS + 1))];
-    let whole = String::from_utf8_lossy(start);
-    let mut shown = String::new();
-    for character in whole.chars().take(MOST_CHARACTERS) {
-        match is_command(character) {
-            true => shown.extend(character.escape_default()),
-            false => shown.push(character),
-        }
-    }
-    if whole.chars().nth(MOST_CHARACTERS).is_some() {
-        shown.push('…');
-    }
-    shown
-}
-
-/// Whether a character begins a new line, controls a terminal, or reverses the direction of the text.
-#[must_use]
-pub fn is_command(character: char) -> bool {
-    let reverses =
-        matches!(character, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    character.is_control() || reverses || matches!(character, '\u{2028}' | '\u{2029}')
-}
-
 #[cfg(test)]
 mod tests {
     use alloc::boxed::Box;
@@ -211,6 +145,7 @@ mod tests {
     use super::*;
     use crate::access::{Caller, Change};
     use crate::entry::{ClientId, Genesis, SessionStep};
+    use crate::kv::{Attach, Keys, Set, Value};
     use crate::kv::{Key, LeaseId};
     use crate::types::{ClusterId, Level, LogIndex};
 

@@ -8,9 +8,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::history::ChangesPage;
+use super::keys::{Keys, Listing};
 use super::lease::LeaseId;
 use super::listing::Listed;
-use super::transaction::{Keys, Listing, Refusal, Transacted, Transaction, Written};
+use super::operation::{Refusal, Written};
+use super::transaction::{Transacted, Transaction};
 use super::value::{Item, Key, Value};
 use crate::encoding;
 use crate::types::LogIndex;

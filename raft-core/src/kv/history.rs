@@ -8,8 +8,8 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use super::keys::{KeyValue, Keys};
 use super::stored::Stored;
-use super::transaction::{KeyValue, Keys};
 use super::value::Value;
 use crate::planted::{self, Bug};
 use crate::types::LogIndex;

@@ -7,8 +7,8 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, btree_map};
 use core::ops::Bound;
 
+use super::keys::Bounds;
 use super::stored::Stored;
-use super::transaction::Bounds;
 use crate::snapshot::Ordered;
 
 #[derive(Debug, Default)]

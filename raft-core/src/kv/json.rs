@@ -62,7 +62,8 @@ fn string(text: &[u8]) -> Option<&[u8]> {
 
 /// The text without the white space outside of its strings, and without needless escapes.
 fn compact(text: &[u8]) -> impl Iterator<Item = u8> {
-    let (mut in_string, mut escaped) = (false, false);
+    let mut in_string = false;
+    let mut escaped = false;
     plain(text, "\"\\").filter(move |byte| {
         if escaped {
             escaped = false;
@@ -77,7 +78,8 @@ fn compact(text: &[u8]) -> impl Iterator<Item = u8> {
 
 /// The text with characters in UTF-8 in place of their escapes. Those in `kept` stay escaped by a backslash.
 fn plain<'a>(mut text: &'a [u8], kept: &'a str) -> impl Iterator<Item = u8> + 'a {
-    let (mut encoded, mut left) = ([0; 4], 0..0);
+    let mut encoded = [0; 4];
+    let mut left = 0..0;
     core::iter::from_fn(move || {
         if let Some(position) = left.next() {
             return Some(encoded[position]);

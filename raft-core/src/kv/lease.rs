@@ -232,7 +232,7 @@ impl Leases {
     /// Returns the next piece of a snapshot, or `None` after the last one.
     pub(super) fn next_piece(&mut self, head: [u8; 2], with_limits: bool) -> Option<Bytes> {
         let mut piece = head.to_vec();
-        let is_more = self.frozen.as_mut()?.read(&self.all, usize::MAX, |id, lease| {
+        let has_more = self.frozen.as_mut()?.read(&self.all, usize::MAX, |id, lease| {
             piece = encoding::append(&(id, lease), core::mem::take(&mut piece));
             if with_limits {
                 let made_for = lease.made_for.as_deref().unwrap_or_default();
@@ -240,7 +240,7 @@ impl Leases {
             }
             if piece.len() >= PIECE_BYTES { Wants::Enough } else { Wants::More }
         });
-        if !is_more {
+        if !has_more {
             self.frozen = None;
         }
         (piece.len() > head.len()).then(|| piece.into())
@@ -299,7 +299,8 @@ impl Leases {
     /// until a command has ended these. More of them together could take longer to end than an election
     /// timeout: after a change of leader, all leases of the same length end at the same time.
     pub(super) fn due(&mut self) -> Vec<(LeaseId, LogIndex)> {
-        let (mut over, mut keys) = (Vec::new(), 0);
+        let mut over = Vec::new();
+        let mut keys = 0;
         if !self.timers.ending.is_empty() {
             return over;
         }
@@ -388,7 +389,8 @@ mod tests {
     proptest! {
         #[test]
         fn a_new_lease_gets_the_first_free_id(steps in proptest::collection::vec(step(), 0..80)) {
-            let (mut leases, mut index) = (Leases::default(), 1);
+            let mut leases = Leases::default();
+            let mut index = 1;
             for step in steps {
                 match step {
                     Step::New => {

@@ -2,14 +2,14 @@
 //! else than the others.
 //!
 //! No `match` here has a wildcard. So whatever is added to commands or answers does not compile until it has
-//! a level.
+//! a level. Operations and refusals name theirs in `operation.rs`.
 
 use super::command::{Answer, Command};
+use super::keys::{Keys, Listing, Show};
 use super::limits::LIMITED;
+use super::operation::{Attach, Effect, Operation, Set};
 use super::stored::{CommandRef, ValueRef};
-use super::transaction::{
-    Attach, Block, Comparison, Condition, Keys, Listing, Operand, Operation, Refusal, Set, Show, Transaction,
-};
+use super::transaction::{Block, Comparison, Condition, Operand, Transaction};
 use super::value::Value;
 use crate::types::Level;
 
@@ -62,24 +62,24 @@ fn of_condition(Condition { keys, is, operand }: &Condition) -> Level {
 }
 
 fn of_operation(operation: &Operation) -> Level {
-    match operation {
-        Operation::Set(Set { key: _, value, lease, previous: _ }) => {
-            let lease = match lease {
-                Attach::Nothing | Attach::Same | Attach::Lease(_) | Attach::New { ttl_ms: _ } => {
-                    Level::TRANSACTIONS
-                }
-            };
-            value.as_ref().map_or(lease, |value| lease.max(of_value(value)))
-        }
-        Operation::Delete { keys, previous: _ } => of_keys(keys),
-        Operation::Get(Listing { keys, descending: _, limit: _, show }) => {
+    let effect = operation.effect();
+    let parts = match effect {
+        Effect::Set(Set { key: _, value: _, lease, previous: _ }) => match lease {
+            Attach::Nothing | Attach::Same | Attach::Lease(_) | Attach::New { ttl_ms: _ } => {
+                Level::TRANSACTIONS
+            }
+        },
+        Effect::Delete { keys, previous: _ } => of_keys(keys),
+        Effect::Get(Listing { keys, descending: _, limit: _, show }) => {
             let show = match show {
                 Show::Values | Show::Keys | Show::Count => Level::TRANSACTIONS,
             };
             show.max(of_keys(keys))
         }
-        Operation::Increment { key: _, by: _ } | Operation::Transact(_) => Level::TRANSACTIONS,
-    }
+        Effect::Update { key: _, given: _ } | Effect::Transact(_) => Level::TRANSACTIONS,
+    };
+    let value = effect.given_value().map_or(Level::FIRST, of_value);
+    operation.level().max(parts).max(value)
 }
 
 fn of_keys(keys: &Keys) -> Level {
@@ -103,16 +103,6 @@ pub(super) fn of_answer(answer: &Answer) -> Level {
         | Answer::Transacted(_)
         | Answer::Leased { lease: _, ttl_ms: _ }
         | Answer::Ended { keys: _ } => Level::TRANSACTIONS,
-        Answer::Refused(refusal) => match refusal {
-            Refusal::ChangedTwice(_)
-            | Refusal::NoNumber(_)
-            | Refusal::OutOfRange(_)
-            | Refusal::NoSuchKey(_)
-            | Refusal::NoSuchLease(_)
-            | Refusal::LeaseExists(_)
-            | Refusal::TooManyKeys { most: _ }
-            | Refusal::AnswerTooLong { most: _ } => Level::TRANSACTIONS,
-            Refusal::LeaseOfOthers(_) => Level::RIGHTS,
-        },
+        Answer::Refused(refusal) => refusal.level(),
     }
 }

@@ -12,8 +12,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::command::VERSION;
+use super::keys::Keys;
 use super::lease::{LeaseId, Leases};
-use super::transaction::Keys;
 use crate::encoding;
 
 /// The first byte of a command with limits.

@@ -5,9 +5,9 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use super::keys::{Keys, Listing, Page, Show};
 use super::store::Store;
 use super::stored::Stored;
-use super::transaction::{Keys, Listing, Page, Show};
 use crate::planted::{self, Bug};
 use crate::types::LogIndex;
 
@@ -126,7 +126,8 @@ fn fill<'a>(
         return Page { count: items.count() as u64, ..Page::default() };
     }
     let items = if listing.descending { Box::new(items.rev()) } else { items };
-    let (mut page, mut bytes) = (Page::default(), 0);
+    let mut page = Page::default();
+    let mut bytes = 0;
     for stored in items {
         if page.count >= u64::from(listing.limit) || bytes >= most {
             page.more = true;

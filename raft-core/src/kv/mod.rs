@@ -4,11 +4,14 @@ mod command;
 mod history;
 mod items;
 mod json;
+mod keys;
 mod lease;
 mod level;
 mod limits;
 mod listing;
+mod operation;
 mod room;
+pub(crate) mod shown;
 mod snapshot;
 mod store;
 mod stored;
@@ -20,14 +23,13 @@ mod value;
 
 pub use command::{Answer, Command, Excerpt, ExcerptPage, LeaseInfo, ListPage, Query, QueryAnswer};
 pub use history::{Change, Changed, Changes, ChangesPage};
+pub use keys::{KeyValue, Keys, Listing, Page, Show};
 pub use lease::LeaseId;
 pub(crate) use limits::{grants_lease, limited, may_use_leases};
 pub use listing::Listed;
+pub use operation::{Attach, Effect, Operation, OperationResult, Refusal, Set, Written};
 pub use room::{Outgrown, Room};
 pub use snapshot::raise_revision;
 pub use store::Store;
-pub use transaction::{
-    Attach, Block, Comparison, Condition, KeyValue, Keys, Listing, Operand, Operation, OperationResult, Page,
-    Refusal, Set, Show, Transacted, Transaction, Written,
-};
+pub use transaction::{Block, Comparison, Condition, Operand, Transacted, Transaction};
 pub use value::{InvalidKey, Item, Key, Value};

@@ -6,13 +6,14 @@
 use bytes::Bytes;
 
 use super::command::Command;
+use super::operation::{Effect, Operation, Set};
 use super::store::Store;
 use super::stored::CommandRef;
-use super::transaction::{Block, Operation, Set, Transaction};
+use super::transaction::{Block, Transaction};
 
 /// What the store holds for each key besides the key and its value, in bytes.
 const OVERHEAD: u64 = 8;
-/// The longest number that an increment stores.
+/// The longest number that an update stores.
 const NUMBER: u64 = 20;
 
 /// How large the store may become.
@@ -89,19 +90,25 @@ impl Store {
                 .fold(Growth::default(), Growth::and)
         };
         let larger = |block: &Block| {
-            let (then, otherwise) = (of(&block.then), of(&block.otherwise));
+            let then = of(&block.then);
+            let otherwise = of(&block.otherwise);
             Growth { keys: then.keys.max(otherwise.keys), bytes: then.bytes.max(otherwise.bytes) }
         };
         transaction.blocks.iter().map(larger).fold(Growth::default(), Growth::and)
     }
 
     fn growth_by_one(&self, operation: &Operation) -> Growth {
-        match operation {
-            Operation::Set(Set { key, value: Some(value), .. }) => {
+        match operation.effect() {
+            Effect::Set(Set { key, value: Some(value), .. }) => {
                 self.growth_by(key, (key.len() + value.len()) as u64 + OVERHEAD)
             }
-            Operation::Increment { key, .. } => self.growth_by(key, key.len() as u64 + OVERHEAD + NUMBER),
-            Operation::Set(_) | Operation::Delete { .. } | Operation::Get(_) | Operation::Transact(_) => {
+            Effect::Update { key, given } => {
+                let empty = key.len() as u64 + OVERHEAD;
+                let before = self.stored(key).map_or(empty, |stored| stored.len() as u64);
+                let joined = before + given.map_or(0, |given| given.len() as u64);
+                self.growth_by(key, joined.max(empty + NUMBER))
+            }
+            Effect::Set(_) | Effect::Delete { .. } | Effect::Get(_) | Effect::Transact(_) => {
                 Growth::default()
             }
         }
@@ -126,7 +133,7 @@ impl Growth {
 mod tests {
     use alloc::vec;
 
-    use super::super::transaction::Attach;
+    use super::super::operation::Attach;
     use super::super::value::{Key, Value};
     use super::*;
     use crate::state_machine::{Committed, StateMachine as _};

@@ -162,7 +162,8 @@ impl Store {
         if is_full {
             self.leases.freeze();
         }
-        let (head, has_limits) = (Some(first.into()), self.leases.limited > 0);
+        let head = Some(first.into());
+        let has_limits = self.leases.limited > 0;
         self.snapshots.taking = Some(Taking { head, is_full, has_limits, items, piece: Vec::new() });
     }
 
@@ -180,7 +181,7 @@ impl Store {
         if let Some(leases) = self.leases.next_piece([VERSION, kind], *has_limits).filter(|_| *is_full) {
             return Some(leases);
         }
-        let is_more = items.read(&self.items, LOOKS, |stored, ()| {
+        let has_more = items.read(&self.items, LOOKS, |stored, ()| {
             if piece.is_empty() {
                 *piece = Vec::with_capacity(PIECE_BYTES + 1024);
                 piece.extend_from_slice(&[VERSION, if *is_full { FULL_ITEMS } else { ITEMS }]);
@@ -188,7 +189,7 @@ impl Store {
             *piece = stored.encode(core::mem::take(piece), *is_full);
             if piece.len() >= PIECE_BYTES { Wants::Enough } else { Wants::More }
         });
-        match (is_more, piece.len()) {
+        match (has_more, piece.len()) {
             (false, 0) => None,
             (true, length) if length < PIECE_BYTES => Some(Bytes::new()),
             _ => Some(core::mem::take(piece).into()),
@@ -477,7 +478,8 @@ mod tests {
 
     #[test]
     fn what_is_replaced_is_freed_bit_by_bit() {
-        let (mut store, mut empty) = (filled(3000, 1), Store::new());
+        let mut store = filled(3000, 1);
+        let mut empty = Store::new();
         empty.freeze();
         let nothing = pieces(&mut empty);
         restored(&mut store, &nothing).unwrap();
@@ -492,7 +494,8 @@ mod tests {
 
     #[test]
     fn what_was_restored_in_vain_is_freed_although_nothing_is_applied() {
-        let (mut from, mut to) = (filled(100, 1), Store::new());
+        let mut from = filled(100, 1);
+        let mut to = Store::new();
         from.freeze();
         for piece in pieces(&mut from) {
             to.restore_piece(&piece).expect("a good piece");
@@ -567,7 +570,8 @@ mod tests {
             (1..).zip(&before).for_each(|(index, step)| apply(&mut store, index, step));
             store.freeze();
             let still = pieces(&mut store);
-            let (at_freeze, digest) = (content(&store), store.digest());
+            let at_freeze = content(&store);
+            let digest = store.digest();
             store.thaw();
 
             store.freeze();

@@ -9,10 +9,11 @@ use bytes::Bytes;
 use super::command::{Answer, Command, ExcerptPage, LeaseInfo, ListPage, Query, QueryAnswer};
 use super::history::{Change, History};
 use super::items::Items;
+use super::keys::Keys;
 use super::lease::{LeaseId, Leases};
+use super::operation::{Refusal, Written};
 use super::snapshot::Snapshots;
 use super::stored::{CommandRef, Stored};
-use super::transaction::{Keys, Refusal, Written};
 use super::value::Key;
 use super::{level, limits};
 use crate::hash;
@@ -210,7 +211,8 @@ impl Store {
             Some(after) if after >= prefix => Bound::Excluded(after.as_bytes()),
             _ => Bound::Included(prefix.as_bytes()),
         };
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         for stored in self.items.range((start, Bound::Unbounded)) {
             if !stored.key().starts_with(prefix.as_bytes()) {
                 break;
@@ -440,7 +442,8 @@ mod tests {
         ];
         for change in changes {
             for damage in damages {
-                let (mut sound, mut damaged) = (Store::new(), Store::new());
+                let mut sound = Store::new();
+                let mut damaged = Store::new();
                 for store in [&mut sound, &mut damaged] {
                     set(store, 1, "a", "1");
                     set(store, 2, "b", "2");

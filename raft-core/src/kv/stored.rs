@@ -16,8 +16,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::command::{Excerpt, SET_HEAD, VERSION};
+use super::keys::KeyValue;
 use super::lease::LeaseId;
-use super::transaction::{KeyValue, Written};
+use super::operation::Written;
 use super::value::{Item, Key, Value};
 use crate::types::LogIndex;
 use crate::{encoding, hash};
@@ -177,7 +178,8 @@ impl Stored {
     /// hash for what they can store.
     pub(super) fn digest(&self) -> u64 {
         let (kind, data) = self.value();
-        let (key, data) = (hash::of_bytes(self.key()), hash::of_bytes(data));
+        let key = hash::of_bytes(self.key());
+        let data = hash::of_bytes(data);
         let item = hash::of_words([key, u64::from(kind), data, self.revision.0]);
         if (self.created, self.version, self.lease) == (self.revision, 1, None) {
             return item;
@@ -223,7 +225,8 @@ fn number(bytes: &[u8]) -> (usize, &[u8]) {
     if let [short @ 0..0x80, rest @ ..] = bytes {
         return (usize::from(*short), rest);
     }
-    let (mut number, mut shift) = (0, 0);
+    let mut number = 0;
+    let mut shift = 0;
     for (position, byte) in bytes.iter().enumerate() {
         number |= usize::from(byte & 0x7f) << shift;
         if byte & 0x80 == 0 {

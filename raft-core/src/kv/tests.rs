@@ -357,7 +357,8 @@ fn leases_that_are_over_together_end_in_parts() {
     store.time_is(at(149));
     assert_eq!((store.due(), store.leases.remaining(LeaseId(1))), (None, Duration::from_millis(1)));
     store.time_is(at(150));
-    let (mut index, mut ended) = (30_000, Vec::new());
+    let mut index = 30_000;
+    let mut ended = Vec::new();
     while let Some(expire) = store.due() {
         assert_eq!((store.due(), store.next_due()), (None, None), "one command at a time");
         index += 1;
@@ -515,7 +516,8 @@ proptest! {
 
 /// All keys at a revision, read with several queries.
 fn paged(store: &Store, revision: u64, limit: u32, descending: bool) -> Vec<(String, String)> {
-    let (mut keys, mut all) = (Keys::all(), Vec::new());
+    let mut keys = Keys::all();
+    let mut all = Vec::new();
     loop {
         let listing = Listing { keys: keys.clone(), descending, limit, show: Show::Values };
         let answer = ask(store, &Query::Range { listing, revision: Some(LogIndex(revision)) });

@@ -1,21 +1,19 @@
 //! Carries out transactions on the store.
 
 use alloc::collections::BTreeSet;
-use alloc::format;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
 use bytes::Bytes;
 
 use super::command::Answer;
+use super::keys::{KeyValue, Keys};
 use super::lease::{Lease, LeaseId};
 use super::limits::Prefixes;
+use super::operation::{Attach, Effect, Operation, OperationResult, Refusal, Set, Written};
 use super::store::Store;
 use super::stored::Stored;
-use super::transaction::{
-    Attach, Block, Comparison, Condition, KeyValue, Keys, Operand, Operation, OperationResult, Refusal, Set,
-    Transacted, Transaction, Written,
-};
+use super::transaction::{Block, Comparison, Condition, Operand, Transacted, Transaction};
 use super::value::Value;
 use crate::planted::{self, Bug};
 use crate::types::LogIndex;
@@ -69,7 +67,8 @@ impl Store {
         transaction: &Transaction,
         succeeded: bool,
     ) -> Answer {
-        let (mut results, mut room) = (Vec::new(), Self::PAGE_BYTES);
+        let mut results = Vec::new();
+        let mut room = Self::PAGE_BYTES;
         while let Some(step) = self.choose(transaction).1.get(results.len()) {
             results.push(self.take_step(index, step, &mut room));
         }
@@ -118,35 +117,36 @@ impl Store {
     fn check(&self, steps: &[Step<'_>], limits: Option<&Prefixes>) -> Result<(), Refusal> {
         let mut written = BTreeSet::new();
         for operation in operations(steps) {
-            if let Operation::Set(Set { key, .. }) | Operation::Increment { key, .. } = operation
+            if let Some(key) = operation.effect().written_key()
                 && !written.insert(&key[..])
             {
                 return Err(Refusal::ChangedTwice(key.clone()));
             }
         }
-        let (mut deleted, mut length) = (0, 0);
+        let mut deleted = 0;
+        let mut length = 0;
         for operation in operations(steps) {
-            match operation {
-                Operation::Set(set) => {
+            match operation.effect() {
+                Effect::Set(set) => {
                     self.check_set(set, limits)?;
                     if set.previous {
                         length += self.stored(&set.key).map_or(0, Stored::len);
                     }
                     check_sizes(deleted, length)?;
                 }
-                Operation::Increment { key, by } => drop(self.sum(key, *by)?),
-                Operation::Delete { keys, previous } => {
+                Effect::Update { key, .. } => drop(self.updated(key, operation)?),
+                Effect::Delete { keys, previous } => {
                     let twice = keys.bounds().and_then(|bounds| written.range::<[u8], _>(bounds).next());
                     if let Some(key) = twice {
                         return Err(Refusal::ChangedTwice(Bytes::copy_from_slice(key)));
                     }
                     for stored in self.select(keys) {
                         deleted += 1;
-                        length += if *previous { stored.len() } else { 0 };
+                        length += if previous { stored.len() } else { 0 };
                         check_sizes(deleted, length)?;
                     }
                 }
-                Operation::Get(_) | Operation::Transact(_) => {}
+                Effect::Get(_) | Effect::Transact(_) => {}
             }
         }
         Ok(())
@@ -165,37 +165,36 @@ impl Store {
         }
     }
 
-    /// The number at a key after an increment.
-    fn sum(&self, key: &Bytes, by: i64) -> Result<i64, Refusal> {
-        let number = match self.stored(key) {
-            Some(stored) => {
-                stored.item().value.whole_number().ok_or_else(|| Refusal::NoNumber(key.clone()))?
-            }
-            None => 0,
-        };
-        number.checked_add(by).ok_or_else(|| Refusal::OutOfRange(key.clone()))
+    /// Returns the value that an update would give its key.
+    fn updated(&self, key: &[u8], update: &Operation) -> Result<Value, Refusal> {
+        update.updated(self.stored(key).map(|stored| stored.item().value).as_ref())
     }
 
     fn take_step(&mut self, index: LogIndex, step: &Step<'_>, room: &mut usize) -> OperationResult {
-        match step {
+        let operation = match *step {
             Step::Nested { succeeded, operations } => {
-                OperationResult::Transacted { succeeded: *succeeded, operations: *operations }
+                return OperationResult::Transacted { succeeded, operations };
             }
-            Step::Run(Operation::Set(set)) => self.run_set(index, set),
-            Step::Run(Operation::Delete { keys, previous }) => self.run_delete(index, keys, *previous),
-            Step::Run(Operation::Get(listing)) => {
+            Step::Run(operation) => operation,
+        };
+        match operation.effect() {
+            Effect::Set(set) => self.run_set(index, set),
+            Effect::Update { key, .. } => self.run_update(index, key, operation),
+            Effect::Delete { keys, previous } => self.run_delete(index, keys, previous),
+            Effect::Get(listing) => {
                 let page = self.listing(listing, *room);
                 *room = room.saturating_sub(page.items.iter().map(KeyValue::size).sum());
                 OperationResult::Got(page)
             }
-            Step::Run(Operation::Increment { key, by }) => {
-                let value = self.sum(key, *by).unwrap_or_default();
-                let text = Value::Json(format!("{value}").into());
-                let written = self.write(Stored::of(key, (&text).into(), index), Attach::Same);
-                OperationResult::Incremented { value, written }
-            }
-            Step::Run(Operation::Transact(_)) => unreachable!("nested transactions are steps of their own"),
+            Effect::Transact(_) => unreachable!("nested transactions are steps of their own"),
         }
+    }
+
+    fn run_update(&mut self, index: LogIndex, key: &[u8], update: &Operation) -> OperationResult {
+        // `check` has ruled out a refusal.
+        let value = self.updated(key, update).unwrap_or(Value::Json(Bytes::from_static(b"0")));
+        let written = self.write(Stored::of(key, (&value).into(), index), Attach::Same);
+        update.update_result(&value, written)
     }
 
     fn run_set(&mut self, index: LogIndex, set: &Set) -> OperationResult {

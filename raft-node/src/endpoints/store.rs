@@ -36,7 +36,7 @@ pub(super) async fn set(call: &mut Call<'_>) -> Result<Response, Problem> {
     let options = write_options(call, &call.query(WRITE)?)?;
     let (body, _, _grant) = call.body(&[Media::Json]).await?;
     let (key, value) = match input::parse_set(&body, call.api.max_value) {
-        parsed if is_more(call, parsed.is_err(), &body, Write::Set) => {
+        parsed if needs_transaction(call, parsed.is_err(), &body, Write::Set) => {
             return Box::pin(write(call, &body, Write::Set, options)).await;
         }
         plain => plain?,
@@ -70,7 +70,7 @@ pub(super) async fn delete(call: &mut Call<'_>) -> Result<Response, Problem> {
     let options = write_options(call, &call.query(WRITE)?)?;
     let (body, _, _grant) = call.body(&[Media::Json]).await?;
     let key = match input::parse_delete(&body) {
-        parsed if is_more(call, parsed.is_err(), &body, Write::Delete) => {
+        parsed if needs_transaction(call, parsed.is_err(), &body, Write::Delete) => {
             return Box::pin(write(call, &body, Write::Delete, options)).await;
         }
         plain => plain?,
@@ -87,7 +87,7 @@ pub(super) async fn increment(call: &mut Call<'_>) -> Result<Response, Problem> 
 }
 
 /// Whether a write has conditions or other options. Those in the body make it no plain one.
-fn is_more(call: &Call<'_>, is_not_plain: bool, body: &Bytes, what: Write) -> bool {
+fn needs_transaction(call: &Call<'_>, is_not_plain: bool, body: &Bytes, what: Write) -> bool {
     input::has_conditions(call.headers()) || (is_not_plain && is_more_than_plain(body, what))
 }
 

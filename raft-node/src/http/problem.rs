@@ -272,9 +272,8 @@ pub(crate) fn of_refusal(refusal: &Refusal) -> Code {
         Refusal::LeaseOfOthers(_) => Code::Forbidden,
         Refusal::ChangedTwice(_) => Code::BadRequest,
         Refusal::TooManyKeys { .. } | Refusal::AnswerTooLong { .. } => Code::TooLarge,
-        Refusal::NoNumber(_) | Refusal::OutOfRange(_) | Refusal::NoSuchKey(_) | Refusal::LeaseExists(_) => {
-            Code::Conflict
-        }
+        // The state of the store does not allow the operation.
+        _ => Code::Conflict,
     }
 }
 

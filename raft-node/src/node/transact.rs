@@ -36,7 +36,7 @@ impl Node {
         transaction: Transaction,
         options: WriteOptions,
     ) -> Result<(Transacted, LogIndex), RequestError> {
-        for value in sets(&transaction).filter_map(|set| set.value.as_ref()) {
+        for value in transaction.operations().filter_map(|operation| operation.effect().given_value()) {
             check_json(value)?;
         }
         self.transact_parsed(transaction, options).await
@@ -49,10 +49,10 @@ impl Node {
         options: WriteOptions,
     ) -> Result<(Transacted, LogIndex), RequestError> {
         self.check_store()?;
-        for set in sets(&transaction) {
-            self.check_size("the value", set.value.as_ref().map_or(0, Value::len))?;
-            if let Attach::New { ttl_ms } = set.lease {
-                check_ttl(Duration::from_millis(ttl_ms))?;
+        for operation in transaction.operations() {
+            self.check_size("the value", operation.effect().given_value().map_or(0, Value::len))?;
+            if let Operation::Set(Set { lease: Attach::New { ttl_ms }, .. }) = operation {
+                check_ttl(Duration::from_millis(*ttl_ms))?;
             }
         }
         match self.change(Command::Transact(transaction), options).await? {
@@ -116,7 +116,8 @@ impl Node {
     ) -> Result<(Answer, LogIndex), RequestError> {
         self.caller.check_command(&command)?;
         let data = command.encode();
-        let (size, limit) = (data.len(), 2 * self.config().max_value_bytes.max(LEAST_ROOM));
+        let size = data.len();
+        let limit = 2 * self.config().max_value_bytes.max(LEAST_ROOM);
         if size > limit {
             return Err(RequestError::TooLarge { what: "the transaction", size, limit });
         }
@@ -178,15 +179,6 @@ impl Node {
         let mut keys = leases.iter().filter(|found| found.lease == lease).flat_map(|found| &found.keys);
         keys.try_for_each(|key| self.caller.check_keys(|token| token.has_key(key)))
     }
-}
-
-/// All that a transaction may set.
-fn sets(transaction: &Transaction) -> impl Iterator<Item = &Set> {
-    let operations = transaction.blocks.iter().flat_map(|block| block.then.iter().chain(&block.otherwise));
-    operations.filter_map(|operation| match operation {
-        Operation::Set(set) => Some(set),
-        _ => None,
-    })
 }
 
 fn check_ttl(ttl: Duration) -> Result<(), RequestError> {

@@ -6,7 +6,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use raft_core::kv::{
-    Attach, Block, Comparison, Condition, Keys, LeaseId, Listing, Operand, Operation, Set, Show, Transaction,
+    Attach, Block, Comparison, Condition, Effect, Keys, LeaseId, Listing, Operand, Operation, Set, Show,
+    Transaction,
 };
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -262,10 +263,10 @@ pub(crate) fn write(body: &Bytes, what: Write) -> Result<Conditional, RequestErr
 
 /// The keys that an operation is for.
 pub(crate) fn keys_of(operation: &Operation) -> Keys {
-    match operation {
-        Operation::Set(Set { key, .. }) | Operation::Increment { key, .. } => Keys::One(key.clone()),
-        Operation::Delete { keys, .. } | Operation::Get(Listing { keys, .. }) => keys.clone(),
-        Operation::Transact(_) => Keys::all(),
+    match operation.effect() {
+        Effect::Set(Set { key, .. }) | Effect::Update { key, .. } => Keys::One(key.clone()),
+        Effect::Delete { keys, .. } | Effect::Get(Listing { keys, .. }) => keys.clone(),
+        Effect::Transact(_) => Keys::all(),
     }
 }
 
