@@ -14,12 +14,12 @@ use raft_core::types::{Incarnation, NodeId};
 
 use crate::client_protocol::percent::{self, Plus};
 use crate::config::Config;
+use crate::endpoints::router::{Found, Router};
 use crate::endpoints::{accept, rpc};
 use crate::http::input::{self, Media};
 use crate::http::origins::Origins;
 use crate::http::problem::Problem;
 use crate::http::query::{Param, Query};
-use crate::http::routes::{Found, Routes};
 use crate::transport;
 use crate::value::{self, BytesAs};
 
@@ -195,7 +195,7 @@ pub struct Head {
     pub is_json: Result<bool, Refusal>,
 }
 
-static ROUTES: LazyLock<Routes> = LazyLock::new(|| Routes::new().expect("the table of routes is sound"));
+static ROUTER: LazyLock<Router> = LazyLock::new(|| Router::new().expect("the table of routes is sound"));
 
 /// Parses the headers of a request as the server does.
 ///
@@ -206,27 +206,27 @@ pub fn head(request: Request<()>, config: &Config) -> Head {
     let origins = Origins::of_node(config);
     let (parts, ()) = request.into_parts();
     Head {
-        is_preflight: origins.preflight(&parts, &ROUTES).is_some(),
+        is_preflight: origins.preflight(&parts, |method| ROUTER.pages(method, parts.uri.path())).is_some(),
         route: route(&parts.method, parts.uri.path()).map_err(Refusal::from),
         name: origins.check_name(&parts).map_err(Refusal::from),
         query: query(parts.uri.query()),
         session: input::session_step(&parts.headers).map_err(Refusal::from),
-        is_json: input::media(&parts.headers, &[Media::Json, Media::OctetStream])
+        is_json: input::media(&parts.headers, [Media::Json.name(), Media::OctetStream.name()].into_iter())
             .map(|media| media == Media::Json)
             .map_err(Refusal::from),
     }
 }
 
 fn route(method: &Method, path: &str) -> Result<(usize, Option<Key>), Problem> {
-    let Found { position, named: key, .. } = ROUTES.find(method, path)?;
+    let Found { route, named: key } = ROUTER.find(method, path)?;
     // Handlers cut the path in the same way.
     let key = &path[path.len() - key.len()..];
     if key.is_empty() {
-        return Ok((position, None));
+        return Ok((route.position, None));
     }
     let text =
         percent::decode(key, Plus::Literal).map_err(|error| Problem::bad_request(error.to_string()))?;
-    Ok((position, Some(input::key(&text)?)))
+    Ok((route.position, Some(input::key(&text)?)))
 }
 
 /// Encodes a value as in a JSON document.

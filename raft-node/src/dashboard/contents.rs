@@ -5,38 +5,47 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use raft_core::kv::{Excerpt, ExcerptPage};
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::http::problem::Problem;
-use crate::http::query::{Param, Query};
+use crate::http::query::Query;
 use crate::http::reply::{self, Response};
 use crate::node::{ListRequest, Node, Value};
-
-/// The query parameters.
-pub(crate) const PARAMS: &[Param] =
-    &[Param::Prefix, Param::Limit, Param::After, Param::Consistency, Param::TimeoutMs];
 
 /// How many bytes of a value are sent. The page shows 120 characters, and each may be an escape sequence.
 const EXCERPT: u32 = 1024;
 /// The most keys in an answer.
 const MOST: u32 = 100;
 
-#[derive(Serialize)]
-struct Contents<'a> {
+/// A part of the store, with the beginning of each value.
+#[derive(Serialize, ToSchema)]
+#[schema(as = DashboardContents)]
+pub(crate) struct Contents<'a> {
     items: Vec<Item<'a>>,
+    /// Whether more follows: ask again with `after`, the last key of this page.
     more: bool,
+    /// The log index at which the store last changed; 0 if it never did.
     revision: u64,
 }
 
-#[derive(Serialize)]
+/// A key and the beginning of its value.
+#[derive(Serialize, ToSchema)]
+#[schema(as = DashboardItem)]
 struct Item<'a> {
     key: &'a str,
+    /// Whether the value is bytes. `start` is then base64, and otherwise the text of a JSON value.
     bytes: bool,
+    /// At most 1024 bytes of the value.
     start: String,
+    /// The length of the whole value in bytes.
     length: u64,
+    /// The log index at which the key last changed.
     revision: u64,
+    /// How often the key was set since it was created.
     version: u64,
-    /// A text, because JavaScript's numbers cannot hold every lease.
+    /// The key's lease, as text, because JavaScript's numbers cannot hold every lease.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     lease: Option<String>,
 }
 
@@ -44,7 +53,7 @@ struct Item<'a> {
 ///
 /// # Errors
 /// As for every read.
-pub(crate) async fn answer(node: &Node, query: Query) -> Result<Response, Problem> {
+pub(crate) async fn contents(node: &Node, query: Query) -> Result<Response, Problem> {
     let options = query.read_options();
     let Query { prefix, after, limit, .. } = query;
     let mut prefixes = node.visible_within(prefix).into_iter();

@@ -4,13 +4,17 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::client::{Explanation, Status};
 use crate::http::problem::Problem;
+use crate::node;
 
-/// Whether a member answers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+/// Whether a member answers: `unknown` before the first attempt, `silent` if no answer comes in time,
+/// `refused` if it refuses the token of the dashboard's server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
+#[schema(as = DashboardReach)]
 pub(crate) enum Reach {
     /// It has not been asked.
     Unknown,
@@ -67,20 +71,35 @@ impl View {
     }
 }
 
-#[derive(Serialize)]
-struct Frame<'a> {
+/// An event for the dashboard.
+#[derive(Serialize, ToSchema)]
+#[schema(as = DashboardEvent)]
+pub(crate) struct Frame<'a> {
+    /// The node that asked the members. Null for a dashboard without a node.
+    #[schema(required)]
     served_by: Option<&'a str>,
     members: Vec<Member<'a>>,
 }
 
-#[derive(Serialize)]
+/// The last report of a member.
+#[derive(Serialize, ToSchema)]
+#[schema(as = DashboardMember)]
 struct Member<'a> {
+    /// Null while unknown.
+    #[schema(required)]
     node_id: Option<&'a str>,
     address: &'a str,
     reach: Reach,
+    /// Why it does not answer.
+    #[schema(required)]
     error: Option<&'a str>,
+    /// Milliseconds since the member sent what follows. Null if it never did.
+    #[schema(required)]
     age_ms: Option<u64>,
+    #[schema(value_type = Option<node::Status>, required)]
     status: Option<&'a Status>,
+    /// The member's own explanation of what is wrong.
+    #[schema(value_type = Option<node::Explanation>, required)]
     why: Option<&'a Explanation>,
 }
 

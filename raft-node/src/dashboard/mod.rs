@@ -6,27 +6,48 @@
 //! While a page is open, its server asks all members for their state several times a second, and sends the
 //! answers to all pages. If the node that served a page fails, the page uses another node. `http::origins`
 //! allows such requests from the page of another member. The page of a standalone server always uses that
-//! server, which passes requests to a node that works (`alone`).
+//! server, which passes requests to a node that works (`endpoints::gateway`).
 
-mod alone;
 mod assets;
-pub(crate) mod contents;
+mod contents;
 mod feed;
 mod frame;
+mod standalone;
 mod watching;
 
-pub use alone::{Alone, DashboardError};
+pub(crate) use contents::{Contents, contents};
+pub(crate) use frame::Frame;
+pub use standalone::{Alone, DashboardError};
 
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
 use tokio::sync::watch::Receiver;
 
-use crate::http::problem::Problem;
+use crate::client::Client;
+use crate::http::problem::{Code, Problem};
 use crate::http::reply::{self, Response};
 use crate::node::Node;
 use assets::Others;
 use feed::Feed;
+
+/// What a browser asks for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Part {
+    /// `GET /`.
+    Document,
+    /// `GET /dashboard/{file}`.
+    File,
+    /// `GET /api/dashboard/events`.
+    Events,
+}
+
+/// The answer of a node that was built without the dashboard.
+pub(crate) fn missing() -> Problem {
+    let detail = "this node has no dashboard: its program was built without the feature `dashboard` of \
+                  raft-node. Use the page of another node, or raft-server dashboard";
+    Problem::new(Code::NotFound, detail)
+}
 
 /// Serves the page.
 #[derive(Debug)]
@@ -43,8 +64,29 @@ impl Dashboard {
         Dashboard { node: Some(node.clone()), feed }
     }
 
-    /// `GET /`.
-    pub(crate) fn page(&self) -> Response {
+    /// Creates a standalone dashboard, which shows the client's cluster.
+    pub(crate) fn of_client(client: Client, ended: Receiver<bool>) -> Dashboard {
+        Dashboard { node: None, feed: Feed::new(watching::Source::Client(client), ended) }
+    }
+
+    /// Serves a part of the page. Events end when `caller` loses its rights.
+    ///
+    /// # Errors
+    /// 404 for an unknown file; 429 if too many pages are watching.
+    pub(crate) fn serve(&self, part: Part, file: &str, caller: Option<&Node>) -> Result<Response, Problem> {
+        match part {
+            Part::Document => Ok(self.page()),
+            Part::File => assets::asset(file),
+            Part::Events => {
+                let viewer = self.feed.view(caller.cloned())?;
+                let (to, events) = mpsc::channel(1);
+                tokio::spawn(viewer.pass_on(to));
+                Ok(reply::events(events))
+            }
+        }
+    }
+
+    fn page(&self) -> Response {
         let members = match &self.node {
             Some(node) if node.gate().needs_token() => return assets::page(Others::Unnamed),
             Some(node) => node.members().members,
@@ -52,24 +94,5 @@ impl Dashboard {
         };
         let addresses: Vec<String> = members.into_iter().map(|member| member.address).collect();
         assets::page(Others::Named(&addresses))
-    }
-
-    /// `GET /dashboard/{file}`.
-    ///
-    /// # Errors
-    /// 404.
-    pub(crate) fn asset(name: &str) -> Result<Response, Problem> {
-        assets::asset(name)
-    }
-
-    /// `GET /api/dashboard/events`. The events end when the caller of `node` may not use it any more.
-    ///
-    /// # Errors
-    /// 429 if too many pages are watching.
-    pub(crate) fn events(&self, node: Option<&Node>) -> Result<Response, Problem> {
-        let viewer = self.feed.view(node.cloned())?;
-        let (to, events) = mpsc::channel(1);
-        tokio::spawn(viewer.pass_on(to));
-        Ok(reply::events(events))
     }
 }

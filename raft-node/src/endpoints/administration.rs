@@ -1,149 +1,146 @@
 //! Endpoints for operators: leadership transfers, membership changes and snapshots.
 
-use std::borrow::Cow;
-
 use raft_core::types::NodeId;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
-use super::api::Call;
-use super::calls::render;
+use super::asked::{Answer, Asked, document, in_path_or_query};
 use crate::config::split_address;
-use crate::http::input::Media;
-use crate::http::json::{maybe_whole, parse};
-use crate::http::problem::Problem;
-use crate::http::query::{Param, WRITE};
-use crate::http::reply::Response;
+use crate::error::RequestError;
+use crate::http::json::maybe_whole;
+use crate::http::query::Param;
 use crate::node::Change;
 
-#[derive(Deserialize)]
+/// Transfers leadership.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct TransferBody<'a> {
-    #[serde(borrow, default)]
-    node_id: Option<Cow<'a, str>>,
+pub(super) struct TransferRequest {
+    /// The new leader. If missing, the voter with the most complete log.
+    #[schema(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9_.-]+$")]
+    node_id: Option<String>,
 }
 
-#[derive(Serialize)]
-struct TransferAnswer<'a> {
+/// The transfer is complete.
+#[derive(Serialize, ToSchema)]
+pub(super) struct TransferAnswer {
     success: bool,
-    leader_id: &'a NodeId,
+    leader_id: String,
     term: u64,
 }
 
-#[derive(Deserialize)]
+/// Adds a member (`address`, optionally `learner` and `priority`), replaces one (`address` and
+/// `replaces`), makes a learner a voter (`promote`), or sets a priority.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct MemberBody<'a> {
-    #[serde(borrow)]
-    node_id: Cow<'a, str>,
-    #[serde(borrow, default)]
-    address: Option<Cow<'a, str>>,
-    #[serde(default)]
+pub(super) struct MemberRequest {
+    #[schema(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9_.-]+$")]
+    node_id: String,
+    /// `HOST:PORT` at which the other members reach it.
+    address: Option<String>,
+    /// Whether it never votes.
     learner: Option<bool>,
+    /// Members with a higher priority are preferred as leader.
     #[serde(default, deserialize_with = "maybe_whole")]
+    #[schema(maximum = 255)]
     priority: Option<u8>,
-    #[serde(default)]
     promote: Option<bool>,
-    #[serde(borrow, default)]
-    replaces: Option<Cow<'a, str>>,
+    /// The voter that it replaces.
+    #[schema(pattern = "^[A-Za-z0-9_.-]{1,64}$")]
+    replaces: Option<String>,
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct SnapshotBody {}
-
-#[derive(Serialize)]
-struct SnapshotAnswer {
+/// The change is complete.
+#[derive(Serialize, ToSchema)]
+pub(super) struct MemberAnswer {
     success: bool,
-    index: u64,
-    bytes: u64,
-    took_ms: u64,
-}
-
-#[derive(Serialize)]
-struct ChangeAnswer {
-    success: bool,
+    /// The log index of the new configuration.
     configuration_index: u64,
 }
 
-/// The query parameters of removals.
-pub(crate) const REMOVE: &[Param] = &[Param::NodeId, Param::Force, Param::TimeoutMs];
+/// Takes a snapshot. There are no fields.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SnapshotRequest {}
 
-/// The query parameters of snapshots.
-pub(crate) const SNAPSHOT: &[Param] = &[Param::LongTimeoutMs];
+/// A snapshot was taken.
+#[derive(Serialize, ToSchema)]
+pub(super) struct SnapshotAnswer {
+    success: bool,
+    /// The log index of the state in the snapshot.
+    index: u64,
+    /// The length of the file.
+    bytes: u64,
+    /// How long the leader needed, in milliseconds.
+    took_ms: u64,
+}
 
 /// Parses a node id. Errors name the field.
-fn node_id(field: &str, text: &str) -> Result<NodeId, Problem> {
-    NodeId::new(text).map_err(|error| Problem::bad_request(format!("field `{field}`: {error}")))
+pub(super) fn node_id(field: &str, text: &str) -> Result<NodeId, RequestError> {
+    NodeId::new(text).map_err(|error| RequestError::Invalid(format!("field `{field}`: {error}")))
 }
 
 /// `POST /api/transfer`.
-pub(super) async fn transfer(call: &mut Call<'_>) -> Result<Response, Problem> {
-    let timeout = call.query(WRITE)?.timeout;
-    let (body, _, _grant) = call.body(&[Media::Json]).await?;
-    let to = parse::<TransferBody<'_>>(&body)?.node_id.map(|text| node_id("node_id", &text)).transpose()?;
-    let done = call.node.transfer(to, timeout).await?;
-    render(&TransferAnswer { success: true, leader_id: &done.leader_id, term: done.term.0 })
+pub(super) async fn transfer(asked: Asked<'_>) -> Answer {
+    let to = asked.parse::<TransferRequest>()?.node_id.map(|text| node_id("node_id", &text)).transpose()?;
+    let done = asked.node.transfer(to, asked.query.timeout).await?;
+    document(&TransferAnswer { success: true, leader_id: done.leader_id.to_string(), term: done.term.0 })
 }
 
 /// `POST /api/snapshot`.
-pub(super) async fn snapshot(call: &mut Call<'_>) -> Result<Response, Problem> {
-    let timeout = call.query(SNAPSHOT)?.timeout;
-    let (body, _, _grant) = call.body(&[Media::Json]).await?;
-    parse::<SnapshotBody>(&body)?;
-    let taken = call.node.snapshot(timeout).await?;
-    let (index, bytes, took_ms) = (taken.index.0, taken.bytes, taken.took_ms());
-    render(&SnapshotAnswer { success: true, index, bytes, took_ms })
+pub(super) async fn snapshot(asked: Asked<'_>) -> Answer {
+    asked.parse::<SnapshotRequest>()?;
+    let done = asked.node.snapshot(asked.query.timeout).await?;
+    document(&SnapshotAnswer {
+        success: true,
+        index: done.index.0,
+        bytes: done.bytes,
+        took_ms: done.took_ms(),
+    })
 }
 
-impl MemberBody<'_> {
+impl MemberRequest {
     /// Returns the requested change, which depends on the fields that are present.
-    fn change(self) -> Result<Change, Problem> {
+    fn change(self) -> Result<Change, RequestError> {
         let id = node_id("node_id", &self.node_id)?;
-        let (priority, learner_only) = (self.priority.unwrap_or_default(), self.learner == Some(true));
+        let learner_only = self.learner == Some(true);
         match (self.address, self.replaces, self.promote == Some(true), self.priority) {
-            (Some(address), None, false, _) => {
-                let address = checked(&address)?;
-                Ok(Change::Add { id, address, learner_only, priority })
+            (Some(address), None, false, priority) => {
+                let priority = priority.unwrap_or_default();
+                Ok(Change::Add { id, address: checked(address)?, learner_only, priority })
             }
             (Some(address), Some(old), false, None) if !learner_only => {
-                let (old, address) = (node_id("replaces", &old)?, checked(&address)?);
-                Ok(Change::Replace { old, new: id, address })
+                Ok(Change::Replace { old: node_id("replaces", &old)?, new: id, address: checked(address)? })
             }
             (None, None, true, None) if !learner_only => Ok(Change::Promote { id }),
             (None, None, false, Some(priority)) if !learner_only => Ok(Change::SetPriority { id, priority }),
-            _ => Err(Problem::bad_request(
+            _ => Err(RequestError::Invalid(
                 "to add a member, give `address`, and optionally `learner` and `priority`; to replace a \
                  member, `address` and `replaces`; to make a learner a voter, `promote`; to change the \
-                 priority, only `priority`",
+                 priority, only `priority`"
+                    .into(),
             )),
         }
     }
 }
 
-fn checked(address: &str) -> Result<String, Problem> {
-    split_address(address)
-        .map(|_| address.to_owned())
-        .map_err(|error| Problem::bad_request(format!("field `address`: {error}")))
-}
-
-/// `GET /api/members`.
-pub(super) fn members(call: &Call<'_>) -> Result<Response, Problem> {
-    call.query(&[])?;
-    render(&call.node.members())
+fn checked(address: String) -> Result<String, RequestError> {
+    split_address(&address).map_err(|error| RequestError::Invalid(format!("field `address`: {error}")))?;
+    Ok(address)
 }
 
 /// `POST /api/members`.
-pub(super) async fn change_members(call: &mut Call<'_>) -> Result<Response, Problem> {
-    let timeout = call.query(WRITE)?.timeout;
-    let (body, _, _grant) = call.body(&[Media::Json]).await?;
-    let change = parse::<MemberBody<'_>>(&body)?.change()?;
-    let index = call.node.change_members(change, timeout).await?;
-    render(&ChangeAnswer { success: true, configuration_index: index.0 })
+pub(super) async fn change_members(asked: Asked<'_>) -> Answer {
+    carry_out(&asked, asked.parse::<MemberRequest>()?.change()?).await
 }
 
 /// `DELETE /api/members/{id}` and `DELETE /api/members?node_id=`.
-pub(super) async fn remove_member(call: &Call<'_>) -> Result<Response, Problem> {
-    let query = call.query(REMOVE)?;
-    let change = Change::Remove { id: call.node_id(&query)?, force: query.force };
-    let index = call.node.change_members(change, query.timeout).await?;
-    render(&ChangeAnswer { success: true, configuration_index: index.0 })
+pub(super) async fn remove_member(asked: Asked<'_>) -> Answer {
+    let id = in_path_or_query("id", asked.named, Param::NodeId, asked.query.node_id.as_deref())?;
+    let id = NodeId::new(&id).map_err(|error| RequestError::Invalid(error.to_string()))?;
+    carry_out(&asked, Change::Remove { id, force: asked.query.force }).await
+}
+
+async fn carry_out(asked: &Asked<'_>, change: Change) -> Answer {
+    let index = asked.node.change_members(change, asked.query.timeout).await?;
+    document(&MemberAnswer { success: true, configuration_index: index.0 })
 }

@@ -1,6 +1,5 @@
 //! Answers requests: finds the route, checks the access and calls the handler.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,39 +9,32 @@ use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Request, StatusCode};
 use matchit::InsertError;
 use raft_core::access::TokenRole;
-use raft_core::kv::LeaseId;
 use raft_core::types::NodeId;
 use tokio::sync::watch::Receiver;
 
+use super::asked::{Asked, in_path_or_query};
 use super::quick::{self, Quick};
-use super::requests::Requests;
-use super::rights::{Need, need};
-use super::{
-    accept, administration, calls, files, openapi, own_machine, requests, store, tokens, transact, watch,
-};
+use super::requests::{self, Requests};
+use super::route::{JsonHandler, Mark, Need, Route, Run};
+use super::router::{Found, Router};
+use super::routes::ROUTES;
+use super::{accept, store};
 use crate::access::{Caller, Visitor, no_token, unknown_token};
 use crate::client_protocol::calls::CallHead;
-use crate::client_protocol::percent::{self, Plus};
-use crate::dashboard::{Dashboard, contents};
-use crate::features;
+use crate::dashboard::{self, Dashboard};
 use crate::figures::SlowLog;
 use crate::http::body::{self, RequestBody};
-use crate::http::budget::{Budget, Grant};
+use crate::http::budget::{Budget, Grant, LISTING};
 use crate::http::connections::Connections;
 use crate::http::deadlines::Activity;
 use crate::http::handler::{Answering, Handler, asks_for};
 use crate::http::input::{self, Media};
-use crate::http::origins::Origins;
-use crate::http::problem::{Code, Problem};
+use crate::http::origins::{Origins, Pages};
+use crate::http::problem::Problem;
 use crate::http::query::{Param, Query};
 use crate::http::reply::{self, Body, Response};
-use crate::http::routes::{Endpoint, Found, Routes};
-use crate::node::{Key, Node, ReadOptions};
-use crate::store_json::lease_named;
-use crate::text;
-
-const NO_DASHBOARD: &str = "this node has no dashboard: its program was built without the feature \
-                            `dashboard` of raft-node. Use the page of another node, or raft-server dashboard";
+use crate::node::{Key, Node, ReadOptions, SessionStep};
+use crate::{features, text};
 
 /// Everything that handlers need.
 pub(super) struct Api {
@@ -54,16 +46,19 @@ pub(super) struct Api {
     pub(super) answered: Requests,
     pub(super) connections: Arc<Connections>,
     pub(super) max_value: usize,
-    routes: Routes,
+    router: Router,
+    /// The paths of the rows with [`Mark::Stream`].
+    streams: Vec<&'static str>,
     origins: Origins,
     dashboard: Dashboard,
 }
 
 /// A request that a handler works on.
-pub(super) struct Call<'a> {
+pub(crate) struct Call<'a> {
     pub(super) api: &'a Api,
     /// The node, for what the caller may do.
     pub(super) node: &'a Node,
+    pub(super) route: &'static Route,
     parts: &'a Parts,
     body: &'a mut RequestBody,
     activity: &'a Activity,
@@ -78,25 +73,19 @@ impl Api {
         connections: Arc<Connections>,
         shutdown: Receiver<bool>,
     ) -> Result<Api, InsertError> {
-        let max_value = node.config().max_value_bytes;
-        let [requests, answers, copies] =
-            [(); 3].map(|()| Budget::new(node.config().limits.buffer_mib << 20));
-        let (answered, routes) = (Requests::new(), Routes::new()?);
-        let (origins, dashboard) = (
-            Origins::of_node(node.config()).following(node.members_seen()),
-            Dashboard::of_node(&node, shutdown),
-        );
+        let budget = || Budget::new(node.config().limits.buffer_mib << 20);
         Ok(Api {
-            node,
-            requests,
-            answers,
-            copies,
-            answered,
+            requests: budget(),
+            answers: budget(),
+            copies: budget(),
+            answered: Requests::new(),
             connections,
-            max_value,
-            routes,
-            origins,
-            dashboard,
+            max_value: node.config().max_value_bytes,
+            router: Router::new()?,
+            streams: ROUTES.iter().filter(|route| route.is(Mark::Stream)).map(|route| route.path).collect(),
+            origins: Origins::of_node(node.config()).following(node.members_seen()),
+            dashboard: Dashboard::of_node(&node, shutdown),
+            node,
         })
     }
 
@@ -105,81 +94,35 @@ impl Api {
         [("request_bytes", &self.requests), ("answer_bytes", &self.answers), ("read_bytes", &self.copies)]
     }
 
-    /// Calls the handler. Those with the most state keep it in a box, because each request has room for the
-    /// largest of the others.
-    async fn dispatch(&self, endpoint: Endpoint, mut call: Call<'_>) -> Result<Response, Problem> {
-        match endpoint {
-            Endpoint::Set => store::set(&mut call).await,
-            Endpoint::Get => store::get(&call).await,
-            Endpoint::Delete => store::delete(&mut call).await,
-            Endpoint::StateMachine => Box::pin(store::state_machine(&call)).await,
-            Endpoint::RawGet => store::raw_get(&call).await,
-            Endpoint::RawPut => store::raw_put(&mut call).await,
-            Endpoint::Session => store::session(&mut call).await,
-            Endpoint::Increment => store::increment(&mut call).await,
-            Endpoint::Transact => Box::pin(transact::transact(&mut call)).await,
-            Endpoint::Keys => Box::pin(transact::keys(&call)).await,
-            Endpoint::Leases => Box::pin(transact::leases(&call)).await,
-            Endpoint::GrantLease => Box::pin(transact::grant_lease(&mut call)).await,
-            Endpoint::Lease => transact::lease(&call).await,
-            Endpoint::KeepLease => Box::pin(transact::keep_lease(&call)).await,
-            Endpoint::RevokeLease => Box::pin(transact::revoke_lease(&call)).await,
-            Endpoint::Propose => Box::pin(own_machine::propose(&mut call)).await,
-            Endpoint::Query => Box::pin(own_machine::query(&mut call)).await,
-            Endpoint::Health => Box::pin(calls::health(&call)).await,
-            Endpoint::Live => calls::livez(&call),
-            Endpoint::Ready => Box::pin(calls::readyz(&call)).await,
-            Endpoint::Status => calls::status(&call).await,
-            Endpoint::Why => calls::why(&call).await,
-            Endpoint::Vote => calls::vote(&mut call).await,
-            Endpoint::AppendEntries => calls::append_entries(&mut call).await,
-            Endpoint::Metrics => calls::metrics(&call).await,
-            Endpoint::OpenApi => Ok(reply::json(openapi::document())),
-            Endpoint::Root
-            | Endpoint::DashboardFile
-            | Endpoint::DashboardEvents
-            | Endpoint::DashboardContents
-                if !features::DASHBOARD =>
-            {
-                Err(Problem::new(Code::NotFound, NO_DASHBOARD))
-            }
-            Endpoint::Root => Ok(self.dashboard.page()),
-            Endpoint::DashboardFile => Dashboard::asset(call.named),
-            Endpoint::DashboardEvents => self.dashboard.events(Some(call.node)),
-            Endpoint::DashboardContents => {
-                let query = call.query(contents::PARAMS)?;
-                Box::pin(contents::answer(call.node, query)).await
-            }
-            Endpoint::Transfer => administration::transfer(&mut call).await,
-            Endpoint::Members => administration::members(&call),
-            Endpoint::ChangeMembers => administration::change_members(&mut call).await,
-            Endpoint::RemoveMember => administration::remove_member(&call).await,
-            Endpoint::Snapshot => administration::snapshot(&mut call).await,
-            Endpoint::Backup => Box::pin(files::backup(&call)).await,
-            Endpoint::Recording => files::recording(&call).await,
-            Endpoint::Watch => Box::pin(watch::watch(&call)).await,
-            Endpoint::Tokens => Box::pin(tokens::tokens(&call)).await,
-            Endpoint::AddToken => Box::pin(tokens::add(&mut call)).await,
-            Endpoint::RevokeToken => Box::pin(tokens::revoke(&call)).await,
-            Endpoint::Stream => Err(Problem::bad_request(
+    /// Calls the handler.
+    async fn dispatch(&self, mut call: Call<'_>) -> Result<Response, Problem> {
+        match call.route.run {
+            Run::Set => store::set(&mut call).await,
+            Run::Get => store::get(&call).await,
+            Run::RawPut => store::raw_put(&mut call).await,
+            Run::RawGet => store::raw_get(&call).await,
+            Run::Json(handler) => Box::pin(call.answer_json(handler)).await,
+            Run::Http(handler) => handler(&mut call).await,
+            Run::Page(_) if !features::DASHBOARD => Err(dashboard::missing()),
+            Run::Page(part) => self.dashboard.serve(part, call.named, Some(call.node)),
+            Run::Upgrade => Err(Problem::bad_request(
                 "only members of the cluster use this path, with the header `Upgrade: raft`",
             )),
         }
     }
-}
 
-impl Api {
-    /// Checks that somebody with this header `Authorization` may use the endpoint. Returns the node for what
-    /// they may do.
+    /// Checks that a caller with this header `Authorization` has what the endpoint needs. Returns the node with
+    /// the caller's rights.
     pub(super) async fn admit(
         &self,
         authorization: Option<&HeaderValue>,
-        endpoint: Endpoint,
+        need: Need,
     ) -> Result<Node, Problem> {
-        let (role, is_about_all) = match need(endpoint) {
+        let (role, is_about_all) = match need {
             Need::Nothing | Need::Member => return Ok(self.node.as_caller(Caller::Nobody)),
             Need::Token(role) => (role, false),
-            Need::Everything(role) => (role, true),
+            Need::Backup => (TokenRole::Backup, true),
+            Need::Operator => (TokenRole::Admin, true),
         };
         let mut visitor = self.node.gate().look_at(authorization);
         // This node may be behind the others: the token may be new, or revoked. Commands and queries are
@@ -204,19 +147,19 @@ impl Api {
     /// Completes and records the answer to a request.
     fn finish(
         &self,
-        found: Option<&Found<'_>>,
+        route: Option<&Route>,
         parts: &Parts,
         answer: Result<Response, Problem>,
         activity: &Activity,
     ) -> Response {
         let mut response = answer.unwrap_or_else(|problem| activity.bounds().counted(&problem).response());
-        self.origins.let_read(found.map(|found| found.endpoint), &parts.headers, &mut response);
-        self.count(found.map(|found| found.position), response.status(), activity.taken());
+        self.origins.let_read(route.map_or(Pages::Own, |route| route.pages), &parts.headers, &mut response);
+        self.count(route, response.status(), activity.taken());
         response
     }
 
-    /// Records an answered request. `route` is its position among the routes.
-    pub(super) fn count(&self, route: Option<usize>, status: StatusCode, took: Duration) {
+    /// Records an answered request.
+    pub(super) fn count(&self, route: Option<&Route>, status: StatusCode, took: Duration) {
         let slow = &self.node.figures().slow;
         self.answered.count(route, status, took);
         if let Some(unlogged) = slow.notices(took) {
@@ -235,21 +178,13 @@ impl Api {
     }
 }
 
-/// The beginnings of the paths whose answers are streams, or whose connection gets another protocol.
-const STREAMS: [&str; 5] =
-    ["/api/watch", "/api/backup", "/api/recording", "/api/dashboard/events", "/raft/stream"];
-
-/// Requests under way may wait for other members, so these can always connect. Operators can always ask how
-/// the node is.
-const ALWAYS_ANSWERED: [&str; 5] = ["/raft/stream", "/livez", "/readyz", "/health", "/metrics"];
-
 impl Handler for Api {
     fn is_short(&self, path: &str) -> bool {
-        !STREAMS.iter().any(|stream| path.starts_with(stream))
+        !self.streams.iter().any(|stream| path.starts_with(stream))
     }
 
     fn always_answers(&self, path: &str) -> bool {
-        ALWAYS_ANSWERED.contains(&path)
+        ROUTES.iter().any(|route| route.path == path && route.is(Mark::Urgent))
     }
 
     fn answer_call<'a>(
@@ -258,37 +193,38 @@ impl Handler for Api {
         body: &Bytes,
         authorization: Option<&'a HeaderValue>,
     ) -> Option<Answering<'a>> {
-        Some(Box::pin(quick::answer(self, Quick::read(call, body)?, authorization)))
+        let call = Quick::read(call, body)?;
+        let route = call.route()?;
+        Some(Box::pin(quick::answer(self, call, route, authorization)))
     }
 
     async fn handle(&self, parts: &Parts, body: &mut RequestBody, activity: &Activity) -> Response {
         if parts.method == Method::OPTIONS {
-            let allowed = self.origins.preflight(parts, &self.routes);
-            let answer = allowed.map_or_else(|| self.routes.options(parts.uri.path()), Ok);
+            let allowed = self.origins.preflight(parts, |method| self.router.pages(method, parts.uri.path()));
+            let answer = allowed.map_or_else(|| self.router.options(parts.uri.path()), Ok);
             let answer = answer.unwrap_or_else(|problem| problem.response());
             self.count(None, answer.status(), activity.taken());
             return answer;
         }
-        let found = match self.routes.find(&parts.method, parts.uri.path()) {
+        let Found { route, named } = match self.router.find(&parts.method, parts.uri.path()) {
             Ok(found) => found,
             Err(problem) => return self.finish(None, parts, Err(problem), activity),
         };
-        if found.endpoint == Endpoint::Stream && asks_for_stream(&parts.headers) {
+        if matches!(route.run, Run::Upgrade) && asks_for_stream(&parts.headers) {
             let request = Request::from_parts(parts.clone(), std::mem::take(body));
             return Box::pin(take_over(request, &self.node)).await;
         }
         let admitted = match self.origins.check_name(parts) {
-            Ok(()) => self.admit(parts.headers.get(AUTHORIZATION), found.endpoint).await,
+            Ok(()) => self.admit(parts.headers.get(AUTHORIZATION), route.need).await,
             Err(problem) => Err(problem),
         };
         let answer = match admitted {
             Ok(node) => {
-                let call = Call { api: self, node: &node, parts, body, activity, named: found.named };
-                self.dispatch(found.endpoint, call).await
+                self.dispatch(Call { api: self, node: &node, route, parts, body, activity, named }).await
             }
             Err(problem) => Err(problem),
         };
-        self.finish(Some(&found), parts, answer, activity)
+        self.finish(Some(route), parts, answer, activity)
     }
 }
 
@@ -305,9 +241,30 @@ async fn take_over(request: Request<RequestBody>, node: &Node) -> Response {
 }
 
 impl Call<'_> {
-    /// Parses the query. Parameters that are not in `known` are errors.
-    pub(super) fn query(&self, known: &[Param]) -> Result<Query, Problem> {
-        Query::parse(self.parts.uri.query(), known)
+    /// Reads the request for a handler that needs no HTTP, and sends the handler's document.
+    async fn answer_json(&mut self, handler: JsonHandler) -> Result<Response, Problem> {
+        let query = self.query()?;
+        let session = self.session()?;
+        let (body, _grant) = match self.route.takes[..] {
+            [] => (Bytes::new(), None),
+            _ => self.body().await.map(|(body, _, grant)| (body, grant))?,
+        };
+        let answers = &self.api.answers;
+        let page = if self.route.is(Mark::Listing) { Some(answers.wait(LISTING).await?) } else { None };
+        let body =
+            Body::from(handler(Asked { node: self.node, named: self.named, query, body, session }).await?);
+        let grant = answers.fit(page, body.len())?;
+        Ok(reply::json(body.holding(grant)))
+    }
+
+    /// Parses the query. Parameters that the row does not have are errors.
+    pub(super) fn query(&self) -> Result<Query, Problem> {
+        Query::parse(self.parts.uri.query(), self.route.params)
+    }
+
+    /// Reads the headers that make a repeated write take effect only once.
+    fn session(&self) -> Result<Option<SessionStep>, Problem> {
+        if self.route.is(Mark::Numbered) { input::session_step(self.headers()) } else { Ok(None) }
     }
 
     /// Whether the response has a body. The response to a HEAD request has none.
@@ -320,11 +277,6 @@ impl Call<'_> {
         accept::check_member(self.node, &self.parts.headers, &self.parts.extensions, node)
     }
 
-    /// Returns the last part of the path, still percent-encoded.
-    pub(super) fn in_path(&self) -> &str {
-        self.named
-    }
-
     /// Returns the headers.
     pub(super) fn headers(&self) -> &HeaderMap {
         &self.parts.headers
@@ -332,47 +284,12 @@ impl Call<'_> {
 
     /// Returns the key from the path or the query.
     pub(super) fn key(&self, query: &Query) -> Result<Key, Problem> {
-        let key = self.named("key", query.key.as_deref(), Param::Key)?;
-        input::key(&key)
+        input::key(&in_path_or_query("key", self.named, Param::Key, query.key.as_deref())?)
     }
 
-    /// Returns the lease in the path.
-    pub(super) fn lease(&self) -> Result<LeaseId, Problem> {
-        Ok(lease_named(self.named)?)
-    }
-
-    /// Returns the node id from the path or the query.
-    pub(super) fn node_id(&self, query: &Query) -> Result<NodeId, Problem> {
-        let id = self.named("id", query.node_id.as_deref(), Param::NodeId)?;
-        NodeId::new(&id).map_err(|error| Problem::bad_request(error.to_string()))
-    }
-
-    fn named<'b>(
-        &'b self,
-        what: &str,
-        in_query: Option<&'b str>,
-        param: Param,
-    ) -> Result<Cow<'b, str>, Problem> {
-        let param = param.name();
-        match (in_query, self.named) {
-            (Some(_), named) if !named.is_empty() => Err(Problem::bad_request(format!(
-                "the {what} is both in the path and in the query parameter {param}: give it once"
-            ))),
-            (Some(text), _) => Ok(Cow::Borrowed(text)),
-            (None, "") => Err(Problem::bad_request(format!(
-                "the {what} is empty: put it in the path, or in the query parameter {param}"
-            ))),
-            (None, named) => percent::decode(named, Plus::Literal)
-                .map_err(|error| Problem::bad_request(format!("the {what} in the path {error}"))),
-        }
-    }
-
-    /// Reads a body that has one of the accepted media types.
-    pub(super) async fn body(
-        &mut self,
-        accepted: &[Media],
-    ) -> Result<(Bytes, Media, Option<Grant>), Problem> {
-        let media = input::media(&self.parts.headers, accepted)?;
+    /// Reads a body that has one of the row's media types.
+    pub(super) async fn body(&mut self) -> Result<(Bytes, Media, Option<Grant>), Problem> {
+        let media = input::media(&self.parts.headers, self.route.media())?;
         let limit = body::limit(self.api.max_value);
         let (data, grant) = body::read(self.body, limit, &self.api.requests, self.activity).await?;
         Ok((as_utf8(data, media), media, grant))

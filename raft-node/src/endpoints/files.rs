@@ -9,13 +9,10 @@ use tokio::sync::mpsc;
 use super::api::Call;
 use crate::error::RequestError;
 use crate::http::problem::Problem;
-use crate::http::query::{Param, Query};
+use crate::http::query::Query;
 use crate::http::reply::{self, BrokenOff, Response};
 use crate::node::{Backup, Node};
 use crate::record::{Recording, RecordingError};
-
-/// The query parameters of backups.
-pub(crate) const BACKUP: &[Param] = &[Param::Consistency, Param::LongTimeoutMs];
 
 /// A source of chunks.
 trait Chunks: Send + 'static {
@@ -48,7 +45,7 @@ impl Chunks for Backup {
 
 /// `GET /api/recording`.
 pub(super) async fn recording(call: &Call<'_>) -> Result<Response, Problem> {
-    call.query(&[])?;
+    call.query()?;
     let recording = call.node.recording().await?;
     let name = format!("{}.raftrec", call.node.config().node_id);
     Ok(send(call, &name, Some(recording).filter(|_| call.wants_body())))
@@ -56,7 +53,7 @@ pub(super) async fn recording(call: &Call<'_>) -> Result<Response, Problem> {
 
 /// `GET /api/backup`.
 pub(super) async fn backup(call: &Call<'_>) -> Result<Response, Problem> {
-    let Query { consistency, timeout, .. } = call.query(BACKUP)?;
+    let Query { consistency, timeout, .. } = call.query()?;
     // A HEAD request gets no body, so do not take a snapshot for it.
     if !call.wants_body() {
         return Ok(send::<Backup>(call, "snapshot", None));

@@ -1,24 +1,28 @@
 //! The HTTP API of a node, on the port that its peers use too.
 //!
-//! `api` finds the route and passes the request to a handler in `store`, `calls`, `files` or
-//! `administration`. The handler reads the request, calls the [`Node`] and writes the answer. `quick` answers
-//! frequent calls without a request. `accept` opens connections of peers. `openapi` describes all endpoints,
-//! and a test compares the description with the routes.
+//! `routes` is the table of all endpoints, and `route` explains its columns. `router` finds the row of a
+//! request. `api` checks the access and calls the row's handler, which reads the request, calls the [`Node`]
+//! and writes the answer. `quick` answers frequent calls without a request. `accept` opens connections of
+//! peers. `openapi` describes the table. `gateway` serves the standalone dashboard from it.
 
 pub(crate) mod accept;
 mod administration;
 mod api;
+mod asked;
 mod calls;
 mod duplicate;
 mod exposition;
 mod files;
+mod gateway;
 mod limits;
 mod metrics;
 mod openapi;
 mod own_machine;
 mod quick;
 mod requests;
-mod rights;
+mod route;
+pub(crate) mod router;
+mod routes;
 pub(crate) mod rpc;
 mod store;
 mod tokens;

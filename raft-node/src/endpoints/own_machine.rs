@@ -14,17 +14,14 @@ use crate::client_protocol::RAFT_REVISION;
 use crate::http::input::Media;
 use crate::http::json::{any_value, push_number};
 use crate::http::problem::Problem;
-use crate::http::query::{QUERY, WRITE};
 use crate::http::reply::{self, Body, Response};
 use crate::node::{Applied, Value};
 use crate::value::{BytesAs, push_json};
 
-const EITHER: &[Media] = &[Media::Json, Media::OctetStream];
-
 /// `POST /api/propose`.
 pub(super) async fn propose(call: &mut Call<'_>) -> Result<Response, Problem> {
-    let options = write_options(call, &call.query(WRITE)?)?;
-    let (command, media, _grant) = call.body(EITHER).await?;
+    let options = write_options(call, &call.query()?)?;
+    let (command, media, _grant) = call.body().await?;
     let command = checked(command, media)?;
     let Applied { answer, revision } = call.node.propose(command, options).await?;
     let mut response = respond(call, answer, media, Some(revision.0))?;
@@ -34,8 +31,8 @@ pub(super) async fn propose(call: &mut Call<'_>) -> Result<Response, Problem> {
 
 /// `POST /api/query`.
 pub(super) async fn query(call: &mut Call<'_>) -> Result<Response, Problem> {
-    let options = call.query(QUERY)?.read_options();
-    let (question, media, _grant) = call.body(EITHER).await?;
+    let options = call.query()?.read_options();
+    let (question, media, _grant) = call.body().await?;
     let question = checked(question, media)?;
     let answer = call.node.query(question, options).await?;
     if let Some(refusal) = refusal(&answer, media) {

@@ -9,6 +9,8 @@ use hyper::header::HeaderValue;
 use tokio::time::Instant;
 
 use super::api::{Api, as_utf8};
+use super::route::{Route, Run};
+use super::routes::ROUTES;
 use super::store::{raw, read, render_set};
 use crate::client_protocol::calls::{CallHead, Step};
 use crate::client_protocol::percent::{self, Plus};
@@ -17,7 +19,6 @@ use crate::http::handler::CallAnswer;
 use crate::http::input::{self, Media};
 use crate::http::problem::{Code, Problem};
 use crate::http::reply::Body;
-use crate::http::routes::{Endpoint, position};
 use crate::node::{ClientId, Consistency, Item, Key, ReadOptions, Sequence, SessionStep, WriteOptions};
 
 const PATH: &str = "/api/raw/";
@@ -60,11 +61,11 @@ impl Quick {
         }
     }
 
-    fn endpoint(&self) -> Endpoint {
-        match self {
-            Quick::Get(..) => Endpoint::RawGet,
-            Quick::Set(..) => Endpoint::RawPut,
-        }
+    /// Returns the row of the request that the call stands for.
+    pub(super) fn route(&self) -> Option<&'static Route> {
+        let is_same =
+            |run| matches!((self, run), (Quick::Get(..), Run::RawGet) | (Quick::Set(..), Run::RawPut));
+        ROUTES.iter().find(|route| is_same(route.run))
     }
 }
 
@@ -87,15 +88,16 @@ fn session_step(step: &Step<'_>) -> Option<SessionStep> {
 pub(super) fn answer<'a>(
     api: &'a Api,
     mut call: Quick,
+    route: &'static Route,
     authorization: Option<&'a HeaderValue>,
 ) -> impl Future<Output = CallAnswer> + Send + use<'a> {
-    let (began, endpoint) = (Instant::now(), call.endpoint());
+    let began = Instant::now();
     async move {
-        let answer = match try_answer(api, &mut call, endpoint, authorization).await {
+        let answer = match try_answer(api, &mut call, route, authorization).await {
             Ok(answer) => answer,
             Err(problem) => api.connections.bounds().counted(&problem).response().into(),
         };
-        api.count(position(endpoint), answer.status, began.elapsed());
+        api.count(Some(route), answer.status, began.elapsed());
         answer
     }
 }
@@ -103,10 +105,10 @@ pub(super) fn answer<'a>(
 async fn try_answer(
     api: &Api,
     call: &mut Quick,
-    endpoint: Endpoint,
+    route: &Route,
     authorization: Option<&HeaderValue>,
 ) -> Result<CallAnswer, Problem> {
-    let node = api.admit(authorization, endpoint).await?;
+    let node = api.admit(authorization, route.need).await?;
     match call {
         Quick::Get(key, options) => {
             let item = read(api, &node, key.clone(), *options).await?;

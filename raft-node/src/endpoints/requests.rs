@@ -11,8 +11,9 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 
+use super::route::Route;
+use super::routes::ROUTES;
 use crate::figures::{Seen, Timings};
-use crate::http::routes::ROUTES;
 
 const CLASSES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
 /// The codes of a class that are counted one by one. No higher one is in use.
@@ -38,9 +39,9 @@ struct RouteLabels {
     route: &'static str,
 }
 
-/// Returns the method and path of a route. `route` is a position in [`ROUTES`].
-pub(super) fn named(route: Option<usize>) -> (&'static str, &'static str) {
-    route.and_then(|route| ROUTES.get(route)).map_or(("other", "other"), |route| (route.method, route.path))
+/// Returns the method and path of a route.
+pub(super) fn named(route: Option<&Route>) -> (&'static str, &'static str) {
+    route.map_or(("other", "other"), |route| (route.method, route.path))
 }
 
 /// The requests of one route.
@@ -60,11 +61,11 @@ impl Requests {
         Requests((0..=ROUTES.len()).map(|_| Row::default()).collect())
     }
 
-    /// Counts a request. `route` is a position in [`ROUTES`].
-    pub(super) fn count(&self, route: Option<usize>, status: StatusCode, took: Duration) {
+    /// Counts a request.
+    pub(super) fn count(&self, route: Option<&Route>, status: StatusCode, took: Duration) {
         let status = usize::from(status.as_u16());
         let class = (status / 100).clamp(1, CLASSES.len()) - 1;
-        if let Some(row) = self.0.get(route.unwrap_or(ROUTES.len())) {
+        if let Some(row) = self.0.get(route.map_or(ROUTES.len(), |route| route.position)) {
             row.codes[class][(status % 100).min(CODES - 1)].fetch_add(1, Ordering::Relaxed);
             row.times.add(took);
         }
@@ -75,7 +76,7 @@ impl Requests {
         let codes = Family::<CodeLabels, Counter>::default();
         let mut times = Vec::new();
         for (at, row) in self.0.iter().enumerate() {
-            let (method, route) = named(Some(at));
+            let (method, route) = named(ROUTES.get(at));
             for (class, row) in row.codes.iter().enumerate() {
                 let mut total = 0;
                 for (last, count) in row.iter().enumerate() {

@@ -1,72 +1,113 @@
 //! RequestVote and AppendEntries as JSON, with the fields of the paper (Figure 2).
 
-use std::borrow::Cow;
-
 use bytes::Bytes;
 use raft_core::entry::{Command, Entry, Payload};
 use raft_core::kv;
 use raft_core::message::{AppendEntries, RequestVote, Round};
 use raft_core::types::{LogIndex, NodeId, Term};
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
+use utoipa::ToSchema;
 
+use super::administration::node_id;
+use super::api::Call;
+use super::asked::document;
+use super::openapi::schemas::LogOperation;
 use crate::http::input;
-use crate::http::json::{maybe_whole, parse, whole};
-use crate::http::problem::{Code, Problem};
+use crate::http::json::{Whole, parse};
+use crate::http::problem::Problem;
+use crate::http::reply::{self, Response};
 
 /// The highest index or term that is accepted. No log gets this long, and the sum of two cannot overflow.
 const MAX_INDEX: u64 = 1 << 62;
 
-#[derive(Deserialize)]
+/// RequestVote (Raft paper, Figure 2).
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct VoteBody<'a> {
-    #[serde(deserialize_with = "whole")]
-    term: u64,
-    #[serde(borrow)]
-    candidate_id: Cow<'a, str>,
-    #[serde(deserialize_with = "whole")]
-    last_log_index: u64,
-    #[serde(deserialize_with = "whole")]
-    last_log_term: u64,
+pub(super) struct VoteRequest {
+    #[schema(value_type = u64, maximum = 4611686018427387904_u64)]
+    term: Whole<u64>,
+    #[schema(pattern = "^[A-Za-z0-9_.-]{1,64}$")]
+    candidate_id: String,
+    #[schema(value_type = u64, maximum = 4611686018427387904_u64)]
+    last_log_index: Whole<u64>,
+    #[schema(value_type = u64, maximum = 4611686018427387904_u64)]
+    last_log_term: Whole<u64>,
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct AppendBody<'a> {
-    #[serde(deserialize_with = "whole")]
+/// Its answer.
+#[derive(Serialize, ToSchema)]
+pub(super) struct VoteAnswer {
     term: u64,
+    vote_granted: bool,
+}
+
+/// AppendEntries (Raft paper, Figure 2).
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AppendEntriesRequest<'a> {
+    #[schema(value_type = u64, maximum = 4611686018427387904_u64)]
+    term: Whole<u64>,
+    #[schema(pattern = "^[A-Za-z0-9_.-]{1,64}$")]
+    leader_id: String,
+    #[schema(value_type = u64, maximum = 4611686018427387904_u64)]
+    prev_log_index: Whole<u64>,
+    #[schema(value_type = u64, maximum = 4611686018427387904_u64)]
+    prev_log_term: Whole<u64>,
+    /// Contiguous, from `prev_log_index` on; empty for a heartbeat.
     #[serde(borrow)]
-    leader_id: Cow<'a, str>,
-    #[serde(deserialize_with = "whole")]
-    prev_log_index: u64,
-    #[serde(deserialize_with = "whole")]
-    prev_log_term: u64,
-    #[serde(borrow)]
+    #[schema(value_type = Vec<LogEntry<'_>>)]
     entries: Vec<&'a RawValue>,
-    #[serde(deserialize_with = "whole")]
-    leader_commit: u64,
+    #[schema(value_type = u64, maximum = 4611686018427387904_u64)]
+    leader_commit: Whole<u64>,
 }
 
-#[derive(Deserialize)]
+/// One entry of the log.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct EntryBody<'a> {
-    #[serde(deserialize_with = "whole")]
-    term: u64,
-    #[serde(default, deserialize_with = "maybe_whole")]
-    index: Option<u64>,
+struct LogEntry<'a> {
+    #[schema(value_type = u64, maximum = 4611686018427387904_u64)]
+    term: Whole<u64>,
+    /// Optional; must match the entry's position.
+    #[schema(value_type = Option<u64>, maximum = 4611686018427387904_u64)]
+    index: Option<Whole<u64>>,
+    /// Null for a leader's no-op.
     #[serde(borrow, deserialize_with = "present")]
+    #[schema(value_type = Option<LogCommand<'_>>, required)]
     command: Option<&'a RawValue>,
 }
 
-#[derive(Deserialize)]
+/// What an entry does.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct CommandBody<'a> {
-    #[serde(borrow)]
-    op: Cow<'a, str>,
-    #[serde(borrow)]
-    key: Cow<'a, str>,
+struct LogCommand<'a> {
+    #[schema(value_type = LogOperation)]
+    op: String,
+    #[schema(min_length = 1, max_length = 4096)]
+    key: String,
+    /// Only with `set`.
     #[serde(borrow, default, deserialize_with = "present")]
+    #[schema(value_type = Option<Value>)]
     value: Option<&'a RawValue>,
+}
+
+/// `POST /api/vote`.
+pub(super) async fn vote(call: &mut Call<'_>) -> Result<Response, Problem> {
+    call.query()?;
+    let (body, _, _grant) = call.body().await?;
+    let (from, request) = parse_vote(&body)?;
+    call.check_member(&from)?;
+    let reply = call.node.request_vote(from, request).await?;
+    Ok(reply::json(document(&VoteAnswer { term: reply.term.0, vote_granted: reply.refusal.is_none() })?))
+}
+
+/// `POST /api/append_entries`.
+pub(super) async fn append_entries(call: &mut Call<'_>) -> Result<Response, Problem> {
+    call.query()?;
+    let (body, _, _grant) = call.body().await?;
+    let (from, request) = parse_append(&body, call.api.max_value)?;
+    call.check_member(&from)?;
+    Ok(reply::json(document(&call.node.append_entries(from, request).await?)?))
 }
 
 /// Distinguishes a null field from a missing one.
@@ -79,11 +120,11 @@ fn present<'a, D: Deserializer<'a>>(from: D) -> Result<Option<&'a RawValue>, D::
 /// # Errors
 /// 400, naming the field.
 pub(crate) fn parse_vote(body: &Bytes) -> Result<(NodeId, RequestVote), Problem> {
-    let vote: VoteBody<'_> = parse(body)?;
+    let vote: VoteRequest = parse(body)?;
     let request = RequestVote {
         // The node checks the term, after it has checked that the candidate is a member. So others always get
         // the error that they are not members.
-        term: Term(vote.term),
+        term: Term(vote.term.0),
         last_log_index: index("last_log_index", vote.last_log_index)?,
         last_log_term: term("last_log_term", vote.last_log_term)?,
         pre_vote: false,
@@ -97,7 +138,7 @@ pub(crate) fn parse_vote(body: &Bytes) -> Result<(NodeId, RequestVote), Problem>
 /// # Errors
 /// 400, naming the field; 413 for a key or value over its limit.
 pub(crate) fn parse_append(body: &Bytes, max_value: usize) -> Result<(NodeId, AppendEntries), Problem> {
-    let append: AppendBody<'_> = parse(body)?;
+    let append: AppendEntriesRequest<'_> = parse(body)?;
     let prev_log_index = index("prev_log_index", append.prev_log_index)?;
     let mut entries = Vec::with_capacity(append.entries.len());
     let mut at = prev_log_index;
@@ -107,7 +148,7 @@ pub(crate) fn parse_append(body: &Bytes, max_value: usize) -> Result<(NodeId, Ap
         entries.push(entry.map_err(|problem| within(problem, position))?);
     }
     let request = AppendEntries {
-        term: Term(append.term),
+        term: Term(append.term.0),
         prev_log_index,
         prev_log_term: term("prev_log_term", append.prev_log_term)?,
         entries,
@@ -122,8 +163,8 @@ fn within(problem: Problem, position: usize) -> Problem {
 }
 
 fn parse_entry(body: &Bytes, text: &RawValue, at: LogIndex, max_value: usize) -> Result<Entry, Problem> {
-    let entry: EntryBody<'_> = parse(text.get().as_bytes())?;
-    if let Some(given) = entry.index.filter(|given| *given != at.0) {
+    let entry: LogEntry<'_> = parse(text.get().as_bytes())?;
+    if let Some(Whole(given)) = entry.index.filter(|given| given.0 != at.0) {
         return Err(Problem::bad_request(format!(
             "field `index` is {given}: after prev_log_index it must be {at}"
         )));
@@ -140,7 +181,7 @@ fn parse_entry(body: &Bytes, text: &RawValue, at: LogIndex, max_value: usize) ->
 }
 
 fn parse_command(body: &Bytes, text: &RawValue, max_value: usize) -> Result<kv::Command, Problem> {
-    let command: CommandBody<'_> = parse(text.get().as_bytes())?;
+    let command: LogCommand<'_> = parse(text.get().as_bytes())?;
     let key = input::key(&command.key)?;
     match (&*command.op, command.value) {
         ("set", Some(text)) => Ok(kv::Command::Set { key, value: input::value_in(body, text, max_value)? }),
@@ -151,7 +192,7 @@ fn parse_command(body: &Bytes, text: &RawValue, max_value: usize) -> Result<kv::
     }
 }
 
-fn term(field: &str, given: u64) -> Result<Term, Problem> {
+fn term(field: &str, Whole(given): Whole<u64>) -> Result<Term, Problem> {
     if given > Term::MAX.0 {
         return Err(Problem::bad_request(format!(
             "field `{field}` is {given}: no cluster reaches that term"
@@ -160,20 +201,17 @@ fn term(field: &str, given: u64) -> Result<Term, Problem> {
     Ok(Term(given))
 }
 
-fn index(field: &str, given: u64) -> Result<LogIndex, Problem> {
+fn index(field: &str, Whole(given): Whole<u64>) -> Result<LogIndex, Problem> {
     if given > MAX_INDEX {
         return Err(Problem::bad_request(format!("field `{field}` is {given}: no log is that long")));
     }
     Ok(LogIndex(given))
 }
 
-fn node_id(field: &str, given: &str) -> Result<NodeId, Problem> {
-    NodeId::new(given).map_err(|error| Problem::new(Code::BadRequest, format!("field `{field}`: {error}")))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::http::problem::Code;
 
     fn append(entries: &str) -> Result<(NodeId, AppendEntries), Problem> {
         let body = format!(

@@ -12,7 +12,7 @@ use crate::http::budget::{LISTING, SMALL};
 use crate::http::input::{self, Media};
 use crate::http::json::push_number;
 use crate::http::problem::{Code, Problem};
-use crate::http::query::{LIST, Query, RAW_WRITE, READ, WRITE};
+use crate::http::query::Query;
 use crate::http::reply::{self, Body, Response};
 use crate::http::rows::push_written;
 use crate::node::{
@@ -33,8 +33,8 @@ pub(super) fn write_options(call: &Call<'_>, query: &Query) -> Result<WriteOptio
 
 /// `POST /api/set`.
 pub(super) async fn set(call: &mut Call<'_>) -> Result<Response, Problem> {
-    let options = write_options(call, &call.query(WRITE)?)?;
-    let (body, _, _grant) = call.body(&[Media::Json]).await?;
+    let options = write_options(call, &call.query()?)?;
+    let (body, _, _grant) = call.body().await?;
     let (key, value) = match input::parse_set(&body, call.api.max_value) {
         parsed if needs_transaction(call, parsed.is_err(), &body, Write::Set) => {
             return Box::pin(write(call, &body, Write::Set, options)).await;
@@ -48,12 +48,12 @@ pub(super) async fn set(call: &mut Call<'_>) -> Result<Response, Problem> {
 /// `PUT /api/raw/{key}` and `PUT /api/raw?key=`.
 pub(super) async fn raw_put(call: &mut Call<'_>) -> Result<Response, Problem> {
     let (key, options) = {
-        let query = call.query(RAW_WRITE)?;
+        let query = call.query()?;
         let options = write_options(call, &query)?;
         (call.key(&query)?, options)
     };
     input::has_value(call.headers())?;
-    let (body, media, _grant) = call.body(&[Media::OctetStream, Media::Json]).await?;
+    let (body, media, _grant) = call.body().await?;
     let value = input::parse_raw(body, media, call.api.max_value)?;
     if input::has_conditions(call.headers()) {
         let keys = Keys::One(Bytes::copy_from_slice(key.as_str().as_bytes()));
@@ -67,8 +67,8 @@ pub(super) async fn raw_put(call: &mut Call<'_>) -> Result<Response, Problem> {
 
 /// `POST /api/delete`.
 pub(super) async fn delete(call: &mut Call<'_>) -> Result<Response, Problem> {
-    let options = write_options(call, &call.query(WRITE)?)?;
-    let (body, _, _grant) = call.body(&[Media::Json]).await?;
+    let options = write_options(call, &call.query()?)?;
+    let (body, _, _grant) = call.body().await?;
     let key = match input::parse_delete(&body) {
         parsed if needs_transaction(call, parsed.is_err(), &body, Write::Delete) => {
             return Box::pin(write(call, &body, Write::Delete, options)).await;
@@ -81,8 +81,8 @@ pub(super) async fn delete(call: &mut Call<'_>) -> Result<Response, Problem> {
 
 /// `POST /api/increment`.
 pub(super) async fn increment(call: &mut Call<'_>) -> Result<Response, Problem> {
-    let options = write_options(call, &call.query(WRITE)?)?;
-    let (body, _, _grant) = call.body(&[Media::Json]).await?;
+    let options = write_options(call, &call.query()?)?;
+    let (body, _, _grant) = call.body().await?;
     Box::pin(write(call, &body, Write::Increment, options)).await
 }
 
@@ -114,8 +114,8 @@ pub(super) fn answer(call: &Call<'_>, document: Vec<u8>) -> Result<Response, Pro
 
 /// `POST /api/session`.
 pub(super) async fn session(call: &mut Call<'_>) -> Result<Response, Problem> {
-    let timeout = call.query(WRITE)?.timeout;
-    let (body, _, _grant) = call.body(&[Media::Json]).await?;
+    let timeout = call.query()?.timeout;
+    let (body, _, _grant) = call.body().await?;
     let client = input::parse_session(&body)?;
     call.node.open_session(client, timeout).await?;
     Ok(reply::json(&b"{\"success\":true}"[..]))
@@ -123,7 +123,7 @@ pub(super) async fn session(call: &mut Call<'_>) -> Result<Response, Problem> {
 
 /// Returns which key a read is for, and its options.
 fn asked(call: &Call<'_>) -> Result<(Key, ReadOptions), Problem> {
-    let query = call.query(READ)?;
+    let query = call.query()?;
     Ok((call.key(&query)?, query.read_options()))
 }
 
@@ -199,7 +199,7 @@ fn not_modified(revision: u64) -> Response {
 
 /// `GET /api/state_machine`.
 pub(super) async fn state_machine(call: &Call<'_>) -> Result<Response, Problem> {
-    let query = call.query(LIST)?;
+    let query = call.query()?;
     let mut grant = call.api.answers.wait(LISTING).await?;
     let options = query.read_options();
     let Query { prefix, after, limit, values, bytes_as, .. } = query;

@@ -2,103 +2,99 @@
 
 use std::borrow::Cow;
 
-use bytes::Bytes;
 use raft_core::access::TokenRole;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
-use super::api::Call;
-use super::calls::render;
+use super::asked::{Answer, Asked, document, in_path};
+use super::openapi::schemas;
 use crate::access::name_of;
-use crate::client_protocol::percent::{self, Plus};
-use crate::http::input::Media;
-use crate::http::json::parse;
-use crate::http::problem::Problem;
-use crate::http::query::WRITE;
-use crate::http::reply::Response;
-use crate::node::{NewToken, WriteOptions};
+use crate::error::RequestError;
+use crate::node;
 
-#[derive(Deserialize)]
+/// The token to create.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct TokenBody<'a> {
-    #[serde(borrow)]
-    name: Cow<'a, str>,
-    #[serde(borrow)]
-    role: Cow<'a, str>,
+pub(super) struct NewToken {
+    #[schema(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9_.-]+$")]
+    name: String,
+    #[schema(value_type = schemas::TokenRole)]
+    role: String,
+    /// The owner may only use keys that begin with one of these. Empty or missing for all keys.
     #[serde(default)]
     prefixes: Vec<String>,
 }
 
-#[derive(Serialize)]
-struct Created<'a> {
-    name: &'a str,
-    token: &'a str,
-    role: &'a str,
-    prefixes: &'a [String],
+/// The token that was created.
+#[derive(Serialize, ToSchema)]
+pub(super) struct CreatedToken {
+    name: String,
+    /// What its owner sends as `Authorization: Bearer TOKEN`.
+    token: String,
+    #[schema(value_type = schemas::TokenRole)]
+    role: String,
+    prefixes: Vec<String>,
+    /// The log index at which it was created.
     revision: u64,
 }
 
-#[derive(Serialize)]
-struct Known<'a> {
+/// An access token.
+#[derive(Serialize, ToSchema)]
+struct KnownToken<'a> {
     name: &'a str,
+    #[schema(value_type = schemas::TokenRole)]
     role: &'a str,
     prefixes: Vec<Cow<'a, str>>,
     revision: u64,
 }
 
-#[derive(Serialize)]
-struct All<'a> {
+/// All access tokens.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Tokens<'a> {
+    /// Whether callers need a token.
     required: bool,
-    tokens: Vec<Known<'a>>,
+    tokens: Vec<KnownToken<'a>>,
 }
 
-#[derive(Serialize)]
-struct Revoked {
+/// The token has no effect any more.
+#[derive(Serialize, ToSchema)]
+pub(super) struct RevokedToken {
+    /// Whether there was one of this name.
     revoked: bool,
+    /// The log index from which on it has no effect.
     revision: u64,
 }
 
 /// `GET /api/tokens`.
-pub(super) async fn tokens(call: &Call<'_>) -> Result<Response, Problem> {
-    call.query(&[])?;
-    let tokens = call.node.tokens().await?;
-    let managed = tokens.iter().filter(|(_, _, token)| call.node.manages(token));
-    let known = managed.map(|(name, id, token)| Known {
+pub(super) async fn tokens(asked: Asked<'_>) -> Answer {
+    let tokens = asked.node.tokens().await?;
+    let managed = tokens.iter().filter(|(_, _, token)| asked.node.manages(token));
+    let known = managed.map(|(name, id, token)| KnownToken {
         name,
         role: name_of(token.role),
         prefixes: token.prefixes.iter().map(|prefix| String::from_utf8_lossy(prefix)).collect(),
         revision: id.0.0,
     });
-    render(&All { required: call.node.gate().needs_token(), tokens: known.collect() })
+    document(&Tokens { required: asked.node.gate().needs_token(), tokens: known.collect() })
 }
 
 /// `POST /api/tokens`.
-pub(super) async fn add(call: &mut Call<'_>) -> Result<Response, Problem> {
-    let timeout = call.query(WRITE)?.timeout;
-    let (body, _, _grant) = call.body(&[Media::Json]).await?;
-    let token = read(&body)?;
-    let (name, role, prefixes) = (token.name.clone(), name_of(token.role), token.prefixes.clone());
-    let created = call.node.add_token(token, WriteOptions { timeout, session: None }).await?;
-    let (token, revision) = (&*created.text, created.revision.0);
-    render(&Created { name: &name, token, role, prefixes: &prefixes, revision })
+pub(super) async fn add(asked: Asked<'_>) -> Answer {
+    let NewToken { name, role, prefixes } = asked.parse()?;
+    let token = node::NewToken { name: name.clone(), role: role_named(&role)?, prefixes: prefixes.clone() };
+    let created = asked.node.add_token(token, asked.write_options()).await?;
+    document(&CreatedToken { name, token: created.text, role, prefixes, revision: created.revision.0 })
 }
 
-fn read(body: &Bytes) -> Result<NewToken, Problem> {
-    let TokenBody { name, role, prefixes } = parse(body)?;
+fn role_named(name: &str) -> Result<TokenRole, RequestError> {
     let known = [TokenRole::Read, TokenRole::Write, TokenRole::Admin, TokenRole::Backup];
-    let role = known.into_iter().find(|known| name_of(*known) == role).ok_or_else(|| {
-        Problem::bad_request(format!(
-            "field `role`: {role:?} is not \"read\", \"write\", \"admin\" or \"backup\""
-        ))
-    })?;
-    Ok(NewToken { name: name.into_owned(), role, prefixes })
+    let unknown = || format!(r#"field `role`: {name:?} is not "read", "write", "admin" or "backup""#);
+    known.into_iter().find(|known| name_of(*known) == name).ok_or_else(|| RequestError::Invalid(unknown()))
 }
 
 /// `DELETE /api/tokens/{name}`.
-pub(super) async fn revoke(call: &Call<'_>) -> Result<Response, Problem> {
-    let timeout = call.query(WRITE)?.timeout;
-    let name = percent::decode(call.in_path(), Plus::Literal)
-        .map_err(|error| Problem::bad_request(format!("the name in the path {error}")))?;
-    let options = WriteOptions { timeout, session: None };
-    let (revoked, revision) = call.node.revoke_token(name.into_owned(), options).await?;
-    render(&Revoked { revoked, revision: revision.0 })
+pub(super) async fn revoke(asked: Asked<'_>) -> Answer {
+    let name = in_path("name", asked.named)?.into_owned();
+    let (revoked, revision) = asked.node.revoke_token(name, asked.write_options()).await?;
+    document(&RevokedToken { revoked, revision: revision.0 })
 }

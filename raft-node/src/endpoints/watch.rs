@@ -13,7 +13,6 @@ use crate::client_protocol::LAST_EVENT_ID;
 use crate::error::RequestError;
 use crate::http::json::push_number;
 use crate::http::problem::Problem;
-use crate::http::query::WATCH;
 use crate::http::reply::{self, Response, Rest};
 use crate::node::{WatchRequest, Watcher};
 use crate::store_json::{push_changes, selected};
@@ -33,7 +32,7 @@ struct Stream {
 
 /// `GET /api/watch`.
 pub(super) async fn watch(call: &Call<'_>) -> Result<Response, Problem> {
-    let query = call.query(WATCH)?;
+    let query = call.query()?;
     // A browser that connects again repeats the query, and adds the header.
     let last_event = last_event(call.headers())?;
     let since = last_event.or(query.since);

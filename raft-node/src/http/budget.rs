@@ -98,6 +98,16 @@ impl Budget {
         }
     }
 
+    /// Reserves memory for an answer of this size. If the request has waited for memory, adjusts that.
+    ///
+    /// # Errors
+    /// 429 if others hold too much.
+    pub(crate) fn fit(&self, waited_for: Option<Grant>, bytes: usize) -> Result<Option<Grant>, Problem> {
+        let Some(mut grant) = waited_for else { return self.take(bytes) };
+        grant.resize(bytes)?;
+        Ok(Some(grant))
+    }
+
     fn grant(&self, permit: OwnedSemaphorePermit) -> Grant {
         Grant { permit, refused: Arc::clone(&self.refused) }
     }

@@ -11,6 +11,7 @@ use hyper::header::{
 use raft_core::kv::{Comparison, Condition, Keys, Operand};
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use utoipa::ToSchema;
 
 use super::json::{any_value, parse};
 use super::problem::{Code, ENCODED, Problem};
@@ -34,9 +35,12 @@ struct DeleteBody<'a> {
     key: Cow<'a, str>,
 }
 
-#[derive(Deserialize)]
+/// Opens a session.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct SessionBody<'a> {
+pub(crate) struct SessionRequest<'a> {
+    /// A name that no other client uses: 1 to 128 printable ASCII characters.
+    #[schema(min_length = 1, max_length = 128, pattern = "^[ -~]+$")]
     #[serde(borrow)]
     client: Cow<'a, str>,
 }
@@ -68,7 +72,7 @@ pub(crate) fn parse_delete(body: &Bytes) -> Result<Key, Problem> {
 
 /// Reads the body of `POST /api/session`.
 pub(crate) fn parse_session(body: &Bytes) -> Result<ClientId, Problem> {
-    let client = parse::<SessionBody<'_>>(body)?.client;
+    let client = parse::<SessionRequest<'_>>(body)?.client;
     ClientId::new(client.as_bytes())
         .map_err(|_| Problem::bad_request("field `client` must be 1 to 128 printable ASCII characters"))
 }
@@ -166,7 +170,7 @@ pub(crate) enum Media {
 
 impl Media {
     /// Returns the name for headers.
-    pub(crate) fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Media::Json => "application/json",
             Media::OctetStream => "application/octet-stream",
@@ -181,7 +185,10 @@ impl Media {
 ///
 /// # Errors
 /// 415, naming the accepted types, or if the body is compressed. 400 if it is a part of something.
-pub(crate) fn media(headers: &HeaderMap, accepted: &[Media]) -> Result<Media, Problem> {
+pub(crate) fn media(
+    headers: &HeaderMap,
+    accepted: impl Iterator<Item = &'static str> + Clone,
+) -> Result<Media, Problem> {
     plain_body(headers)?;
     let given = headers.get(CONTENT_TYPE).map_or(Ok(""), |value| value.to_str()).unwrap_or("?");
     let mut parts = given.split(';').map(str::trim);
@@ -199,15 +206,14 @@ pub(crate) fn media(headers: &HeaderMap, accepted: &[Media]) -> Result<Media, Pr
         _ => true,
     });
     match media {
-        Some(media) if utf8 && accepted.contains(&media) => Ok(media),
-        _ => Err(refuse_media(given, accepted)),
+        Some(media) if utf8 && accepted.clone().any(|name| name == media.name()) => Ok(media),
+        _ => Err(refuse_media(given, &accepted.collect::<Vec<_>>())),
     }
 }
 
-fn refuse_media(given: &str, accepted: &[Media]) -> Problem {
-    let names: Vec<_> = accepted.iter().map(|media| media.name()).collect();
+fn refuse_media(given: &str, accepted: &[&str]) -> Problem {
     let given = if given.is_empty() { "missing".to_owned() } else { format!("{given:?}") };
-    let wanted = names.join(" or ");
+    let wanted = accepted.join(" or ");
     let detail = format!("the Content-Type is {given}: send {wanted} (UTF-8, with a Content-Type header)");
     Problem::new(Code::UnsupportedMediaType, detail)
 }
@@ -401,7 +407,7 @@ mod tests {
             if let Some(given) = given {
                 headers.insert(CONTENT_TYPE, HeaderValue::from_static(given));
             }
-            media(&headers, accepted)
+            media(&headers, accepted.iter().map(|media| media.name()))
         };
         for good in [
             "application/json",

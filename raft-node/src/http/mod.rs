@@ -5,7 +5,7 @@
 //! | `server`, `connections`, `slices` | accept connections, limit their number, give each its turn |
 //! | `short`, `handler` | serve plain requests, leave the others to hyper, and call the handlers |
 //! | `bounds`, `deadlines`, `budget` | limit each request, how slow a client may be, and the memory of all |
-//! | `routes`, `origins` | find the endpoint; decide which web pages may use it |
+//! | `origins` | decides which web pages may use an endpoint |
 //! | `body`, `query`, `input`, `json` | read the request |
 //! | `reply`, `rows` | write answers, and long lists in parts |
 //! | `problem`, `refusal` | write errors, and those of requests that hyper would answer itself |
@@ -23,7 +23,6 @@ pub(crate) mod problem;
 pub(crate) mod query;
 mod refusal;
 pub(crate) mod reply;
-pub(crate) mod routes;
 pub(crate) mod rows;
 pub(crate) mod server;
 mod short;

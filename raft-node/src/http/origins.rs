@@ -27,7 +27,6 @@ use tokio::sync::watch::Receiver;
 
 use super::problem::{Code, Problem};
 use super::reply::{Body, Response};
-use super::routes::{Endpoint, Routes};
 use crate::config::{AllowedOrigins, Config, TlsMode, is_loopback, parse_host, split_address};
 use crate::node::Members;
 
@@ -101,15 +100,18 @@ impl Origins {
     }
 
     /// Answers a browser that asks whether a page may send a request. Returns `None` if the request is
-    /// something else, or if the page may not.
-    pub(crate) fn preflight(&self, parts: &Parts, routes: &Routes) -> Option<Response> {
+    /// something else, or if the page may not. `pages` tells which pages may use a method of the path.
+    pub(crate) fn preflight(
+        &self,
+        parts: &Parts,
+        pages: impl Fn(&Method) -> Option<Pages>,
+    ) -> Option<Response> {
         if parts.method != Method::OPTIONS {
             return None;
         }
         let headers = &parts.headers;
         let method = Method::from_bytes(headers.get(ACCESS_CONTROL_REQUEST_METHOD)?.as_bytes()).ok()?;
-        let found = routes.find(&method, parts.uri.path()).ok()?;
-        let origin = self.permitted(Some(found.endpoint), headers)?;
+        let origin = self.permitted(pages(&method)?, headers)?;
         let mut response = Response::new(Body::default());
         *response.status_mut() = StatusCode::NO_CONTENT;
         let answer = response.headers_mut();
@@ -123,8 +125,8 @@ impl Origins {
     }
 
     /// Adds the headers that allow a page to read the answer, if it may use the endpoint.
-    pub(crate) fn let_read(&self, endpoint: Option<Endpoint>, headers: &HeaderMap, response: &mut Response) {
-        if let Some(origin) = self.permitted(endpoint, headers) {
+    pub(crate) fn let_read(&self, pages: Pages, headers: &HeaderMap, response: &mut Response) {
+        if let Some(origin) = self.permitted(pages, headers) {
             let answer = response.headers_mut();
             answer.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
             answer.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(READ));
@@ -133,10 +135,10 @@ impl Origins {
     }
 
     /// Returns the request's origin if pages from there may use the endpoint.
-    fn permitted(&self, endpoint: Option<Endpoint>, headers: &HeaderMap) -> Option<HeaderValue> {
+    fn permitted(&self, pages: Pages, headers: &HeaderMap) -> Option<HeaderValue> {
         let origin = headers.get(ORIGIN)?;
         let text = origin.to_str().ok()?;
-        let may = match pages_for(endpoint?) {
+        let may = match pages {
             Pages::Own => false,
             Pages::Members => self.is_members(text),
             Pages::Allowed => self.allowed.has(text),
@@ -184,9 +186,10 @@ impl Origins {
 }
 
 /// The pages that may use an endpoint.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Pages {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Pages {
     /// Only those of this server.
+    #[default]
     Own,
     /// Also the dashboards that other members serve.
     Members,
@@ -194,51 +197,6 @@ enum Pages {
     Allowed,
     /// All of these.
     Both,
-}
-
-fn pages_for(endpoint: Endpoint) -> Pages {
-    match endpoint {
-        Endpoint::Set
-        | Endpoint::Get
-        | Endpoint::Delete
-        | Endpoint::StateMachine
-        | Endpoint::RawGet
-        | Endpoint::Health
-        | Endpoint::Status
-        | Endpoint::Why => Pages::Both,
-        Endpoint::Members | Endpoint::DashboardEvents | Endpoint::DashboardContents => Pages::Members,
-        Endpoint::RawPut
-        | Endpoint::Increment
-        | Endpoint::Transact
-        | Endpoint::Keys
-        | Endpoint::Leases
-        | Endpoint::GrantLease
-        | Endpoint::Lease
-        | Endpoint::KeepLease
-        | Endpoint::RevokeLease
-        | Endpoint::Session
-        | Endpoint::Propose
-        | Endpoint::Query
-        | Endpoint::Watch
-        | Endpoint::Live
-        | Endpoint::Ready
-        | Endpoint::OpenApi => Pages::Allowed,
-        Endpoint::Vote
-        | Endpoint::AppendEntries
-        | Endpoint::Metrics
-        | Endpoint::Stream
-        | Endpoint::Root
-        | Endpoint::DashboardFile
-        | Endpoint::Recording
-        | Endpoint::Transfer
-        | Endpoint::ChangeMembers
-        | Endpoint::RemoveMember
-        | Endpoint::Snapshot
-        | Endpoint::Backup
-        | Endpoint::Tokens
-        | Endpoint::AddToken
-        | Endpoint::RevokeToken => Pages::Own,
-    }
 }
 
 /// Returns the origins of pages from an address. Loopback has several names.
@@ -304,7 +262,7 @@ mod tests {
             origins(peers("node_0=127.0.0.1:12000,node_1=127.0.0.1:12001,c=Db.Example:80,d=[fe80::1]:7"));
         let asks = |origin: &str| {
             let request = request("GET", "/", &[("origin", origin)]);
-            origins.permitted(Some(Endpoint::Status), request.headers()).is_some()
+            origins.permitted(Pages::Both, request.headers()).is_some()
         };
         for member in [
             "http://127.0.0.1:12000",
@@ -333,69 +291,61 @@ mod tests {
 
     #[test]
     fn a_preflight_is_answered_for_members_and_for_what_the_dashboard_needs() {
-        let (origins, routes) = (origins(|_| {}), Routes::new().unwrap());
-        let ask = |path, method, origin| {
-            let headers = [("origin", origin), ("access-control-request-method", method)];
-            origins.preflight(&request("OPTIONS", path, &headers).into_parts().0, &routes)
+        let origins = origins(|_| {});
+        let ask = |pages: Option<Pages>, origin| {
+            let headers = [("origin", origin), ("access-control-request-method", "POST")];
+            origins.preflight(&request("OPTIONS", "/api/set", &headers).into_parts().0, |_| pages)
         };
         let member = "http://localhost:12001";
-        let yes = ask("/api/set", "POST", member).expect("a member's page may set");
+        let yes = ask(Some(Pages::Both), member).expect("a member's page may set");
         assert_eq!(yes.status(), 204);
         assert_eq!(yes.headers()[ACCESS_CONTROL_ALLOW_ORIGIN], member);
         assert_eq!(yes.headers()[VARY], "origin");
         let allowed = yes.headers()[ACCESS_CONTROL_ALLOW_HEADERS].to_str().unwrap();
         assert!(allowed.starts_with("authorization, content-type, "), "{allowed}");
-        for (path, method, origin) in [
-            ("/api/set", "POST", "http://evil.example"),
-            ("/api/set", "POST", "http://localhost:8080"),
-            ("/api/set", "GET", member),
-            ("/api/vote", "POST", member),
-            ("/api/append_entries", "POST", member),
-            ("/api/session", "POST", member),
-            ("/api/raw/k", "PUT", member),
-            ("/api/raw", "PUT", member),
-            ("/raft/stream", "GET", member),
-            ("/nothing", "GET", member),
+        for (pages, origin) in [
+            (Some(Pages::Both), "http://evil.example"),
+            (Some(Pages::Both), "http://localhost:8080"),
+            (Some(Pages::Allowed), member),
+            (Some(Pages::Own), member),
+            (None, member),
         ] {
-            assert!(ask(path, method, origin).is_none(), "{method} {path} from {origin}");
+            assert!(ask(pages, origin).is_none(), "{pages:?} from {origin}");
         }
         let plain = request("OPTIONS", "/api/set", &[("origin", member)]);
-        assert!(origins.preflight(&plain.into_parts().0, &routes).is_none(), "no method was asked about");
+        let answer = origins.preflight(&plain.into_parts().0, |_| Some(Pages::Both));
+        assert!(answer.is_none(), "no method was asked about");
     }
 
     #[test]
     fn answers_say_who_may_read_them() {
         let origins = origins(|_| {});
-        let answer = |endpoint, origin| {
+        let answer = |pages, origin| {
             let mut response = Response::new(Body::default());
-            origins.let_read(
-                Some(endpoint),
-                request("GET", "/", &[("origin", origin)]).headers(),
-                &mut response,
-            );
+            origins.let_read(pages, request("GET", "/", &[("origin", origin)]).headers(), &mut response);
             response.headers().get(ACCESS_CONTROL_ALLOW_ORIGIN).cloned()
         };
         let member = "http://127.0.0.1:12002";
-        assert_eq!(answer(Endpoint::DashboardEvents, member).unwrap(), member);
-        assert_eq!(answer(Endpoint::Metrics, member), None);
-        assert_eq!(answer(Endpoint::DashboardEvents, "http://evil.example"), None);
+        assert_eq!(answer(Pages::Members, member).unwrap(), member);
+        assert_eq!(answer(Pages::Own, member), None);
+        assert_eq!(answer(Pages::Members, "http://evil.example"), None);
     }
 
     #[test]
     fn the_pages_of_the_setting_may_use_what_clients_use() {
         let allowing = |given: &str| origins(|config| config.allow_origin = given.parse().unwrap());
         let (some, all) = (allowing("http://localhost:5173,https://app.example"), allowing("*"));
-        let may = |origins: &Origins, endpoint, origin| {
+        let may = |origins: &Origins, pages, origin| {
             let request = request("GET", "/", &[("origin", origin)]);
-            origins.permitted(Some(endpoint), request.headers()).is_some_and(|found| found == origin)
+            origins.permitted(pages, request.headers()).is_some_and(|found| found == origin)
         };
-        for endpoint in [Endpoint::Set, Endpoint::RawPut, Endpoint::Transact, Endpoint::Watch] {
-            assert!(may(&some, endpoint, "http://localhost:5173"), "{endpoint:?}");
-            assert!(may(&all, endpoint, "null"), "{endpoint:?}");
-            assert!(!may(&some, endpoint, "http://localhost:5174"), "{endpoint:?}");
+        for pages in [Pages::Both, Pages::Allowed] {
+            assert!(may(&some, pages, "http://localhost:5173"), "{pages:?}");
+            assert!(may(&all, pages, "null"), "{pages:?}");
+            assert!(!may(&some, pages, "http://localhost:5174"), "{pages:?}");
         }
-        for endpoint in [Endpoint::Vote, Endpoint::Members, Endpoint::ChangeMembers, Endpoint::AddToken] {
-            assert!(!may(&all, endpoint, "https://app.example"), "{endpoint:?}");
+        for pages in [Pages::Own, Pages::Members] {
+            assert!(!may(&all, pages, "https://app.example"), "{pages:?}");
         }
         let named = |origins: &Origins, host| {
             origins.check_name(&request("GET", "/", &[("host", host)]).into_parts().0).is_ok()

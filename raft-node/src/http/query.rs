@@ -85,14 +85,6 @@ impl Param {
     }
 }
 
-/// The parameters of writes.
-pub(crate) const WRITE: &[Param] = &[Param::TimeoutMs];
-/// The parameters of raw writes.
-pub(crate) const RAW_WRITE: &[Param] = &[Param::Key, Param::TimeoutMs];
-/// The parameters of reads of one key.
-pub(crate) const READ: &[Param] = &[Param::Key, Param::Consistency, Param::TimeoutMs];
-/// The parameters of queries to a state machine of the user's own.
-pub(crate) const QUERY: &[Param] = &[Param::Consistency, Param::TimeoutMs];
 /// The parameters of listings.
 pub(crate) const LIST: &[Param] = &[
     Param::Prefix,
@@ -134,8 +126,6 @@ pub(crate) const WATCH: &[Param] = &[
 ];
 /// The parameters of a list of leases.
 pub(crate) const LEASES: &[Param] = &[Param::AfterLease, Param::Consistency, Param::TimeoutMs];
-/// The parameters of reads of a lease.
-pub(crate) const READ_LEASE: &[Param] = &[Param::Consistency, Param::TimeoutMs];
 
 /// All parameters, with defaults for those that are missing.
 #[derive(Clone, Debug, PartialEq, Eq)]

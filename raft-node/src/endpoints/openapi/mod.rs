@@ -2,11 +2,9 @@
 
 mod operations;
 mod rules;
-mod schemas;
-mod texts;
-mod tokens;
-mod transactions;
-mod watching;
+pub(super) mod schemas;
+pub(super) mod transactions;
+pub(super) mod watching;
 
 use std::sync::OnceLock;
 
@@ -15,92 +13,30 @@ use utoipa::OpenApi;
 use utoipa::openapi::path::{HttpMethod, PathItem, PathsBuilder};
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
 
-use crate::http::routes::ROUTES;
-use crate::node;
+use super::routes::ROUTES;
+use crate::http::problem::Problem;
+use crate::http::reply::{self, Response};
 
 /// How the document calls access tokens.
 const TOKEN: &str = "token";
 
 #[derive(OpenApi)]
-#[openapi(
-    info(
-        title = "Raft node",
-        description = "A key-value store replicated by Raft. Any node accepts any request: a follower \
+#[openapi(info(
+    title = "Raft node",
+    description = "A key-value store replicated by Raft. Any node accepts any request: a follower \
             forwards writes and linearizable reads to the leader. Errors are `application/problem+json`. On \
             every path, a malformed request is answered with 400 `bad_request`, a URL or head that is too \
             long with 414 or 431, and a method that the path does not have with 405 `method_not_allowed`."
-    ),
-    components(schemas(
-        schemas::SetRequest,
-        schemas::SetAnswer,
-        schemas::DeleteRequest,
-        schemas::DeleteAnswer,
-        schemas::GetAnswer,
-        schemas::Page,
-        transactions::Test,
-        transactions::Condition,
-        transactions::Transaction,
-        transactions::Operation,
-        transactions::SetOperation,
-        transactions::DeleteOperation,
-        transactions::GetOperation,
-        transactions::IncrementOperation,
-        transactions::TransactionAnswer,
-        transactions::IncrementRequest,
-        transactions::IncrementAnswer,
-        transactions::Keys,
-        transactions::Row,
-        transactions::LeaseRequest,
-        transactions::LeaseAnswer,
-        transactions::RevokeAnswer,
-        transactions::Lease,
-        transactions::Leases,
-        schemas::SessionRequest,
-        schemas::SessionAnswer,
-        schemas::ProposeAnswer,
-        schemas::QueryAnswer,
-        schemas::TransferRequest,
-        schemas::TransferAnswer,
-        tokens::TokenRole,
-        tokens::NewToken,
-        tokens::CreatedToken,
-        tokens::KnownToken,
-        tokens::Tokens,
-        tokens::RevokedToken,
-        schemas::SnapshotRequest,
-        schemas::SnapshotAnswer,
-        node::Members,
-        schemas::MemberRequest,
-        schemas::MemberAnswer,
-        schemas::Health,
-        schemas::Live,
-        schemas::Role,
-        node::Status,
-        node::MemberStatus,
-        node::PeerStatus,
-        node::Explanation,
-        node::Reason,
-        schemas::VoteRequest,
-        schemas::VoteAnswer,
-        schemas::AppendEntriesRequest,
-        schemas::LogEntry,
-        schemas::LogCommand,
-        schemas::LogOperation,
-        node::AppendOutcome,
-        schemas::Problem,
-        watching::WatchEvent,
-        watching::WatchChange,
-        schemas::DashboardContents,
-        schemas::DashboardEvent,
-        schemas::DashboardItem,
-        schemas::DashboardMember,
-        schemas::DashboardReach,
-    ))
-)]
-struct Components;
+))]
+struct Head;
+
+/// `GET /openapi.json`.
+pub(super) async fn answer() -> Result<Response, Problem> {
+    Ok(reply::json(document()))
+}
 
 /// Returns the document. It never changes, so it is created only once.
-pub(super) fn document() -> Bytes {
+fn document() -> Bytes {
     static DOCUMENT: OnceLock<Bytes> = OnceLock::new();
     let write = || {
         let mut document = serde_json::to_value(describe()).expect("a description in memory");
@@ -111,23 +47,26 @@ pub(super) fn document() -> Bytes {
 }
 
 fn describe() -> utoipa::openapi::OpenApi {
-    let mut api = Components::openapi();
+    let mut api = Head::openapi();
+    let mut schemas = Vec::new();
     let mut paths = PathsBuilder::new();
-    for route in &ROUTES {
+    for route in ROUTES.iter() {
         let method = match route.method {
             "GET" => HttpMethod::Get,
             "PUT" => HttpMethod::Put,
             "DELETE" => HttpMethod::Delete,
             _ => HttpMethod::Post,
         };
-        paths = paths.path(route.path, PathItem::new(method, operations::describe(route)));
+        paths = paths.path(route.path, PathItem::new(method, operations::describe(route, &mut schemas)));
     }
     api.paths = paths.build();
     let token = HttpBuilder::new().scheme(HttpAuthScheme::Bearer).description(Some(
         "An access token. Only nodes that were started with `--token-file`, and clusters with such nodes, \
          ask for one.",
     ));
-    api.components.get_or_insert_default().add_security_scheme(TOKEN, SecurityScheme::Http(token.build()));
+    let components = api.components.get_or_insert_default();
+    components.schemas.extend(schemas);
+    components.add_security_scheme(TOKEN, SecurityScheme::Http(token.build()));
     api
 }
 
@@ -148,7 +87,7 @@ mod tests {
     use crate::endpoints::metrics::Observed;
     use crate::endpoints::requests::Requests;
     use crate::figures::Figures;
-    use crate::http::problem::{Code, Problem};
+    use crate::http::problem::Code;
     use crate::node::{
         AppendOutcome, Explanation, MachineStatus, MemberStatus, Members, Pace, PeerStatus, Reason, Role,
         Status,
@@ -221,7 +160,7 @@ mod tests {
     fn operations_have_distinct_names_and_answers() {
         let document = parsed();
         let mut ids = BTreeSet::new();
-        for route in &ROUTES {
+        for route in ROUTES.iter() {
             let operation = &document["paths"][route.path][route.method.to_lowercase()];
             assert!(ids.insert(operation["operationId"].as_str().unwrap().to_owned()), "{}", route.path);
             assert!(operation["summary"].is_string());
@@ -341,7 +280,11 @@ mod tests {
     #[test]
     fn metrics_follow_the_status() {
         let (requests, figures) = (Requests::new(), Figures::new(Duration::ZERO));
-        requests.count(Some(0), hyper::StatusCode::OK, Duration::from_millis(3));
+        requests.count(
+            ROUTES.iter().find(|route| route.id == "set"),
+            hyper::StatusCode::OK,
+            Duration::from_millis(3),
+        );
         requests.count(None, hyper::StatusCode::NOT_FOUND, Duration::ZERO);
         figures.synced(Duration::from_millis(2));
         figures.submitted.set(9);

@@ -1,146 +1,106 @@
 //! Describes the parameters, bodies and errors of each endpoint.
 
 use utoipa::openapi::path::{Operation, OperationBuilder, Parameter, ParameterBuilder, ParameterIn};
-use utoipa::openapi::request_body::{RequestBody, RequestBodyBuilder};
+use utoipa::openapi::request_body::RequestBodyBuilder;
 use utoipa::openapi::schema::{KnownFormat, ObjectBuilder, SchemaFormat, SchemaType, Type};
 use utoipa::openapi::security::SecurityRequirement;
-use utoipa::openapi::{Content, HeaderBuilder, Ref, RefOr, Required, ResponseBuilder, Schema};
+use utoipa::openapi::{self, HeaderBuilder, Required, ResponseBuilder};
 
+use super::{TOKEN, rules, schemas};
 use crate::client_protocol::{MAX_LONG_TIMEOUT_MS, MAX_TIMEOUT_MS};
+use crate::endpoints::route::{BYTES, Content, JSON, Mark, Need, Route, Run, Schemas, refer};
 use crate::http::problem::{Code, PROBLEM_JSON};
 use crate::http::query::{MAX_LEASE, Param};
-use crate::http::routes::{Endpoint, Route};
+use crate::node::Key;
 
-use crate::endpoints::rights::{Need, need};
-
-use super::texts::{BYTES, CSS, Doc, HTML, OPEN_METRICS, SCRIPT, SVG, TEXT, doc};
-use super::{TOKEN, rules};
-
-/// Describes the operation of a route.
-pub(super) fn describe(route: &Route) -> Operation {
-    let doc = doc(route.endpoint);
-    let names_in_path = route.path.ends_with('}');
-    let names_in_query = |param: Param| matches!(param, Param::Key | Param::NodeId);
+/// Describes the operation of a route, and adds the schemas that it refers to.
+pub(super) fn describe(route: &Route, schemas: &mut Schemas) -> Operation {
     // Operation ids are unique, so the same endpoint on another path gets another id.
-    let selects = matches!(route.endpoint, Endpoint::Keys | Endpoint::Watch);
-    let by_query = !names_in_path && !selects && doc.params.iter().copied().any(names_in_query);
-    let id = if by_query { format!("{}_by_query", doc.id) } else { doc.id.to_owned() };
+    let suffix = if route.is(Mark::ByQuery) { "_by_query" } else { "" };
+    let parameters = parameters(route);
     let mut operation = OperationBuilder::new()
-        .operation_id(Some(id))
-        .summary(Some(doc.summary))
-        .description((!doc.details.is_empty()).then_some(doc.details));
-    if route.path.ends_with("{key}") {
-        operation = operation.parameter(key_in_path());
+        .operation_id(Some(format!("{}{suffix}", route.id)))
+        .summary(Some(route.summary))
+        .description((!route.details.is_empty()).then_some(route.details))
+        .parameters((!parameters.is_empty()).then_some(parameters));
+    if !route.takes.is_empty() {
+        let mut body = RequestBodyBuilder::new().required(Some(Required::True));
+        for taken in &route.takes {
+            body = body.content(taken.media, content(route, taken, schemas));
+        }
+        operation = operation.request_body(Some(body.build()));
     }
-    if route.path.contains("leases/{id}") {
-        operation = operation.parameter(lease_in_path());
-    } else if route.path.ends_with("{id}") {
-        operation = operation.parameter(id_in_path());
+    let (status, mut answer) = match route.run {
+        Run::Upgrade => {
+            ("101", ResponseBuilder::new().description("The connection belongs to the members now"))
+        }
+        _ => ("200", ResponseBuilder::new().description("Done")),
+    };
+    for given in &route.gives {
+        answer = answer.content(given.media, content(route, given, schemas));
     }
-    if route.path.ends_with("{name}") {
-        operation = operation.parameter(token_in_path());
+    if matches!(route.run, Run::RawGet) {
+        let header = HeaderBuilder::new()
+            .schema(Some(whole_number(0, u64::MAX)))
+            .description(Some("The log index at which the key last changed"));
+        answer = answer.header("Raft-Revision", header.build());
     }
-    if route.path.ends_with("{file}") {
-        operation = operation.parameter(file_in_path());
-    }
-    for param in doc.params.iter().filter(|param| !names_in_path || !names_in_query(**param)) {
-        operation = operation.parameter(query_parameter(*param, by_query && names_in_query(*param)));
-    }
-    let once = is_write(route.endpoint).then(idempotency_headers);
-    for header in once.into_iter().flatten().chain(conditional_headers(route.endpoint)) {
-        operation = operation.parameter(header);
-    }
-    if !doc.takes.is_empty() {
-        operation = operation.request_body(Some(request_body(doc.takes)));
-    }
-    operation = operation.response(doc.status, answer(&doc, route.endpoint));
-    if matches!(route.endpoint, Endpoint::Get | Endpoint::RawGet) {
+    operation = operation.response(status, answer);
+    if route.is(Mark::Conditional) && route.method == "GET" {
         let known = ResponseBuilder::new().description("The value is still the one of `If-None-Match`");
         operation = operation.response("304", known);
     }
-    // Any request can be too slow, and a node on loopback refuses requests for other host names. Most need an
-    // access token, if the cluster has any.
-    let forbidden = (!doc.problems.contains(&Code::Forbidden)).then_some(Code::Forbidden);
-    let length = (route.endpoint == Endpoint::RawPut).then_some(Code::LengthRequired);
-    let token =
-        matches!(need(route.endpoint), Need::Token(_) | Need::Everything(_)).then_some(Code::Unauthorized);
-    if token.is_some() {
+    // Any request can be too slow, and a node on loopback refuses requests for other host names.
+    let mut codes = [&route.problems[..], &[Code::Forbidden, Code::RequestTimeout]].concat();
+    if !matches!(route.need, Need::Nothing | Need::Member) {
+        codes.push(Code::Unauthorized);
         // The first one says that nothing is needed, as in a cluster without tokens.
         let needs = [SecurityRequirement::default(), SecurityRequirement::new(TOKEN, [] as [&str; 0])];
         operation = operation.securities(Some(needs));
     }
-    let more = token.into_iter().chain(forbidden).chain(length).chain([Code::RequestTimeout]);
-    let problems: Vec<Code> = doc.problems.iter().copied().chain(more).collect();
-    let mut problems = by_status(&problems);
-    if is_write(route.endpoint) {
+    let mut problems = by_status(&codes);
+    if route.is(Mark::Numbered) {
         problems.push((422, "`conflict`, where the `Idempotency-Key` was another write's".to_owned()));
-    } else if route.endpoint == Endpoint::Session {
+    } else if route.id == "open_session" {
         problems.push((422, "`conflict`, where the name was the `Idempotency-Key` of a write".to_owned()));
     }
     problems.push((431, "`too_large`, where the URL and headers are too long".to_owned()));
+    let problem = openapi::Content::new(Some(refer::<schemas::Problem>(schemas)));
     for (status, description) in problems {
-        let schema = Ref::from_schema_name("Problem");
-        let response =
-            ResponseBuilder::new().description(description).content(PROBLEM_JSON, Content::new(Some(schema)));
+        let response = ResponseBuilder::new().description(description).content(PROBLEM_JSON, problem.clone());
         operation = operation.response(status.to_string(), response);
     }
     operation.build()
 }
 
-fn is_write(endpoint: Endpoint) -> bool {
-    matches!(
-        endpoint,
-        Endpoint::Set
-            | Endpoint::RawPut
-            | Endpoint::Delete
-            | Endpoint::Propose
-            | Endpoint::Increment
-            | Endpoint::Transact
-            | Endpoint::GrantLease
-            | Endpoint::KeepLease
-            | Endpoint::RevokeLease
-    )
-}
-
-fn request_body(takes: &[(&str, &str)]) -> RequestBody {
-    let mut body = RequestBodyBuilder::new().required(Some(Required::True));
-    for (media, schema) in takes {
-        body = body.content(*media, content(media, schema));
-    }
-    body.build()
-}
-
-fn content(media: &str, schema: &str) -> Content {
-    let schema: RefOr<Schema> = match (schema, media) {
-        ("", TEXT | OPEN_METRICS | HTML | CSS | SCRIPT | SVG) => {
-            ObjectBuilder::new().schema_type(Type::String).into()
+/// Describes the parameters in the path, the query and the headers.
+fn parameters(route: &Route) -> Vec<Parameter> {
+    let mut all = Vec::from_iter(path_parameter(route.path));
+    for param in route.params {
+        let may_be_in_path = route.is(Mark::AlsoByQuery) && matches!(param, Param::Key | Param::NodeId);
+        if !may_be_in_path || route.is(Mark::ByQuery) {
+            all.push(query_parameter(*param, may_be_in_path));
         }
-        ("", BYTES) => {
-            let binary = Some(SchemaFormat::KnownFormat(KnownFormat::Binary));
-            ObjectBuilder::new().schema_type(Type::String).format(binary).into()
-        }
-        // Any JSON value. Without a schema, some generators of clients fail.
-        ("", _) => ObjectBuilder::new().schema_type(SchemaType::AnyValue).into(),
-        (name, _) => Ref::from_schema_name(name).into(),
-    };
-    Content::new(Some(schema))
+    }
+    if route.is(Mark::Numbered) {
+        all.extend(idempotency_headers());
+    }
+    if route.is(Mark::Conditional) {
+        all.extend(conditional_headers(route.method));
+    }
+    all
 }
 
-fn answer(doc: &Doc, endpoint: Endpoint) -> ResponseBuilder {
-    let mut response = ResponseBuilder::new().description(match doc.status {
-        "101" => "The connection belongs to the members now",
-        _ => "Done",
-    });
-    for (media, schema) in doc.gives {
-        response = response.content(*media, content(media, schema));
-    }
-    if endpoint == Endpoint::RawGet {
-        let header = HeaderBuilder::new()
-            .schema(Some(whole_number(0, u64::MAX)))
-            .description(Some("The log index at which the key last changed"));
-        response = response.header("Raft-Revision", header.build());
-    }
-    response
+fn content(route: &Route, content: &Content, schemas: &mut Schemas) -> openapi::Content {
+    openapi::Content::new(Some(match content.schema {
+        Some(schema) => schema(route, schemas),
+        // Without a schema, some generators of clients fail.
+        None if content.media == JSON.media => ObjectBuilder::new().schema_type(SchemaType::AnyValue).into(),
+        None if content.media == BYTES.media => {
+            text().format(Some(SchemaFormat::KnownFormat(KnownFormat::Binary))).into()
+        }
+        None => text().into(),
+    }))
 }
 
 /// Joins the codes that share a status, because OpenAPI allows one description for each status.
@@ -162,98 +122,63 @@ fn by_status(problems: &[Code]) -> Vec<(u16, String)> {
     all
 }
 
-fn key_in_path() -> Parameter {
-    ParameterBuilder::new()
-        .name("key")
-        .parameter_in(ParameterIn::Path)
-        .required(Required::True)
-        .description(Some(
+/// Describes the parameter in a path, if it has one.
+fn path_parameter(path: &str) -> Option<Parameter> {
+    let (before, rest) = path.split_once('{')?;
+    let (name, _) = rest.split_once('}')?;
+    let (description, schema) = match (before, name) {
+        (_, "key") => (
             "The key, percent-encoded. Slashes need no encoding. Browsers and HTTP libraries resolve the \
                 segments `.` and `..` before they send a path: use the query parameter `key` for those.",
-        ))
-        .schema(Some(key_schema()))
-        .build()
+            key_schema(),
+        ),
+        ("/api/leases/", _) => ("The lease.", whole_number(1, MAX_LEASE)),
+        ("/api/members/", _) => ("The member's id.", id_schema()),
+        ("/api/tokens/", _) => ("The token's name.", text().min_length(Some(1))),
+        (_, "file") => ("The name of the file, as in the page.", text()),
+        _ => ("Percent-encoded.", text()),
+    };
+    Some(parameter(name, ParameterIn::Path, description, schema).required(Required::True).build())
+}
+
+fn text() -> ObjectBuilder {
+    ObjectBuilder::new().schema_type(Type::String)
 }
 
 fn key_schema() -> ObjectBuilder {
-    ObjectBuilder::new().schema_type(Type::String).min_length(Some(1)).max_length(Some(4096))
+    text().min_length(Some(1)).max_length(Some(Key::MAX_LEN))
 }
 
 fn id_schema() -> ObjectBuilder {
-    ObjectBuilder::new().schema_type(Type::String).pattern(Some("^[A-Za-z0-9_.-]{1,64}$"))
+    text().pattern(Some("^[A-Za-z0-9_.-]{1,64}$"))
 }
 
-fn id_in_path() -> Parameter {
-    ParameterBuilder::new()
-        .name("id")
-        .parameter_in(ParameterIn::Path)
-        .required(Required::True)
-        .description(Some("The member's id."))
-        .schema(Some(id_schema()))
-        .build()
-}
-
-fn lease_in_path() -> Parameter {
-    ParameterBuilder::new()
-        .name("id")
-        .parameter_in(ParameterIn::Path)
-        .required(Required::True)
-        .description(Some("The lease."))
-        .schema(Some(whole_number(1, MAX_LEASE)))
-        .build()
-}
-
-fn token_in_path() -> Parameter {
-    ParameterBuilder::new()
-        .name("name")
-        .parameter_in(ParameterIn::Path)
-        .required(Required::True)
-        .description(Some("The token's name."))
-        .schema(Some(ObjectBuilder::new().schema_type(Type::String).min_length(Some(1))))
-        .build()
-}
-
-fn file_in_path() -> Parameter {
-    ParameterBuilder::new()
-        .name("file")
-        .parameter_in(ParameterIn::Path)
-        .required(Required::True)
-        .description(Some("The name of the file, as in the page."))
-        .schema(Some(ObjectBuilder::new().schema_type(Type::String)))
-        .build()
+fn parameter(name: &str, place: ParameterIn, description: &str, schema: ObjectBuilder) -> ParameterBuilder {
+    ParameterBuilder::new().name(name).parameter_in(place).description(Some(description)).schema(Some(schema))
 }
 
 fn header(name: &str, description: &str, schema: ObjectBuilder) -> Parameter {
-    ParameterBuilder::new()
-        .name(name)
-        .parameter_in(ParameterIn::Header)
-        .description(Some(description))
-        .schema(Some(schema))
-        .build()
+    parameter(name, ParameterIn::Header, description, schema).build()
 }
 
 /// Describes the headers that compare a key with what the client knows.
-fn conditional_headers(endpoint: Endpoint) -> Vec<Parameter> {
-    let text = || ObjectBuilder::new().schema_type(Type::String);
-    let tag = || text().pattern(Some("^(\\*|\"[0-9]{1,18}\")$"));
-    match endpoint {
-        Endpoint::Get | Endpoint::RawGet => {
-            vec![header("If-None-Match", "An earlier `ETag`: 304 means that the value is the same.", text())]
-        }
-        Endpoint::Set | Endpoint::RawPut | Endpoint::Delete | Endpoint::Increment => vec![
-            header("If-Match", "The `ETag` that the key must have, or `*` if it must be set.", tag()),
-            header(
-                "If-None-Match",
-                "`*` if the key must not be set, or an `ETag` that it must not have.",
-                tag(),
-            ),
-        ],
-        _ => Vec::new(),
+fn conditional_headers(method: &str) -> Vec<Parameter> {
+    if method == "GET" {
+        return vec![header(
+            "If-None-Match",
+            "An earlier `ETag`: 304 means that the value is the same.",
+            text(),
+        )];
     }
+    let tag = || text().pattern(Some("^(\\*|\"[0-9]{1,18}\")$"));
+    vec![
+        header("If-Match", "The `ETag` that the key must have, or `*` if it must be set.", tag()),
+        header("If-None-Match", "`*` if the key must not be set, or an `ETag` that it must not have.", tag()),
+    ]
 }
 
 fn idempotency_headers() -> [Parameter; 3] {
-    let key = ObjectBuilder::new().schema_type(Type::String).pattern(Some("^[!-~]([ -~]{0,126}[!-~])?$"));
+    let key = text().pattern(Some("^[!-~]([ -~]{0,126}[!-~])?$"));
     [
         header(
             "Idempotency-Key",
@@ -286,11 +211,11 @@ fn whole_number(least: u64, most: u64) -> ObjectBuilder {
 }
 
 fn one_of(values: [&str; 2]) -> ObjectBuilder {
-    ObjectBuilder::new().schema_type(Type::String).enum_values(Some(values))
+    text().enum_values(Some(values))
 }
 
 fn query_parameter(param: Param, is_required: bool) -> Parameter {
-    let text = || ObjectBuilder::new().schema_type(Type::String);
+    let switch = || ObjectBuilder::new().schema_type(Type::Boolean);
     let (description, schema) = match param {
         Param::Key => ("The key. `.`, `..` and slashes have no special meaning here.", key_schema()),
         Param::NodeId => ("The member's id.", id_schema()),
@@ -313,12 +238,10 @@ fn query_parameter(param: Param, is_required: bool) -> Parameter {
             ("As `after`, for a key that is not text, in base64.", text().pattern(Some(rules::BASE64)))
         }
         Param::AfterLease => ("Only leases after this one.", whole_number(0, MAX_LEASE)),
-        Param::Values => {
-            ("`false` returns only keys, in `keys`.", ObjectBuilder::new().schema_type(Type::Boolean))
-        }
+        Param::Values => ("`false` returns only keys, in `keys`.", switch()),
         Param::Force => (
             "`true` removes the member even if a majority of the remaining voters cannot be reached.",
-            ObjectBuilder::new().schema_type(Type::Boolean),
+            switch(),
         ),
         Param::KeyBase64 => {
             ("A key that is not text, in base64.", text().min_length(Some(4)).pattern(Some(rules::BASE64)))
@@ -326,29 +249,20 @@ fn query_parameter(param: Param, is_required: bool) -> Parameter {
         Param::From => ("The first key of a range.", text()),
         Param::To => ("The end of the range, which does not belong to it.", text()),
         Param::Order => ("`descending` returns the last key first.", one_of(["ascending", "descending"])),
-        Param::Count => {
-            ("`true` returns only the number of keys.", ObjectBuilder::new().schema_type(Type::Boolean))
-        }
+        Param::Count => ("`true` returns only the number of keys.", switch()),
         Param::Revision => ("The revision to show, from an earlier answer.", whole_number(0, u64::MAX)),
         Param::Since => (
             "Only changes after this revision. The header `Last-Event-ID` does the same, and counts first. \
                 Without either, the watch begins now.",
             whole_number(0, u64::MAX),
         ),
-        Param::Previous => {
-            ("`true` adds what each key held before.", ObjectBuilder::new().schema_type(Type::Boolean))
-        }
+        Param::Previous => ("`true` adds what each key held before.", switch()),
         Param::BytesAs => (
             "How bytes appear: with `text` (default) as a string if they are UTF-8; with `base64` always as \
                 `{\"$base64\": \"…\"}`, which distinguishes them from strings.",
             one_of(["text", "base64"]),
         ),
     };
-    ParameterBuilder::new()
-        .name(param.name())
-        .parameter_in(ParameterIn::Query)
-        .required(if is_required { Required::True } else { Required::False })
-        .description(Some(description))
-        .schema(Some(schema))
-        .build()
+    let required = if is_required { Required::True } else { Required::False };
+    parameter(param.name(), ParameterIn::Query, description, schema).required(required).build()
 }

@@ -1,5 +1,5 @@
-//! Schemas of the bodies for which the node has no public type, used only for the OpenAPI description. Tests
-//! compare them with the real bodies.
+//! Schemas of what the node reads or writes without serde's derived code. Tests compare them with the real
+//! bodies.
 #![expect(dead_code, reason = "these are never made: only their schemas are used")]
 
 use std::collections::BTreeMap;
@@ -9,12 +9,11 @@ use serde_json::Value;
 use utoipa::ToSchema;
 
 use super::transactions::{Row, Test};
-use crate::node::{Explanation, Status};
 
 /// Sets a key.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct SetRequest {
+pub(crate) struct SetRequest {
     /// UTF-8, 1 to 4096 bytes.
     #[schema(min_length = 1, max_length = 4096)]
     key: Option<String>,
@@ -37,7 +36,7 @@ pub(super) struct SetRequest {
 
 /// The key is set.
 #[derive(ToSchema)]
-pub(super) struct SetAnswer {
+pub(crate) struct SetAnswer {
     success: bool,
     key: String,
     /// The log index of the write.
@@ -59,7 +58,7 @@ pub(super) struct SetAnswer {
 /// Removes a key.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct DeleteRequest {
+pub(crate) struct DeleteRequest {
     /// UTF-8, 1 to 4096 bytes.
     #[schema(min_length = 1, max_length = 4096)]
     key: Option<String>,
@@ -79,7 +78,7 @@ pub(super) struct DeleteRequest {
 
 /// The key is deleted.
 #[derive(ToSchema)]
-pub(super) struct DeleteAnswer {
+pub(crate) struct DeleteAnswer {
     success: bool,
     /// The key; for several keys, their prefix, or the first key of the range.
     key: String,
@@ -97,7 +96,7 @@ pub(super) struct DeleteAnswer {
 
 /// A key's value.
 #[derive(ToSchema)]
-pub(super) struct GetAnswer {
+pub(crate) struct GetAnswer {
     key: String,
     /// The value. Bytes appear as a string if they are UTF-8, and otherwise as `{"$base64": "…"}`. Null if
     /// the key is not set.
@@ -110,7 +109,7 @@ pub(super) struct GetAnswer {
 
 /// A part of the store.
 #[derive(ToSchema)]
-pub(super) struct Page {
+pub(crate) struct Page {
     /// Keys with their values. Missing with `values=false`.
     #[schema(nullable = false)]
     state_machine: Option<BTreeMap<String, Value>>,
@@ -127,24 +126,15 @@ pub(super) struct Page {
     after: Option<String>,
 }
 
-/// Opens a session.
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct SessionRequest {
-    /// A name that no other client uses: 1 to 128 printable ASCII characters.
-    #[schema(min_length = 1, max_length = 128, pattern = "^[ -~]+$")]
-    client: String,
-}
-
 /// The session is open.
 #[derive(ToSchema)]
-pub(super) struct SessionAnswer {
+pub(crate) struct SessionAnswer {
     success: bool,
 }
 
 /// The state machine's answer to a command.
 #[derive(ToSchema)]
-pub(super) struct ProposeAnswer {
+pub(crate) struct ProposeAnswer {
     /// What the state machine answered. `{"$base64": "…"}` if that is not JSON.
     answer: Value,
     /// The log index of the command.
@@ -153,94 +143,15 @@ pub(super) struct ProposeAnswer {
 
 /// The state machine's answer to a question.
 #[derive(ToSchema)]
-pub(super) struct QueryAnswer {
+pub(crate) struct QueryAnswer {
     /// What the state machine answered. `{"$base64": "…"}` if that is not JSON.
     answer: Value,
-}
-
-/// Transfers leadership.
-#[derive(ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct TransferRequest {
-    /// The new leader. If missing, the voter with the most complete log.
-    #[schema(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9_.-]+$")]
-    node_id: Option<String>,
-}
-
-/// Adds a member (`address`, optionally `learner` and `priority`), replaces one (`address` and
-/// `replaces`), makes a learner a voter (`promote`), or sets a priority.
-#[derive(ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct MemberRequest {
-    #[schema(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9_.-]+$")]
-    node_id: String,
-    /// `HOST:PORT` at which the other members reach it.
-    address: Option<String>,
-    /// Whether it never votes.
-    learner: Option<bool>,
-    /// Members with a higher priority are preferred as leader.
-    #[schema(maximum = 255)]
-    priority: Option<u8>,
-    promote: Option<bool>,
-    /// The voter that it replaces.
-    #[schema(pattern = "^[A-Za-z0-9_.-]{1,64}$")]
-    replaces: Option<String>,
-}
-
-/// The change is complete.
-#[derive(ToSchema)]
-pub(super) struct MemberAnswer {
-    success: bool,
-    /// The log index of the new configuration.
-    configuration_index: u64,
-}
-
-/// The transfer is complete.
-#[derive(ToSchema)]
-pub(super) struct TransferAnswer {
-    success: bool,
-    leader_id: String,
-    term: u64,
-}
-
-/// Takes a snapshot. There are no fields.
-#[derive(ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct SnapshotRequest {}
-
-/// A snapshot was taken.
-#[derive(ToSchema)]
-pub(super) struct SnapshotAnswer {
-    success: bool,
-    /// The log index of the state in the snapshot.
-    index: u64,
-    /// The length of the file.
-    bytes: u64,
-    /// How long the leader needed, in milliseconds.
-    took_ms: u64,
-}
-
-/// The node works.
-#[derive(ToSchema)]
-pub(super) struct Live {
-    status: String,
-}
-
-/// The node can serve requests, and knows a leader.
-#[derive(ToSchema)]
-pub(super) struct Health {
-    status: String,
-    node_id: String,
-    state: Role,
-    leader_id: String,
-    term: u64,
-    cluster_id: String,
 }
 
 /// The role of a server.
 #[derive(ToSchema)]
 #[schema(rename_all = "snake_case")]
-pub(super) enum Role {
+pub(crate) enum Role {
     Leader,
     Follower,
     Candidate,
@@ -248,81 +159,27 @@ pub(super) enum Role {
     Learner,
 }
 
-/// RequestVote (Raft paper, Figure 2).
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct VoteRequest {
-    #[schema(maximum = 4611686018427387904_u64)]
-    term: u64,
-    #[schema(pattern = "^[A-Za-z0-9_.-]{1,64}$")]
-    candidate_id: String,
-    #[schema(maximum = 4611686018427387904_u64)]
-    last_log_index: u64,
-    #[schema(maximum = 4611686018427387904_u64)]
-    last_log_term: u64,
-}
-
-/// Its answer.
+/// What the owner of a token may do. `write` and `backup` include `read`, and `admin` includes all.
 #[derive(ToSchema)]
-pub(super) struct VoteAnswer {
-    term: u64,
-    vote_granted: bool,
-}
-
-/// AppendEntries (Raft paper, Figure 2).
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct AppendEntriesRequest {
-    #[schema(maximum = 4611686018427387904_u64)]
-    term: u64,
-    #[schema(pattern = "^[A-Za-z0-9_.-]{1,64}$")]
-    leader_id: String,
-    #[schema(maximum = 4611686018427387904_u64)]
-    prev_log_index: u64,
-    #[schema(maximum = 4611686018427387904_u64)]
-    prev_log_term: u64,
-    /// Contiguous, from `prev_log_index` on; empty for a heartbeat.
-    entries: Vec<LogEntry>,
-    #[schema(maximum = 4611686018427387904_u64)]
-    leader_commit: u64,
-}
-
-/// One entry of the log.
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct LogEntry {
-    #[schema(maximum = 4611686018427387904_u64)]
-    term: u64,
-    /// Optional; must match the entry's position.
-    #[schema(maximum = 4611686018427387904_u64)]
-    index: Option<u64>,
-    /// Null for a leader's no-op.
-    #[schema(required)]
-    command: Option<LogCommand>,
-}
-
-/// What an entry does.
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct LogCommand {
-    op: LogOperation,
-    #[schema(min_length = 1, max_length = 4096)]
-    key: String,
-    /// Only with `set`.
-    value: Option<Value>,
+#[schema(rename_all = "snake_case")]
+pub(crate) enum TokenRole {
+    Read,
+    Write,
+    Admin,
+    Backup,
 }
 
 /// Set or delete.
 #[derive(Deserialize, ToSchema)]
 #[schema(rename_all = "snake_case")]
-pub(super) enum LogOperation {
+pub(crate) enum LogOperation {
     Set,
     Delete,
 }
 
 /// Why a request failed (RFC 9457).
 #[derive(Serialize, ToSchema)]
-pub(super) struct Problem {
+pub(crate) struct Problem {
     /// `urn:raft:problem:` and the code.
     #[serde(rename = "type")]
     kind: String,
@@ -338,75 +195,4 @@ pub(super) struct Problem {
     reason: Option<String>,
     /// With `condition_failed`: the key as it is; null if it is not set.
     current: Option<Row>,
-}
-
-/// An event for the dashboard.
-#[derive(ToSchema)]
-pub(super) struct DashboardEvent {
-    /// The node that asked the members. Null for a dashboard without a node.
-    #[schema(required)]
-    served_by: Option<String>,
-    members: Vec<DashboardMember>,
-}
-
-/// The last report of a member.
-#[derive(ToSchema)]
-pub(super) struct DashboardMember {
-    /// Null while unknown.
-    #[schema(required)]
-    node_id: Option<String>,
-    address: String,
-    reach: DashboardReach,
-    /// Why it does not answer.
-    #[schema(required)]
-    error: Option<String>,
-    /// Milliseconds since the member sent what follows. Null if it never did.
-    #[schema(required)]
-    age_ms: Option<u64>,
-    #[schema(required)]
-    status: Option<Status>,
-    /// The member's own explanation of what is wrong.
-    #[schema(required)]
-    why: Option<Explanation>,
-}
-
-/// Whether a member answers: `unknown` before the first attempt, `silent` if no answer comes in time,
-/// `refused` if it refuses the token of the dashboard's server.
-#[derive(ToSchema)]
-#[schema(rename_all = "snake_case")]
-pub(super) enum DashboardReach {
-    Unknown,
-    Up,
-    Silent,
-    Refused,
-    Down,
-}
-
-/// A part of the store, with the beginning of each value.
-#[derive(ToSchema)]
-pub(super) struct DashboardContents {
-    items: Vec<DashboardItem>,
-    /// Whether more follows: ask again with `after`, the last key of this page.
-    more: bool,
-    /// The log index at which the store last changed; 0 if it never did.
-    revision: u64,
-}
-
-/// A key and the beginning of its value.
-#[derive(ToSchema)]
-pub(super) struct DashboardItem {
-    key: String,
-    /// Whether the value is bytes. `start` is then base64, and otherwise the text of a JSON value.
-    bytes: bool,
-    /// At most 1024 bytes of the value.
-    start: String,
-    /// The length of the whole value in bytes.
-    length: u64,
-    /// The log index at which the key last changed.
-    revision: u64,
-    /// How often the key was set since it was created.
-    version: u64,
-    /// The key's lease, as text, because JavaScript's numbers cannot hold every lease.
-    #[schema(nullable = false)]
-    lease: Option<String>,
 }

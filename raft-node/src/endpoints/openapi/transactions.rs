@@ -1,127 +1,16 @@
-//! The descriptions of transactions, conditions, listings and leases, with their schemas. Tests compare the
-//! schemas with real bodies.
+//! The schemas of transactions, conditions, listings and leases. Tests compare them with real bodies.
 #![expect(dead_code, reason = "the schemas' types are never made")]
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
-use super::texts::{Doc, JSON, PLAIN, READ_PROBLEMS, WRITE_PROBLEMS};
-use crate::http::problem::Code;
-use crate::http::query;
-use crate::http::routes::Endpoint;
-
-pub(super) const CHANGE_PROBLEMS: &[Code] = &[
-    Code::BadRequest,
-    Code::LeaseNotFound,
-    Code::Conflict,
-    Code::OtherStateMachine,
-    Code::ConditionFailed,
-    Code::TooLarge,
-    Code::UnsupportedMediaType,
-    Code::Overloaded,
-    Code::NoLeader,
-    Code::DiskFull,
-    Code::Timeout,
-];
-const LEASE_READ_PROBLEMS: &[Code] =
-    &[Code::BadRequest, Code::LeaseNotFound, Code::TooLarge, Code::Overloaded, Code::NoLeader, Code::Timeout];
-const RANGE_PROBLEMS: &[Code] =
-    &[Code::BadRequest, Code::Compacted, Code::TooLarge, Code::Overloaded, Code::NoLeader, Code::Timeout];
-
-pub(super) fn doc(endpoint: Endpoint) -> Doc {
-    match endpoint {
-        Endpoint::Increment => Doc {
-            id: "increment",
-            summary: "Adds to a whole number",
-            details: "A key that is not set counts as 0. The key keeps its lease.",
-            params: query::WRITE,
-            takes: &[(JSON, "IncrementRequest")],
-            gives: &[(JSON, "IncrementAnswer")],
-            problems: CHANGE_PROBLEMS,
-            ..PLAIN
-        },
-        Endpoint::Transact => Doc {
-            id: "transact",
-            summary: "Checks conditions, and changes or reads keys accordingly, at one revision",
-            details: "If all conditions in `if` hold, the operations in `then` run, otherwise those in \
-                `else`. A transaction may change each key once. If one operation cannot run, none does.",
-            params: query::WRITE,
-            takes: &[(JSON, "Transaction")],
-            gives: &[(JSON, "TransactionAnswer")],
-            problems: CHANGE_PROBLEMS,
-            ..PLAIN
-        },
-        Endpoint::Keys => Doc {
-            id: "keys",
-            summary: "Lists keys with all their properties",
-            details: "`key`, `prefix`, or `from` and `to` select keys; without them, all are listed. If \
-                `more` is true, ask again with `revision` and `after` of the answer, or `after_base64` if \
-                it has that: then all pages show the same revision. 410 means that the node has forgotten \
-                the revision.",
-            params: query::KEYS,
-            gives: &[(JSON, "Keys")],
-            problems: RANGE_PROBLEMS,
-            ..PLAIN
-        },
-        _ => lease_doc(endpoint),
-    }
-}
-
-fn lease_doc(endpoint: Endpoint) -> Doc {
-    match endpoint {
-        Endpoint::Leases => Doc {
-            id: "leases",
-            summary: "Lists leases, without their keys",
-            details: "If `more` is true, ask again with the last lease as `after`.",
-            params: query::LEASES,
-            gives: &[(JSON, "Leases")],
-            problems: READ_PROBLEMS,
-            ..PLAIN
-        },
-        Endpoint::GrantLease => Doc {
-            id: "grant_lease",
-            summary: "Creates a lease",
-            details: "Its keys are deleted when it has not been kept for `ttl_ms`.",
-            params: query::WRITE,
-            takes: &[(JSON, "LeaseRequest")],
-            gives: &[(JSON, "LeaseAnswer")],
-            problems: WRITE_PROBLEMS,
-            ..PLAIN
-        },
-        Endpoint::KeepLease => Doc {
-            id: "keep_lease",
-            summary: "Lets a lease last its full time again",
-            params: query::WRITE,
-            gives: &[(JSON, "LeaseAnswer")],
-            problems: CHANGE_PROBLEMS,
-            ..PLAIN
-        },
-        Endpoint::RevokeLease => Doc {
-            id: "revoke_lease",
-            summary: "Ends a lease and deletes its keys",
-            params: query::WRITE,
-            gives: &[(JSON, "RevokeAnswer")],
-            problems: CHANGE_PROBLEMS,
-            ..PLAIN
-        },
-        _ => Doc {
-            id: "show_lease",
-            summary: "Shows a lease with its keys",
-            params: query::READ_LEASE,
-            gives: &[(JSON, "Lease")],
-            problems: LEASE_READ_PROBLEMS,
-            ..PLAIN
-        },
-    }
-}
-
 /// What must hold for a key. Each of `revision`, `created`, `version`, `lease` and `value` is compared
 /// with the given value, or with the one in `{"less": …}`, `{"greater": …}`, `{"not": …}` or `{"equal":
 /// …}`. A key that is not set has zeros, and no value.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Test {
+pub(crate) struct Test {
     /// The log index at which the key last changed.
     revision: Option<Value>,
     /// The log index at which it was created.
@@ -141,7 +30,7 @@ pub(super) struct Test {
 
 /// A test of one key, or of all keys in a range.
 #[derive(ToSchema)]
-pub(super) struct Condition {
+pub(crate) struct Condition {
     #[schema(min_length = 1, max_length = 4096)]
     key: Option<String>,
     /// In place of `key`, for keys that are not text.
@@ -159,7 +48,7 @@ pub(super) struct Condition {
 /// Conditions, and the operations that follow from them.
 #[derive(ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Transaction {
+pub(crate) struct Transaction {
     #[serde(rename = "if")]
     conditions: Option<Vec<Condition>>,
     then: Option<Vec<Operation>>,
@@ -170,7 +59,7 @@ pub(super) struct Transaction {
 /// One operation: exactly one of the fields.
 #[derive(ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Operation {
+pub(crate) struct Operation {
     set: Option<SetOperation>,
     delete: Option<DeleteOperation>,
     get: Option<GetOperation>,
@@ -183,7 +72,7 @@ pub(super) struct Operation {
 /// Sets a key.
 #[derive(ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct SetOperation {
+pub(crate) struct SetOperation {
     #[schema(min_length = 1, max_length = 4096)]
     key: Option<String>,
     key_base64: Option<String>,
@@ -201,7 +90,7 @@ pub(super) struct SetOperation {
 /// Deletes a key, or those with a prefix or in a range: at most 100,000 at once.
 #[derive(ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct DeleteOperation {
+pub(crate) struct DeleteOperation {
     #[schema(min_length = 1, max_length = 4096)]
     key: Option<String>,
     key_base64: Option<String>,
@@ -215,7 +104,7 @@ pub(super) struct DeleteOperation {
 /// Reads keys.
 #[derive(ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct GetOperation {
+pub(crate) struct GetOperation {
     #[schema(min_length = 1, max_length = 4096)]
     key: Option<String>,
     key_base64: Option<String>,
@@ -236,7 +125,7 @@ pub(super) struct GetOperation {
 /// Adds to a whole number.
 #[derive(ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct IncrementOperation {
+pub(crate) struct IncrementOperation {
     #[schema(min_length = 1, max_length = 4096)]
     key: Option<String>,
     key_base64: Option<String>,
@@ -247,7 +136,7 @@ pub(super) struct IncrementOperation {
 
 /// The result of a transaction.
 #[derive(ToSchema)]
-pub(super) struct TransactionAnswer {
+pub(crate) struct TransactionAnswer {
     /// Whether all conditions held.
     succeeded: bool,
     /// One result for each operation that ran.
@@ -259,7 +148,7 @@ pub(super) struct TransactionAnswer {
 /// Adds to a whole number if the condition holds.
 #[derive(ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct IncrementRequest {
+pub(crate) struct IncrementRequest {
     #[schema(min_length = 1, max_length = 4096)]
     key: Option<String>,
     key_base64: Option<String>,
@@ -272,7 +161,7 @@ pub(super) struct IncrementRequest {
 
 /// The new number.
 #[derive(ToSchema)]
-pub(super) struct IncrementAnswer {
+pub(crate) struct IncrementAnswer {
     success: bool,
     key: String,
     value: i64,
@@ -284,7 +173,7 @@ pub(super) struct IncrementAnswer {
 
 /// A part of a listing.
 #[derive(ToSchema)]
-pub(super) struct Keys {
+pub(crate) struct Keys {
     items: Vec<Row>,
     /// The number of `items`, or of all selected keys if only that was asked for.
     count: u64,
@@ -302,7 +191,7 @@ pub(super) struct Keys {
 
 /// A key with its properties.
 #[derive(Serialize, ToSchema)]
-pub(super) struct Row {
+pub(crate) struct Row {
     key: Option<String>,
     /// In place of `key`, for keys that are not text.
     key_base64: Option<String>,
@@ -320,7 +209,7 @@ pub(super) struct Row {
 /// Creates a lease.
 #[derive(ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct LeaseRequest {
+pub(crate) struct LeaseRequest {
     /// How long the lease lasts unless it is kept.
     #[schema(minimum = 1, maximum = 316224000000_u64)]
     ttl_ms: u64,
@@ -331,14 +220,14 @@ pub(super) struct LeaseRequest {
 
 /// The lease lasts this long from now on.
 #[derive(ToSchema)]
-pub(super) struct LeaseAnswer {
+pub(crate) struct LeaseAnswer {
     lease: u64,
     ttl_ms: u64,
 }
 
 /// The lease has ended.
 #[derive(ToSchema)]
-pub(super) struct RevokeAnswer {
+pub(crate) struct RevokeAnswer {
     success: bool,
     lease: u64,
     /// The number of deleted keys.
@@ -347,7 +236,7 @@ pub(super) struct RevokeAnswer {
 
 /// A lease.
 #[derive(ToSchema)]
-pub(super) struct Lease {
+pub(crate) struct Lease {
     lease: u64,
     ttl_ms: u64,
     /// How long it still lasts, by the clock of the node that answers.
@@ -358,7 +247,7 @@ pub(super) struct Lease {
 
 /// Leases, in the order of their ids.
 #[derive(ToSchema)]
-pub(super) struct Leases {
+pub(crate) struct Leases {
     leases: Vec<Lease>,
     more: bool,
 }

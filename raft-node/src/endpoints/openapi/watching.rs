@@ -7,7 +7,7 @@ use super::transactions::Row;
 
 /// What changed at one revision.
 #[derive(ToSchema)]
-pub(super) struct WatchEvent {
+pub(crate) struct WatchEvent {
     /// The log index of the write.
     revision: u64,
     /// One change for each key. Each has either `set` or `delete`.
@@ -16,7 +16,7 @@ pub(super) struct WatchEvent {
 
 /// The change of one key.
 #[derive(ToSchema)]
-pub(super) struct WatchChange {
+pub(crate) struct WatchChange {
     /// The key as it is now.
     #[schema(nullable = false)]
     set: Option<Row>,

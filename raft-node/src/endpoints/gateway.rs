@@ -1,22 +1,20 @@
-//! The standalone dashboard: a small server on loopback. It asks the given nodes for their state, and passes
-//! the page's requests to a node that works.
+//! The server of the standalone dashboard. It serves the page, and passes the page's requests to a node.
 
-use std::net::{Ipv4Addr, TcpListener};
 use std::sync::Arc;
 
 use hyper::header::{CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
-use matchit::InsertError;
 use tokio::sync::watch::Receiver;
 
-use super::feed::Feed;
-use super::{Dashboard, contents, watching};
-use crate::client::{Answer, Client, ClientConfig, ClientError, Credentials, Relay};
+use super::route::{Mark, Route, Run};
+use super::router::{Found, Router};
+use crate::client::{Answer, Client, ClientError, Relay};
 use crate::client_protocol::{
     IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE, RAFT_REVISION,
 };
-use crate::config::Limits;
+use crate::config::{self, Limits};
+use crate::dashboard::{Alone, Dashboard, DashboardError};
 use crate::error::StartError;
 use crate::http::body::{self, RequestBody};
 use crate::http::bounds::Bounds;
@@ -24,68 +22,14 @@ use crate::http::budget::{Budget, Grant, LISTING, TOTAL};
 use crate::http::connections::{Connections, fitting_limit};
 use crate::http::deadlines::Activity;
 use crate::http::handler::Handler;
-use crate::http::input::{self, Media};
+use crate::http::input;
 use crate::http::origins::Origins;
 use crate::http::problem::{COMMAND_DIFFERS, Code, Problem};
-use crate::http::query::{self, Param, Query};
+use crate::http::query::{Param, Query};
 use crate::http::reply::{self, Body, Response};
-use crate::http::routes::{Endpoint, Found, Routes};
 use crate::http::server;
-use crate::{config, node};
-
-const HOST: Ipv4Addr = Ipv4Addr::LOCALHOST;
-
-/// Why the dashboard cannot start.
-#[derive(Debug, thiserror::Error)]
-pub enum DashboardError {
-    /// It cannot listen on its port.
-    #[error(transparent)]
-    Listen(#[from] StartError),
-    /// An endpoint is invalid.
-    #[error(transparent)]
-    Endpoints(#[from] ClientError),
-    /// A defect in this program.
-    #[error("the table of routes contradicts itself: {0}")]
-    Routes(#[from] InsertError),
-}
-
-/// A dashboard that listens on its port but does not serve yet.
-#[derive(Debug)]
-pub struct Alone {
-    listener: TcpListener,
-    port: u16,
-    client: Client,
-}
 
 impl Alone {
-    /// Listens on `port` of 127.0.0.1. `config` names the nodes, which are contacted later.
-    ///
-    /// # Errors
-    /// When the port is not available, or an endpoint is invalid.
-    pub fn bind(port: u16, config: ClientConfig) -> Result<Alone, DashboardError> {
-        Alone::bind_with(port, config, Credentials::default())
-    }
-
-    /// As [`Alone::bind`], with these credentials for the nodes. Everybody who can reach the port uses them.
-    ///
-    /// # Errors
-    /// As [`Alone::bind`], and when a file for TLS or the token cannot be used.
-    pub fn bind_with(
-        port: u16,
-        config: ClientConfig,
-        credentials: Credentials,
-    ) -> Result<Alone, DashboardError> {
-        let client = Client::with_credentials(config, credentials)?;
-        let listener = node::listen(&HOST.to_string(), port)?;
-        Ok(Alone { listener, port, client })
-    }
-
-    /// Returns the dashboard's URL.
-    #[must_use]
-    pub fn url(&self) -> String {
-        format!("http://localhost:{}", self.port)
-    }
-
     /// Serves until `shutdown` becomes true or its sender is dropped. Call it in a tokio runtime with I/O and
     /// time enabled.
     ///
@@ -93,12 +37,9 @@ impl Alone {
     /// When the operating system reports an error.
     pub async fn serve(self, shutdown: Receiver<bool>) -> Result<(), DashboardError> {
         let relay = Gateway {
-            dashboard: Dashboard {
-                node: None,
-                feed: Feed::new(watching::Source::Client(self.client.clone()), shutdown.clone()),
-            },
+            dashboard: Dashboard::of_client(self.client.clone(), shutdown.clone()),
             origins: Origins::local(),
-            routes: Routes::new()?,
+            router: Router::new()?,
             requests: Budget::new(TOTAL),
             answers: Budget::new(TOTAL),
             client: self.client,
@@ -114,7 +55,7 @@ impl Alone {
 struct Gateway {
     dashboard: Dashboard,
     origins: Origins,
-    routes: Routes,
+    router: Router,
     requests: Budget,
     answers: Budget,
     client: Client,
@@ -140,50 +81,32 @@ impl Gateway {
     ) -> Result<Response, Problem> {
         self.origins.check_name(parts)?;
         if parts.method == Method::OPTIONS {
-            return self.routes.options(parts.uri.path());
+            return self.router.options(parts.uri.path());
         }
-        let Found { endpoint, named: file, .. } = self.routes.find(&parts.method, parts.uri.path())?;
-        let known = match endpoint {
-            Endpoint::Root => return Ok(self.dashboard.page()),
-            Endpoint::DashboardFile => return Dashboard::asset(file),
-            Endpoint::DashboardEvents => return self.dashboard.events(None),
-            Endpoint::Set | Endpoint::Delete => query::WRITE,
-            Endpoint::RawPut => query::RAW_WRITE,
-            Endpoint::Get | Endpoint::RawGet => query::READ,
-            Endpoint::StateMachine => query::LIST,
-            Endpoint::DashboardContents => contents::PARAMS,
-            _ => {
-                let detail = "this is a dashboard: ask a node, whose address is on the page";
-                return Err(Problem::new(Code::NotFound, detail));
-            }
-        };
-        let relay = self.relay(endpoint, known, parts, body, activity).await?;
-        let page = match endpoint {
-            Endpoint::StateMachine => Some(self.answers.wait(LISTING).await?),
-            _ => None,
-        };
+        let Found { route, named } = self.router.find(&parts.method, parts.uri.path())?;
+        if let Run::Page(part) = route.run {
+            return self.dashboard.serve(part, named, None);
+        }
+        if !route.is(Mark::Relayed) {
+            let detail = "this is a dashboard: ask a node, whose address is on the page";
+            return Err(Problem::new(Code::NotFound, detail));
+        }
+        let relay = self.relay(route, parts, body, activity).await?;
+        let page = if route.is(Mark::Listing) { Some(self.answers.wait(LISTING).await?) } else { None };
         let answer = self.client.relay(relay).await.map_err(problem)?;
-        let size = answer.body.len();
-        let grant = match page {
-            Some(mut grant) => {
-                grant.resize(size)?;
-                Some(grant)
-            }
-            None => self.answers.take(size)?,
-        };
+        let grant = self.answers.fit(page, answer.body.len())?;
         Ok(response(answer, grant))
     }
 
     /// Creates the request for the node. Checks here what can be checked without a node.
     async fn relay(
         &self,
-        endpoint: Endpoint,
-        known: &[Param],
+        route: &Route,
         parts: &Parts,
         body: &mut RequestBody,
         activity: &Activity,
     ) -> Result<Relay, Problem> {
-        let timeout = Query::parse(parts.uri.query(), known)?.timeout;
+        let timeout = Query::parse(parts.uri.query(), route.params)?.timeout;
         let mut relay = Relay {
             // hyper removes the body from the answer to a HEAD request.
             method: if parts.method == Method::HEAD { Method::GET } else { parts.method.clone() },
@@ -193,15 +116,13 @@ impl Gateway {
             write: None,
             timeout,
         };
-        let accepted = match endpoint {
-            Endpoint::Set | Endpoint::Delete => &[Media::Json][..],
-            Endpoint::RawPut => &[Media::OctetStream, Media::Json],
-            _ => return Ok(relay),
-        };
-        if endpoint == Endpoint::RawPut {
+        if route.takes.is_empty() {
+            return Ok(relay);
+        }
+        if matches!(route.run, Run::RawPut) {
             input::has_value(&parts.headers)?;
         }
-        let media = input::media(&parts.headers, accepted)?;
+        let media = input::media(&parts.headers, route.media())?;
         relay.content_type = Some(media.name());
         let mut write = HeaderMap::from_iter([(IDEMPOTENCY_KEY, write_name(&parts.headers)?)]);
         for name in [IF_MATCH, IF_NONE_MATCH] {
@@ -301,8 +222,7 @@ mod tests {
     #[test]
     fn every_write_has_a_name() {
         let mut headers = HeaderMap::new();
-        let (first, second) = (write_name(&headers).unwrap(), write_name(&headers).unwrap());
-        assert_ne!(first, second);
+        assert_ne!(write_name(&headers).unwrap(), write_name(&headers).unwrap());
         headers.insert(IDEMPOTENCY_KEY, HeaderValue::from_static("mine"));
         assert_eq!(write_name(&headers).unwrap(), "mine");
         headers.insert(IDEMPOTENCY_KEY, HeaderValue::from_static(""));
