@@ -205,7 +205,7 @@ def test_a_full_disk_hands_over_and_comes_back(make_cluster: MakeCluster) -> Non
         took = _until_another_leads(cluster, leader)
         print(f"another leader acknowledged a write {took * 1000:.0f} ms after the full disk was told")
         assert took < 1.0
-        assert "it leads only if no other node can" in leader.said()
+        assert "Writes go on only if another node can lead" in leader.said()
         leader.http.set_key("by the node with the full disk", 1).ok()
         # It follows: in what is left of its segment, then in what the reserve had taken.
         other = cluster.others(leader)[0]

@@ -18,7 +18,7 @@ SEED = int(os.environ.get("RAFT_SEED", "0")) or random.randrange(1, 1 << 30)
 
 
 # What is wrong, what it must not do, and both ways out.
-WORDS = ["lost its data", "must not vote", "makes it a learner", "put its original data directory back"]
+WORDS = ["lost its data", "must not vote", "wait: it gets the data", "put its original data directory back"]
 
 
 def assert_it_says_so(wiped: Node) -> None:

@@ -462,8 +462,8 @@ pub enum ForwardOutcome {
 /// A request that needs a higher level than the cluster has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 #[error(
-    "this needs level {needed}, and the cluster runs at level {current}: it rises once all members run a \
-     release that understands it"
+    "the cluster cannot do this yet: upgrade all members, and start those that are down (it runs at level \
+     {current}, and this needs level {needed})"
 )]
 pub struct LevelTooLow {
     /// The level that the request needs.

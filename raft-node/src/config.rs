@@ -176,8 +176,8 @@ pub enum ConfigError {
     },
     /// The address can be reached from other machines without protection.
     #[error(
-        "other machines can reach {host}, and everybody there could use this node: bind 127.0.0.1, give \
-         --tls-mode required with certificates, --token-file, or --insecure if this network is trusted"
+        "{host} opens this node to other machines. To protect it, give --tls-mode required with certificates \
+         or --token-file; the mode optional is not enough. To let everybody in, give --insecure"
     )]
     Exposed {
         /// The address.

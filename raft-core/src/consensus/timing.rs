@@ -28,16 +28,27 @@ impl Default for Timing {
 
 /// The timings do not allow elections to succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "timings do not fit (election timeout {min:?} to {max:?}, heartbeat {heartbeat:?}): the heartbeat must \
-     be at least 1 ms and at most half the lower election timeout, the upper one above the lower one and at \
-     most a minute"
-)]
-pub struct InvalidTiming {
-    min: Duration,
-    max: Duration,
-    heartbeat: Duration,
+#[error(transparent)]
+pub struct InvalidTiming(BrokenRule);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+enum BrokenRule {
+    #[error("heartbeat_interval {0:?} is too short: it must be at least {SHORTEST_HEARTBEAT:?}")]
+    HeartbeatTooShort(Duration),
+    #[error(
+        "heartbeat_interval {heartbeat:?} is too long: with election_timeout_min {min:?}, it can be at most \
+         {:?}",
+        *min / 2
+    )]
+    HeartbeatTooLong { heartbeat: Duration, min: Duration },
+    #[error("election_timeout_max {max:?} is too short: it must be above election_timeout_min {min:?}")]
+    NoSpread { min: Duration, max: Duration },
+    #[error("election_timeout_max {0:?} is too long: it can be at most {LONGEST_TIMEOUT:?}")]
+    TimeoutTooLong(Duration),
 }
+
+const SHORTEST_HEARTBEAT: Duration = Duration::from_millis(1);
+const LONGEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Timing {
     /// Checks that elections can succeed: at least two heartbeats fit into the shortest election timeout, and
@@ -46,18 +57,27 @@ impl Timing {
     /// # Errors
     /// When the values do not allow that.
     pub fn validate(&self) -> Result<(), InvalidTiming> {
-        let (min, max, heartbeat) =
-            (self.election_timeout_min, self.election_timeout_max, self.heartbeat_interval);
-        let fits = heartbeat >= Duration::from_millis(1)
-            && heartbeat * 2 <= min
-            && min < max
-            && max <= Duration::from_secs(60);
-        if fits { Ok(()) } else { Err(InvalidTiming { min, max, heartbeat }) }
+        let Timing { election_timeout_min: min, election_timeout_max: max, heartbeat_interval: heartbeat } =
+            *self;
+        let broken = if heartbeat < SHORTEST_HEARTBEAT {
+            BrokenRule::HeartbeatTooShort(heartbeat)
+        } else if heartbeat > min / 2 {
+            BrokenRule::HeartbeatTooLong { heartbeat, min }
+        } else if max <= min {
+            BrokenRule::NoSpread { min, max }
+        } else if max > LONGEST_TIMEOUT {
+            BrokenRule::TimeoutTooLong(max)
+        } else {
+            return Ok(());
+        };
+        Err(InvalidTiming(broken))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use alloc::string::ToString;
+
     use super::*;
 
     #[test]
@@ -79,5 +99,32 @@ mod tests {
         assert!(!fits(3.0, 2.0, 1.0), "a range upside down");
         assert!(fits(59_999.0, 60_000.0, 50.0), "a minute");
         assert!(!fits(59_999.0, 60_000.001, 50.0), "more than a minute");
+    }
+
+    #[test]
+    fn the_error_names_only_the_rule_that_is_broken() {
+        let refusal = |min, max, heartbeat| {
+            let timing = Timing {
+                election_timeout_min: Duration::from_millis(min),
+                election_timeout_max: Duration::from_millis(max),
+                heartbeat_interval: Duration::from_millis(heartbeat),
+            };
+            timing.validate().unwrap_err().to_string()
+        };
+        assert_eq!(refusal(150, 300, 0), "heartbeat_interval 0ns is too short: it must be at least 1ms");
+        assert_eq!(
+            refusal(150, 300, 100),
+            "heartbeat_interval 100ms is too long: with election_timeout_min 150ms, it can be at most 75ms"
+        );
+        assert_eq!(
+            refusal(400, 300, 50),
+            "election_timeout_max 300ms is too short: it must be above election_timeout_min 400ms"
+        );
+        assert_eq!(refusal(150, 61_000, 50), "election_timeout_max 61s is too long: it can be at most 60s");
+    }
+
+    #[test]
+    fn the_longest_heartbeat_interval_does_not_overflow() {
+        assert!(Timing { heartbeat_interval: Duration::MAX, ..Timing::default() }.validate().is_err());
     }
 }

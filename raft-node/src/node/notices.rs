@@ -26,10 +26,7 @@ pub(super) fn tell_of_the_disk(notice: &Notice) {
             tracing::warn!("this node's disk has answered after {waited:?}: the node works normally again");
         }
         Notice::DiskFull { reason } => {
-            tracing::error!(
-                "this node's disk is full: it leads only if no other node can, and then refuses writes. \
-                 {reason}"
-            );
+            tracing::error!("this node's disk is full. Writes go on only if another node can lead. {reason}");
         }
         Notice::DiskHasRoom => {
             tracing::warn!("this node's disk has room again: the node works normally again")

@@ -152,7 +152,7 @@ pub(crate) enum ClientCommand {
     },
     #[command(flatten)]
     Together(Together),
-    /// Propose a command to the state machine of a cluster that runs one of its own, and print its answer
+    /// Send a command to your own state machine, and print its answer
     Propose {
         /// JSON; - reads it from stdin
         #[arg(allow_negative_numbers = true)]
@@ -259,7 +259,7 @@ pub(crate) enum Together {
         #[command(flatten)]
         hold: Hold,
     },
-    /// Wait until no other candidate is left, and lead until the command ends, or until Ctrl-C
+    /// Wait for your turn to lead. Then run a command, or lead until Ctrl-C
     Elect {
         /// The election: all candidates give the same name
         #[arg(value_parser = NonEmptyStringValueParser::new())]
@@ -315,7 +315,7 @@ pub(crate) struct Change {
 /// How to hold a lock.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Hold {
-    /// How long after the holder's death the next one gets it
+    /// If the holder dies, the next one takes over after this time
     #[arg(long, default_value = "10s", value_parser = humantime::parse_duration)]
     pub(super) ttl: Duration,
     /// Run this while it is held, and stop it if it may be lost; RAFT_TOKEN_OF_LOCK has the fencing token

@@ -75,8 +75,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
     node(
         "join",
         "HOST:PORT,…",
-        "Members of a running cluster, instead of --peers: the node asks them to add it to the cluster; \
-         once it is a member, it does not need them any more",
+        "Join a running cluster: the address of any of its members. Use this instead of --peers",
     ),
     node("host", "HOST", "The address to listen on [default: 127.0.0.1]"),
     node(

@@ -28,9 +28,7 @@ pub(super) fn full_disk(node_id: &NodeId, health: &DiskHealth) -> Option<Reason>
     let reason = health.full.as_ref()?;
     Some(Reason {
         code: "disk_full",
-        detail: format!(
-            "This node's disk is full: it leads only if no other node can, and then refuses writes. {reason}"
-        ),
+        detail: format!("This node's disk is full. Writes go on only if another node can lead. {reason}"),
         node_id: Some(node_id.clone()),
         advice: "Make room on this disk, or raise the quota or limit that was reached. The node notices \
             this within a second."

@@ -9,10 +9,9 @@ use crate::config::Config;
 
 /// Advice for a member that has lost its data.
 pub(in crate::node) const WIPED_ADVICE: &str = "\
-    It must not vote now, because it may have forgotten a vote or an acknowledged write. While a \
-    majority of the voters runs without it, you need to do nothing: the leader makes it a learner, \
-    and it votes again once it has caught up. Otherwise start more of the members, or put its \
-    original data directory back";
+    It must not vote yet. If a majority of the voters runs without it, wait: it gets the data from \
+    them, and then votes again. Otherwise start more of the members, or put its original data \
+    directory back";
 
 /// Advice for a member whose disk went back in time.
 pub(in crate::node) const WENT_BACK_ADVICE: &str = "\
@@ -22,9 +21,13 @@ pub(in crate::node) const WENT_BACK_ADVICE: &str = "\
     majority went back, acknowledged writes may be lost: raft-server recover makes a new cluster \
     from the latest data that is left";
 
+const ADMISSION_ADVICE: &str =
+    "While a majority of the voters runs, you need to do nothing: the leader admits it.";
+
 pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
     let consensus = replica.consensus();
     let admission = consensus.admission();
+    let needed = consensus.configuration().witnesses();
     let (code, detail, advice) = match (admission.standing(), admission.suspended()) {
         (Standing::Admitted, _) => return None,
         (Standing::Waiting { .. }, _) if let Some(peer) = admission.awaited_by() => {
@@ -37,8 +40,7 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
         }
         (_, Some(Suspension::AddedAgain)) => {
             let detail = "This member was added to the cluster again, and waits to be admitted";
-            let advice = "While a majority of the voters runs, you need to do nothing: the leader admits it.";
-            ("not_admitted", detail.to_owned(), advice.to_owned())
+            ("not_admitted", detail.to_owned(), ADMISSION_ADVICE.to_owned())
         }
         (Standing::Suspended { peer }, _) => {
             let detail = format!(
@@ -53,18 +55,20 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
         }
         // `waiting` explains this.
         (Standing::Waiting { .. }, None) if consensus.is_waiting_to_be_added() => return None,
-        (Standing::Waiting { .. }, None) if consensus.configuration().witnesses() == 0 => {
+        (Standing::Waiting { .. }, None) if needed == 0 => {
             let detail = "This node is about to found a cluster, unless it hears of one that it belongs to";
             ("not_admitted", detail.to_owned(), "You need to do nothing.".to_owned())
         }
+        (Standing::Waiting { witnesses }, None) if witnesses.len() >= needed => {
+            let detail = "This node's data directory is new, and the node waits to be admitted";
+            ("not_admitted", detail.to_owned(), ADMISSION_ADVICE.to_owned())
+        }
         (Standing::Waiting { witnesses }, None) => {
-            let needed = consensus.configuration().witnesses();
             let missing: Vec<&str> =
                 others(consensus).filter(|peer| !witnesses.contains(*peer)).map(NodeId::as_str).collect();
             let detail = format!(
-                "This node's data directory is new, and {} of the {needed} other members that must record \
-                 it have done so; missing: {}",
-                witnesses.len(),
+                "This node's data directory is new, so it waits to meet {} more of these members: {}",
+                needed - witnesses.len(),
                 missing.join(", ")
             );
             let advice = "Start the missing members: a new cluster forms once its members have met. From \
