@@ -20,6 +20,7 @@ from raft_harness import (
     server_binary,
 )
 from raft_harness.far import FarCluster
+from raft_harness.pages import matches
 from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY
 from raft_harness.shell import raft_server
@@ -39,11 +40,11 @@ def provokes(title: str) -> Callable[[Provoke], Provoke]:
 
 
 def quoted() -> dict[str, list[str]]:
-    """The quoted lines under each bold title."""
+    """The quoted lines under each heading."""
     found: dict[str, list[str]] = {}
     title, inside = "", False
     for line in DOCUMENT.read_text().splitlines():
-        if heading := re.fullmatch(r"\*\*(.+)\*\*", line):
+        if heading := re.fullmatch(r"### (.+)", line):
             title = heading[1]
         elif line.startswith("```"):
             inside = line == "```text"
@@ -94,7 +95,7 @@ def port_taken(make_cluster: MakeCluster, tmp_path: Path) -> str:
     return raft_server("node_0", str(taken.port), "--peers", peers, directory=tmp_path).one_line_error()
 
 
-@provokes("The node is not in its own peer list, or at another port")
+@provokes("The peer list does not fit")
 def not_listed(_: MakeCluster, tmp_path: Path) -> str:
     other_port = str(free_ports(1)[0])
     return three(tmp_path, "node_9", "PORT") + "\n" + three(tmp_path, "node_0", other_port)
@@ -108,7 +109,7 @@ def directory_in_use(make_cluster: MakeCluster, _: Path) -> str:
     return raft_server("node_0", port, *peers, directory=cluster.directory).one_line_error()
 
 
-@provokes("The bind address is open to the network")
+@provokes("The address is open to the network")
 def exposed(_: MakeCluster, tmp_path: Path) -> str:
     return three(tmp_path, "node_0", "PORT", "--host", "0.0.0.0")
 
@@ -207,7 +208,7 @@ def other_cluster(make_cluster: MakeCluster, _: Path) -> str:
     return joining.said()
 
 
-@provokes("Two clusters met, or the peer lists differ")
+@provokes("The peer lists differ")
 def other_members(make_cluster: MakeCluster, _: Path) -> str:
     cluster = make_cluster(3)
     node = cluster[0]
@@ -308,7 +309,8 @@ def disk_full(_: MakeCluster, tmp_path: Path) -> str:
 def test_what_is_quoted_is_said(title: str, make_cluster: MakeCluster, tmp_path: Path) -> None:
     said = general(PROVOKED[title](make_cluster, tmp_path)).splitlines()
     for line in quoted()[title]:
-        assert any(general(line) in real for real in said), json.dumps([general(line), said], indent=1)
+        found = any(matches([f"…{general(line)}…"], [real]) for real in said)
+        assert found, json.dumps([general(line), said], indent=1)
 
 
 def test_nothing_is_quoted_that_is_not_provoked() -> None:

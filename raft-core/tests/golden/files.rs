@@ -56,7 +56,7 @@ impl Golden {
         assert!(
             differences.is_empty(),
             "{} is written otherwise than in v{version}, and still says that it is v{version}. What is \
-             changed needs a version of its own: see docs/formats.md\n{}",
+             changed needs a version of its own: see docs/internals/formats.md\n{}",
             self.name(),
             differences.join("\n")
         );

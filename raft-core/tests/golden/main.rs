@@ -8,8 +8,8 @@
 //! - this build reads the files of every version as their description says.
 //!
 //! `UPDATE_GOLDEN=1` writes the files of a version that has none yet, and changes no others. See
-//! docs/formats.md for how to change a format. The golden files of the connections between nodes are in
-//! `raft-node/tests/golden`.
+//! docs/internals/formats.md for how to change a format. The golden files of the connections between nodes
+//! are in `raft-node/tests/golden`.
 
 mod data_directory;
 mod files;
