@@ -135,6 +135,20 @@ def test_a_recording_is_saved_when_told_to(cluster: Cluster) -> None:
     assert sorted(node.data.glob("recording-*.raftrec")) == files
 
 
+def test_only_the_last_recordings_are_kept(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1).start()[0]
+    others = {node.data / "recording-outage.raftrec", node.data / "failed-1.raftrec"}
+    before_the_clock_was_set_back = node.data / f"recording-{10**14}.raftrec"
+    for file in (*others, before_the_clock_was_set_back):
+        file.write_text("earlier")
+    assert node.process is not None
+    for count in range(1, 6):
+        node.process.send(signal.SIGUSR1)
+        eventually(partial(has_said, node, "saved the recording", count), "it is saved")
+    saved = re.findall(r"saved the recording.*(recording-\d+\.raftrec)", node.said())
+    assert set(node.data.glob("*.raftrec")) == others | {node.data / name for name in saved[-3:]}
+
+
 def test_over_http(cluster: Cluster, tmp_path: Path) -> None:
     node = cluster[0]
     fill(node, 20)

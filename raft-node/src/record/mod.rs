@@ -72,7 +72,8 @@ impl Node {
         Recording::begin(self.clone()).await
     }
 
-    /// Saves the recording in a new file in the data directory. Returns its path.
+    /// Saves the recording in a new file in the data directory. Returns its path. The node keeps the last
+    /// three such files: move or rename one to keep it longer.
     ///
     /// # Errors
     /// See [`RecordingError`].

@@ -12,9 +12,9 @@ use super::{Recording, RecordingError};
 use crate::disk::names::{FAILURE_RECORDING, REQUESTED_RECORDING, SAVED_RECORDING};
 use crate::disk::rights::create_with;
 
-/// How many recordings of failures are kept. Otherwise a node that fails after every restart would fill its
-/// disk.
-const FAILURES_KEPT: usize = 3;
+/// How many recordings are kept for each occasion. Otherwise a node that fails after every restart, or gets a
+/// signal every night, would fill its disk.
+const KEPT: usize = 3;
 
 /// Why a recording is saved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,9 +29,6 @@ pub(super) async fn save(
     directory: PathBuf,
     occasion: Occasion,
 ) -> Result<PathBuf, RecordingError> {
-    if occasion == Occasion::Failure {
-        remove_old_failures(&directory);
-    }
     let (mut file, path) = create(&directory, occasion)?;
     let unwritable = |error: std::io::Error, path: &Path| RecordingError::Unwritable {
         path: path.to_owned(),
@@ -55,12 +52,21 @@ pub(super) async fn save(
     Ok(path)
 }
 
+/// Creates the file, and removes the oldest ones to make room for it.
 fn create(directory: &Path, occasion: Occasion) -> Result<(File, PathBuf), RecordingError> {
     let prefix = match occasion {
         Occasion::Request => REQUESTED_RECORDING,
         Occasion::Failure => FAILURE_RECORDING,
     };
-    let mut stamp = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+    let saved = saved(directory, prefix);
+    for (_, path) in saved.iter().rev().skip(KEPT - 1) {
+        if fs::remove_file(path).is_ok() {
+            tracing::info!(file = %path.display(), "removed an old recording: the last {KEPT} are kept");
+        }
+    }
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+    // The names keep their order even if the clock was set back.
+    let mut stamp = saved.last().map_or(now, |(latest, _)| now.max(u128::from(*latest) + 1));
     loop {
         let path = directory.join(format!("{prefix}{stamp}{SAVED_RECORDING}"));
         match create_with(OpenOptions::new().write(true).create_new(true), &path) {
@@ -71,16 +77,16 @@ fn create(directory: &Path, occasion: Occasion) -> Result<(File, PathBuf), Recor
     }
 }
 
-/// Removes the oldest recordings of failures to make room for one more. Ignores errors.
-fn remove_old_failures(directory: &Path) {
-    let Ok(names) = fs::read_dir(directory) else { return };
-    let is_failure = |name: &str| name.starts_with(FAILURE_RECORDING) && name.ends_with(SAVED_RECORDING);
-    let mut paths: Vec<PathBuf> = names
-        .filter_map(|entry| Some(entry.ok()?.path()))
-        .filter(|path| path.file_name().is_some_and(|name| is_failure(&name.to_string_lossy())))
-        .collect();
-    paths.sort_unstable();
-    while paths.len() >= FAILURES_KEPT {
-        let _ = fs::remove_file(paths.remove(0));
-    }
+/// Returns the recordings with this prefix and their times, oldest first. Leaves out files that an operator
+/// has renamed.
+fn saved(directory: &Path, prefix: &str) -> Vec<(u64, PathBuf)> {
+    let stamped = |entry: fs::DirEntry| {
+        let name = entry.file_name();
+        let stamp = name.to_str()?.strip_prefix(prefix)?.strip_suffix(SAVED_RECORDING)?.parse().ok()?;
+        Some((stamp, entry.path()))
+    };
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let mut saved: Vec<_> = entries.filter_map(stamped).collect();
+    saved.sort_unstable();
+    saved
 }
