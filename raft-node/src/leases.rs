@@ -329,6 +329,14 @@ impl Keeper {
         Ok(Keeper { runtime: handle, thread, process: Process::here() })
     }
 
+    /// Returns a client for this thread. It reaches every member that `client` reaches. `client` itself does
+    /// not work here if it is part of a blocking client, whose connections stand still between its calls.
+    #[must_use]
+    pub fn client_like(&self, client: &Client) -> Client {
+        let _inside = self.runtime.enter();
+        client.twin()
+    }
+
     /// Keeps a lease. Once nobody keeps it any more, calls `over` on a thread that must not wait.
     pub fn keep(&self, lease: Arc<Kept>, cluster: impl Keep, over: impl FnOnce() + Send + 'static) {
         if let Some((_, leases, _)) = &self.thread {

@@ -164,10 +164,8 @@ impl Client {
     /// Keeps a lease. Calls `lost` if it is lost while the program relies on it.
     fn keep(&self, py: Python<'_>, lease: Granted, lost: Py<PyAny>) -> PyResult<Kept> {
         let keeping = self.here(py, |connected| Arc::clone(&connected.keeping))?;
-        keeping.keep(py, lease, lost, || {
-            let Settings { config, credentials } = self.settings.clone();
-            Ok(client::Client::with_credentials(config, credentials)?)
-        })
+        let client = self.open(py)?;
+        keeping.keep(py, lease, lost, |keeper| keeper.client_like(client.inner()))
     }
 
     #[pyo3(signature = (command, timeout=None))]

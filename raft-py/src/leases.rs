@@ -101,7 +101,7 @@ impl<C: Keep + Clone> Keeping<C> {
         py: Python<'_>,
         granted: Granted,
         lost: Py<PyAny>,
-        cluster: impl FnOnce() -> Result<C, Failure>,
+        cluster: impl FnOnce(&Keeper) -> C,
     ) -> PyResult<Kept> {
         let kept = Kept::new(granted, Some(lost));
         // `raised` runs Python, and so maybe another thread that wants the lock.
@@ -109,10 +109,12 @@ impl<C: Keep + Clone> Keeping<C> {
         Ok(kept)
     }
 
-    fn begin(&self, kept: &Kept, cluster: impl FnOnce() -> Result<C, Failure>) -> Result<(), Failure> {
+    fn begin(&self, kept: &Kept, cluster: impl FnOnce(&Keeper) -> C) -> Result<(), Failure> {
         let mut keeps = self.0.lock();
         if matches!(*keeps, Keeps::None) {
-            *keeps = Keeps::By(Keeper::start()?, cluster()?);
+            let keeper = Keeper::start()?;
+            let cluster = cluster(&keeper);
+            *keeps = Keeps::By(keeper, cluster);
         }
         let Keeps::By(keeper, cluster) = &*keeps else {
             return Err(calls::closed("the node or client of this lease"));

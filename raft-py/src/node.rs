@@ -160,7 +160,7 @@ impl Node {
 
     /// Keeps a lease. Calls `lost` if it is lost while the program relies on it.
     fn keep(&self, py: Python<'_>, lease: Granted, lost: Py<PyAny>) -> PyResult<Kept> {
-        self.keeping.keep(py, lease, lost, || Ok(self.node().inner().clone()))
+        self.keeping.keep(py, lease, lost, |_| self.node().inner().clone())
     }
 
     #[pyo3(signature = (path, timeout=None, wanted=None))]

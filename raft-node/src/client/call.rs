@@ -82,8 +82,10 @@ pub(super) struct Endpoints {
     /// The endpoints that the client was created with.
     pub(super) given: Vec<Arc<Endpoint>>,
     /// Other members of the cluster, as reported by a node. They let the client continue when all the given
-    /// endpoints have left the cluster.
-    learned: RwLock<Vec<Arc<Endpoint>>>,
+    /// endpoints have left the cluster. Each [twin](Endpoints::twin) has a list with its own connections.
+    learned: Arc<RwLock<Vec<Vec<Arc<Endpoint>>>>>,
+    /// The position of this client's list in `learned`.
+    own: usize,
     /// How to connect to those.
     pub(super) connector: Connector,
     /// The tokens for endpoints that have none of their own.
@@ -107,7 +109,8 @@ impl Endpoints {
         if tokens.is_empty()
             && let Some(first) = given.iter().find(|endpoint| !endpoint.tokens.is_empty())
         {
-            (tokens, needs_tls) = (first.tokens.clone(), first.has_tls());
+            tokens.clone_from(&first.tokens);
+            needs_tls = first.has_tls();
         }
         for endpoint in given.iter_mut().filter(|endpoint| endpoint.tokens.is_empty()) {
             if endpoint.has_tls() || !needs_tls {
@@ -117,10 +120,29 @@ impl Endpoints {
         let given = given.into_iter().map(Arc::new).collect();
         Endpoints {
             given,
-            learned: RwLock::default(),
+            learned: Arc::new(RwLock::new(vec![Vec::new()])),
+            own: 0,
             connector,
             tokens,
             preferred: AtomicUsize::new(0),
+            patient_until: Mutex::default(),
+        }
+    }
+
+    /// Returns the same endpoints without the connections, for another runtime. Each of the two knows the
+    /// members that the other one learns.
+    pub(super) fn twin(&self) -> Endpoints {
+        let unconnected = |all: &[Arc<Endpoint>]| all.iter().map(|one| Arc::new(one.unconnected())).collect();
+        let mut learned = self.learned.write();
+        let list = unconnected(&learned[self.own]);
+        learned.push(list);
+        Endpoints {
+            given: unconnected(&self.given),
+            learned: Arc::clone(&self.learned),
+            own: learned.len() - 1,
+            connector: self.connector.clone(),
+            tokens: self.tokens.clone(),
+            preferred: AtomicUsize::new(self.preferred()),
             patient_until: Mutex::default(),
         }
     }
@@ -135,21 +157,21 @@ impl Endpoints {
 
     /// All known endpoints, the given ones first.
     pub(super) fn all(&self) -> Vec<Arc<Endpoint>> {
-        self.given.iter().chain(&*self.learned.read()).cloned().collect()
+        self.given.iter().chain(&self.learned.read()[self.own]).cloned().collect()
     }
 
     /// Replaces the learned endpoints by the members that a node has reported.
     pub(super) fn learn<'a>(&self, members: impl Iterator<Item = &'a str>) {
-        let mut learned = self.learned.write();
-        let known = std::mem::take(&mut *learned);
         let is_given = |address: &str| self.given.iter().any(|endpoint| endpoint.address == address);
-        for address in members.filter(|address| !is_given(address)).take(Self::MAX_LEARNED) {
-            match known.iter().find(|endpoint| endpoint.address == address) {
-                Some(endpoint) => learned.push(Arc::clone(endpoint)),
-                // Skip invalid addresses, and nodes that would refuse the client because it sends no token.
-                None => {
-                    let usable = |endpoint: &Endpoint| endpoint.tokens.is_empty() == self.tokens.is_empty();
-                    learned.extend(self.reported(address).ok().filter(usable).map(Arc::new));
+        let members: Vec<_> = members.filter(|address| !is_given(address)).take(Self::MAX_LEARNED).collect();
+        // Skip invalid addresses, and nodes that would refuse the client because it sends no token.
+        let usable = |endpoint: &Endpoint| endpoint.tokens.is_empty() == self.tokens.is_empty();
+        for learned in &mut *self.learned.write() {
+            let known = std::mem::take(learned);
+            for address in &members {
+                match known.iter().find(|endpoint| endpoint.address == *address) {
+                    Some(endpoint) => learned.push(Arc::clone(endpoint)),
+                    None => learned.extend(self.reported(address).ok().filter(usable).map(Arc::new)),
                 }
             }
         }

@@ -487,6 +487,16 @@ impl Client {
         answer_of(arrival)
     }
 
+    /// Returns a client for the current runtime that shares no connections with this one. Each of the two
+    /// knows the members that the other one learns.
+    pub(crate) fn twin(&self) -> Client {
+        let shared = Arc::new(Shared::new(self.shared.endpoints.twin(), self.shared.timeout));
+        let twin = Client { shared, ..self.clone() };
+        // A blocking client looks only during its calls, and may not have finished.
+        twin.look_for_leader();
+        twin
+    }
+
     /// Looks for the leader from time to time, in the background. If the leader is a known endpoint, the
     /// client asks it first.
     fn look_for_leader(&self) {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use raft_core::types::LogIndex;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::ask::Ask;
 use super::connection::Endpoint;
@@ -15,9 +15,14 @@ use super::events::{Event, Events};
 use super::journey::Pause;
 use super::{Client, ClientError, EndpointFailure, wire};
 use crate::api::{Changes, WatchRequest};
+use crate::client_protocol::WATCH_BEAT;
 
-/// How long an endpoint may be silent. A node sends something every 3 seconds.
-const SILENCE: Duration = Duration::from_secs(10);
+/// How late the next event may be before the watcher leaves the endpoint.
+const LATE: Duration = Duration::from_secs(1);
+/// How long an endpoint may be silent.
+const SILENCE: Duration = WATCH_BEAT.saturating_add(LATE);
+/// How often a watcher learns the members, so that it can go on when all given endpoints are gone.
+const LEARN: Duration = Duration::from_secs(30);
 /// How long to wait for what should have arrived already.
 const MOMENT: Duration = Duration::from_millis(100);
 /// The time limits of the first attempts, if there are other endpoints or addresses. They double each round.
@@ -47,6 +52,8 @@ struct Stream {
     events: Events,
     /// When something last arrived.
     heard: Instant,
+    /// When to learn the members again.
+    learn_at: Instant,
 }
 
 impl Client {
@@ -56,12 +63,19 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn watch(&self, request: WatchRequest) -> Result<Watcher, ClientError> {
-        let (client, ready, forgetful) = (self.clone(), None, Vec::new());
         let revision = Arc::new(AtomicU64::new(request.since.unwrap_or_default().0));
         // Watchers begin at different nodes, to share the work. Any of them will do.
         let next = getrandom::u32().unwrap_or_default() as usize;
-        let mut watcher = Watcher { client, request, stream: None, ready, revision, next, forgetful };
-        watcher.connect().await?;
+        let mut watcher = Watcher {
+            client: self.clone(),
+            request,
+            stream: None,
+            ready: None,
+            revision,
+            next,
+            forgetful: Vec::new(),
+        };
+        watcher.connect(self.timeout).await?;
         // A short limit was for the beginning. When a node fails later, others need time to elect a leader.
         watcher.client.timeout = watcher.client.timeout.max(self.shared.timeout);
         Ok(watcher)
@@ -76,21 +90,31 @@ impl Watcher {
     /// `Problem` with the code `compacted` if all nodes have forgotten changes that the watcher has not seen:
     /// read the keys, and watch them since the revision of that answer. The other errors mean that no
     /// endpoint could serve the watch within the client's timeout. The next call tries again, and misses
-    /// nothing.
+    /// nothing. If all nodes hang, the error takes up to 3 seconds longer, because a quiet watch hears from its
+    /// node only that often.
     pub async fn next(&mut self) -> Result<Changes, ClientError> {
+        let mut limit = self.client.timeout;
         loop {
             if let Some(changes) = self.ready.take() {
                 self.reached(changes.revision);
                 return Ok(changes);
             }
             let Some(stream) = &mut self.stream else {
-                self.connect().await?;
+                self.connect(std::mem::replace(&mut limit, self.client.timeout)).await?;
                 continue;
             };
+            if stream.heard >= stream.learn_at {
+                stream.learn_at = stream.heard + LEARN;
+                self.client.look_for_leader();
+            }
             match stream.next().await {
                 Ok(event) => drop(self.take(event)),
                 Err(error) => {
                     tracing::debug!(%error, "a watch goes on elsewhere");
+                    if stream.heard.elapsed() >= SILENCE {
+                        // The wait for the late event has used a part of the time.
+                        limit -= LATE.min(limit / 2);
+                    }
                     self.leave();
                 }
             }
@@ -155,13 +179,14 @@ impl Watcher {
     }
 
     /// Connects to one endpoint after another until one serves the watch.
-    async fn connect(&mut self) -> Result<(), ClientError> {
-        let deadline = Instant::now() + self.client.timeout;
-        let (mut pause, mut last) = (Pause::default(), None);
+    async fn connect(&mut self, limit: Duration) -> Result<(), ClientError> {
+        let deadline = Instant::now() + limit;
+        let mut pause = Pause::default();
+        let mut last = None;
         let mut round = 0;
         loop {
             let endpoints = self.client.shared.endpoints.all();
-            let share = self.client.timeout / u32::try_from(2 * endpoints.len()).unwrap_or(u32::MAX);
+            let share = limit / u32::try_from(2 * endpoints.len()).unwrap_or(u32::MAX);
             let share = share.clamp(*FIRST_ATTEMPTS.start(), *FIRST_ATTEMPTS.end()) * (1 << round);
             round = (round + 1).min(16);
             for _ in 0..endpoints.len() {
@@ -199,9 +224,10 @@ impl Watcher {
         let end = Instant::now() + limit;
         let ask = Ask::report(&wire::watch_target(&self.request)?);
         let mut download = download::open(endpoint, &ask, limit).await?;
-        download.timeout = SILENCE;
-        let (heard, events) = (Instant::now(), Events::default());
-        let stream = self.stream.insert(Stream { download, events, heard });
+        download.timeout = Duration::MAX; // the stream notices silence itself
+        let heard = Instant::now();
+        let stream =
+            self.stream.insert(Stream { download, events: Events::default(), heard, learn_at: heard });
         // The first event has the revision at which the watch begins. The next one may say that it cannot.
         let first = timeout_at(end, stream.next()).await;
         match first {
@@ -249,11 +275,15 @@ impl Stream {
                 Ok(None) => {}
                 Err(detail) => return Err(self.odd(detail)),
             }
-            // A blocking client reads its sockets only while it waits: what came before needs a moment.
-            let until = (self.heard + SILENCE).max(Instant::now() + MOMENT);
-            let part = match timeout_at(until, self.download.next()).await {
-                Ok(part) => part?.ok_or_else(|| self.lost("the node has ended the watch"))?,
-                Err(_) => return Err(self.lost("the node is silent")),
+            let silence = async {
+                sleep_until(self.heard + SILENCE).await;
+                // A blocking client reads its sockets only while it waits: what came before needs a moment.
+                sleep(MOMENT).await;
+            };
+            let part = tokio::select! {
+                biased;
+                part = self.download.next() => part?.ok_or_else(|| self.lost("the node has ended the watch"))?,
+                () = silence => return Err(self.lost("the node is silent")),
             };
             self.heard = Instant::now();
             self.events.feed(&part).map_err(|detail| self.odd(detail))?;

@@ -3,6 +3,8 @@
 pub(crate) mod calls;
 pub(crate) mod percent;
 
+use std::time::Duration;
+
 use hyper::header::HeaderName;
 
 /// Identifies a write, or the session of a numbered write, so that repeating it does no harm.
@@ -18,6 +20,10 @@ pub(crate) const RAFT_REVISION: HeaderName = HeaderName::from_static("raft-revis
 
 /// The revision of the last event that a watcher got. Browsers send it when they connect again.
 pub(crate) const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+
+/// The longest time without an event of a watch. Events also tell clients and proxies that the connection
+/// works.
+pub(crate) const WATCH_BEAT: Duration = Duration::from_secs(3);
 
 /// The error for a raw read of an absent key. Clients use this text to recognize it, so it must not change.
 pub(crate) const NOT_SET: &str = "the key is not set";

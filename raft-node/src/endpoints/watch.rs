@@ -1,7 +1,5 @@
 //! `GET /api/watch`: the changes of selected keys as server-sent events.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use hyper::HeaderMap;
 use raft_core::kv::Changes;
@@ -9,7 +7,7 @@ use raft_core::types::LogIndex;
 use tokio::time::timeout;
 
 use super::api::Call;
-use crate::client_protocol::LAST_EVENT_ID;
+use crate::client_protocol::{LAST_EVENT_ID, WATCH_BEAT};
 use crate::error::RequestError;
 use crate::http::json::push_number;
 use crate::http::problem::Problem;
@@ -18,8 +16,6 @@ use crate::node::{WatchRequest, Watcher};
 use crate::store_json::{push_changes, selected};
 use crate::value::BytesAs;
 
-/// The longest time without an event. Events also tell clients and proxies that the connection works.
-const BEAT: Duration = Duration::from_secs(3);
 /// Events are sent together up to about this many bytes.
 const TOGETHER: usize = 64 << 10;
 
@@ -72,7 +68,7 @@ impl Stream {
         if self.has_ended {
             return None;
         }
-        let events = match timeout(BEAT, self.watcher.next()).await {
+        let events = match timeout(WATCH_BEAT, self.watcher.next()).await {
             Ok(Ok(first)) => {
                 let mut events = Vec::new();
                 push_change(&mut events, &first, self.bytes_as);

@@ -1,0 +1,60 @@
+"""Locks and watches of a client whose nodes hang, or whose endpoints are gone."""
+
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+
+import pytest
+from conftest import MakeCluster
+from raft_harness import Cluster, eventually
+from raft_harness.proxy import SlowProxy
+from raft_py import Lock, RaftClient, RaftTimeoutError, UnreachableError
+
+
+@contextmanager
+def endpoints_that_go_away(cluster: Cluster) -> Iterator[list[str]]:
+    """Gives two addresses of nodes that work until the block ends. The members' own addresses go on."""
+    with ExitStack() as stack:
+        proxies = [stack.enter_context(SlowProxy(node.port, 1e9)) for node in cluster.followers()]
+        yield [f"127.0.0.1:{proxy.port}" for proxy in proxies]
+
+
+def test_a_lock_lasts_when_the_given_endpoints_are_gone(shared_cluster: Cluster) -> None:
+    with endpoints_that_go_away(shared_cluster) as endpoints:
+        client = RaftClient(endpoints)
+        lock = Lock(client, "cut-off/lock", ttl=3)
+        assert lock.acquire()
+    with client:
+        time.sleep(4)
+        assert lock.is_held
+        assert client.txn([lock.guard], [])
+        lock.release()
+
+
+def test_a_client_that_only_watches_learns_the_members(shared_cluster: Cluster) -> None:
+    with endpoints_that_go_away(shared_cluster) as endpoints:
+        client = RaftClient(endpoints)
+        watch = client.watch("cut-off/watched")
+        assert watch.next(1) is None
+    with client:
+        shared_cluster[0].set_eventually("cut-off/watched", 1)
+        change = watch.next(20)
+        assert change is not None
+        assert change.value == 1
+
+
+def test_a_watch_reports_that_all_nodes_hang(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster().start()
+    with RaftClient(cluster.endpoints.split(","), timeout=2) as client:
+        watch = client.watch("k", timeout=20)
+        for node in cluster:
+            node.pause()
+        began = time.monotonic()
+        with pytest.raises((RaftTimeoutError, UnreachableError)):
+            watch.next()
+        assert 2 < time.monotonic() - began < 7, "the time limit, and the 3 s between two events"
+        for node in cluster:
+            node.resume()
+        eventually(cluster.leader, "the cluster is back")
+        cluster[0].set_eventually("k", 1)
+        assert next(watch).value == 1
