@@ -34,8 +34,9 @@ const CLOCK: ClockId = ClockId::Monotonic;
 /// How long whoever is done with a node or client waits for the cluster to end its leases.
 pub const GOODBYE: Duration = Duration::from_secs(2);
 
-/// Returns the time since an arbitrary moment.
-fn now() -> Duration {
+/// Returns the time since an arbitrary moment, including the time that the machine has slept.
+#[must_use]
+pub fn now() -> Duration {
     clock_gettime(CLOCK).try_into().unwrap_or_default()
 }
 
@@ -133,6 +134,12 @@ impl Kept {
         Kept { id, ttl, state, over: Semaphore::new(0), process: Process::here() }
     }
 
+    /// Returns the id by which the cluster knows the lease.
+    #[must_use]
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
     /// Returns how long the lease lasts after it was last kept.
     #[must_use]
     pub fn ttl(&self) -> Duration {
@@ -211,20 +218,21 @@ impl Kept {
         let _ = self.over.acquire().await;
     }
 
-    /// Keeps the lease until it is over. Whoever drops this loses it.
-    pub async fn keep(&self, cluster: &impl Keep) {
+    /// Keeps the lease at this interval until it is over. Dropping the future loses the lease.
+    pub async fn keep(&self, cluster: &impl Keep, interval: Duration) {
         let _over = Finally(Some(|| _ = self.lose()));
-        let mut pause = self.ttl / 3;
+        let mut pause = interval;
         while let Some(wait) = self.at_most(pause) {
             if timeout(wait, self.ended()).await.is_ok() {
                 break;
             }
             // A node that hangs must not use up all the time that is left.
-            let (began, Some(limit)) = (now(), self.at_most(self.ttl / 3)) else { break };
+            let Some(limit) = self.at_most(self.ttl / 3) else { break };
+            let began = now();
             pause = match cluster.keep(self.id, limit).await {
                 Ok(()) => {
                     self.state.lock().until = began + self.ttl;
-                    self.ttl / 3
+                    interval
                 }
                 Err(failure) if failure.code == FailureCode::LeaseNotFound => break,
                 Err(_) => self.ttl / 20, // there may be a leader again soon
@@ -275,7 +283,7 @@ impl Leases {
             tokio::select! {
                 biased;
                 () = closing => {}
-                () = lease.keep(&cluster) => {}
+                () = lease.keep(&cluster, lease.ttl / 3) => {}
             }
             drop(over);
             // Also if the program has just ended it: it may not reach the cluster any more.
@@ -478,6 +486,31 @@ mod tests {
             drop(keeper);
         };
         assert!(told(&lease, Err(FailureCode::LeaseNotFound), wait));
+    }
+
+    /// A cluster without a leader that tells when it was asked to keep a lease.
+    struct Away(Sender<Duration>);
+
+    impl Keep for Away {
+        async fn keep(&self, _: u64, _: Duration) -> Result<(), Failure> {
+            let _ = self.0.send(now());
+            Err(Failure::new(FailureCode::NoLeader, "as planned"))
+        }
+
+        async fn revoke(&self, _: u64, _: Duration) -> Result<(), Failure> {
+            unreachable!("nobody closes the keeper")
+        }
+    }
+
+    #[test]
+    fn a_lease_that_could_not_be_kept_is_kept_soon() {
+        let ttl = Duration::from_secs(4);
+        let (asked, times) = channel();
+        let keeper = Keeper::start().unwrap();
+        keeper.keep(Arc::new(Kept::new(1, ttl, Duration::ZERO)), Away(asked), || ());
+        let first = times.recv_timeout(PATIENCE).unwrap();
+        let pause = times.recv_timeout(PATIENCE).unwrap() - first;
+        assert!(pause < ttl / 5, "{pause:?}");
     }
 
     #[test]

@@ -6,17 +6,17 @@
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
+use std::sync::Arc;
 use std::time::Duration;
 
-use raft_node::client::{Client, ClientError, Request, WatchRequest, encoded};
+use raft_node::client::{Client, Request, WatchRequest, encoded};
 use raft_node::core::types::LogIndex;
 use raft_node::kv::Keys;
+use raft_node::leases::{Keep, Kept, now};
 use rustix::process::{Pid, Signal, kill_process};
-use rustix::time::{ClockId, clock_gettime};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
-use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::args::Hold;
@@ -31,26 +31,6 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// The least time that a command gets to end by itself. It matters if the machine slept until the lease was
 /// over.
 const LAST_MOMENT: Duration = Duration::from_millis(500);
-
-/// A clock that also counts the time that the machine sleeps.
-#[cfg(target_os = "linux")]
-const CLOCK: ClockId = ClockId::Boottime;
-#[cfg(not(target_os = "linux"))]
-const CLOCK: ClockId = ClockId::Monotonic;
-
-/// Returns the time since an arbitrary moment.
-fn now() -> Duration {
-    clock_gettime(CLOCK).try_into().unwrap_or_default()
-}
-
-/// A lease that is kept alive.
-#[derive(Debug)]
-struct Kept {
-    id: u64,
-    ttl: Duration,
-    /// When the lease may end, as in [`now`]. It moves on as long as the cluster answers.
-    end: watch::Receiver<Duration>,
-}
 
 #[derive(Deserialize)]
 struct Leased {
@@ -101,7 +81,7 @@ pub(super) async fn hold(client: &Client, name: &str, value: Value, hold: Hold) 
                 print(format!("held, token {token}\n").as_bytes())?;
                 tokio::select! {
                     () = signals.next() => Ok(()),
-                    () = lease.ends(Duration::ZERO) => Err(lost(name)),
+                    () = ends(&lease, Duration::ZERO) => Err(lost(name)),
                 }
             }
             Some((program, arguments)) => {
@@ -117,11 +97,9 @@ pub(super) async fn hold(client: &Client, name: &str, value: Value, hold: Hold) 
         }
     };
     let done = held.await;
+    lease.end();
     // If this fails, the lease ends by itself.
-    let _ = client
-        .with_timeout(GIVE_BACK)
-        .request(Request::Delete { path: &format!("/api/leases/{}", lease.id) })
-        .await;
+    let _ = Keep::revoke(client, lease.id(), GIVE_BACK).await;
     done
 }
 
@@ -137,52 +115,23 @@ fn lost(name: &str) -> Failure {
 }
 
 /// Creates a lease, and keeps it alive in the background.
-async fn keep_lease(client: &Client, ttl: Duration) -> Result<Kept, Failure> {
-    let begun = now();
+async fn keep_lease(client: &Client, ttl: Duration) -> Result<Arc<Kept>, Failure> {
+    let began = now();
     let body = json!({ "ttl_ms": u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX) }).to_string();
-    let Leased { lease: id } =
-        read(&client.request(Request::Post { path: "/api/leases", json: &body }).await?)?;
-    let (told, end) = watch::channel(begun + ttl);
-    let client = client.with_timeout(ttl / 3);
-    tokio::spawn(async move {
-        let path = format!("/api/leases/{id}/keep");
-        let mut pause = ttl / 4;
-        while !told.is_closed() {
-            sleep(pause).await;
-            // The lease lasts from when the cluster got the request, so from now on at least.
-            let begun = now();
-            match client.request(Request::Post { path: &path, json: "{}" }).await {
-                Ok(_) => {
-                    pause = ttl / 4;
-                    let _ = told.send(begun + ttl);
-                }
-                Err(ClientError::Problem { status: 404, .. }) => {
-                    let _ = told.send(begun);
-                    return;
-                }
-                // There may be a leader again soon.
-                Err(_) => pause = ttl / 20,
-            }
-        }
-    });
-    Ok(Kept { id, ttl, end })
+    let Leased { lease } = read(&client.request(Request::Post { path: "/api/leases", json: &body }).await?)?;
+    let lease = Arc::new(Kept::new(lease, ttl, now() - began));
+    let kept = Arc::clone(&lease);
+    let client = client.clone();
+    // More often than other leases, because the command is stopped before the lease ends.
+    tokio::spawn(async move { kept.keep(&client, ttl / 4).await });
+    Ok(lease)
 }
 
-impl Kept {
-    /// Returns once no more than `margin` is left of the lease.
-    async fn ends(&self, margin: Duration) {
-        self.passes(|| self.end.borrow().saturating_sub(margin)).await;
-    }
-
-    /// Returns when this time has come. Looks often, because timers stand still while the machine sleeps.
-    async fn passes(&self, end: impl Fn() -> Duration) {
-        loop {
-            let left = end().saturating_sub(now());
-            if left.is_zero() {
-                return;
-            }
-            sleep(left.min(self.ttl / 20)).await;
-        }
+/// Returns once no more than `margin` is left of the lease. Looks often, because timers stand still while the
+/// machine sleeps.
+async fn ends(lease: &Kept, margin: Duration) {
+    while let Some(left) = lease.left().checked_sub(margin).filter(|left| !left.is_zero()) {
+        sleep(left.min(lease.ttl() / 20)).await;
     }
 }
 
@@ -191,9 +140,9 @@ impl Kept {
 async fn wait_for_turn(client: &Client, lease: &Kept, name: &str, value: &Value) -> Result<u64, Failure> {
     let prefix = format!("{name}/");
     let place = json!({
-        "key": format!("{prefix}{}", lease.id),
+        "key": format!("{prefix}{}", lease.id()),
         "value": value,
-        "lease": lease.id,
+        "lease": lease.id(),
         "if": { "absent": true },
     });
     let request = Request::Post { path: "/api/set", json: &place.to_string() };
@@ -217,7 +166,7 @@ async fn wait_for_turn(client: &Client, lease: &Kept, name: &str, value: &Value)
         let before =
             items.into_iter().filter(|place| place.created < token).max_by_key(|place| place.created);
         let Some(before) = before else {
-            if *lease.end.borrow() > now() {
+            if lease.rely() {
                 return Ok(token);
             }
             sleep(PAUSE).await; // after an outage, the lease has to be kept first
@@ -226,7 +175,7 @@ async fn wait_for_turn(client: &Client, lease: &Kept, name: &str, value: &Value)
         let keys = Keys::One(before.key.into());
         let request = WatchRequest { keys, since: Some(revision), previous: false };
         // Look again as often as the lease is kept: the node that is watched may hang.
-        let look = lease.ttl / 3;
+        let look = lease.ttl() / 3;
         let changed = async { client.with_timeout(look).watch(request).await?.next().await };
         if let Ok(Err(_)) = timeout(look, changed).await {
             // If this lasts, listing the places fails, too.
@@ -251,13 +200,14 @@ async fn run(mut child: Child, lease: &Kept, signals: &mut Signals) -> Result<bo
         tokio::select! {
             status = child.wait() => break status?,
             () = signals.next() => tell(&child, Signal::TERM),
-            () = lease.ends(lease.ttl / 5) => {
+            () = ends(lease, lease.ttl() / 5) => {
                 tell(&child, Signal::TERM);
-                // A copy: the end cannot be moved while it is borrowed.
-                let end = (*lease.end.borrow()).max(now() + LAST_MOMENT.min(lease.ttl / 10));
+                // The command ends even if the lease is kept again meanwhile.
+                let over = timeout(lease.left(), ends(lease, Duration::ZERO));
+                let last_moment = sleep(LAST_MOMENT.min(lease.ttl() / 10));
                 tokio::select! {
                     status = child.wait() => drop(status?),
-                    () = lease.passes(|| end) => tell(&child, Signal::KILL),
+                    _ = async { tokio::join!(over, last_moment) } => tell(&child, Signal::KILL),
                 }
                 child.wait().await?;
                 return Ok(false);
@@ -288,20 +238,35 @@ fn code(status: ExitStatus) -> u8 {
 mod tests {
     use std::process::Stdio;
 
-    use raft_node::client::ClientConfig;
-    use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-    use tokio::net::TcpListener;
-    use tokio::sync::mpsc;
-    use tokio::time::Instant;
+    use raft_node::blocking;
+    use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 
     use super::*;
 
     /// How long a test waits for anything.
     const PATIENCE: Duration = Duration::from_secs(20);
 
-    /// Runs a script that prints `ready`. Then the end of the lease moves from the first time to the second.
-    /// Returns whether the lease lasted, and what else the script printed.
-    fn run_while_the_end_moves(script: &str, ttl: Duration, ends: [Duration; 2]) -> (bool, String) {
+    /// A cluster that keeps every lease.
+    struct Keeps;
+
+    impl Keep for Keeps {
+        async fn keep(&self, _: u64, _: Duration) -> Result<(), blocking::Failure> {
+            Ok(())
+        }
+
+        async fn revoke(&self, _: u64, _: Duration) -> Result<(), blocking::Failure> {
+            unreachable!("the tests only run the command")
+        }
+    }
+
+    /// Runs a script that prints `ready`, with a lease of which so much is left. Soon after, `meanwhile` does
+    /// something to the lease. Returns whether the lease lasted, and what else the script printed.
+    fn run_script(
+        script: &str,
+        ttl: Duration,
+        left: Duration,
+        meanwhile: impl AsyncFnOnce(&Kept),
+    ) -> (bool, String) {
         let work = async {
             let mut signals = Signals::take().expect("signals");
             let mut shell = Command::new("sh");
@@ -310,12 +275,17 @@ mod tests {
             let mut said = BufReader::new(child.stdout.take().expect("its output"));
             let mut text = String::new();
             said.read_line(&mut text).await.expect("it is ready");
-            let (told, end) = watch::channel(now() + ends[0]);
-            tokio::spawn(async move {
+            let lease = Kept::new(1, ttl, ttl - left);
+            assert!(lease.rely());
+            let later = async {
                 sleep(Duration::from_millis(100)).await;
-                let _ = told.send(now() + ends[1]);
-            });
-            let lasted = run(child, &Kept { id: 1, ttl, end }, &mut signals).await.expect("no failure");
+                meanwhile(&lease).await;
+                std::future::pending().await
+            };
+            let lasted = tokio::select! {
+                lasted = run(child, &lease, &mut signals) => lasted.expect("no failure"),
+                never = later => never,
+            };
             text.clear();
             said.read_to_string(&mut text).await.expect("it has ended");
             (lasted, text)
@@ -327,56 +297,18 @@ mod tests {
     /// The lease is kept again while the command gets its last moments.
     #[test]
     fn a_lease_that_is_kept_late_does_not_stop_the_command_from_being_stopped() {
-        let (ttl, script) = (Duration::from_secs(1), "trap '' TERM; echo ready; exec sleep 30");
-        assert_eq!(run_while_the_end_moves(script, ttl, [ttl / 5, ttl]), (false, String::new()));
+        let ttl = Duration::from_secs(2);
+        let script = "trap '' TERM; echo ready; exec sleep 30";
+        let keep = async |lease: &Kept| lease.keep(&Keeps, ttl / 100).await;
+        assert_eq!(run_script(script, ttl, ttl / 5, keep), (false, String::new()));
     }
 
     /// When the machine wakes up, the time has jumped, and the timers have not.
     #[test]
     fn a_command_is_stopped_after_the_machine_slept_and_can_clean_up() {
         let script = "trap 'kill $!; echo clean; exit' TERM; sleep 30 >/dev/null & echo ready; wait";
-        let ends = [Duration::from_secs(60), Duration::ZERO];
-        let (lasted, said) = run_while_the_end_moves(script, Duration::from_secs(10), ends);
+        let ttl = Duration::from_secs(30);
+        let (lasted, said) = run_script(script, ttl, ttl, async |lease| assert!(lease.lose()));
         assert_eq!((lasted, said.as_str()), (false, "clean\n"));
-    }
-
-    /// Answers like a node that grants leases and cannot keep them. Tells when it was asked to.
-    async fn serve(listener: TcpListener, asked: mpsc::Sender<Instant>) -> std::io::Result<()> {
-        loop {
-            let mut stream = BufReader::new(listener.accept().await?.0);
-            let (mut head, mut length) = (String::new(), 0);
-            while !head.ends_with("\r\n\r\n") && stream.read_line(&mut head).await? > 0 {
-                let last = head.lines().last().unwrap_or_default().to_lowercase();
-                length = last.strip_prefix("content-length: ").map_or(length, |n| n.parse().unwrap_or(0));
-            }
-            stream.read_exact(&mut vec![0; length]).await?;
-            let is_kept = head.contains("/keep");
-            if is_kept {
-                let _ = asked.send(Instant::now()).await;
-            }
-            let status = if is_kept { 500 } else { 200 };
-            let answer = format!(
-                "HTTP/1.1 {status} X\r\nConnection: close\r\nContent-Length: 11\r\n\r\n{{\"lease\":7}}"
-            );
-            stream.write_all(answer.as_bytes()).await?;
-        }
-    }
-
-    #[test]
-    fn a_lease_that_could_not_be_kept_is_kept_soon() {
-        let ttl = Duration::from_secs(4);
-        let pause = crate::runtime().expect("a runtime").block_on(async {
-            let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-            let endpoints = vec![listener.local_addr().expect("its address").to_string()];
-            let client =
-                Client::new(ClientConfig { endpoints, ..ClientConfig::default() }).expect("a client");
-            let (asked, mut times) = mpsc::channel(9);
-            tokio::spawn(serve(listener, asked));
-            let _lease = keep_lease(&client, ttl).await.expect("a lease");
-            let mut next = async || timeout(PATIENCE, times.recv()).await.ok().flatten().expect("a request");
-            let first = next().await;
-            next().await - first
-        });
-        assert!(pause < ttl / 5, "{pause:?}");
     }
 }
