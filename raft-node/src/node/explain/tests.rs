@@ -76,17 +76,21 @@ fn explained_without(links: &LinkStates, replica: &Replica) -> Explanation {
 fn explained_by(config: &Config, states: &LinkStates, figures: &Figures, replica: &Replica) -> Explanation {
     let mut config = config.clone();
     config.peers = [(id("a"), "h:1".into()), (id("b"), "h:2".into())].into();
-    of(Seen {
-        config: &config,
-        replica,
-        states,
-        votes: &VoteTimes::default(),
-        figures,
-        now: Time::ZERO,
-        door: &Door::default(),
-        machine: None,
-        complaint: None,
-    })
+    explained_as(&config, states, figures, replica, None)
+}
+
+/// Explains a node whose state machine may have a complaint.
+fn explained_as(
+    config: &Config,
+    states: &LinkStates,
+    figures: &Figures,
+    replica: &Replica,
+    complaint: Option<(&Running, &str)>,
+) -> Explanation {
+    let (machine, complaint) = complaint.unzip();
+    let votes = &VoteTimes::default();
+    let door = &Door::default();
+    of(Seen { config, replica, states, votes, figures, now: Time::ZERO, door, machine, complaint })
 }
 
 /// The configuration `a`, `b` and this one, as the log has it.
@@ -134,17 +138,8 @@ fn a_node_that_was_never_added_can_join_even_if_a_newcomer_says_so() {
     let mut config = Config::new(id("a"), 1);
     config.peers = [("a", "h:1"), ("c", "h:3"), ("d", "h:4")].map(|(n, at)| (id(n), at.into())).into();
     let replica = receiving(&["a", "c", "d"], [Message::Hello(hello)]);
-    let explanation = of(Seen {
-        config: &config,
-        replica: &replica,
-        states: &LinkStates::default(),
-        votes: &VoteTimes::default(),
-        figures: &Figures::new(Duration::ZERO),
-        now: Time::ZERO,
-        door: &Door::default(),
-        machine: None,
-        complaint: None,
-    });
+    let figures = Figures::new(Duration::ZERO);
+    let explanation = explained_as(&config, &LinkStates::default(), &figures, &replica, None);
     let advice = &explanation.reasons[0].advice;
     assert!(advice.ends_with("start it again with --join h:3,h:4 instead of --peers."), "{advice}");
 }
@@ -203,17 +198,9 @@ fn a_program_whose_copies_differ_learns_the_object_the_call_and_likely_causes() 
 fn a_state_machine_that_complains_is_named_although_it_goes_on() {
     let (config, replica) = (Config::new(id("a"), 1), following([append(1, Payload::Noop)]));
     let jobs = Running::new("Jobs".into(), 1);
-    let explanation = of(Seen {
-        config: &config,
-        replica: &replica,
-        states: &LinkStates::default(),
-        votes: &VoteTimes::default(),
-        figures: &Figures::new(Duration::ZERO),
-        now: Time::ZERO,
-        door: &Door::default(),
-        machine: Some(&jobs),
-        complaint: Some("Jobs.last differs"),
-    });
+    let figures = Figures::new(Duration::ZERO);
+    let complaint = Some((&jobs, "Jobs.last differs"));
+    let explanation = explained_as(&config, &LinkStates::default(), &figures, &replica, complaint);
     let reason = explanation.reasons.iter().find(|reason| reason.code == "copies_differ").unwrap();
     assert!(explanation.ok, "it goes on");
     assert_eq!(reason.detail, "This node's state machine reports: Jobs.last differs");
