@@ -123,7 +123,8 @@ fn read_answer(data: &[u8]) -> io::Result<Option<Answer<'_>>> {
     let Status::Complete(length) = head.parse(data).map_err(|error| bad(&error.to_string()))? else {
         return Ok(None);
     };
-    let (mut expected, mut closing) = (Body::Sized(0), false);
+    let mut expected = Body::Sized(0);
+    let mut closing = false;
     for header in head.headers.iter() {
         let is = |name: &str| header.name.eq_ignore_ascii_case(name);
         if is("content-length") {

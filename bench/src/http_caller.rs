@@ -43,8 +43,9 @@ impl Writers {
 impl HttpCaller {
     /// Returns what creates the callers for an operation. They spread over the endpoints by their numbers.
     pub fn sharing_writers(args: &Rc<Args>) -> impl Fn(Operation, u64) -> HttpCaller {
-        let (args, measured, before) =
-            (Rc::clone(args), Writers::new(args.operation), Writers::new(Operation::Put));
+        let args = Rc::clone(args);
+        let measured = Writers::new(args.operation);
+        let before = Writers::new(Operation::Put);
         move |operation, n| HttpCaller {
             writers: Rc::clone(if operation == args.operation { &measured } else { &before }),
             endpoint: args.endpoints[n as usize % args.endpoints.len()],

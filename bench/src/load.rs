@@ -42,13 +42,16 @@ pub async fn run<C: Caller + 'static>(
     let report = Rc::new(RefCell::new(Report::default()));
     let mut workers = Vec::new();
     for n in 0..u64::from(args.calls()) {
-        let (caller, random, report) = (caller(args.operation, n), Random::new(n), Rc::clone(&report));
+        let caller = caller(args.operation, n);
+        let random = Random::new(n);
+        let report = Rc::clone(&report);
         workers.push(Worker { caller, keys: args.keys, random, timeout: args.timeout, report });
     }
     let pace = Pace::new(args.rate, args.warmup, u64::MAX);
     let workers = together(workers, pace).await?;
     report.take();
-    let (pace, began) = (Pace::new(args.rate, args.seconds, args.max_ops), Instant::now());
+    let pace = Pace::new(args.rate, args.seconds, args.max_ops);
+    let began = Instant::now();
     together(workers, Rc::clone(&pace)).await?;
     Ok(report.take().finish(args, began.elapsed(), pace.not_begun()))
 }

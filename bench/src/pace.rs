@@ -55,7 +55,8 @@ impl Pace {
         let began = Instant::now();
         let deadline = began + length;
         let schedule = rate.map(|rate| {
-            let (times, due) = (Times { began, rate }, Arc::new(Semaphore::new(0)));
+            let times = Times { began, rate };
+            let due = Arc::new(Semaphore::new(0));
             let shared = Arc::clone(&due);
             let clock = thread::spawn(move || keep_time(times, deadline, &shared)).thread().clone();
             Schedule { times, due, clock }
@@ -70,7 +71,8 @@ impl Pace {
             Some(schedule) => Some(schedule.due.acquire().await.ok()?),
             None => None,
         };
-        let (number, now) = (self.begun.get(), Instant::now());
+        let number = self.begun.get();
+        let now = Instant::now();
         if number >= self.max_ops || now >= self.deadline {
             self.stop();
             return None;

@@ -27,9 +27,11 @@ pub async fn run(args: &Rc<Args>) -> Result<Value, String> {
         watchers.push(tokio::task::spawn_local(follow(connection, Rc::clone(args), Rc::clone(&seen))));
     }
     sleep(args.warmup).await;
-    let (before, began) = (seen.get(), Instant::now());
+    let before = seen.get();
+    let began = Instant::now();
     sleep(args.seconds).await;
-    let (changes, took) = (seen.get() - before, began.elapsed().as_secs_f64());
+    let changes = seen.get() - before;
+    let took = began.elapsed().as_secs_f64();
     let ended = watchers.iter().filter(|watcher| watcher.is_finished()).count();
     watchers.iter().for_each(|watcher| watcher.abort());
     Ok(json!({

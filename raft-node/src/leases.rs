@@ -153,7 +153,8 @@ impl Kept {
             return Duration::ZERO;
         }
         let mut state = self.state.lock();
-        let (left, is_over) = (state.left(), state.end.is_some());
+        let left = state.left();
+        let is_over = state.end.is_some();
         drop(state);
         if is_over {
             self.over.close(); // so that the program hears of it at once
@@ -355,7 +356,8 @@ impl Keeper {
     /// Ends all leases, also in the cluster, and the thread. Waits for the cluster for `limit` at most.
     pub fn close(self, limit: Duration) {
         let Some((_, leases, _)) = self.thread.as_ref().filter(|_| self.process.is_here()) else { return };
-        let (leases, (done, wait)) = (leases.clone(), mpsc::channel::<()>());
+        let leases = leases.clone();
+        let (done, wait) = mpsc::channel::<()>();
         self.runtime.spawn(async move {
             let _done = done;
             leases.close(limit).await;
@@ -431,7 +433,8 @@ mod tests {
     /// Keeps a lease until that is over. Returns whether the program has to be told.
     fn told(lease: &Arc<Kept>, answer: Result<(), FailureCode>, meanwhile: impl FnOnce(Keeper)) -> bool {
         let (tell, hear) = channel();
-        let (keeper, kept) = (Keeper::start().unwrap(), Arc::clone(lease));
+        let keeper = Keeper::start().unwrap();
+        let kept = Arc::clone(lease);
         keeper.keep(Arc::clone(lease), Answers(answer), move || tell.send(kept.lose()).unwrap());
         meanwhile(keeper);
         hear.recv_timeout(PATIENCE).unwrap()
@@ -516,10 +519,12 @@ mod tests {
     #[test]
     fn leases_end_with_their_keeper() {
         let (revoked, hear) = channel();
-        let (keeper, over) = (Keeper::start().unwrap(), Arc::new(Mutex::new(Vec::new())));
+        let keeper = Keeper::start().unwrap();
+        let over = Arc::new(Mutex::new(Vec::new()));
         let leases: Vec<_> = (1..=3).map(|id| Arc::new(Kept::new(id, PATIENCE, Duration::ZERO))).collect();
         for lease in &leases {
-            let (kept, over) = (Arc::clone(lease), Arc::clone(&over));
+            let kept = Arc::clone(lease);
+            let over = Arc::clone(&over);
             let tell = move || over.lock().push((kept.id, kept.lose()));
             keeper.keep(Arc::clone(lease), Hears(Some(revoked.clone())), tell);
         }
@@ -538,7 +543,9 @@ mod tests {
 
     #[test]
     fn a_cluster_that_is_away_does_not_hold_up_whoever_closes() {
-        let (keeper, lease, began) = (Keeper::start().unwrap(), begun(), now());
+        let keeper = Keeper::start().unwrap();
+        let lease = begun();
+        let began = now();
         keeper.keep(Arc::clone(&lease), Hears(None), || ());
         keeper.close(TTL);
         assert!(lease.is_closed() && (TTL..PATIENCE).contains(&(now() - began)));

@@ -119,7 +119,8 @@ impl<C: Keep + Clone> Keeping<C> {
         let Keeps::By(keeper, cluster) = &*keeps else {
             return Err(calls::closed("the node or client of this lease"));
         };
-        let (lease, lost) = (Arc::clone(&kept.lease), Arc::clone(&kept.lost));
+        let lease = Arc::clone(&kept.lease);
+        let lost = Arc::clone(&kept.lost);
         keeper.keep(Arc::clone(&lease), cluster.clone(), move || {
             if lease.lose() {
                 tell(lost);

@@ -28,7 +28,8 @@ fn main() {
     match &arguments[..] {
         [] => measure_all(),
         [case, batch, entries] => {
-            let (batch, entries) = (batch.parse().expect("a number"), entries.parse().expect("a number"));
+            let batch = batch.parse().expect("a number");
+            let entries = entries.parse().expect("a number");
             println!("{:.0} entries a second", run(case, batch, entries));
         }
         _ => eprintln!("usage: raft-core-bench [CASE BATCH ENTRIES]\ncases: {}", CASES.join(", ")),

@@ -28,13 +28,15 @@ pub(crate) async fn start() -> Result<(Raft<Types>, Map), String> {
         ..Config::default()
     };
     let config = Arc::new(config.validate().map_err(|error| error.to_string())?);
-    let (mut listeners, mut addresses) = (Vec::new(), Vec::new());
+    let mut listeners = Vec::new();
+    let mut addresses = Vec::new();
     for _ in 0..3 {
         let listener = TcpListener::bind("127.0.0.1:0").await.map_err(|error| error.to_string())?;
         addresses.push(listener.local_addr().map_err(|error| error.to_string())?);
         listeners.push(listener);
     }
-    let (network, map) = (Network::new(addresses), Map::default());
+    let network = Network::new(addresses);
+    let map = Map::default();
     let mut nodes = Vec::new();
     for (id, listener) in (0..).zip(listeners) {
         let map = if id == 0 { map.clone() } else { Map::default() };

@@ -63,7 +63,8 @@ fn serve(client: TcpStream, log: &mut Log, mut followers: Vec<Follower>) -> io::
     client.set_nodelay(true)?;
     let mut client = BufReader::new(client);
     let others = followers.len().div_ceil(2);
-    let (mut message, mut number) = (Vec::new(), 0);
+    let mut message = Vec::new();
+    let mut number = 0;
     loop {
         number += 1;
         receive(&mut client, &mut message)?;

@@ -84,7 +84,8 @@ fn start(kind: Kind, config: Config) -> Result<Node, StartError> {
 }
 
 async fn write(kind: Kind, node: &Node, number: usize) {
-    let (key, value) = (format!("{:08}", number % KEYS), "v".repeat(256));
+    let key = format!("{:08}", number % KEYS);
+    let value = "v".repeat(256);
     let options = WriteOptions::default();
     match kind {
         Kind::Store => {
@@ -110,7 +111,8 @@ fn processor_time() -> Duration {
 /// Returns the processor time and the time for each write, in microseconds.
 async fn measure(kind: Kind, nodes: &[Node]) -> [f64; 2] {
     let leader = nodes::leader(nodes).await;
-    let (processor, clock) = (processor_time(), Instant::now());
+    let processor = processor_time();
+    let clock = Instant::now();
     let tasks: Vec<_> = (0..IN_FLIGHT)
         .map(|task| {
             let node = leader.clone();

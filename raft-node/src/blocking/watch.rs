@@ -65,7 +65,8 @@ impl Source {
 
 impl Watcher {
     pub(super) fn new(source: Source, waiter: Arc<Waiter>) -> Watcher {
-        let (progress, revision) = (source.progress(), AtomicU64::default());
+        let progress = source.progress();
+        let revision = AtomicU64::default();
         let pending = AtHome::new(Mutex::new(source.next()));
         Watcher { pending, progress, revision, stopped: Semaphore::new(0), waiter }
     }

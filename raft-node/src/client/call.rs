@@ -257,12 +257,14 @@ impl Call<'_> {
         first: usize,
         silent: Option<impl Future<Output = Attempt> + Send>,
     ) -> Result<Arrival, ClientError> {
-        let (journey, count) = (self.journey, self.journey.endpoints.len());
+        let journey = self.journey;
+        let count = self.journey.endpoints.len();
         let mut attempts = Attempts::new();
         if let Some(attempt) = silent {
             attempts.push(Box::pin(async move { (first, attempt.await) }));
         }
-        let (mut pause, mut step) = (Pause::default(), 1);
+        let mut pause = Pause::default();
+        let mut step = 1;
         while !journey.left().is_zero() {
             let (newest, until) = if step < count {
                 let position = (first + step) % count;
@@ -354,9 +356,11 @@ impl Call<'_> {
         let _under_way = endpoint.begin();
         let mut may_share = ask.may_share();
         loop {
-            let (began, was_kept) = (Instant::now(), endpoint.is_connected());
+            let began = Instant::now();
+            let was_kept = endpoint.is_connected();
             let way = {
-                let (way, late) = (pin!(endpoint.way(may_share, end)), pin!(sleep(journey.head_start)));
+                let way = pin!(endpoint.way(may_share, end));
+                let late = pin!(sleep(journey.head_start));
                 noticing(way, late, || journey.fall_silent()).await
             };
             // If this request is what ends the connection, it does so only once.

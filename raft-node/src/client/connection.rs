@@ -315,12 +315,13 @@ impl Endpoint {
     }
 
     async fn open_line(&self, deadline: Instant) -> SharedLine {
-        let (now, opening) = (Instant::now(), async {
+        let now = Instant::now();
+        let opening = async {
             let stream = self.stream(deadline).await.map_err(io::Error::other)?;
             let peer = stream.socket().peer_addr().ok();
             let opening = Line::open(stream, &self.address, self.tokens.first());
             noticing(pin!(opening), pin!(sleep(LINE_SILENCE)), || self.avoid(peer)).await
-        });
+        };
         match timeout_at(deadline.min(now + LINE_TIMEOUT), opening).await {
             Ok(Ok(Some(line))) => SharedLine::Open(line),
             // The call finds out itself why there is no connection.

@@ -116,7 +116,8 @@ fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de Raw
 }
 
 fn read(event: &Bytes) -> Result<Event, String> {
-    let (mut kind, mut data) = (&b""[..], Bytes::new());
+    let mut kind = &b""[..];
+    let mut data = Bytes::new();
     for line in event.split(|byte| *byte == b'\n') {
         if let Some(name) = line.strip_prefix(b"event: ") {
             kind = name;
@@ -182,8 +183,8 @@ mod tests {
 
     fn item(key: &'static [u8], value: Option<&'static str>, revision: u64) -> KeyValue {
         let value = value.map(|text| Value::Json(text.into()));
-        let (revision, created) = (LogIndex(revision), LogIndex(revision));
-        KeyValue { key: key.into(), value, revision, created, version: 1, lease: None }
+        let revision = LogIndex(revision);
+        KeyValue { key: key.into(), value, revision, created: revision, version: 1, lease: None }
     }
 
     #[test]
@@ -200,7 +201,8 @@ mod tests {
             Event::Disconnected("why".to_owned()),
         ];
         for size in [1, 2, 3, 50, STREAM.len()] {
-            let (mut events, mut read) = (Events::default(), Vec::new());
+            let mut events = Events::default();
+            let mut read = Vec::new();
             for part in STREAM.as_bytes().chunks(size) {
                 events.feed(part).unwrap();
                 while let Some(event) = events.next().unwrap() {

@@ -97,8 +97,9 @@ impl Journey {
     fn over(endpoints: Vec<Arc<Endpoint>>, deadline: Instant, head_start: Duration) -> Journey {
         let notes = vec![Note::default(); endpoints.len()];
         let notes = Notes { maybe_happened: false, no_leader: None, latest: 0, endpoints: notes };
-        let (on_the_way, turn, notes) =
-            (AtomicUsize::new(0), tokio::sync::Mutex::default(), Mutex::new(notes));
+        let on_the_way = AtomicUsize::new(0);
+        let turn = tokio::sync::Mutex::default();
+        let notes = Mutex::new(notes);
         let is_silent = AtomicBool::new(false);
         Journey { deadline, head_start, endpoints, on_the_way, turn, is_silent, notes }
     }
@@ -207,7 +208,8 @@ impl Journey {
     pub(super) fn expired(&self, is_write: bool) -> ClientError {
         let maybe_happened = self.maybe_happened() && is_write;
         let mut notes = self.notes.lock();
-        let (mut reached, mut failures) = (self.on_the_way.load(Ordering::Relaxed) > 0, Vec::new());
+        let mut reached = self.on_the_way.load(Ordering::Relaxed) > 0;
+        let mut failures = Vec::new();
         for (endpoint, note) in std::iter::zip(&self.endpoints, &mut notes.endpoints) {
             let error = match note.failure.take() {
                 Some(failure) => {

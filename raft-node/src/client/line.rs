@@ -210,7 +210,8 @@ impl Traffic {
             }
             if self.written == self.out.len() {
                 self.out.clear();
-                (self.written, self.is_flushed) = (0, false);
+                self.written = 0;
+                self.is_flushed = false;
             }
         }
         if !self.is_flushed {
@@ -263,9 +264,11 @@ impl Traffic {
     /// Takes the next answer from what has arrived, with the number of its call.
     fn take_answer(&mut self) -> io::Result<Option<(u64, Answer)>> {
         let Some(frame) = Frame::next(&self.read, MAX_ANSWER)? else { return Ok(None) };
-        let (number, length) = (frame.number, frame.length());
+        let number = frame.number;
+        let length = frame.length();
         let (calls::AnswerHead { status, content_type, revision }, body) = frame.split()?;
-        let (endpoint, content_type) = (self.endpoint.clone(), media_type(content_type));
+        let endpoint = self.endpoint.clone();
+        let content_type = media_type(content_type);
         let body_length = body.len();
         // A short body is copied, so that whoever keeps it does not keep all that was read with it.
         let short = (body_length < ENOUGH).then(|| Bytes::copy_from_slice(body));

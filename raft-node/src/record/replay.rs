@@ -94,7 +94,8 @@ pub(crate) fn replay_on(
     tell: &mut dyn FnMut(Time, Told<'_>),
 ) -> Result<Summary, ReplayError> {
     let (bytes, base) = read(path, which)?;
-    let (mut at, mut as_recorded) = (Time::ZERO, false);
+    let mut at = Time::ZERO;
+    let mut as_recorded = false;
     let mut watch = |time, told: Told<'_>| {
         at = time;
         as_recorded |= matches!(told, Told::BreaksOff);

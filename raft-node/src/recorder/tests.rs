@@ -235,7 +235,8 @@ impl Recorded {
             let value = Value::Bytes(vec![7; bytes].into());
             let data = kv::Command::Set { key: Key::new("k").unwrap(), value }.encode();
             self.requests += 1;
-            let (token, deadline) = (Token(self.requests), self.now + Duration::from_secs(5));
+            let token = Token(self.requests);
+            let deadline = self.now + Duration::from_secs(5);
             self.step(Event::Propose { token, deadline, command: Command { session: None, data } });
         }
         self.drain();
@@ -249,7 +250,8 @@ impl Recorded {
     /// Replays the pieces. The result must be the replica's present state.
     fn again(&self, pieces: Vec<(u64, Vec<u8>)>) -> Summary {
         let bytes: Vec<u8> = pieces.into_iter().flat_map(|(_, bytes)| bytes).collect();
-        let (program, beginning) = (env!("CARGO_PKG_VERSION"), Beginning::of(self.entries()));
+        let program = env!("CARGO_PKG_VERSION");
+        let beginning = Beginning::of(self.entries());
         let summary =
             replay(&bytes, Some(beginning), program, &mut || Box::new(Store::new()), &mut |_, _| {}).unwrap();
         assert_eq!(summary.applied_hash, self.replica.applied_hash());

@@ -13,7 +13,8 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [name, batch, entries] = &arguments[..] else { panic!("usage: path NAME BATCH ENTRIES") };
-    let (batch, entries) = (batch.parse().expect("a number"), entries.parse().expect("a number"));
+    let batch = batch.parse().expect("a number");
+    let entries = entries.parse().expect("a number");
     match &name[..] {
         "replicas" => Ours::idle().commit(&commands(entries), batch),
         "replicated-store" => Ours::with_store().commit(&sets(entries, KEYS), batch),

@@ -132,7 +132,8 @@ async fn answers_that_have_arrived_count_though_the_connection_breaks() {
     let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let (mut server, _) = listener.accept().await.unwrap();
     tokio::spawn(async move {
-        let (mut read, mut out) = (Vec::new(), b"HTTP/1.1 101 Switching Protocols\r\n\r\n".to_vec());
+        let mut read = Vec::new();
+        let mut out = b"HTTP/1.1 101 Switching Protocols\r\n\r\n".to_vec();
         server.write_all(&out).await.unwrap();
         out.clear();
         while !read.ends_with(b"\r\n\r\n") {

@@ -20,7 +20,8 @@ async fn a_service_that_speaks_no_http_is_named_at_once() {
             stream.write_all(b"-ERR unknown command\r\n").await.unwrap();
         }
     });
-    let (client, began) = (client(&[&address], 5000), Instant::now());
+    let client = client(&[&address], 5000);
+    let began = Instant::now();
     for error in [client.set("k", "1").await.unwrap_err(), client.get("k").await.unwrap_err()] {
         assert!(matches!(error, ClientError::Protocol { .. }), "{error:?}");
     }
@@ -33,8 +34,8 @@ async fn a_watch_begins_soon_though_endpoints_are_silent() {
     let (off, _waiting) = silent("127.0.0.1:0").await;
     let off = off.local_addr().unwrap().as_socket().unwrap().to_string();
     let begins = "event: progress\ndata: {\"revision\":3}\n\n";
-    let ((_listener, frozen), good) =
-        (frozen().await, Scripted::start(move |_, _| React::Answer(200, "", begins)).await);
+    let (_listener, frozen) = frozen().await;
+    let good = Scripted::start(move |_, _| React::Answer(200, "", begins)).await;
     let request = WatchRequest { keys: Keys::One("a".into()), since: None, previous: false };
     for millis in [1000, 5000] {
         let client = client(&[&off, &frozen, &good.address], millis);
@@ -55,7 +56,8 @@ async fn frozen() -> (TcpListener, String) {
 async fn the_next_endpoint_is_asked_before_a_short_limit_ends() {
     let (off, _waiting) = silent("127.0.0.1:0").await;
     let off = off.local_addr().unwrap().as_socket().unwrap().to_string();
-    let ((_listener, frozen), good) = (frozen().await, Scripted::start(|_, _| done()).await);
+    let (_listener, frozen) = frozen().await;
+    let good = Scripted::start(|_, _| done()).await;
     for (first, second) in [(&off, None), (&frozen, None), (&off, Some(&frozen))] {
         for millis in [300, 500, 1000, 5000] {
             let endpoints: Vec<&str> = [Some(first), second, Some(&good.address)]
@@ -75,7 +77,8 @@ async fn the_next_endpoint_is_asked_before_a_short_limit_ends() {
 #[tokio::test]
 async fn a_slow_cluster_does_not_get_everything_twice() {
     let slow = || Scripted::start(|_, _| React::Late(Duration::from_millis(350), (200, "", DONE)));
-    let (one, two) = (slow().await, slow().await);
+    let one = slow().await;
+    let two = slow().await;
     let client = client(&[&one.address, &two.address], 5000);
     for _ in 0..12 {
         client.delete("k").await.unwrap();
@@ -88,10 +91,8 @@ async fn a_slow_cluster_does_not_get_everything_twice() {
 async fn what_must_not_be_repeated_is_sent_once() {
     let (off, _waiting) = silent("127.0.0.1:0").await;
     let off = off.local_addr().unwrap().as_socket().unwrap().to_string();
-    let (frozen, good) = (
-        Scripted::start(|_, _| React::Hang).await,
-        Scripted::start(|_, _| React::Answer(200, "", "{}")).await,
-    );
+    let frozen = Scripted::start(|_, _| React::Hang).await;
+    let good = Scripted::start(|_, _| React::Answer(200, "", "{}")).await;
     client(&[&off, &good.address], 1000).transfer(None).await.unwrap();
     assert_eq!(good.seen().len(), 1);
     let error = client(&[&frozen.address, &good.address], 1000).transfer(None).await.unwrap_err();

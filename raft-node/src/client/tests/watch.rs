@@ -42,7 +42,8 @@ async fn a_watch_goes_on_elsewhere_and_misses_and_repeats_nothing() {
             )
         }
     };
-    let (one, other) = (Scripted::start(script(0)).await, Scripted::start(script(1)).await);
+    let one = Scripted::start(script(0)).await;
+    let other = Scripted::start(script(1)).await;
     let endpoints = vec![one.address.clone(), other.address.clone()];
     let client = Client::new(ClientConfig { endpoints, ..ClientConfig::default() }).unwrap();
     let request = WatchRequest { keys: Keys::One("a".into()), since: None, previous: false };
@@ -55,7 +56,9 @@ async fn a_watch_goes_on_elsewhere_and_misses_and_repeats_nothing() {
     assert!(matches!(&forgotten, ClientError::Problem { code, .. } if code == "compacted"), "{forgotten}");
     let asked = asked.lock().clone();
     let since: Vec<Option<&str>> = asked.iter().map(|(_, since)| since.as_deref()).collect();
-    let (five, seven, nine) = (Some("5"), Some("7"), Some("9"));
+    let five = Some("5");
+    let seven = Some("7");
+    let nine = Some("9");
     assert_eq!(since, [None, five, five, seven, seven, nine, nine]);
     assert_ne!(asked[3].0, asked[4].0, "another node may still know the changes");
     assert_ne!(asked[5].0, asked[6].0);

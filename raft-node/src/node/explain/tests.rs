@@ -114,7 +114,8 @@ fn a_member_without_data_does_not_miss_those_who_have_left() {
             configuration_index: LogIndex(configuration_index),
             ..Hello::default()
         };
-        let (known, shown) = (Incarnation(9), Incarnation(1));
+        let known = Incarnation(9);
+        let shown = Incarnation(1);
         let lost = Message::Unwelcome(Unwelcome::OtherIncarnation { known, shown });
         let replica = receiving(&["a", "b", "c"], [Message::Hello(hello), lost]);
         explained_without(&links, &replica).reasons
@@ -146,7 +147,8 @@ fn a_node_that_was_never_added_can_join_even_if_a_newcomer_says_so() {
 
 #[test]
 fn a_member_that_was_added_again_is_not_told_that_its_disk_went_back() {
-    let (role, incarnation) = (MemberRole::Learner, Some(Incarnation(1)));
+    let role = MemberRole::Learner;
+    let incarnation = Some(Incarnation(1));
     let learner = Member { role, incarnation, ..Member::default() };
     let replica =
         following([append(1, Payload::Level(Level::LATEST)), append(2, configuration_with("a", learner))]);
@@ -196,7 +198,8 @@ fn a_program_whose_copies_differ_learns_the_object_the_call_and_likely_causes() 
 
 #[test]
 fn a_state_machine_that_complains_is_named_although_it_goes_on() {
-    let (config, replica) = (Config::new(id("a"), 1), following([append(1, Payload::Noop)]));
+    let config = Config::new(id("a"), 1);
+    let replica = following([append(1, Payload::Noop)]);
     let jobs = Running::new("Jobs".into(), 1);
     let figures = Figures::new(Duration::ZERO);
     let complaint = Some((&jobs, "Jobs.last differs"));
@@ -209,7 +212,8 @@ fn a_state_machine_that_complains_is_named_although_it_goes_on() {
 #[test]
 fn every_member_names_one_that_is_still_without_its_data() {
     let reasons_of = |promotion: Promotion| {
-        let (role, incarnation) = (MemberRole::Learner, Some(Incarnation(1)));
+        let role = MemberRole::Learner;
+        let incarnation = Some(Incarnation(1));
         let member = Member { role, incarnation, promotion, ..Member::default() };
         let messages = [append(1, Payload::Level(Level::LATEST)), append(2, configuration_with("c", member))];
         explained(&following(messages)).reasons
@@ -221,8 +225,10 @@ fn every_member_names_one_that_is_still_without_its_data() {
 
 #[test]
 fn slow_writes_are_named_with_their_cause() {
-    let (replica, links) = (following([append(1, Payload::Noop)]), LinkStates::default());
-    let (slow, config) = (Duration::from_millis(600), Config::new(id("a"), 1));
+    let replica = following([append(1, Payload::Noop)]);
+    let links = LinkStates::default();
+    let slow = Duration::from_millis(600);
+    let config = Config::new(id("a"), 1);
     let figures = Figures::new(Duration::ZERO);
     let explained = || explained_by(&config, &links, &figures, &replica);
     let codes = || explained().reasons.into_iter().map(|reason| reason.code).collect::<Vec<_>>();
