@@ -46,7 +46,7 @@ def test_a_client_that_only_watches_learns_the_members(shared_cluster: Cluster) 
 def test_a_watch_reports_that_all_nodes_hang(make_cluster: MakeCluster) -> None:
     cluster = make_cluster().start()
     with RaftClient(cluster.endpoints.split(","), timeout=2) as client:
-        watch = client.watch("k", timeout=20)
+        watch = client.watch("k")
         for node in cluster:
             node.pause()
         began = time.monotonic()

@@ -35,7 +35,7 @@ class SlowProxy:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self._closed = True
-        self._listener.close()
+        _close(self._listener)  # without the shutdown, a thread that waits would accept one more
         self.cut()
 
     def limit(self, bytes_per_second: float) -> None:
