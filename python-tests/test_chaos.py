@@ -48,7 +48,7 @@ def turmoil(arena: Arena, history: History) -> tuple[list[Episode], list[float]]
         while time.monotonic() < end:
             episodes.append(strike(deck.draw(), arena, chance))
             recoveries.append(wait_for_a_write(history))
-            clients.check()
+            clients.raise_errors()
             time.sleep(chance.uniform(0.2, 1.2))  # calm: part of what is drawn
         arena.cluster.wait_healthy(BOUND)
         arena.finish()

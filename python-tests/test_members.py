@@ -13,11 +13,11 @@ from typing import Any
 import pytest
 from conftest import CALM, MakeCluster
 from raft_harness import Cluster, Joining, Unreachable, eventually
-from raft_harness.clients import KEYS, Crowd, RoamingClient, send
+from raft_harness.clients import KEYS, RoamingClient, send
 from raft_harness.cluster import Node
 from raft_harness.history import History, Operation, assert_it_bites, check
 from raft_harness.http import Http
-from raft_harness.load import Load, Outcome
+from raft_harness.load import Crowd, Load, Outcome
 from raft_harness.ports import free_ports
 from raft_harness.process import clean_environment, server_binary
 from raft_harness.shell import raft_server

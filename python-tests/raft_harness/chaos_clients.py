@@ -7,9 +7,9 @@ from typing import Any
 
 from raft_py import AsyncRaftClient, RaftClient, RaftError
 
-from raft_harness.clients import DEADLINES_MS, KEYS, Client, Crowd, send
+from raft_harness.clients import DEADLINES_MS, KEYS, Client, send
 from raft_harness.history import History, Operation
-from raft_harness.load import Outcome
+from raft_harness.load import Crowd, Outcome
 from raft_harness.namespaces import HostNode, HttpInside, NamespaceCluster
 
 ATTEMPTS = 8
@@ -119,7 +119,7 @@ class AsyncClient(Client):
         super().__init__(label, cluster, history, seed)
         self.endpoints = endpoints
 
-    def work(self) -> None:
+    def keep_asking(self) -> None:
         asyncio.run(self._main())
 
     async def _main(self) -> None:

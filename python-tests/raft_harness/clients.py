@@ -1,46 +1,38 @@
 """Clients that record all they ask and hear, so that it can be checked for linearizability."""
 
 import random
-import threading
-import time
 from contextlib import nullcontext
-from types import TracebackType
-from typing import Any, Self
+from typing import Any
 
 from raft_harness.cluster import Cluster
 from raft_harness.history import History, Operation
 from raft_harness.http import Http, Reply, Unreachable
-from raft_harness.load import Outcome, judge
+from raft_harness.load import Outcome, Worker, judge
 from raft_harness.namespaces import NamespaceCluster, inside
 
 KEYS = [f"k{n}" for n in range(12)]
 DEADLINES_MS = (200, 500, 1000, 2000)
 
 
-class Client(threading.Thread):
+class Client(Worker):
     """Asks for one thing after another until told to stop."""
 
     PACE = 0.03
     """Seconds between an answer and the next question, half as many up to half as many again."""
 
     def __init__(self, label: str, cluster: Cluster, history: History, seed: int) -> None:
-        super().__init__(daemon=True)
-        self.label, self.history = label, history
+        super().__init__(label)
+        self.history = history
         self.hub = cluster.hub if isinstance(cluster, NamespaceCluster) else None
-        self.error: BaseException | None = None
         self._random = random.Random(f"{seed} {label}")
-        self._stop_asked = threading.Event()
         self._numbers = 0
 
-    def run(self) -> None:
-        try:
-            # For as long as the thread lives: native clients dial from it too.
-            with inside(self.hub) if self.hub is not None else nullcontext():
-                self.work()
-        except BaseException as error:  # shown by Clients.stop
-            self.error = error
-
     def work(self) -> None:
+        # For as long as the thread lives: native clients dial from it too.
+        with inside(self.hub) if self.hub is not None else nullcontext():
+            self.keep_asking()
+
+    def keep_asking(self) -> None:
         try:
             while not self._stop_asked.wait(self._pause()):
                 self.ask(self.draw())
@@ -64,9 +56,6 @@ class Client(threading.Thread):
 
     def close(self) -> None:
         """Lets go of connections."""
-
-    def ask_to_stop(self) -> None:
-        self._stop_asked.set()
 
 
 def send(door: Http, operation: Operation, deadline_ms: int) -> Outcome:
@@ -124,34 +113,3 @@ class RoamingClient(Client):
     def close(self) -> None:
         for door in self.doors.values():
             door.close()
-
-
-class Crowd:
-    """Clients that ask for as long as the block lasts."""
-
-    def __init__(self, threads: list[Client]) -> None:
-        self.threads = threads
-
-    def __enter__(self) -> Self:
-        for thread in self.threads:
-            thread.start()
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        for thread in self.threads:
-            thread.ask_to_stop()
-        deadline = time.monotonic() + 30
-        for thread in self.threads:
-            thread.join(max(0.0, deadline - time.monotonic()))
-        if error is None:
-            self.check()
-            hanging = [thread.label for thread in self.threads if thread.is_alive()]
-            assert not hanging, f"these hang: {hanging}"
-
-    def check(self) -> None:
-        """Shows what any of them met that the contract does not allow."""
-        for thread in self.threads:
-            if thread.error is not None:
-                raise AssertionError(f"{thread.label} failed") from thread.error

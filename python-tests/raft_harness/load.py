@@ -7,6 +7,7 @@ each write (`u/<writer>/<n>`), and one that counts up (`c/<writer>`).
 import itertools
 import random
 import threading
+import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import Enum
@@ -68,30 +69,79 @@ class Tally:
         )
 
 
-class Writer(threading.Thread):
+class Worker(threading.Thread):
+    """A thread of a `Crowd`. It works until `_stop_asked` is set."""
+
+    def __init__(self, label: str) -> None:
+        super().__init__(daemon=True)
+        self.label = label
+        self.error: BaseException | None = None
+        self._stop_asked = threading.Event()
+
+    def run(self) -> None:
+        try:
+            self.work()
+        except BaseException as error:  # shown by Crowd.raise_errors
+            self.error = error
+
+    def work(self) -> None:
+        raise NotImplementedError
+
+    def ask_to_stop(self) -> None:
+        self._stop_asked.set()
+
+
+class Crowd:
+    """Threads that work for as long as the block lasts."""
+
+    def __init__(self, threads: Sequence[Worker]) -> None:
+        self.threads = list(threads)
+
+    def __enter__(self) -> Self:
+        for thread in self.threads:
+            thread.start()
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        for thread in self.threads:
+            thread.ask_to_stop()
+        deadline = time.monotonic() + 30
+        for thread in self.threads:
+            thread.join(max(0.0, deadline - time.monotonic()))
+        if error is None:
+            self.raise_errors()
+            hanging = [thread.label for thread in self.threads if thread.is_alive()]
+            assert not hanging, f"these hang: {hanging}"
+
+    def raise_errors(self) -> None:
+        """Fails if a thread has met something that the contract does not allow."""
+        for thread in self.threads:
+            if thread.error is not None:
+                raise AssertionError(f"{thread.label} failed") from thread.error
+
+
+class Writer(Worker):
     """Writes one thing after another through nodes chosen at random, until told to stop."""
 
     def __init__(
         self, name: str, nodes: Sequence[Node], seed: int, pace: float, timeout: float, query: str
     ) -> None:
-        super().__init__(daemon=True)
-        self.label, self.pace, self.timeout, self.path = name, pace, timeout, f"/api/set{query}"
+        super().__init__(name)
+        self.pace, self.timeout, self.path = pace, timeout, f"/api/set{query}"
         self.writes: list[Write] = []
         self.acked = 0
-        self.error: BaseException | None = None
         self._doors = [Http(node.host, node.port, timeout) for node in nodes]
         self._random = random.Random(seed)
-        self._stop_asked = threading.Event()
 
-    def run(self) -> None:
+    def work(self) -> None:
         try:
             for n in itertools.count():
                 if self._stop_asked.wait(self.pace):
                     return
                 unique = n % 2 == 0
                 self._write(f"u/{self.label}/{n}" if unique else f"c/{self.label}", n)
-        except BaseException as error:  # shown by Load.stop
-            self.error = error
         finally:
             for door in self._doors:
                 door.close()
@@ -113,11 +163,8 @@ class Writer(threading.Thread):
         """From its next write on, through these nodes."""
         self._doors = [Http(node.host, node.port, self.timeout) for node in nodes]
 
-    def ask_to_stop(self) -> None:
-        self._stop_asked.set()
 
-
-class Load:
+class Load(Crowd):
     """Several writers; a context manager that stops them."""
 
     def __init__(
@@ -131,36 +178,12 @@ class Load:
     ) -> None:
         query = "" if server_timeout_ms is None else f"?timeout_ms={server_timeout_ms}"
         self.writers = [Writer(f"w{n}", nodes, seed * 1000 + n, pace, timeout, query) for n in range(writers)]
+        super().__init__(self.writers)
 
     def speak_to(self, nodes: Sequence[Node]) -> None:
         """The members have changed."""
         for writer in self.writers:
             writer.speak_to(nodes)
-
-    def __enter__(self) -> Self:
-        for writer in self.writers:
-            writer.start()
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        for writer in self.writers:
-            writer.ask_to_stop()
-        for writer in self.writers:
-            writer.join(timeout=30)
-        if error is None:
-            self.stop()
-
-    def stop(self) -> None:
-        """Stops all writers, and shows what any of them met that the contract does not allow."""
-        for writer in self.writers:
-            writer.ask_to_stop()
-        for writer in self.writers:
-            writer.join(timeout=30)
-            assert not writer.is_alive(), f"{writer.label} hangs"
-            if writer.error is not None:
-                raise AssertionError(f"{writer.label} failed") from writer.error
 
     @property
     def acked(self) -> int:
