@@ -166,6 +166,37 @@ def test_a_lock_is_released_although_its_release_is_cancelled() -> None:
         asyncio.run(main(node.address))
 
 
+class Noting(RaftClient):
+    """Notes the methods of its requests once they are answered."""
+
+    answered: list[str]
+
+    def _send(self, request: Request[Any], *options: Any) -> Any:
+        answer = super()._send(request, *options)
+        self.answered.append(request.method)
+        return answer
+
+
+def test_the_next_in_a_long_queue_gets_the_lock_without_a_request() -> None:
+    with solo() as node, Noting([node.address]) as client, ThreadPoolExecutor() as pool:
+        client.answered = []
+        locks = [Lock(node, "lock", 300), Lock(node, "lock", 300), Lock(client, "lock", 300)]
+        turns = []
+        for lock in locks:
+            turns.append(pool.submit(lock.acquire, 60))
+            eventually(lambda: len(node.keys("lock/")) == len(turns), "it has a place")
+        eventually(lambda: client.answered.count("GET") == 1, "the third has read the queue")
+        assert turns[0].result(30)
+        locks[0].release()
+        assert turns[1].result(30)
+        eventually(lambda: client.answered.count("GET") == 2, "the third knows that it is next")
+        assert not turns[2].done()
+        locks[1].release()
+        assert turns[2].result(30)
+        assert client.answered == ["POST", "POST", "GET", "GET"]
+        locks[2].release()
+
+
 class Impatient(RaftClient):
     """Ctrl-C arrives when it is about to revoke a lease."""
 

@@ -14,7 +14,7 @@ use super::download::{self, Download};
 use super::events::{Event, Events};
 use super::journey::Pause;
 use super::{Client, ClientError, EndpointFailure, wire};
-use crate::api::{Changes, WatchRequest};
+use crate::api::{Changes, Keys, WatchRequest};
 use crate::client_protocol::WATCH_BEAT;
 
 /// How late the next event may be before the watcher leaves the endpoint.
@@ -64,8 +64,13 @@ impl Client {
     /// See [`ClientError`].
     pub async fn watch(&self, request: WatchRequest) -> Result<Watcher, ClientError> {
         let revision = Arc::new(AtomicU64::new(request.since.unwrap_or_default().0));
-        // Watchers begin at different nodes, to share the work. Any of them will do.
-        let next = getrandom::u32().unwrap_or_default() as usize;
+        let next = match (&request.keys, request.since) {
+            // The caller has read a key and waits for its change, as for a lock. The node that gets this
+            // client's writes hears of each commit at once. Other followers hear a millisecond later.
+            (Keys::One(_), Some(_)) => self.shared.endpoints.preferred(),
+            // Other watchers begin at different nodes, to share the work.
+            _ => getrandom::u32().unwrap_or_default() as usize,
+        };
         let mut watcher = Watcher {
             client: self.clone(),
             request,

@@ -25,7 +25,6 @@ from raft_py._errors import (
     RaftError,
 )
 from raft_py._requests import Request
-from raft_py._types import Consistency
 from raft_py._watch import Change, Watch, path
 
 if TYPE_CHECKING:
@@ -72,9 +71,7 @@ class Clock:
 class Io(Protocol):
     """Makes calls and waits, with or without blocking the thread. What uses it is written once for both."""
 
-    async def send(
-        self, request: Request[T], most: float = math.inf, consistency: Consistency = "linearizable"
-    ) -> T:
+    async def send(self, request: Request[T], most: float = math.inf) -> T:
         """Sends a request. Its time limit is the usual one, or `most` if that is shorter. With a longer one,
         the call would stay longer with a node that hangs."""
 
@@ -84,9 +81,9 @@ class Io(Protocol):
     async def take(self, request: Request[T], back: Request[Any], /) -> T:
         """Sends a request that takes something away. If the caller is cancelled meanwhile, sends `back`."""
 
-    async def change(self, prefix: str, since: int, seconds: float) -> Change | None:
-        """Waits until a key that starts with `prefix` has changed after a revision. Returns None if there was
-        no change in time."""
+    async def change(self, prefix: str, key: str | None, since: int, seconds: float) -> Change | None:
+        """Waits until a key has changed after a revision. `prefix` or `key` selects it, as for a watch.
+        Returns None if there was no change in time."""
 
     def keep(self, lease: _Lease, ago: float) -> _native.Kept:
         """Begins to keep a lease that was requested so many seconds ago."""
@@ -132,12 +129,10 @@ class Blocking:
             )
         self._store, self._is_wanted = store, is_wanted
 
-    async def send(
-        self, request: Request[T], most: float = math.inf, consistency: Consistency = "linearizable"
-    ) -> T:
+    async def send(self, request: Request[T], most: float = math.inf) -> T:
         """Sends a request."""
         limit = min(most, self._store._timeout)
-        return self._store._send(request, limit, consistency, self._is_wanted)
+        return self._store._send(request, limit, "linearizable", self._is_wanted)
 
     async def take(self, request: Request[T], _back: Request[Any], /) -> T:
         """Sends a request. If a signal handler raises an exception meanwhile, nobody knows the outcome."""
@@ -153,9 +148,10 @@ class Blocking:
         while (left := clock.left()) and self._store._is_open and (not self._is_wanted or self._is_wanted()):
             time.sleep(min(left, PAUSE))
 
-    async def change(self, prefix: str, since: int, seconds: float) -> Change | None:
+    async def change(self, prefix: str, key: str | None, since: int, seconds: float) -> Change | None:
         """Waits for a change."""
-        clock, what = Clock(seconds), path(prefix, None, since, False)
+        clock = Clock(seconds)
+        what = path(prefix, key, since, False)
         watch = Watch(self._store._calls().watch(what, max(seconds, _SHORTEST), self._is_wanted))
         left = clock.left()
         return watch.next(left) if left else None
@@ -196,11 +192,9 @@ class Asynchronous:
             raise TypeError(f"this needs an AsyncRaftClient, not {client!r}")
         self._client = client
 
-    async def send(
-        self, request: Request[T], most: float = math.inf, consistency: Consistency = "linearizable"
-    ) -> T:
+    async def send(self, request: Request[T], most: float = math.inf) -> T:
         """Sends a request."""
-        return await self._client._send(request, min(most, self._client._timeout), consistency)
+        return await self._client._send(request, min(most, self._client._timeout), "linearizable")
 
     async def take(self, request: Request[T], back: Request[Any], /) -> T:
         """Sends a request. If the caller is cancelled meanwhile and it succeeds, sends `back`. The caller
@@ -227,10 +221,10 @@ class Asynchronous:
         """Waits."""
         await asyncio.sleep(seconds)
 
-    async def change(self, prefix: str, since: int, seconds: float) -> Change | None:
+    async def change(self, prefix: str, key: str | None, since: int, seconds: float) -> Change | None:
         """Waits for a change."""
         clock = Clock(seconds)
-        watch = await self._client.watch(prefix, since=since, timeout=max(seconds, _SHORTEST))
+        watch = await self._client.watch(prefix, key=key, since=since, timeout=max(seconds, _SHORTEST))
         try:
             left = clock.left()
             return await watch.next(left) if left else None

@@ -23,7 +23,6 @@ from raft_py._errors import (
 )
 from raft_py._lease import Clock, Io, _Lease, now
 from raft_py._requests import Key, KeyValue
-from raft_py._types import Consistency
 from raft_py._watch import Change
 
 T = TypeVar("T")
@@ -52,30 +51,28 @@ async def patiently(io: Io, clock: Clock, attempt: Callable[[], Awaitable[T]]) -
 
 
 async def _changed(
-    io: Io, prefix: str, since: int, seconds: float, lease: _Lease | None = None
+    io: Io, since: int, seconds: float, lease: _Lease | None, *, prefix: str = "", key: str | None = None
 ) -> Change | None:
-    """Waits until a key that starts with `prefix` may have changed after a revision. Returns the change if it
-    has seen one.
+    """Waits until `key`, or a key that starts with `prefix`, may have changed after a revision. Returns the
+    change if it has seen one.
 
     With a lease, this takes no longer than the pause between two keeps of the lease. So a node that hangs
     does not hide that a turn has ended.
     """
     look = _LOOK if lease is None else lease.ttl / 3
     try:
-        return await io.change(prefix, since, min(seconds, look))
+        return await io.change(prefix, key, since, min(seconds, look))
     except (CompactedError, *AWAY):
         await io.pause(min(seconds, PAUSE))
         return None
 
 
-async def _listed(
-    io: Io, prefix: str, values: bool, limit: float = math.inf, consistency: Consistency = "linearizable"
-) -> tuple[list[KeyValue], int]:
+async def _listed(io: Io, prefix: str, values: bool, limit: float = math.inf) -> tuple[list[KeyValue], int]:
     """Lists the keys that consist of the prefix and a number. Returns their revision, too."""
-    page = await io.send(_requests.items(prefix, values=values), limit, consistency)
+    page = await io.send(_requests.items(prefix, values=values), limit)
     items = page.items
     while page.after is not None:
-        page = await io.send(_requests.items(prefix, page, values=values), limit, consistency)
+        page = await io.send(_requests.items(prefix, page, values=values), limit)
         items += page.items
     return [item for item in items if item.key[len(prefix) :].isdigit()], page.revision
 
@@ -130,23 +127,12 @@ async def take_turn(io: Io, lease: _Lease, prefix: str, value: Any, clock: Clock
         if not earlier:
             await io.pause(PAUSE)  # after an outage, the lease has to be kept first
             continue
-        # Only the next one wakes up when a turn ends.
-        change = await _changed(io, earlier[-1].key, revision, clock.left(), lease)
-        if change is None:
-            continue
-        was_last = len(earlier) == 1 and change.deleted and change.key == earlier[0].key
-        if (was_last or await _is_first(io, prefix, token)) and lease._rely():
+        # Far from the front, wait for the place before the previous one. The list is then read again during
+        # the turn of the previous place, and its end needs no further request. Each end wakes two waiters.
+        awaited = earlier[-2:][0]
+        change = await _changed(io, revision, clock.left(), lease, key=awaited.key)
+        if len(earlier) == 1 and change is not None and change.deleted and lease._rely():
             return token
-
-
-async def _is_first(io: Io, prefix: str, token: int) -> bool:
-    """Whether some node sees nobody before this place. It may be behind the others, but whoever has left does
-    not come back, and who comes later is behind this place. So it does not have to ask the leader."""
-    try:
-        items, _ = await _listed(io, prefix, False, 0.5, "stale")
-    except AWAY:
-        return False
-    return min(map(_created, items), default=0) == token
 
 
 def _created(item: KeyValue) -> int:
@@ -180,7 +166,7 @@ async def pass_barrier(io: Io, lease: _Lease, prefix: str, parties: int, clock: 
         elif clock.left() <= 0:
             raise RaftTimeoutError(f"{len(waiting)} of {parties} have arrived in time: {prefix}")
         else:
-            await _changed(io, prefix, revision, clock.left(), lease)
+            await _changed(io, revision, clock.left(), lease, prefix=prefix)
 
 
 async def put(io: Io, name: str, value: Any) -> None:
@@ -211,4 +197,4 @@ async def get(io: Io, name: str, clock: Clock) -> Any:
         elif clock.left() <= 0:
             raise QueueEmptyError(f"the queue {name} stayed empty")
         else:
-            await _changed(io, prefix, page.revision, clock.left())
+            await _changed(io, page.revision, clock.left(), None, prefix=prefix)

@@ -1,5 +1,7 @@
 //! Watches through scripted servers.
 
+use raft_core::types::LogIndex;
+
 use super::*;
 
 /// An event with the change of a key.
@@ -78,6 +80,19 @@ async fn the_time_limit_of_a_watch_is_for_its_beginning() {
     let mut watcher = client.watch(request).await.unwrap();
     for revision in [5, 7] {
         assert_eq!(watcher.next().await.unwrap().revision.0, revision);
+    }
+}
+
+#[tokio::test]
+async fn the_wait_for_one_key_begins_where_the_client_writes() {
+    let begins = |_, _: &Seen| React::Answer(200, "", change!(5));
+    let first = Scripted::start(begins).await;
+    let second = Scripted::start(begins).await;
+    let client = client(&[&first.address, &second.address], 5000);
+    client.shared.endpoints.prefer(1);
+    let request = WatchRequest { keys: Keys::One("a".into()), since: Some(LogIndex(3)), previous: false };
+    for _ in 0..20 {
+        assert_eq!(client.watch(request.clone()).await.unwrap().endpoint(), Some(second.address.as_str()));
     }
 }
 

@@ -1,0 +1,112 @@
+#!/usr/bin/env python3
+"""Measures how fast a lock changes hands: from the holder's call of `release` until `acquire` returns.
+
+Threads of several processes always want the same lock. Their clients know only the leader, only a follower,
+or all three nodes. A hand-over needs one write, so the output also has plain writes through the same
+endpoints: one after another, and each after a pause as long as a turn. It needs the package raft_py.
+"""
+
+import argparse
+import statistics
+import time
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from itertools import pairwise
+from multiprocessing import get_context
+from typing import NamedTuple
+
+from bench_tools import machine_notes, scratch_directory
+from raft_harness import Cluster
+from raft_py import Lock, RaftClient
+
+# The seconds in which processes start and threads queue. They are not measured.
+WARM_UP = 1.5
+WRITES = 100
+
+
+class Turn(NamedTuple):
+    """One thread's time with the lock. All processes of a machine share the monotonic clock."""
+
+    token: int
+    acquired: float
+    released: float
+
+
+def take_turns(endpoints: list[str], threads: int, hold: float, end: float) -> list[Turn]:
+    """Lets the threads of one process take the lock again and again."""
+    turns = []
+
+    def work(lock: Lock) -> None:
+        while time.monotonic() < end:
+            with lock:
+                acquired = time.monotonic()
+                time.sleep(hold)
+                turns.append(Turn(lock.token, acquired, time.monotonic()))
+
+    with RaftClient(endpoints) as client, ThreadPoolExecutor(threads) as pool:
+        list(pool.map(work, [Lock(client, "lock") for _ in range(threads)]))
+    return turns
+
+
+def hand_overs(endpoints: list[str], options: argparse.Namespace) -> list[float]:
+    """Returns the seconds that each hand-over took while all threads were queueing."""
+    begin = time.monotonic() + WARM_UP
+    end = begin + options.seconds
+    with ProcessPoolExecutor(options.processes, get_context("spawn")) as pool:
+        arguments = endpoints, options.threads, options.hold_ms / 1000, end
+        running = [pool.submit(take_turns, *arguments) for _ in range(options.processes)]
+        turns = sorted(turn for process in running for turn in process.result())
+    if any(later.acquired < earlier.released for earlier, later in pairwise(turns)):
+        raise SystemExit("two threads held the lock at the same time")
+    return [
+        later.acquired - earlier.released
+        for earlier, later in pairwise(turns)
+        if begin < earlier.released < end
+    ]
+
+
+def writes(endpoints: list[str], pause: float) -> list[float]:
+    """Returns the seconds that each write of an otherwise idle cluster took."""
+    times = []
+    with RaftClient(endpoints) as client:
+        for n in range(WRITES):
+            time.sleep(pause)
+            began = time.monotonic()
+            client.set("plain", n)
+            times.append(time.monotonic() - began)
+    return times
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--seconds", type=float, default=3, help="length of each measurement")
+    parser.add_argument("--rounds", type=int, default=3, help="measurements for each choice of endpoints")
+    parser.add_argument("--processes", type=int, default=3)
+    parser.add_argument("--threads", type=int, default=20, help="threads in each process")
+    parser.add_argument("--hold-ms", type=float, default=5, help="length of a turn")
+    options = parser.parse_args()
+    print("\n".join(machine_notes()))
+    rows: dict[str, tuple[list[float], list[float], list[float]]] = {}
+    with scratch_directory() as directory, Cluster(directory) as cluster:
+        cluster.start()
+        for _ in range(options.rounds):
+            leader = cluster.wait_for_leader()
+            # All nodes come first: a follower that has forwarded a write hears of commits sooner for a while.
+            choices = {"all nodes": cluster.nodes, "the leader": [leader]}
+            choices |= {f"follower {n}": [node] for n, node in enumerate(cluster.others(leader), 1)}
+            for name, nodes in choices.items():
+                endpoints = [node.address for node in nodes]
+                passed, written, written_after_pause = rows.setdefault(name, ([], [], []))
+                passed += hand_overs(endpoints, options)
+                written += writes(endpoints, 0)
+                written_after_pause += writes(endpoints, options.hold_ms / 1000)
+    print("\n| medians, through | hand-over | plain write | … after a pause | hand-overs |")
+    print("| --- | --- | --- | --- | --- |")
+    for name, row in rows.items():
+        medians = " | ".join(f"{statistics.median(times) * 1000:.2f} ms" for times in row)
+        print(f"| {name} | {medians} | {len(row[0]):,} |")
+
+
+if __name__ == "__main__":
+    main()
