@@ -12,7 +12,7 @@ import pytest
 from raft_harness import Process, eventually, server_binary
 from raft_harness.ports import free_ports
 from raft_harness.shell import Done, raft_server
-from regenerate_demos import DEMOS, Demo, documented, normal, run
+from regenerate_demos import DEMOS, run, saved
 
 GOOD = "All of this was observed. The servers are stopped, and their directory is removed."
 
@@ -215,11 +215,24 @@ def test_a_reader_that_goes_away_gets_no_good_end(scratch: Path) -> None:
     assert len(process.output().splitlines()) == 1
 
 
-def general(output: str) -> list[str]:
+def normal(line: str) -> str:
     """Without what differs from run to run."""
+    for pattern, instead in (
+        (r"\S*raft-demo-\w+", "DIRECTORY"),
+        (r"\b(leader|follower)\b", "ROLE"),
+        (r"nothing yet", "#"),
+        (r"\b(timeout|no_leader)\b", "CODE"),
+        (r"\d+(\.\d+)?", "#"),
+        (r" +", " "),
+    ):
+        line = re.sub(pattern, instead, line)
+    return line.strip()
+
+
+def general(output: str) -> list[str]:
     return [normal(line) for line in output.splitlines() if not line.strip().startswith(">")]
 
 
-@pytest.mark.parametrize("shown", DEMOS, ids=lambda shown: shown.command.replace(" ", "-"))
-def test_the_document_shows_what_the_demos_print(shown: Demo) -> None:
-    assert general(documented(shown)) == general(run(shown)), "run python-tests/regenerate_demos.py"
+@pytest.mark.parametrize("name", DEMOS)
+def test_it_prints_what_is_saved(name: str) -> None:
+    assert general(saved(name).read_text()) == general(run(name)), "run python-tests/regenerate_demos.py"

@@ -11,10 +11,7 @@ from raft_harness.namespaces import why_not
 from raft_harness.pages import PAGES, Session, check, sessions
 
 SHOWN = [
-    pytest.param(session, id=f"{page.stem}: {session.title}")
-    for page in PAGES
-    if page.name != "demos.md"
-    for session in sessions(page)
+    pytest.param(session, id=f"{page.stem}: {session.title}") for page in PAGES for session in sessions(page)
 ]
 REASON = why_not()
 

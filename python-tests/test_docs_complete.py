@@ -1,7 +1,7 @@
 """The manual is complete. The names come from the built product: its help, /openapi.json, raft.h, the module.
 
-A reader finds each command, route and error in a page. A test runs each command and function: it stands in a
-block of a page or of python-tests/sessions.
+A reader finds each command, route and error in a page. Each command and function also stands in a block,
+of a page or of python-tests/sessions.
 """
 
 import re
@@ -96,5 +96,5 @@ def test_every_name_of_the_python_package_is_there() -> None:
         assert not [name for name in public if not re.search(rf"\.{name}\b", CODE)]
 
 
-def test_every_function_of_the_header_is_run() -> None:
+def test_every_function_of_the_header_is_shown() -> None:
     assert not [function.name for function in c_header.functions() if f"{function.name}(" not in CODE]

@@ -220,7 +220,7 @@ def told(found: list[tuple[Step, list[str]]]) -> str:
     return "\n".join(parts)
 
 
-def run(session: Session, directory: Path, timeout: float = 60) -> list[list[str]]:
+def run(session: Session, directory: Path, timeout: float = 100) -> list[list[str]]:
     """Runs a session; what each of its steps printed."""
     home, answers = directory / "home", directory / "printed"
     for path in (home, answers, directory / "bin"):
@@ -275,7 +275,7 @@ def _script(session: Session, directory: Path) -> str:
 
 def _runs(command: str, terminal: int) -> str:
     """Waits as a reader does: until the node answers, or the cluster says that it runs."""
-    if port := re.search(r" (\d{4,5})\b", command):
+    if port := re.search(r" [^-\s]\S* (\d{4,5})\b", command):
         return f"eventually curl -s -o /dev/null localhost:{port[1]}/health"
     return f"eventually grep -qs 'Ctrl-C stops' ../terminal{terminal}"
 
