@@ -154,7 +154,7 @@ pub struct ListRequest {
 /// A request about the store, with the path and the JSON body that the HTTP API has for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Request<'a> {
-    /// A write: `/api/txn`, `/api/set`, `/api/delete`, `/api/increment`, `/api/leases` or
+    /// A write: `/api/txn`, an operation such as `/api/set` or `/api/increment`, `/api/leases` or
     /// `/api/leases/{id}/keep`.
     Post {
         /// The path.

@@ -62,3 +62,6 @@ pub use node::Node;
 pub use raft_core as core;
 pub use raft_core::kv;
 pub use store_json::changes_to_json;
+// For `raft-server`, which makes commands from the table. It may change with any release.
+#[doc(hidden)]
+pub use store_json::operations;

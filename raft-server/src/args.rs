@@ -269,7 +269,7 @@ mod tests {
     fn client_options_stand_anywhere_and_values_may_be_negative() {
         let cli = parse("client set k -5 --json --endpoints h:1").unwrap();
         let Some(Command::Client(client)) = cli.command else { panic!("not a client") };
-        assert_eq!(client.endpoints.as_deref(), Some("h:1"));
+        assert_eq!(client.target.endpoints.as_deref(), Some("h:1"));
         let Some(ClientCommand::Set { value, change, .. }) = client.command else { panic!("not set") };
         assert_eq!((value.as_str(), change.json), ("-5", true));
         assert!(parse("client --endpoints h:1 get k").is_ok());

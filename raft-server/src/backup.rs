@@ -5,12 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use raft_node::client::{BackupDownload, Client};
+use raft_node::client::{BackupDownload, Client, Consistency};
 use raft_node::core::snapshot::Header;
 
-use crate::client::args::Options;
-use crate::client::{ClientArgs, TokenArgs};
-use crate::failure::{Failure, INTERRUPTED, say};
+use crate::client::Target;
+use crate::failure::{Failure, INTERRUPTED, NO, say};
 use crate::part::Part;
 use crate::paths;
 use crate::signals::Signals;
@@ -42,12 +41,8 @@ pub(crate) struct BackupArgs {
     /// The file to write; - is stdout, which must not be a terminal [default: -]
     #[arg(short, long, value_name = "FILE", value_parser = paths::argument())]
     output: Option<PathBuf>,
-    /// Nodes to ask; one that answers is enough [env: RAFT_ENDPOINTS] [default:
-    /// 127.0.0.1:12000,127.0.0.1:12001,127.0.0.1:12002]
-    #[arg(long, value_name = "HOST:PORT,…")]
-    endpoints: Option<String>,
     #[command(flatten)]
-    token: TokenArgs,
+    target: Target,
     /// How long to wait for the snapshot, and then for each part of it, in milliseconds [default: 60000]
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=3_600_000))]
     timeout: Option<u64>,
@@ -64,16 +59,15 @@ pub(crate) struct BackupArgs {
 /// # Errors
 /// When no node provides a backup, the backup is incomplete, or it cannot be written.
 pub(crate) fn run(args: BackupArgs) -> Result<(), Failure> {
-    let BackupArgs { output, endpoints, token, timeout, stale, quiet } = args;
+    let BackupArgs { output, target, timeout, stale, quiet } = args;
     let output = output.filter(|path| path != Path::new("-"));
     if output.is_none() && io::stdout().is_terminal() {
         return Err(Failure::usage(
             "a terminal cannot show a backup: give --output FILE, or redirect stdout to a file",
         ));
     }
-    let timeout = timeout.map_or(TIMEOUT, Duration::from_millis);
-    let options = Options::of(timeout, stale);
-    let client = ClientArgs { endpoints, token, options, command: None }.client()?;
+    let consistency = if stale { Consistency::Stale } else { Consistency::Linearizable };
+    let client = target.client(timeout.map_or(TIMEOUT, Duration::from_millis), consistency)?;
     crate::finish(async {
         let result = match output.as_deref() {
             // An incomplete file is deleted. A write to a pipe blocks, so the signal has to end the process.
@@ -114,8 +108,7 @@ async fn fetch(client: &Client, path: Option<&Path>) -> Result<String, Failure> 
 
 /// Copies the whole backup and checks it. Fails if the output is closed early.
 async fn copy(mut backup: BackupDownload, to: &mut impl Write) -> Result<(Header, u64), Failure> {
-    let unwritten =
-        |error: io::Error| Failure::new(crate::failure::NO, format!("cannot write the backup: {error}"));
+    let unwritten = |error: io::Error| Failure::new(NO, format!("cannot write the backup: {error}"));
     let mut progress = Progress::new();
     while let Some(part) = backup.next().await? {
         to.write_all(&part).map_err(unwritten)?;

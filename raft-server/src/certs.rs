@@ -68,7 +68,8 @@ pub(crate) fn run(args: &CertsArgs) -> Result<(), Failure> {
     }
     let is_new = !dir.join("ca.key").exists();
     make(&dir, &nodes, args.days).map_err(Failure::usage)?;
-    let (first, shown) = (&nodes[0].0, dir.display());
+    let first = &nodes[0].0;
+    let shown = dir.display();
     let text = format!(
         "Made {}certificates for {} and for clients in {shown}. They last {} days.\nStart {first} with \
          --tls-ca {shown}/ca.crt --tls-cert {shown}/{first}.crt --tls-key {shown}/{first}.key\nClients find \
@@ -154,7 +155,8 @@ fn make(dir: &Path, nodes: &[Named], days: u32) -> Result<(), String> {
 
 /// Reads the authority in the directory, or makes one.
 fn authority(dir: &Path) -> Result<Issuer<'static, KeyPair>, String> {
-    let (cert, key) = (dir.join("ca.crt"), dir.join("ca.key"));
+    let cert = dir.join("ca.crt");
+    let key = dir.join("ca.key");
     let mut params = CertificateParams::default();
     params.distinguished_name = named(AUTHORITY);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));

@@ -13,6 +13,7 @@ use crate::args::NodeArgs;
 use crate::failure::{Failure, INTERRUPTED, NO};
 use crate::logging;
 use crate::notify;
+use crate::program::peer_list;
 use crate::settings::{Layers, NodeSettings, strays};
 use crate::signals::{self, Signals};
 
@@ -124,7 +125,6 @@ fn warn_without_tls(tls: &Tls) {
 
 fn announce(node: &Node) {
     let config = node.config();
-    let peers: Vec<String> = config.peers.iter().map(|(id, address)| format!("{id}={address}")).collect();
     let data_dir = match &config.storage {
         Storage::Directory(directory) => directory.display().to_string(),
         Storage::Ephemeral => "none: ephemeral".to_owned(),
@@ -134,7 +134,7 @@ fn announce(node: &Node) {
         address = %node.listens_on(),
         advertised = config.advertised(),
         data_dir,
-        peers = peers.join(","),
+        peers = peer_list(&config.peers),
         "started"
     );
 }

@@ -121,7 +121,8 @@ mod tests {
     #[test]
     fn two_commands_do_not_write_one_file() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, link) = (dir.path().join("backup"), dir.path().join("latest"));
+        let path = dir.path().join("backup");
+        let link = dir.path().join("latest");
         fs::write(&path, "good").unwrap();
         std::os::unix::fs::symlink("backup", &link).unwrap();
         let mut first = Part::create(&path).unwrap_or_else(|_| panic!("nobody writes it"));
@@ -140,7 +141,8 @@ mod tests {
     #[test]
     fn nothing_is_written_through_a_link_under_its_temporary_name() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, other) = (dir.path().join("backup"), dir.path().join("notes"));
+        let path = dir.path().join("backup");
+        let other = dir.path().join("notes");
         fs::write(&other, "notes").unwrap();
         std::os::unix::fs::symlink("notes", dir.path().join("backup.part")).unwrap();
         assert!(Part::create(&path).is_err());

@@ -19,7 +19,8 @@ use crate::failure::say;
 /// When a variable or the home directory is unknown.
 pub(crate) fn read(text: &str) -> Result<PathBuf, String> {
     static TOLD: Once = Once::new();
-    let (read, literal) = (expand(meant(text)), Path::new(text));
+    let read = expand(meant(text));
+    let literal = Path::new(text);
     match &read {
         Ok(path) if path == literal || is_used(path) => return read,
         _ if !is_used(literal) => return read,

@@ -1,13 +1,18 @@
 //! Remembers how this program was started, so that it can start itself again.
 
 use std::ffi::OsString;
+use std::fmt::Display;
 use std::io;
 use std::net::Ipv4Addr;
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
+use std::process::{ExitStatus, Stdio};
 use std::sync::OnceLock;
 
 use raft_node::config::{is_loopback, split_address};
 use raft_node::core::types::NodeId;
+use rustix::process::Pid;
+use tokio::process::{Child, Command};
 
 use crate::paths;
 
@@ -46,19 +51,41 @@ pub(crate) fn name() -> Vec<String> {
     PROGRAM.get().map_or_else(|| vec!["raft-server".to_owned()], |program| program.name.clone())
 }
 
-/// Returns a command that starts this program again. The caller adds the arguments.
+/// Returns a command that starts this program again, as a node that ends with this process. The caller adds
+/// `--exit-with-parent` to the node's arguments, and says where its log goes.
 ///
 /// # Errors
 /// When the operating system does not know the path of this executable.
-pub(crate) fn command() -> io::Result<tokio::process::Command> {
-    match PROGRAM.get().and_then(|program| program.command.split_first()) {
-        Some((first, rest)) => {
-            let mut command = tokio::process::Command::new(first);
-            command.args(rest);
-            Ok(command)
-        }
-        None => Ok(tokio::process::Command::new(std::env::current_exe()?)),
+pub(crate) fn child() -> io::Result<Command> {
+    let words = match PROGRAM.get().filter(|program| !program.command.is_empty()) {
+        Some(program) => program.command.clone(),
+        None => vec![std::env::current_exe()?.into()],
+    };
+    let mut command = Command::new(&words[0]);
+    // If this process ends for any reason, the pipe closes and the node stops.
+    command.args(&words[1..]).stdin(Stdio::piped()).stdout(Stdio::null()).kill_on_drop(true);
+    // In its own process group, the node does not receive Ctrl-C. This process does, and stops the nodes.
+    command.process_group(0);
+    Ok(command)
+}
+
+/// Returns the process id of a child that has not ended.
+pub(crate) fn pid(child: &Child) -> Option<Pid> {
+    child.id().and_then(|id| Pid::from_raw(id.cast_signed()))
+}
+
+/// Describes how a child ended, as the second half of a sentence.
+pub(crate) fn ending(status: ExitStatus) -> String {
+    match (status.code(), status.signal()) {
+        (Some(code), _) => format!("has ended with exit code {code}"),
+        (None, Some(signal)) => format!("was killed by signal {signal}"),
+        (None, None) => format!("has ended: {status}"),
     }
+}
+
+/// Writes members as `--peers` takes them.
+pub(crate) fn peer_list(members: impl IntoIterator<Item = (impl Display, impl Display)>) -> String {
+    members.into_iter().map(|(id, address)| format!("{id}={address}")).collect::<Vec<_>>().join(",")
 }
 
 /// The command with which a user starts a member.

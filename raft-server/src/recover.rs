@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::client::args::Output;
 use crate::failure::Failure;
 use crate::paths;
-use crate::program::{growth_advice, start_advice, start_command};
+use crate::program::{growth_advice, peer_list, start_advice, start_command};
 use crate::table::aligned;
 
 /// `raft-server recover`.
@@ -141,12 +141,9 @@ fn date(at: SystemTime) -> String {
 }
 
 fn losses(survey: &Survey) -> String {
-    let (best, others) = match survey.survivors() {
-        [best, others @ ..] => (best, others),
-        [] => return String::new(),
-    };
-    let committed = survey.survivors().iter().map(|survivor| survivor.committed).max();
-    let (committed, last) = (committed.unwrap_or_default(), best.last.index);
+    let [best, others @ ..] = survey.survivors() else { return String::new() };
+    let committed = others.iter().map(|other| other.committed).fold(best.committed, Ord::max);
+    let last = best.last.index;
     let mut text = format!(
         "The log of {} is the most up to date: the new cluster keeps all its entries, 1 to {last}.\n",
         best.node_id
@@ -159,11 +156,10 @@ fn losses(survey: &Survey) -> String {
         );
     }
     for other in others.iter().filter(|other| other.overlap.discarded > 0) {
-        let (count, common) = (other.overlap.discarded, other.overlap.common);
         let _ = writeln!(
             text,
-            "LOST: {count} entries after entry {common} that {} has and {} lacks.",
-            other.node_id, best.node_id
+            "LOST: {} entries after entry {} that {} has and {} lacks.",
+            other.overlap.discarded, other.overlap.common, other.node_id, best.node_id
         );
     }
     if !survey.is_majority() {
@@ -183,8 +179,6 @@ fn done(
     peers: &BTreeMap<NodeId, String>,
     directories: &BTreeMap<NodeId, PathBuf>,
 ) -> String {
-    let list: Vec<String> = peers.iter().map(|(id, address)| format!("{id}={address}")).collect();
-    let list = list.join(",");
     let mut text = format!(
         "\nMade the new cluster {}, whose log ends with entry {}. Each directory keeps its old content in \
          replaced-{}.\nStart:\n",
@@ -192,7 +186,7 @@ fn done(
     );
     for (id, address) in peers {
         if let Some(directory) = directories.get(id) {
-            let _ = writeln!(text, "  {}", start_command(id, address, &list, directory));
+            let _ = writeln!(text, "  {}", start_command(id, address, &peer_list(peers), directory));
         }
     }
     text += start_advice(peers.values());

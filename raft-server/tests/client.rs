@@ -283,7 +283,8 @@ fn a_condition_reads_its_value_like_the_new_one() {
 
 #[test]
 fn a_watch_outlasts_an_outage() {
-    let (directory, port) = (tempdir().unwrap(), free_ports(1).to_string());
+    let directory = tempdir().unwrap();
+    let port = free_ports(1).to_string();
     let endpoint = format!("127.0.0.1:{port}");
     let peers = format!("solo={endpoint}");
     let start = || {

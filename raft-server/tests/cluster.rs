@@ -13,7 +13,8 @@ use tempfile::tempdir;
 /// Starts a cluster of three, and waits until it has formed. Returns its first port as well.
 fn formed(directory: &Path, more: &[&str]) -> (Running, u16) {
     let base = free_ports(4);
-    let (port, dashboard) = (base.to_string(), (base + 3).to_string());
+    let port = base.to_string();
+    let dashboard = (base + 3).to_string();
     let arguments = [&["cluster", "--base-port", &port, "--dashboard-port", &dashboard], more].concat();
     let mut cluster = Running::start(command(directory, &arguments));
     cluster.line("Ctrl-C stops");
@@ -181,7 +182,8 @@ fn a_dashboard_whose_port_is_in_use_stops_it_before_it_starts() {
     let directory = tempdir().unwrap();
     let base = free_ports(4);
     let taken = TcpListener::bind(("127.0.0.1", base + 3)).unwrap();
-    let (port, dashboard) = (base.to_string(), (base + 3).to_string());
+    let port = base.to_string();
+    let dashboard = (base + 3).to_string();
     let arguments = ["cluster", "--base-port", &port, "--dashboard-port", &dashboard];
     let line = refusal(&run(directory.path(), &arguments));
     assert!(line.contains(&dashboard) && line.contains("--dashboard-port"), "{line}");

@@ -11,7 +11,8 @@ use tempfile::tempdir;
 
 /// Starts a cluster with one node.
 fn solo(directory: &Path, port: u16, more: &[&str]) -> Running {
-    let (port, peers) = (port.to_string(), format!("solo=127.0.0.1:{port}"));
+    let peers = format!("solo=127.0.0.1:{port}");
+    let port = port.to_string();
     let arguments = [&["solo", &port, "--peers", &peers], more].concat();
     Running::start(command(directory, &arguments))
 }
@@ -129,7 +130,8 @@ fn a_lost_connection_is_logged_once_and_so_is_its_return() {
         let arguments = [id, &port.to_string(), "--peers", &peers];
         Running::start(command(directory.path(), &arguments))
     };
-    let (mut a, b) = (start("a", base), start("b", base + 1));
+    let mut a = start("a", base);
+    let b = start("b", base + 1);
     let is_ready =
         |port| TcpStream::connect(("127.0.0.1", port)).is_ok() && get(port, "/readyz").contains(" 200 ");
     wait_until("both are ready", || is_ready(base) && is_ready(base + 1));

@@ -53,7 +53,8 @@ fn a_variable_whose_name_has_a_byte_order_mark_is_that_variable() {
 fn the_home_directory_is_meant_wherever_a_shell_does_not_see_it() {
     let directory = tempdir().unwrap();
     let port = free_ports(1);
-    let (home, at) = (directory.path().join("home"), directory.path().join("at"));
+    let home = directory.path().join("home");
+    let at = directory.path().join("at");
     fs::create_dir(&home).unwrap();
     fs::create_dir(&at).unwrap();
     let peers = format!("--peers=solo=127.0.0.1:{port}");

@@ -28,7 +28,8 @@ impl Door {
     fn open() -> Door {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoint = listener.local_addr().unwrap().to_string();
-        let (seen, directory) = (Arc::default(), tempdir().unwrap());
+        let seen = Arc::default();
+        let directory = tempdir().unwrap();
         std::fs::write(directory.path().join("token"), format!("\u{feff}\"{TOKEN}\"\r\n")).unwrap();
         let all = Arc::clone(&seen);
         // The thread ends with the process.
@@ -137,7 +138,8 @@ fn a_token_among_the_arguments_is_refused_and_not_shown() {
         let output = run(door.path(), &[command, "--token", TOKEN]);
         assert!(stderr(&output).contains("give --token-file FILE"), "{output:?}");
     }
-    let (file, blank) = (door.path().join("token"), format!("{TOKEN} {TOKEN}"));
+    let file = door.path().join("token");
+    let blank = format!("{TOKEN} {TOKEN}");
     std::fs::write(&file, &blank).unwrap();
     let output = door.client(&["--token-file", "token", "get", "k"]);
     assert!(stderr(&output).starts_with("raft-server: the token in token has a blank"), "{output:?}");

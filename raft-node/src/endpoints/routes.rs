@@ -12,6 +12,7 @@ use super::administration::{
     self, MemberAnswer, MemberRequest, SnapshotAnswer, SnapshotRequest, TransferAnswer, TransferRequest,
 };
 use super::asked::document;
+use super::openapi::shapes::{REQUEST, TRANSACTION};
 use super::openapi::{self, schemas, transactions, watching};
 use super::route::Mark::{AlsoByQuery, Conditional, Listing, Relayed, Stream, Urgent};
 use super::route::{
@@ -24,11 +25,24 @@ use crate::http::origins::Pages;
 use crate::http::problem::Code;
 use crate::http::query::{self, Param};
 use crate::node::{AppendOutcome, Explanation, Members, Status};
+use crate::store_json::leases;
+use crate::store_json::operations::{Described, Gives, OPERATIONS};
 
 /// All endpoints.
 pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
-    let groups =
-        [writes(), reads(), leases(), machine(), state(), peers(), page(), members(), saves(), access()];
+    let groups = [
+        writes(),
+        updates(),
+        reads(),
+        leases(),
+        machine(),
+        state(),
+        peers(),
+        page(),
+        members(),
+        saves(),
+        access(),
+    ];
     let mut routes: Vec<Route> = groups.into_iter().flatten().collect();
     routes.extend(routes.iter().filter_map(Route::by_query).collect::<Vec<_>>());
     for (position, route) in routes.iter_mut().enumerate() {
@@ -45,7 +59,7 @@ fn writes() -> Vec<Route> {
                  repeated write happens only once. If the condition in `if` does not hold, the answer is 412 \
                  with the key as it is in `current`.",
             )
-            .bodies(&[json::<schemas::SetRequest>()], &[json::<schemas::SetAnswer>()])
+            .bodies(&[REQUEST], &[json::<schemas::SetAnswer>()])
             .pages(Pages::Both)
             .marks(&[Conditional, Relayed])
             .run(Run::Set),
@@ -60,15 +74,10 @@ fn writes() -> Vec<Route> {
             .marks(&[AlsoByQuery, Conditional, Relayed])
             .run(Run::RawPut),
         change("POST /api/delete", "delete", "Removes a key, or those with a prefix or in a range")
-            .bodies(&[json::<schemas::DeleteRequest>()], &[json::<schemas::DeleteAnswer>()])
+            .bodies(&[REQUEST], &[json::<schemas::DeleteAnswer>()])
             .pages(Pages::Both)
             .marks(&[Conditional, Relayed])
             .http(|call| Box::pin(store::delete(call))),
-        change("POST /api/increment", "increment", "Adds to a whole number")
-            .details("A key that is not set counts as 0. The key keeps its lease.")
-            .bodies(&[json::<transactions::IncrementRequest>()], &[json::<transactions::IncrementAnswer>()])
-            .marks(&[Conditional])
-            .http(|call| Box::pin(store::increment(call))),
         change(
             "POST /api/txn",
             "transact",
@@ -78,7 +87,7 @@ fn writes() -> Vec<Route> {
             "If all conditions in `if` hold, the operations in `then` run, otherwise those in `else`. A \
              transaction may change each key once. If one operation cannot run, none does.",
         )
-        .bodies(&[json::<transactions::Transaction>()], &[json::<transactions::TransactionAnswer>()])
+        .bodies(&[TRANSACTION], &[json::<transactions::TransactionAnswer>()])
         .json(|asked| Box::pin(transact::transact(asked))),
         order("POST /api/session", "open_session", "Opens a session for numbered writes")
             .details(
@@ -90,6 +99,22 @@ fn writes() -> Vec<Route> {
             .pages(Pages::Allowed)
             .http(|call| Box::pin(store::session(call))),
     ]
+}
+
+/// An endpoint for each of [`OPERATIONS`] that offers one.
+fn updates() -> Vec<Route> {
+    let route = |Described { shape, offer, .. }: &Described| {
+        let offer = offer.as_ref()?;
+        let answer = match offer.gives {
+            Gives::Written => json::<schemas::SetAnswer>(),
+            Gives::Number => json::<transactions::IncrementAnswer>(),
+        };
+        // The table is made once, and lasts as long as the process.
+        let row = change(format!("POST /api/{}", shape.name).leak(), shape.name, shape.summary);
+        let row = row.details(offer.details).bodies(&[REQUEST], &[answer]).marks(&[Conditional]);
+        Some(row.http(|call| Box::pin(store::update(call))))
+    };
+    OPERATIONS.iter().filter_map(route).collect()
 }
 
 fn reads() -> Vec<Route> {
@@ -158,21 +183,21 @@ fn leases() -> Vec<Route> {
         read("GET /api/leases", "leases", "Lists leases, without their keys")
             .details("If `more` is true, ask again with the last lease as `after`.")
             .params(query::LEASES)
-            .gives(&[json::<transactions::Leases>()])
+            .gives(&[json::<leases::Leases>()])
             .json(|asked| Box::pin(transact::leases(asked))),
         write("POST /api/leases", "grant_lease", "Creates a lease")
             .details("Its keys are deleted when it has not been kept for `ttl_ms`.")
-            .bodies(&[json::<transactions::LeaseRequest>()], &[json::<transactions::LeaseAnswer>()])
+            .bodies(&[json::<leases::LeaseRequest>()], &[json::<leases::LeaseAnswer>()])
             .json(|asked| Box::pin(transact::grant_lease(asked))),
         read("GET /api/leases/{id}", "show_lease", "Shows a lease with its keys")
-            .gives(&[json::<transactions::Lease>()])
+            .gives(&[json::<leases::Lease>()])
             .problems(&[Code::LeaseNotFound])
             .json(|asked| Box::pin(transact::lease(asked))),
         change("POST /api/leases/{id}/keep", "keep_lease", "Lets a lease last its full time again")
-            .gives(&[json::<transactions::LeaseAnswer>()])
+            .gives(&[json::<leases::LeaseAnswer>()])
             .json(|asked| Box::pin(transact::keep_lease(asked))),
         change("DELETE /api/leases/{id}", "revoke_lease", "Ends a lease and deletes its keys")
-            .gives(&[json::<transactions::RevokeAnswer>()])
+            .gives(&[json::<leases::RevokeAnswer>()])
             .json(|asked| Box::pin(transact::revoke_lease(asked))),
     ]
 }

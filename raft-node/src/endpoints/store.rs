@@ -1,10 +1,13 @@
 //! Endpoints of the key-value store.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, ETAG, HeaderValue, X_CONTENT_TYPE_OPTIONS};
-use raft_core::kv::Keys;
+use raft_core::kv::{Attach, Operation, Set};
 use raft_core::types::LogIndex;
+use serde::de::IgnoredAny;
 
 use super::api::{Api, Call};
 use crate::client_protocol::{NOT_SET, RAFT_REVISION};
@@ -18,7 +21,8 @@ use crate::http::rows::push_written;
 use crate::node::{
     Consistency, Deleted, Item, Key, ListRequest, Node, ReadOptions, Value, WriteOptions, Written,
 };
-use crate::store_json::{self, Write, is_more_than_plain};
+use crate::store_json::operations::Described;
+use crate::store_json::{self, Conditional};
 use crate::value::{BytesAs, push_json, push_string};
 
 impl Query {
@@ -36,8 +40,8 @@ pub(super) async fn set(call: &mut Call<'_>) -> Result<Response, Problem> {
     let options = write_options(call, &call.query()?)?;
     let (body, _, _grant) = call.body().await?;
     let (key, value) = match input::parse_set(&body, call.api.max_value) {
-        parsed if needs_transaction(call, parsed.is_err(), &body, Write::Set) => {
-            return Box::pin(write(call, &body, Write::Set, options)).await;
+        parsed if needs_transaction(call, parsed.is_err(), &body, &["key", "value"]) => {
+            return Box::pin(write(call, &body, options)).await;
         }
         plain => plain?,
     };
@@ -56,10 +60,10 @@ pub(super) async fn raw_put(call: &mut Call<'_>) -> Result<Response, Problem> {
     let (body, media, _grant) = call.body().await?;
     let value = input::parse_raw(body, media, call.api.max_value)?;
     if input::has_conditions(call.headers()) {
-        let keys = Keys::One(Bytes::copy_from_slice(key.as_str().as_bytes()));
-        let write = store_json::set_if(&key, value, input::conditions(call.headers(), &keys)?);
-        let body = Box::pin(store_json::write_if(call.node, write, options)).await?;
-        return answer(call, body);
+        let key = Bytes::copy_from_slice(key.as_str().as_bytes());
+        let operation =
+            Operation::Set(Set { key, value: Some(value), lease: Attach::Nothing, previous: false });
+        return Box::pin(write_if(call, Conditional { conditions: Vec::new(), operation }, options)).await;
     }
     let written = call.node.set_parsed(key.clone(), value, &options).await?;
     Ok(reply::json(render_set(&key, written)))
@@ -70,8 +74,8 @@ pub(super) async fn delete(call: &mut Call<'_>) -> Result<Response, Problem> {
     let options = write_options(call, &call.query()?)?;
     let (body, _, _grant) = call.body().await?;
     let key = match input::parse_delete(&body) {
-        parsed if needs_transaction(call, parsed.is_err(), &body, Write::Delete) => {
-            return Box::pin(write(call, &body, Write::Delete, options)).await;
+        parsed if needs_transaction(call, parsed.is_err(), &body, &["key"]) => {
+            return Box::pin(write(call, &body, options)).await;
         }
         plain => plain?,
     };
@@ -79,30 +83,36 @@ pub(super) async fn delete(call: &mut Call<'_>) -> Result<Response, Problem> {
     Ok(reply::json(render_delete(&key, deleted)))
 }
 
-/// `POST /api/increment`.
-pub(super) async fn increment(call: &mut Call<'_>) -> Result<Response, Problem> {
+/// `POST /api/increment`, and the endpoints of all other operations that the table offers.
+pub(super) async fn update(call: &mut Call<'_>) -> Result<Response, Problem> {
     let options = write_options(call, &call.query()?)?;
     let (body, _, _grant) = call.body().await?;
-    Box::pin(write(call, &body, Write::Increment, options)).await
+    write(call, &body, options).await
 }
 
-/// Whether a write has conditions or other options. Those in the body make it no plain one.
-fn needs_transaction(call: &Call<'_>, is_not_plain: bool, body: &Bytes, what: Write) -> bool {
-    input::has_conditions(call.headers()) || (is_not_plain && is_more_than_plain(body, what))
+/// Whether a write has conditions, or other fields than the `plain` ones. The error about an unknown field
+/// then names all fields.
+fn needs_transaction(call: &Call<'_>, is_not_plain: bool, body: &[u8], plain: &[&str]) -> bool {
+    let has_other =
+        |fields: BTreeMap<String, IgnoredAny>| fields.keys().any(|name| !plain.contains(&&**name));
+    input::has_conditions(call.headers())
+        || (is_not_plain && serde_json::from_slice(body).is_ok_and(has_other))
 }
 
-/// Answers a write that has conditions, a lease or other options.
-async fn write(
+/// Reads the route's operation with all its fields, and runs it as a transaction.
+async fn write(call: &Call<'_>, body: &Bytes, options: WriteOptions) -> Result<Response, Problem> {
+    let described = Described::at(call.route.path).expect("only the routes of operations lead here");
+    write_if(call, Conditional::read(body, described)?, options).await
+}
+
+/// Runs a write if its own conditions and those in the headers hold.
+async fn write_if(
     call: &Call<'_>,
-    body: &Bytes,
-    what: Write,
+    mut write: Conditional,
     options: WriteOptions,
 ) -> Result<Response, Problem> {
-    let mut write = store_json::read_write(body, what)?;
-    let keys = store_json::keys_of(&write.operation);
-    write.conditions.extend(input::conditions(call.headers(), &keys)?);
-    let body = store_json::write_if(call.node, write, options).await?;
-    answer(call, body)
+    write.conditions.extend(input::conditions(call.headers(), &write.keys())?);
+    answer(call, store_json::write_if(call.node, write, options).await?)
 }
 
 /// Sends a JSON document whose length is not known in advance.
@@ -323,7 +333,8 @@ mod tests {
     #[test]
     fn a_page_says_where_to_go_on_only_when_cut() {
         let page = |entries: Vec<(Key, Option<Item>)>, more| {
-            let (values, mut rows) = (entries.iter().all(|(_, item)| item.is_some()), Rows::default());
+            let values = entries.iter().all(|(_, item)| item.is_some());
+            let mut rows = Rows::default();
             for (key, item) in entries {
                 rows.add(key, item.as_ref(), BytesAs::Text);
             }

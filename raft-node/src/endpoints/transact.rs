@@ -1,7 +1,7 @@
 //! Endpoints for transactions, listings with all properties, and leases.
 
 use super::asked::{Answer, Asked};
-use crate::store_json::{self, lease_named};
+use crate::store_json::{self, leases};
 
 /// `POST /api/txn`.
 pub(super) async fn transact(asked: Asked<'_>) -> Answer {
@@ -15,25 +15,25 @@ pub(super) async fn keys(asked: Asked<'_>) -> Answer {
 
 /// `GET /api/leases`.
 pub(super) async fn leases(asked: Asked<'_>) -> Answer {
-    store_json::leases(asked.node, &asked.query, asked.query.read_options()).await
+    leases::list(asked.node, &asked.query, asked.query.read_options()).await
 }
 
 /// `POST /api/leases`.
 pub(super) async fn grant_lease(asked: Asked<'_>) -> Answer {
-    store_json::grant_lease(asked.node, &asked.body, asked.write_options()).await
+    leases::grant(asked.node, &asked.body, asked.write_options()).await
 }
 
 /// `GET /api/leases/{id}`.
 pub(super) async fn lease(asked: Asked<'_>) -> Answer {
-    store_json::lease(asked.node, lease_named(asked.named)?, asked.query.read_options()).await
+    leases::show(asked.node, asked.named, asked.query.read_options()).await
 }
 
 /// `POST /api/leases/{id}/keep`.
 pub(super) async fn keep_lease(asked: Asked<'_>) -> Answer {
-    store_json::keep_lease(asked.node, lease_named(asked.named)?, asked.write_options()).await
+    leases::keep(asked.node, asked.named, asked.write_options()).await
 }
 
 /// `DELETE /api/leases/{id}`.
 pub(super) async fn revoke_lease(asked: Asked<'_>) -> Answer {
-    store_json::revoke_lease(asked.node, lease_named(asked.named)?, asked.write_options()).await
+    leases::revoke(asked.node, asked.named, asked.write_options()).await
 }

@@ -4,10 +4,10 @@ use std::any::type_name;
 use std::fmt;
 use std::marker::PhantomData;
 
-use serde::de::{Error, Unexpected, Visitor};
+use serde::de::{DeserializeSeed, Error, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
-use serde_path_to_error::Segment;
+use serde_path_to_error::{Segment, Track};
 
 use super::problem::Problem;
 
@@ -25,9 +25,21 @@ pub(crate) fn parse<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, Problem
 
 /// Parses a JSON object. An error names the field and what was expected.
 pub(crate) fn read<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, String> {
+    read_with(text, PhantomData)
+}
+
+/// As [`read`], with a reader that is a value and not a type.
+pub(crate) fn read_with<'a, S: DeserializeSeed<'a> + Copy>(
+    text: &'a [u8],
+    seed: S,
+) -> Result<S::Value, String> {
     match text.iter().find(|b| !b.is_ascii_whitespace()) {
         // Check this here, because serde would also accept an array with the fields in order.
-        Some(b'{') => serde_json::from_slice(text).map_err(|error| explain::<T>(text, error)),
+        Some(b'{') => {
+            let mut json = serde_json::Deserializer::from_slice(text);
+            let read = seed.deserialize(&mut json).and_then(|read| json.end().map(|()| read));
+            read.map_err(|error| explain(text, seed, &error))
+        }
         Some(_) => Err("the body must be a JSON object".to_owned()),
         None => Err("the body is empty: it must be a JSON object".to_owned()),
     }
@@ -49,16 +61,18 @@ pub(crate) fn any_value(text: &[u8]) -> Result<&RawValue, Problem> {
 }
 
 /// Parses again with a slower parser that knows the path of the error.
-fn explain<'a, T: Deserialize<'a>>(text: &'a [u8], error: serde_json::Error) -> String {
+fn explain<'a>(text: &'a [u8], seed: impl DeserializeSeed<'a>, error: &serde_json::Error) -> String {
     if std::str::from_utf8(text).is_err() {
         return NOT_UTF8.to_owned();
     }
-    let mut deserializer = serde_json::Deserializer::from_slice(text);
-    match serde_path_to_error::deserialize::<_, T>(&mut deserializer) {
-        Err(error) if error.path().iter().any(|segment| !matches!(segment, Segment::Unknown)) => {
-            format!("field `{}`: {}", error.path(), in_json_words(error.inner()))
+    let mut json = serde_json::Deserializer::from_slice(text);
+    let mut track = Track::new();
+    let again = seed.deserialize(serde_path_to_error::Deserializer::new(&mut json, &mut track));
+    match (again, track.path()) {
+        (Err(error), path) if path.iter().any(|segment| !matches!(segment, Segment::Unknown)) => {
+            format!("field `{path}`: {}", in_json_words(&error))
         }
-        _ if error.is_data() => in_json_words(&error),
+        _ if error.is_data() => in_json_words(error),
         _ => format!("the body is not a JSON object: {error}"),
     }
 }

@@ -38,6 +38,7 @@ pub(crate) use ready::Unready;
 pub use snapshots::Backup;
 pub(crate) use snapshots::SnapshotSource;
 pub(crate) use start::{Companions, listen};
+pub(crate) use transact::LONGEST_TTL;
 pub use watching::Watcher;
 
 use std::net::SocketAddr;

@@ -17,7 +17,7 @@ use crate::error::RequestError;
 const LEAST_ROOM: usize = 1 << 20;
 
 /// The longest time of a lease: ten years.
-const LONGEST_TTL: Duration = Duration::from_secs(10 * 366 * 24 * 3600);
+pub(crate) const LONGEST_TTL: Duration = Duration::from_secs(10 * 366 * 24 * 3600);
 
 /// How long a command waits for the level that it needs. A new cluster reaches it soon after its first
 /// election.

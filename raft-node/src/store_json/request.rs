@@ -1,386 +1,193 @@
-//! Reads transactions, conditions and operations.
+//! Reads transactions, and writes with conditions.
 
-use std::borrow::Cow;
-
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use raft_core::kv::{
-    Attach, Block, Comparison, Condition, Effect, Keys, LeaseId, Listing, Operand, Operation, Set, Show,
-    Transaction,
+    Block, Comparison, Condition, Effect, Keys, Listing, Operand, Operation, Set, Transaction,
 };
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::bodies::{
-    BlockBody, ConditionBody, DeleteBody, GetBody, IncrementBody, Object, OperationBody, SetBody, Text,
-};
-use super::fields::{Fields, wrong};
+use super::fields::{CONDITION, SELECTION, field};
+use super::given::{Given, wrong};
+use super::operations::{Described, OPERATIONS};
+use super::shape::{Field, Item, Kind, Shape};
 use crate::error::RequestError;
 use crate::http::json;
-use crate::node::{Key, Value};
 use crate::value;
 
 /// How deep transactions may be nested.
 const MAX_DEPTH: usize = 16;
 
-/// Which keys an operation is for: one key, those with a prefix, or a range.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Where<'a> {
-    pub(crate) key: Option<Cow<'a, str>>,
-    pub(crate) key_base64: Option<Cow<'a, str>>,
-    pub(crate) prefix: Option<Cow<'a, str>>,
-    pub(crate) from: Option<Cow<'a, str>>,
-    pub(crate) to: Option<Cow<'a, str>>,
-}
+pub(crate) static TRANSACTION: Shape = Shape {
+    name: "transaction",
+    summary: "Conditions, and the operations that follow from them",
+    fields: &[
+        field("if", Kind::List(&CONDITION), ""),
+        field("then", Kind::List(&OPERATION), ""),
+        field("else", Kind::List(&OPERATION), ""),
+    ],
+};
 
-impl<'a> Where<'a> {
-    fn of(key: Option<Text<'a>>, key_base64: Option<Text<'a>>) -> Where<'a> {
-        Where { key: plain(key), key_base64: plain(key_base64), ..Where::default() }
+pub(crate) static OPERATION: Shape =
+    Shape { name: "operation", summary: "One operation: exactly one of the fields", fields: &CHOICES };
+
+/// A field for each operation, and a last one for a nested transaction.
+static CHOICES: [Field; OPERATIONS.len() + 1] = {
+    let about = "A nested transaction. Its conditions see the state before all operations.";
+    let mut fields = [field("txn", Kind::Object(&TRANSACTION), about); OPERATIONS.len() + 1];
+    let mut at = 0;
+    while at < OPERATIONS.len() {
+        fields[at] = field(OPERATIONS[at].shape.name, Kind::Object(&OPERATIONS[at].shape), "");
+        at += 1;
     }
-
-    fn or(self, prefix: Option<Text<'a>>, from: Option<Text<'a>>, to: Option<Text<'a>>) -> Where<'a> {
-        Where { prefix: plain(prefix), from: plain(from), to: plain(to), ..self }
-    }
-
-    /// The only key.
-    fn one(&self) -> Result<Option<Bytes>, RequestError> {
-        let key = match (&self.key, &self.key_base64) {
-            (Some(_), Some(_)) => return Err(wrong("give `key` or `key_base64`, not both")),
-            (Some(key), None) => key.as_bytes().to_vec(),
-            (None, Some(text)) => STANDARD
-                .decode(text.as_bytes())
-                .map_err(|error| wrong(format!("field `key_base64` is not base64: {error}")))?,
-            (None, None) => return Ok(None),
-        };
-        match key.len() {
-            0 => Err(wrong("the key is empty: it needs at least 1 byte")),
-            size if size > Key::MAX_LEN => {
-                Err(RequestError::TooLarge { what: "the key", size, limit: Key::MAX_LEN })
-            }
-            _ => Ok(Some(key.into())),
-        }
-    }
-
-    /// The selected keys. `None` if nothing selects any.
-    pub(crate) fn keys(&self) -> Result<Option<Keys>, RequestError> {
-        let bytes = |text: &Cow<'_, str>| Bytes::copy_from_slice(text.as_bytes());
-        let is_range = self.from.is_some() || self.to.is_some();
-        match (self.one()?, &self.prefix, is_range) {
-            (Some(key), None, false) => Ok(Some(Keys::One(key))),
-            (None, Some(prefix), false) => Ok(Some(Keys::starting_with(prefix.as_bytes()))),
-            (None, None, true) => Ok(Some(Keys::Range {
-                from: self.from.as_ref().map(bytes).unwrap_or_default(),
-                to: self.to.as_ref().map(bytes),
-            })),
-            (None, None, false) => Ok(None),
-            _ => Err(wrong("give only one of `key`, `prefix`, and a range with `from` and `to`")),
-        }
-    }
-}
-
-fn plain(text: Option<Text<'_>>) -> Option<Cow<'_, str>> {
-    text.map(|Text(text)| text)
-}
-
-fn one_key(of: &Where<'_>, what: &str) -> Result<Bytes, RequestError> {
-    of.one()?.ok_or_else(|| wrong(format!("{what} needs the field `key`")))
-}
-
-fn some_keys(of: &Where<'_>, what: &str) -> Result<Keys, RequestError> {
-    let missing = || wrong(format!("{what} needs `key`, `prefix`, or a range with `from` and `to`"));
-    of.keys()?.ok_or_else(missing)
-}
-
-pub(crate) fn lease_id(id: u64) -> Result<LeaseId, RequestError> {
-    match id {
-        1..=0x7fff_ffff_ffff_ffff => Ok(LeaseId(id)),
-        _ => Err(wrong(format!("{id} cannot be a lease: it must be from 1 to {}", i64::MAX))),
-    }
-}
-
-/// Reads a JSON object.
-fn parse<'a, T: Deserialize<'a>>(body: &'a Bytes) -> Result<T, RequestError> {
-    json::read(body).map_err(wrong)
-}
+    fields
+};
 
 /// Reads the body of `POST /api/txn`.
 pub(crate) fn transaction(body: &Bytes) -> Result<Transaction, RequestError> {
-    let mut reader = Reader { body, blocks: Vec::new() };
-    reader.add_block(parse(body)?, 0)?;
-    Ok(Transaction { blocks: reader.blocks })
+    let object = &Item::read(body, &TRANSACTION).map_err(wrong)?;
+    let mut blocks = Vec::new();
+    add_block(&Given { body, object, what: format_args!("the request") }, 0, &mut blocks)?;
+    Ok(Transaction { blocks })
 }
 
-/// Converts the parts of a transaction.
-struct Reader<'a> {
-    /// The text. Values share its memory.
-    body: &'a Bytes,
-    /// The transaction itself, followed by those nested in it.
-    blocks: Vec<Block>,
+/// Adds a transaction and those nested in it. Returns its position.
+fn add_block(given: &Given<'_>, depth: usize, blocks: &mut Vec<Block>) -> Result<u32, RequestError> {
+    if depth > MAX_DEPTH {
+        return Err(wrong(format!("transactions are nested deeper than {MAX_DEPTH} levels")));
+    }
+    let position = blocks.len();
+    blocks.push(Block::default());
+    let mut conditions = Vec::new();
+    for object in given.list("if") {
+        let condition = Given { object, what: format_args!("a condition"), ..*given };
+        add_tests(&condition, &condition.keys()?, &mut conditions)?;
+    }
+    let mut operations = |name| -> Result<Vec<Operation>, RequestError> {
+        given.list(name).iter().map(|object| operation(given.body, object, depth, blocks)).collect()
+    };
+    let block = Block { conditions, then: operations("then")?, otherwise: operations("else")? };
+    blocks[position] = block;
+    u32::try_from(position).map_err(|_| wrong("the transaction is too large"))
 }
 
-impl<'a> Reader<'a> {
-    /// Adds a transaction and those nested in it. Returns its position.
-    fn add_block(&mut self, block: BlockBody<'a>, depth: usize) -> Result<u32, RequestError> {
-        if depth > MAX_DEPTH {
-            return Err(wrong(format!("transactions are nested deeper than {MAX_DEPTH} levels")));
-        }
-        let position = self.blocks.len();
-        self.blocks.push(Block::default());
-        let mut conditions = Vec::new();
-        for Object(condition) in block.conditions.unwrap_or_default() {
-            add_condition(self.body, *condition, &mut conditions)?;
-        }
-        let then = self.operations(block.then, depth)?;
-        let otherwise = self.operations(block.otherwise, depth)?;
-        self.blocks[position] = Block { conditions, then, otherwise };
-        u32::try_from(position).map_err(|_| wrong("the transaction is too large"))
-    }
-
-    fn operations(
-        &mut self,
-        operations: Option<Vec<Object<OperationBody<'a>>>>,
-        depth: usize,
-    ) -> Result<Vec<Operation>, RequestError> {
-        let operations = operations.unwrap_or_default().into_iter();
-        operations.map(|Object(operation)| self.operation(*operation, depth)).collect()
-    }
-
-    fn operation(&mut self, body: OperationBody<'a>, depth: usize) -> Result<Operation, RequestError> {
-        let OperationBody { set, delete, get, increment, txn } = body;
-        match (set, delete, get, increment, txn) {
-            (Some(Object(set)), None, None, None, None) => {
-                no_condition(set.condition.as_ref(), "set")?;
-                read_set(self.body, *set).map(Operation::Set)
-            }
-            (None, Some(Object(delete)), None, None, None) => {
-                no_condition(delete.condition.as_ref(), "delete")?;
-                read_delete(*delete, "`delete`")
-            }
-            (None, None, Some(Object(get)), None, None) => read_get(*get),
-            (None, None, None, Some(Object(increment)), None) => {
-                no_condition(increment.condition.as_ref(), "increment")?;
-                read_increment(*increment, "`increment`")
-            }
-            (None, None, None, None, Some(Object(block))) => {
-                self.add_block(*block, depth + 1).map(Operation::Transact)
-            }
-            _ => Err(wrong(
-                "an operation is an object with one of `set`, `delete`, `get`, `increment` and `txn`",
-            )),
-        }
-    }
-}
-
-/// Refuses the field `if`, which only a write of its own has.
-fn no_condition(condition: Option<&Object<ConditionBody<'_>>>, what: &str) -> Result<(), RequestError> {
-    match condition {
-        Some(_) => Err(wrong(format!(
-            "`{what}` has no field `if` within a transaction: give the transaction the condition"
+/// Reads an operation of a transaction. Its only field names it.
+fn operation(
+    body: &Bytes,
+    choice: &Item<'_>,
+    depth: usize,
+    blocks: &mut Vec<Block>,
+) -> Result<Operation, RequestError> {
+    let mut fields = choice.fields();
+    let (Some((name, object)), None) = (fields.next(), fields.next()) else {
+        let names: Vec<&str> = OPERATIONS.iter().map(|described| described.shape.name).collect();
+        return Err(wrong(format!(
+            "an operation is an object with one of `{}` and `txn`",
+            names.join("`, `")
+        )));
+    };
+    let given = Given { body, object, what: format_args!("`{name}`") };
+    match OPERATIONS.iter().find(|described| described.shape.name == *name) {
+        None => add_block(&given, depth + 1, blocks).map(Operation::Transact),
+        Some(_) if given.item("if").is_some() => Err(wrong(format!(
+            "`{name}` has no field `if` within a transaction: give the transaction the condition"
         ))),
-        None => Ok(()),
+        Some(described) => (described.read)(&given),
     }
 }
 
-fn read_set(body: &Bytes, set: SetBody<'_>) -> Result<Set, RequestError> {
-    let key = one_key(&Where::of(set.key, set.key_base64), "`set`")?;
-    let value = value::part_of(body, set.value).map_err(|error| wrong(format!("field `value` {error}")))?;
-    let lease = match (set.lease, set.ttl_ms) {
-        (Some(_), Some(_)) => return Err(wrong("give `lease` or `ttl_ms`, not both")),
-        (Some(lease), None) => Attach::Lease(lease_id(lease)?),
-        (None, Some(ttl_ms)) => Attach::New { ttl_ms },
-        (None, None) => Attach::Nothing,
-    };
-    Ok(Set { key, value: Some(value), lease, previous: set.previous.unwrap_or_default() })
-}
-
-fn read_delete(body: DeleteBody<'_>, what: &str) -> Result<Operation, RequestError> {
-    let of = Where::of(body.key, body.key_base64).or(body.prefix, body.from, body.to);
-    Ok(Operation::Delete { keys: some_keys(&of, what)?, previous: body.previous.unwrap_or_default() })
-}
-
-fn read_get(body: GetBody<'_>) -> Result<Operation, RequestError> {
-    let of = Where::of(body.key, body.key_base64).or(body.prefix, body.from, body.to);
-    let keys = some_keys(&of, "`get`")?;
-    let descending = match plain(body.order).as_deref() {
-        None | Some("ascending") => false,
-        Some("descending") => true,
-        Some(other) => {
-            return Err(wrong(format!("field `order` is {other:?}: it must be ascending or descending")));
-        }
-    };
-    let show = show(body.values.unwrap_or(true), body.count.unwrap_or_default());
-    Ok(Operation::Get(Listing { keys, descending, limit: body.limit.unwrap_or(u32::MAX), show }))
-}
-
-fn read_increment(body: IncrementBody<'_>, what: &str) -> Result<Operation, RequestError> {
-    let key = one_key(&Where::of(body.key, body.key_base64), what)?;
-    Ok(Operation::Increment { key, by: body.by.unwrap_or(1) })
-}
-
-/// What a listing shows.
-pub(crate) fn show(values: bool, count: bool) -> Show {
-    match (count, values) {
-        (true, _) => Show::Count,
-        (false, true) => Show::Values,
-        (false, false) => Show::Keys,
-    }
-}
-
-/// A write with conditions on its key.
+/// A write with conditions on its keys.
 #[derive(Debug)]
 pub(crate) struct Conditional {
     pub(crate) conditions: Vec<Condition>,
     pub(crate) operation: Operation,
 }
 
-/// Reads the body of `POST /api/set`, `/api/delete` or `/api/increment` with all their fields.
-pub(crate) fn write(body: &Bytes, what: Write) -> Result<Conditional, RequestError> {
-    let (condition, operation) = match what {
-        Write::Set => {
-            let mut set: SetBody<'_> = parse(body)?;
-            (set.condition.take(), Operation::Set(read_set(body, set)?))
+impl Conditional {
+    /// Reads the body of an operation that is a request of its own, such as `POST /api/increment`.
+    pub(crate) fn read(body: &Bytes, described: &'static Described) -> Result<Conditional, RequestError> {
+        let object = &Item::read(body, &described.shape).map_err(wrong)?;
+        let given = Given { body, object, what: format_args!("the request") };
+        let mut write = Conditional { conditions: Vec::new(), operation: (described.read)(&given)? };
+        if let Some(object) = given.item("if") {
+            let condition = Given { body, object, what: format_args!("a condition") };
+            if SELECTION.iter().any(|field| condition.item(field.name).is_some()) {
+                return Err(wrong("`if` is about the keys of the request: it has none of its own"));
+            }
+            add_tests(&condition, &write.keys(), &mut write.conditions)?;
         }
-        Write::Delete => {
-            let mut read: DeleteBody<'_> = parse(body)?;
-            (read.condition.take(), read_delete(read, "the request")?)
-        }
-        Write::Increment => {
-            let mut read: IncrementBody<'_> = parse(body)?;
-            (read.condition.take(), read_increment(read, "the request")?)
-        }
-    };
-    let mut conditions = Vec::new();
-    if let Some(Object(condition)) = condition {
-        let ConditionBody { key, key_base64, prefix, from, to, .. } = &*condition;
-        if [key, key_base64, prefix, from, to].into_iter().any(Option::is_some) {
-            return Err(wrong("`if` is about the keys of the request: it has none of its own"));
-        }
-        add_tests(body, &condition, &keys_of(&operation), &mut conditions)?;
+        Ok(write)
     }
-    Ok(Conditional { conditions, operation })
-}
 
-/// The keys that an operation is for.
-pub(crate) fn keys_of(operation: &Operation) -> Keys {
-    match operation.effect() {
-        Effect::Set(Set { key, .. }) | Effect::Update { key, .. } => Keys::One(key.clone()),
-        Effect::Delete { keys, .. } | Effect::Get(Listing { keys, .. }) => keys.clone(),
-        Effect::Transact(_) => Keys::all(),
+    /// The keys that the write is for.
+    pub(crate) fn keys(&self) -> Keys {
+        match self.operation.effect() {
+            Effect::Set(Set { key, .. }) | Effect::Update { key, .. } => Keys::One(key.clone()),
+            Effect::Delete { keys, .. } | Effect::Get(Listing { keys, .. }) => keys.clone(),
+            Effect::Transact(_) => Keys::all(),
+        }
     }
-}
-
-/// Whether the body of a write has fields that a plain write does not have. The error about an unknown one
-/// then names all fields.
-pub(crate) fn is_more_than_plain(body: &[u8], what: Write) -> bool {
-    let plain: &[&str] = match what {
-        Write::Set => &["key", "value"],
-        Write::Delete => &["key"],
-        Write::Increment => return true,
-    };
-    let fields = std::str::from_utf8(body).ok().and_then(Fields::read);
-    fields.is_some_and(|fields| fields.has_other_than(plain))
-}
-
-/// The kind of a write.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Write {
-    Set,
-    Delete,
-    Increment,
-}
-
-/// Reads a condition of a transaction: the keys, and what must hold for them.
-fn add_condition(
-    body: &Bytes,
-    mut condition: ConditionBody<'_>,
-    conditions: &mut Vec<Condition>,
-) -> Result<(), RequestError> {
-    let ConditionBody { key, key_base64, prefix, from, to, .. } = &mut condition;
-    let of = Where::of(key.take(), key_base64.take()).or(prefix.take(), from.take(), to.take());
-    add_tests(body, &condition, &some_keys(&of, "a condition")?, conditions)
 }
 
 /// Makes an operand of a number.
 type Make = fn(u64) -> Operand;
 
 /// Reads what must hold for some keys.
-fn add_tests(
-    body: &Bytes,
-    condition: &ConditionBody<'_>,
-    keys: &Keys,
-    conditions: &mut Vec<Condition>,
-) -> Result<(), RequestError> {
+fn add_tests(given: &Given<'_>, keys: &Keys, conditions: &mut Vec<Condition>) -> Result<(), RequestError> {
     let before = conditions.len();
     let mut add = |is, operand| conditions.push(Condition { keys: keys.clone(), is, operand });
-    let numbers: [(_, _, Make); 4] = [
-        ("revision", condition.revision, Operand::Revision),
-        ("created", condition.created, Operand::Created),
-        ("version", condition.version, Operand::Version),
-        ("lease", condition.lease, Operand::Lease),
+    let numbers: [(_, Make); 4] = [
+        ("revision", Operand::Revision),
+        ("created", Operand::Created),
+        ("version", Operand::Version),
+        ("lease", Operand::Lease),
     ];
-    for (name, given, operand) in numbers {
-        let Some(text) = given else { continue };
-        let (is, text) = comparison(text);
+    for (name, operand) in numbers {
+        let Some((is, text)) = given.json(name).map(comparison) else { continue };
         let number = serde_json::from_str(text.get()).map(|json::Whole(number)| number);
         let wrong = |error| wrong(format!("field `{name}` of a condition: {}", json::in_json_words(&error)));
         add(is, operand(number.map_err(wrong)?));
     }
-    if let Some(text) = condition.value {
-        let (is, text) = comparison(text);
-        let value = value::part_of(body, text);
+    if let Some((is, text)) = given.json("value").map(comparison) {
+        let value = value::part_of(given.body, text);
         let value = value.map_err(|error| wrong(format!("field `value` of a condition {error}")))?;
         add(is, Operand::Value(value));
     }
     // A key exists if it was set at least once.
-    for (given, if_true, if_false) in [
-        (condition.present, Comparison::Greater, Comparison::Equal),
-        (condition.absent, Comparison::Equal, Comparison::Greater),
-    ] {
-        if let Some(holds) = given {
-            add(if holds { if_true } else { if_false }, Operand::Version(0));
-        }
+    for exists in [given.flag("present"), given.flag("absent").map(|absent| !absent)].into_iter().flatten() {
+        add(if exists { Comparison::Greater } else { Comparison::Equal }, Operand::Version(0));
     }
     if conditions.len() == before {
-        return Err(wrong(
-            "a condition needs `revision`, `created`, `version`, `lease`, `value`, `present` or `absent`",
-        ));
+        return Err(given.needs("`revision`, `created`, `version`, `lease`, `value`, `present` or `absent`"));
     }
     Ok(())
 }
 
+/// An object with one field that names a comparison.
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Compared<T> {
+    Less(T),
+    Greater(T),
+    Not(T),
+    Equal(T),
+}
+
 /// Separates `{"less":5}` into the comparison and the operand. Anything else is to be equal.
 fn comparison(given: &RawValue) -> (Comparison, &RawValue) {
-    let known = [
-        ("less", Comparison::Less),
-        ("greater", Comparison::Greater),
-        ("not", Comparison::Not),
-        ("equal", Comparison::Equal),
-    ];
-    if given.get().starts_with('{')
-        && let Some(fields) = Fields::read(given.get())
-        && fields.len() == 1
-        && let Some((is, operand)) = known.iter().find_map(|(name, is)| Some((*is, fields.get(name)?)))
-    {
-        return (is, operand);
+    let compared = given.get().starts_with('{').then(|| serde_json::from_str(given.get()).ok());
+    match compared.flatten().unwrap_or(Compared::Equal(given)) {
+        Compared::Less(operand) => (Comparison::Less, operand),
+        Compared::Greater(operand) => (Comparison::Greater, operand),
+        Compared::Not(operand) => (Comparison::Not, operand),
+        Compared::Equal(operand) => (Comparison::Equal, operand),
     }
-    (Comparison::Equal, given)
-}
-
-/// An operation that returns the first of some keys.
-pub(crate) fn look_at(keys: Keys) -> Operation {
-    Operation::Get(Listing { keys, descending: false, limit: 1, show: Show::Values })
-}
-
-/// A plain write of a value under conditions that headers give.
-pub(crate) fn set_if(key: &Key, value: Value, conditions: Vec<Condition>) -> Conditional {
-    let key = Bytes::copy_from_slice(key.as_str().as_bytes());
-    let set = Set { key, value: Some(value), lease: Attach::Nothing, previous: false };
-    Conditional { conditions, operation: Operation::Set(set) }
 }
 
 #[cfg(test)]
 mod tests {
+    use raft_core::kv::{Attach, Show, Value};
+
     use super::*;
 
     fn read(text: &str) -> Result<Transaction, String> {
@@ -444,6 +251,11 @@ mod tests {
             (r#"{"then": [{"get": {"key": "a", "prefix": "b"}}]}"#, "give only one of"),
             (r#"{"then": [{"get": {"key_base64": "!"}}]}"#, "field `key_base64` is not base64"),
             (r#"{"then": [{"delete": {"key": "a"}, "get": {"key": "a"}}]}"#, "with one of `set`"),
+            (r#"{"then": {}}"#, "field `then`: invalid type: object, expected an array"),
+            (r#"{"then": [null]}"#, "field `then[0]`: invalid type: null, expected a JSON object"),
+            (r#"{"then": [{"get": null}]}"#, "with one of `set`"),
+            (r#"{"then": [{"get": {"key": null, "key": "a"}}]}"#, "duplicate field `key`"),
+            (r#"{"then": [{"get": {"key": "a", "limit": -1}}]}"#, "`then[0].get.limit`: invalid value"),
             (&deep, "nested deeper than 16 levels"),
         ] {
             let error = read(text).unwrap_err();
@@ -459,7 +271,9 @@ mod tests {
         };
         assert_eq!(compared(r#"{"less": 5}"#), (Comparison::Less, "5"));
         assert_eq!(compared(r#"{"equal": {"less": 5}}"#), (Comparison::Equal, r#"{"less": 5}"#));
-        for whole in [r#"{"less": 5, "greater": 1}"#, r#"{"x": 5}"#, "5", "[]"] {
+        for whole in
+            [r#"{"less": 5, "greater": 1}"#, r#"{"less": 5, "less": 1}"#, r#"{"x": 5}"#, "{}", "5", "[]"]
+        {
             assert_eq!(compared(whole), (Comparison::Equal, whole));
         }
     }

@@ -2,7 +2,8 @@
 
 use raft_core::kv::Changes;
 
-use super::{fields, selected};
+use super::given::wrong;
+use super::selected;
 use crate::error::RequestError;
 use crate::http::json::push_number;
 use crate::http::query::{Query, WATCH};
@@ -14,9 +15,9 @@ use crate::value::BytesAs;
 pub(crate) fn watch_request(target: &str) -> Result<WatchRequest, RequestError> {
     let (path, query) = target.split_once('?').map_or((target, None), |(path, query)| (path, Some(query)));
     if path != "/api/watch" {
-        return Err(fields::wrong(format!("{path} is no watch: use /api/watch")));
+        return Err(wrong(format!("{path} is no watch: use /api/watch")));
     }
-    let query = Query::parse(query, WATCH).map_err(|problem| fields::wrong(problem.detail))?;
+    let query = Query::parse(query, WATCH).map_err(|problem| wrong(problem.detail))?;
     Ok(WatchRequest { keys: selected(&query)?, since: query.since, previous: query.previous })
 }
 

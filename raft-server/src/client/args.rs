@@ -8,6 +8,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use raft_node::client::Consistency;
 
 use super::tokens::{TokenArgs, TokensCommand};
+use super::update::Update;
 use crate::paths;
 
 /// `raft-server client`.
@@ -25,16 +26,23 @@ Exit codes: 0 done; 1 key not found, or a condition does not hold; 2 wrong usage
 configuration, or the cluster refused the request; 3 the cluster could not be reached,
 had no leader, or was not done in time.")]
 pub(crate) struct ClientArgs {
+    #[command(flatten)]
+    pub(crate) target: Target,
+    #[command(flatten)]
+    pub(crate) options: Options,
+    #[command(subcommand)]
+    pub(crate) command: Option<ClientCommand>,
+}
+
+/// The cluster that a command talks to.
+#[derive(Args, Debug)]
+pub(crate) struct Target {
     /// Nodes to ask; one that answers is enough [env: RAFT_ENDPOINTS] [default:
     /// 127.0.0.1:12000,127.0.0.1:12001,127.0.0.1:12002]
     #[arg(long, global = true, value_name = "HOST:PORT,…")]
     pub(crate) endpoints: Option<String>,
     #[command(flatten)]
     pub(crate) token: TokenArgs,
-    #[command(flatten)]
-    pub(crate) options: Options,
-    #[command(subcommand)]
-    pub(crate) command: Option<ClientCommand>,
 }
 
 /// Options of a command. The shell accepts them again for a single line.
@@ -53,13 +61,6 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// Creates the options of a command that supports only these two.
-    pub(crate) fn of(timeout: Duration, stale: bool) -> Options {
-        let timeout = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-        let consistency = if stale { Freshness::Stale } else { Freshness::Linearizable };
-        Options { timeout: Some(timeout), output: None, consistency: Some(consistency) }
-    }
-
     /// Returns these options. Those that are missing come from `others`.
     pub(crate) fn or(self, others: Options) -> Options {
         Options {
@@ -232,14 +233,8 @@ fn not_empty(text: &str, otherwise: &str) -> Result<String, String> {
 /// Commands for clients that share keys.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Together {
-    /// Add to a whole number, and print the new one; a key that is not set counts as 0
-    Incr {
-        /// The key
-        key: String,
-        /// What to add
-        #[arg(default_value_t = 1, allow_negative_numbers = true)]
-        by: i64,
-    },
+    #[command(flatten)]
+    Update(Update),
     /// Run a transaction: check conditions, and change or read keys accordingly
     Txn {
         /// JSON as for POST /api/txn; - reads it from stdin

@@ -40,13 +40,13 @@ pub(super) async fn carry_out(
         }
         ClientCommand::Get { key, details: true } => {
             let row = client.row(&key).await?;
-            print(&change::shown(row.as_deref().unwrap_or("null"), output, &[]))?;
+            print(&show::line(row.as_deref().unwrap_or("null")))?;
             row.map(|_| ()).ok_or_else(|| not_found(&key))
         }
         ClientCommand::Get { key, details: false } => get(client, &key, output, screen).await,
         ClientCommand::Delete { prefix, all, .. } if all || prefix.is_some() => {
             let answer = change::delete_all(client, &prefix.unwrap_or_default()).await?;
-            print(&change::shown(&answer, output, &["count", "revision"]))
+            print(&show::fields(&answer, output, &["count", "revision"]))
         }
         ClientCommand::Delete { key, .. } => {
             let key = key.unwrap_or_default();
@@ -60,11 +60,11 @@ pub(super) async fn carry_out(
         }
         ClientCommand::Propose { command, bytes } => {
             let answer = client.propose(read_text("the command", command, bytes)?).await?;
-            print(&show::answer(answer, output)?)
+            print(&show::answer(answer, output))
         }
         ClientCommand::Query { question, bytes } => {
             let answer = client.query(read_text("the question", question, bytes)?).await?;
-            print(&show::answer(answer, output)?)
+            print(&show::answer(answer, output))
         }
         ClientCommand::Status => {
             let views = client.status_of_all().await;
@@ -100,14 +100,13 @@ pub(super) async fn carry_out(
 /// Asks the node for its health, and prints the answer.
 async fn probe(client: &Client, health: Health) -> Result<(), Failure> {
     let path = if health == Health::Live { "/livez" } else { "/readyz" };
-    let answer = client.request(Request::Get { path }).await?;
-    print(format!("{answer}\n").as_bytes())
+    print(&show::line(client.request(Request::Get { path }).await?))
 }
 
 /// Reads a key and prints its value.
 async fn get(client: &Client, key: &str, output: Output, screen: Screen) -> Result<(), Failure> {
     let item = client.get(key).await?;
-    let mut text = show::item(key, item.as_ref(), output)?;
+    let mut text = show::item(key, item.as_ref(), output);
     if screen == Screen::Prompted && text.last().is_some_and(|last| *last != b'\n') {
         text.push(b'\n');
     }
@@ -125,7 +124,7 @@ async fn set(
 ) -> Result<Vec<u8>, Failure> {
     if !change.is_plain() {
         let answer = change::set(client, key, value, change).await?;
-        return Ok(change::shown(&answer, output, &["revision", "version", "lease"]));
+        return Ok(show::fields(&answer, output, show::WRITTEN));
     }
     let written = match value {
         Given::Json(text) => client.set(key, &text).await?,

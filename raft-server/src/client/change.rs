@@ -4,21 +4,28 @@ use std::time::Duration;
 
 use raft_node::client::{self, Client, ClientError, Request};
 use raft_node::kv::Keys;
-use raft_node::value::{BytesAs, to_json};
+use raft_node::operations::Gives;
+use raft_node::value::{BytesAs, string_to_json, to_json};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::args::{Change, LeaseCommand, Output, Together};
 use super::call::{Given, print, read_stdin};
-use super::{lock, watch};
+use super::{lock, show, watch};
 use crate::failure::{Failure, NO};
 
 /// Carries out a command for clients that share keys.
 pub(super) async fn carry_out(client: &Client, command: Together, output: Output) -> Result<(), Failure> {
     match command {
-        Together::Incr { key, by } => print(&number(&increment(client, &key, by).await?, output)),
-        Together::Txn { file } => print(&shown(&transact(client, &file).await?, output, &[])),
-        Together::Lease { command } => print(&shown(&lease(client, command).await?, output, &[])),
+        Together::Update(update) => {
+            let answer = post(client, &update.path, &update.body.to_string()).await?;
+            print(&match update.gives {
+                Gives::Written => show::fields(&answer, output, show::WRITTEN),
+                Gives::Number => show::number(&answer, output),
+            })
+        }
+        Together::Txn { file } => print(&show::line(transact(client, &file).await?)),
+        Together::Lease { command } => print(&show::line(lease(client, command).await?)),
         Together::Lock { name, hold } => lock::hold(client, &name, Value::Null, hold).await,
         Together::Elect { name, value, hold } => lock::hold(client, &name, value.into(), hold).await,
         Together::Watch { prefix, key, since, command } => {
@@ -42,30 +49,27 @@ impl Change {
 /// Sets a key under conditions, or with a lease.
 pub(super) async fn set(client: &Client, key: &str, value: Given, change: Change) -> Result<String, Failure> {
     let Change { json, bytes, if_absent, if_revision, if_value, ttl, lease } = change;
-    // Join the fields as text: a number in a `Value` could lose digits.
-    let mut test = Vec::new();
-    if if_absent {
-        test.push("\"absent\":true".to_owned());
-    }
-    if let Some(revision) = if_revision {
-        test.push(format!("\"revision\":{revision}"));
-    }
-    if let Some(value) = if_value {
+    let compared = if_value.map(|value| exact("--if-value", Given::of(value, json, bytes))).transpose()?;
+    let test = object([
+        ("absent", if_absent.then(|| "true".to_owned())),
+        ("revision", if_revision.map(|revision| revision.to_string())),
         // `equal` also compares objects that look like a comparison.
-        test.push(format!("\"value\":{{\"equal\":{}}}", exact("--if-value", Given::of(value, json, bytes))?));
-    }
-    let mut fields =
-        vec![format!("\"key\":{}", Value::from(key)), format!("\"value\":{}", exact("the value", value)?)];
-    if !test.is_empty() {
-        fields.push(format!("\"if\":{{{}}}", test.join(",")));
-    }
-    if let Some(ttl) = ttl {
-        fields.push(format!("\"ttl_ms\":{}", millis(ttl)));
-    }
-    if let Some(lease) = lease {
-        fields.push(format!("\"lease\":{lease}"));
-    }
-    post(client, "/api/set", &format!("{{{}}}", fields.join(","))).await
+        ("value", compared.map(|value| format!("{{\"equal\":{value}}}"))),
+    ]);
+    let body = object([
+        ("key", Some(string_to_json(key))),
+        ("value", Some(exact("the value", value)?.to_string())),
+        ("if", Some(test).filter(|test| test != "{}")),
+        ("ttl_ms", ttl.map(|ttl| millis(ttl).to_string())),
+        ("lease", lease.map(|lease| lease.to_string())),
+    ]);
+    post(client, "/api/set", &body).await
+}
+
+/// Joins the fields that are there to a JSON object. It joins texts: a number in a `Value` could lose digits.
+fn object<const N: usize>(fields: [(&str, Option<String>); N]) -> String {
+    let given = fields.into_iter().filter_map(|(name, json)| Some(format!("\"{name}\":{}", json?)));
+    format!("{{{}}}", given.collect::<Vec<_>>().join(","))
 }
 
 /// Returns a value as JSON, with its exact text.
@@ -107,13 +111,8 @@ pub(super) async fn delete_all(client: &Client, prefix: &str) -> Result<String, 
     post(client, "/api/delete", &json!({ "prefix": prefix }).to_string()).await
 }
 
-/// Adds to a number.
-pub(super) async fn increment(client: &Client, key: &str, by: i64) -> Result<String, Failure> {
-    post(client, "/api/increment", &json!({ "key": key, "by": by }).to_string()).await
-}
-
 /// Runs the transaction in a file; `-` is stdin.
-pub(super) async fn transact(client: &Client, file: &std::path::Path) -> Result<String, Failure> {
+async fn transact(client: &Client, file: &std::path::Path) -> Result<String, Failure> {
     let data = if file.as_os_str() == "-" {
         read_stdin()?
     } else {
@@ -128,14 +127,10 @@ pub(super) async fn transact(client: &Client, file: &std::path::Path) -> Result<
 }
 
 /// Carries out a command on leases.
-pub(super) async fn lease(client: &Client, command: LeaseCommand) -> Result<String, Failure> {
+async fn lease(client: &Client, command: LeaseCommand) -> Result<String, Failure> {
     match command {
         LeaseCommand::Grant { ttl, id } => {
-            let body = match id {
-                Some(id) => json!({ "ttl_ms": millis(ttl), "lease": id }),
-                None => json!({ "ttl_ms": millis(ttl) }),
-            };
-            post(client, "/api/leases", &body.to_string()).await
+            post(client, "/api/leases", &json!({ "ttl_ms": millis(ttl), "lease": id }).to_string()).await
         }
         LeaseCommand::Keep { id } => post(client, &format!("/api/leases/{id}/keep"), "{}").await,
         LeaseCommand::Revoke { id } => {
@@ -144,26 +139,4 @@ pub(super) async fn lease(client: &Client, command: LeaseCommand) -> Result<Stri
         LeaseCommand::List { id: Some(id) } => look(client, &format!("/api/leases/{id}")).await,
         LeaseCommand::List { id: None } => look(client, "/api/leases").await,
     }
-}
-
-/// Formats the number in an answer.
-pub(super) fn number(answer: &str, output: Output) -> Vec<u8> {
-    let document: Value = serde_json::from_str(answer).unwrap_or_default();
-    match output {
-        Output::Text => format!("{}\n", document["value"]).into_bytes(),
-        Output::Json => format!("{answer}\n").into_bytes(),
-    }
-}
-
-/// Formats an answer: the fields that people want to see, or the JSON document.
-pub(super) fn shown(answer: &str, output: Output, fields: &[&str]) -> Vec<u8> {
-    let document: Value = serde_json::from_str(answer).unwrap_or_default();
-    if output == Output::Json || fields.is_empty() {
-        return format!("{answer}\n").into_bytes();
-    }
-    let parts: Vec<String> = fields
-        .iter()
-        .filter_map(|name| Some(format!("{} {}", name.replace('_', " "), document.get(name)?)))
-        .collect();
-    format!("{}\n", parts.join(", ")).into_bytes()
 }

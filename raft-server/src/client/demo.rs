@@ -54,7 +54,7 @@ struct Through {
 }
 
 fn say(line: &str) -> Result<(), Failure> {
-    print(format!("{line}\n").as_bytes())
+    print(&show::line(line))
 }
 
 fn key(name: &str) -> String {

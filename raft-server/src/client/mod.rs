@@ -10,13 +10,16 @@ mod record;
 mod shell;
 pub(crate) mod show;
 mod tokens;
+mod update;
 mod watch;
 mod written;
 
-pub(crate) use args::ClientArgs;
+pub(crate) use args::{ClientArgs, Target};
 pub(crate) use tokens::TokenArgs;
 
-use raft_node::client::{Client, ClientConfig, ClientError, split_endpoints};
+use std::time::Duration;
+
+use raft_node::client::{Client, ClientConfig, ClientError, Consistency, split_endpoints};
 
 use crate::failure::{Failure, UNAVAILABLE, USAGE};
 
@@ -25,24 +28,20 @@ use crate::failure::{Failure, UNAVAILABLE, USAGE};
 /// # Errors
 /// When the key does not exist, the command is invalid, or the cluster does not answer.
 pub(crate) fn run(args: ClientArgs) -> Result<(), Failure> {
-    let client = args.client()?;
+    let client = args.target.client(args.options.timeout(), args.options.consistency())?;
     match args.command {
         Some(command) => crate::finish(call::carry_out(&client, command, args.options, call::Screen::Plain)),
         None => shell::run(crate::runtime()?, client, args.options),
     }
 }
 
-impl ClientArgs {
+impl Target {
     /// Creates the client that the arguments and the environment describe.
     ///
     /// # Errors
     /// When an endpoint or the token is invalid.
-    pub(crate) fn client(&self) -> Result<Client, Failure> {
-        let config = ClientConfig {
-            endpoints: endpoints(self.endpoints.as_deref()),
-            timeout: self.options.timeout(),
-            consistency: self.options.consistency(),
-        };
+    pub(crate) fn client(&self, timeout: Duration, consistency: Consistency) -> Result<Client, Failure> {
+        let config = ClientConfig { endpoints: endpoints(self.endpoints.as_deref()), timeout, consistency };
         let client = Client::with_credentials(config, self.token.credentials()?);
         client.map_err(|error| match self.endpoints {
             Some(_) => Failure::usage(about_endpoints(&error)),

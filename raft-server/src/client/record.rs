@@ -7,7 +7,8 @@ use raft_node::client::{Client, Download};
 use serde::Serialize;
 
 use super::args::Output;
-use crate::failure::{Failure, NO, USAGE};
+use super::show;
+use crate::failure::{Failure, NO};
 use crate::part::Part;
 
 #[derive(Serialize)]
@@ -39,15 +40,11 @@ pub(super) async fn fetch(
     let mut part = Part::create(&path)?;
     let bytes = copy(download, &mut part).await?;
     part.finish()?;
-    Ok(match output {
-        Output::Text => format!("{} bytes from {endpoint} in {}\n", bytes, path.display()).into_bytes(),
-        Output::Json => {
-            let fetched = Fetched { file: &path, endpoint: &endpoint, bytes };
-            let mut line = serde_json::to_vec(&fetched).map_err(|error| Failure::new(NO, error))?;
-            line.push(b'\n');
-            line
-        }
-    })
+    let json = serde_json::to_string(&Fetched { file: &path, endpoint: &endpoint, bytes });
+    match output {
+        Output::Text => Ok(show::line(format!("{bytes} bytes from {endpoint} in {}", path.display()))),
+        Output::Json => json.map(show::line).map_err(|error| Failure::new(NO, error)),
+    }
 }
 
 /// Returns a file name with the node's id. Fails if the file exists, because the user may still need it.
@@ -56,7 +53,7 @@ fn default_file(download: &Download) -> Result<PathBuf, Failure> {
     let path = PathBuf::from(format!("{name}.raftrec"));
     match path.try_exists() {
         Ok(false) => Ok(path),
-        _ => Err(Failure::new(USAGE, format!("{} already exists: name another file", path.display()))),
+        _ => Err(Failure::usage(format!("{} already exists: name another file", path.display()))),
     }
 }
 

@@ -1,71 +1,77 @@
 //! Formats results as text for people and as JSON for programs.
 
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 
 use raft_node::client::{
     Changed, Deleted, Explanation, Item, Members, NodeView, Snapshot, Status, Transferred, Value,
 };
 use raft_node::machine::Bytes;
 use raft_node::value::{BytesAs, to_json};
-use serde::Serialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::args::Output;
 use super::written;
-use crate::failure::{Failure, NO};
 use crate::table::aligned;
 
-/// Formats a JSON document.
-pub(super) fn line(value: &serde_json::Value) -> Vec<u8> {
-    format!("{value}\n").into_bytes()
+/// The fields of an answer to a write that people want to see.
+pub(super) const WRITTEN: &[&str] = &["revision", "version", "lease"];
+
+/// Formats a line of text, or a JSON document.
+pub(super) fn line(text: impl Display) -> Vec<u8> {
+    format!("{text}\n").into_bytes()
+}
+
+/// Formats the line for people or the document for programs.
+pub(super) fn either(output: Output, text: impl Display, json: impl Display) -> Vec<u8> {
+    if output == Output::Json { line(json) } else { line(text) }
+}
+
+/// Formats a JSON answer. People see only these fields, with their names.
+pub(super) fn fields(answer: &str, output: Output, names: &[&str]) -> Vec<u8> {
+    let document: serde_json::Value = serde_json::from_str(answer).unwrap_or_default();
+    let parts = names.iter().filter_map(|name| Some(format!("{name} {}", document.get(name)?)));
+    either(output, parts.collect::<Vec<_>>().join(", "), answer)
+}
+
+/// Formats a JSON answer. People see only its number.
+pub(super) fn number(answer: &str, output: Output) -> Vec<u8> {
+    let document: serde_json::Value = serde_json::from_str(answer).unwrap_or_default();
+    either(output, &document["value"], answer)
 }
 
 /// Formats the result of setting a key.
 pub(super) fn written(key: &str, revision: u64, output: Output) -> Vec<u8> {
-    match output {
-        Output::Text => format!("set, revision {revision}\n").into_bytes(),
-        Output::Json => line(&json!({ "success": true, "key": key, "revision": revision })),
-    }
+    let json = json!({ "success": true, "key": key, "revision": revision });
+    either(output, format!("set, revision {revision}"), json)
 }
 
-/// Formats the result of deleting a key.
-pub(super) fn deleted(key: &str, deleted: Deleted, output: Output) -> Vec<u8> {
-    let Deleted { deleted, revision } = deleted;
-    match output {
-        Output::Text if deleted => format!("deleted, revision {revision}\n").into_bytes(),
-        Output::Text => Vec::new(),
-        Output::Json => {
-            line(&json!({ "success": true, "key": key, "deleted": deleted, "revision": revision.0 }))
-        }
+/// Formats the result of deleting a key. If the key was not set, the text is empty.
+pub(super) fn deleted(key: &str, Deleted { deleted, revision }: Deleted, output: Output) -> Vec<u8> {
+    if !deleted && output == Output::Text {
+        return Vec::new();
     }
+    let json = json!({ "success": true, "key": key, "deleted": deleted, "revision": revision.0 });
+    either(output, format!("deleted, revision {revision}"), json)
 }
 
 /// Formats the result of a leadership transfer.
-pub(super) fn transferred(transferred: &Transferred, output: Output) -> Vec<u8> {
-    let Transferred { leader_id, term } = transferred;
-    match output {
-        Output::Text => format!("{leader_id} leads term {term}\n").into_bytes(),
-        Output::Json => line(&json!({ "success": true, "leader_id": leader_id, "term": term })),
-    }
+pub(super) fn transferred(Transferred { leader_id, term }: &Transferred, output: Output) -> Vec<u8> {
+    let json = json!({ "success": true, "leader_id": leader_id, "term": term });
+    either(output, format!("{leader_id} leads term {term}"), json)
 }
 
 /// Formats the result of taking a snapshot.
-pub(super) fn snapshot(snapshot: Snapshot, output: Output) -> Vec<u8> {
-    let Snapshot { index, bytes, took_ms } = snapshot;
-    match output {
-        Output::Text => {
-            format!("snapshot taken at log index {index}: {bytes} bytes, in {took_ms} ms\n").into_bytes()
-        }
-        Output::Json => line(&json!({ "success": true, "index": index, "bytes": bytes, "took_ms": took_ms })),
-    }
+pub(super) fn snapshot(Snapshot { index, bytes, took_ms }: Snapshot, output: Output) -> Vec<u8> {
+    let json = json!({ "success": true, "index": index, "bytes": bytes, "took_ms": took_ms });
+    either(output, format!("snapshot taken at log index {index}: {bytes} bytes, in {took_ms} ms"), json)
 }
 
 /// Formats the members of the cluster.
 pub(super) fn members(members: &Members, output: Output) -> Vec<u8> {
     if output == Output::Json {
-        return line(&json!(members));
+        return line(json!(members));
     }
     let mut rows = vec![["NODE", "ADDRESS", "ROLE", "PRIORITY"].map(str::to_owned)];
     rows.extend(members.members.iter().map(|member| {
@@ -77,37 +83,23 @@ pub(super) fn members(members: &Members, output: Output) -> Vec<u8> {
 /// Formats the result of a membership change.
 pub(super) fn changed(changed: Changed, output: Output) -> Vec<u8> {
     let index = changed.configuration_index;
-    match output {
-        Output::Text => format!("done, configuration at log index {index}\n").into_bytes(),
-        Output::Json => line(&json!({ "success": true, "configuration_index": index })),
-    }
+    let json = json!({ "success": true, "configuration_index": index });
+    either(output, format!("done, configuration at log index {index}"), json)
 }
 
-/// The answer of `GET /api/get/{key}`.
-#[derive(Serialize)]
-struct Found<'a> {
-    key: &'a str,
-    value: &'a RawValue,
-    found: bool,
-    revision: u64,
-}
-
-/// Formats a value. If the key is not set, the text is empty.
-///
-/// # Errors
-/// When the value is invalid JSON, which would be a defect of the node.
-pub(super) fn item(key: &str, item: Option<&Item>, output: Output) -> Result<Vec<u8>, Failure> {
+/// Formats a value. If the key is not set, the text is empty. The JSON is that of `GET /api/get/{key}`.
+pub(super) fn item(key: &str, item: Option<&Item>, output: Output) -> Vec<u8> {
     match (item, output) {
-        (None, Output::Text) => Ok(Vec::new()),
-        (None, Output::Json) => Ok(line(&json!({ "key": key, "value": null, "found": false }))),
-        (Some(item), Output::Text) => Ok(bare(&item.value)),
-        (Some(item), Output::Json) => {
-            let unprintable = |error| Failure::new(NO, format!("cannot print the value of {key:?}: {error}"));
-            let value = RawValue::from_string(as_json(&item.value)).map_err(unprintable)?;
-            let found = Found { key, value: &value, found: true, revision: item.revision.0 };
-            let mut text = serde_json::to_vec(&found).map_err(unprintable)?;
-            text.push(b'\n');
-            Ok(text)
+        (None, Output::Text) => Vec::new(),
+        (None, Output::Json) => line(json!({ "key": key, "value": null, "found": false })),
+        (Some(item), Output::Text) => bare(&item.value),
+        (Some(Item { value, revision }), Output::Json) => {
+            let value = as_json(value);
+            line(format!(
+                r#"{{"key":{},"value":{},"found":true,"revision":{revision}}}"#,
+                json!(key),
+                value.trim()
+            ))
         }
     }
 }
@@ -131,25 +123,20 @@ pub(super) fn as_json(value: &Value) -> String {
 }
 
 /// Formats the answer of a state machine: JSON as [`item`] does, anything else unchanged.
-///
-/// # Errors
-/// Never for text that a node sent.
-pub(super) fn answer(answer: Bytes, output: Output) -> Result<Vec<u8>, Failure> {
+pub(super) fn answer(answer: Bytes, output: Output) -> Vec<u8> {
     let is_json = serde_json::from_slice::<&RawValue>(&answer).is_ok();
     let value = if is_json { Value::Json(answer) } else { Value::Bytes(answer) };
     match output {
-        Output::Text => Ok(bare(&value)),
-        Output::Json => Ok(format!("{{\"answer\":{}}}\n", to_json(&value, BytesAs::Base64)).into_bytes()),
+        Output::Text => bare(&value),
+        Output::Json => line(format!("{{\"answer\":{}}}", to_json(&value, BytesAs::Base64))),
     }
 }
 
 /// Formats keys, one in each line. Those that would not stay on their line are JSON strings.
 pub(super) fn keys(keys: &[String], output: Output) -> Vec<u8> {
     match output {
-        Output::Text => {
-            keys.iter().map(|key| format!("{}\n", written::line(key))).collect::<String>().into_bytes()
-        }
-        Output::Json => line(&json!({ "keys": keys })),
+        Output::Text => keys.iter().flat_map(|key| line(written::line(key))).collect(),
+        Output::Json => line(json!({ "keys": keys })),
     }
 }
 
@@ -162,7 +149,7 @@ pub(super) fn status(views: &[NodeView], output: Output) -> Vec<u8> {
                 Ok(status) => json!({ "endpoint": endpoint, "status": status }),
                 Err(error) => json!({ "endpoint": endpoint, "error": error.to_string() }),
             });
-            line(&json!({ "nodes": nodes.collect::<Vec<_>>() }))
+            line(json!({ "nodes": nodes.collect::<Vec<_>>() }))
         }
     }
 }
@@ -223,7 +210,9 @@ fn row(endpoint: &str, status: &Status) -> [String; 10] {
 
 /// Formats a duration in its two largest units.
 fn duration(ms: u64) -> String {
-    let (seconds, minutes, hours) = (ms / 1000, ms / 60_000, ms / 3_600_000);
+    let seconds = ms / 1000;
+    let minutes = ms / 60_000;
+    let hours = ms / 3_600_000;
     match (minutes, hours, hours / 24) {
         (0, _, _) => format!("{seconds} s"),
         (_, 0, _) => format!("{minutes} min {} s", seconds % 60),
@@ -235,7 +224,7 @@ fn duration(ms: u64) -> String {
 /// Formats an explanation of what is wrong and what the operator can do.
 pub(super) fn why(explanation: &Explanation, output: Output) -> Vec<u8> {
     if output == Output::Json {
-        return line(&json!(explanation));
+        return line(json!(explanation));
     }
     let mut text = format!("{}\n", explanation.summary);
     for reason in &explanation.reasons {
@@ -257,7 +246,7 @@ mod tests {
 
     fn found(value: Value, output: Output) -> String {
         let item = Item { value, revision: LogIndex(7) };
-        String::from_utf8(super::item("k", Some(&item), output).unwrap()).unwrap()
+        String::from_utf8(super::item("k", Some(&item), output)).unwrap()
     }
 
     #[test]
@@ -279,8 +268,8 @@ mod tests {
 
     #[test]
     fn a_missing_key() {
-        assert_eq!(item("k", None, Output::Text).unwrap(), b"");
-        let json = item("k", None, Output::Json).unwrap();
+        assert_eq!(item("k", None, Output::Text), b"");
+        let json = item("k", None, Output::Json);
         assert_eq!(json, b"{\"found\":false,\"key\":\"k\",\"value\":null}\n");
     }
 

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use raft_node::client::{Client, CreatedToken, Credentials, KnownToken, NewToken, Token, Tokens};
+use raft_node::client::{Client, Credentials, KnownToken, NewToken, Token, Tokens};
 use serde_json::json;
 
 use super::args::Output;
@@ -90,17 +90,6 @@ pub(crate) enum Role {
     Backup,
 }
 
-impl Role {
-    fn name(self) -> &'static str {
-        match self {
-            Role::Read => "read",
-            Role::Write => "write",
-            Role::Admin => "admin",
-            Role::Backup => "backup",
-        }
-    }
-}
-
 /// Carries out a command on tokens.
 ///
 /// # Errors
@@ -112,9 +101,9 @@ pub(super) async fn carry_out(
 ) -> Result<(), Failure> {
     match command {
         TokensCommand::Add { name, role, prefixes } => {
-            let token = NewToken { name, role: role.name().to_owned(), prefixes };
-            let created = client.add_token(&token).await?;
-            print(&added(&created, output))?;
+            let role = role.to_possible_value().map(|role| role.get_name().to_owned()).unwrap_or_default();
+            let created = client.add_token(&NewToken { name, role, prefixes }).await?;
+            print(&show::either(output, &created.token, json!(created)))?;
             say(&format!(
                 "Created {}, which has the role {}{}. Store the token now: nobody can see it again.",
                 created.name,
@@ -133,14 +122,10 @@ pub(super) async fn carry_out(
         }
         TokensCommand::Revoke { name } => {
             let done = client.revoke_token(&name).await?;
-            if output == Output::Json {
-                print(&show::line(&json!(done)))?;
+            if done.revoked || output == Output::Json {
+                print(&show::either(output, format!("revoked, revision {}", done.revision), json!(done)))?;
             }
-            match (done.revoked, output) {
-                (false, _) => Err(Failure::new(NO, format!("token {name:?} not found"))),
-                (true, Output::Json) => Ok(()),
-                (true, Output::Text) => print(format!("revoked, revision {}\n", done.revision).as_bytes()),
-            }
+            if done.revoked { Ok(()) } else { Err(Failure::new(NO, format!("token {name:?} not found"))) }
         }
     }
 }
@@ -153,16 +138,9 @@ fn only(prefixes: &[String]) -> String {
     format!(" for keys that start with {}", prefixes.join(" or "))
 }
 
-fn added(created: &CreatedToken, output: Output) -> Vec<u8> {
-    match output {
-        Output::Text => format!("{}\n", created.token).into_bytes(),
-        Output::Json => show::line(&json!(created)),
-    }
-}
-
 fn listed(tokens: &Tokens, output: Output) -> Vec<u8> {
     if output == Output::Json {
-        return show::line(&json!(tokens));
+        return show::line(json!(tokens));
     }
     let row = |token: &KnownToken| {
         let is_for_all = token.prefixes.is_empty() || token.prefixes.iter().any(String::is_empty);

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::args::Output;
 use super::call::print;
-use super::written;
+use super::{show, written};
 use crate::failure::{Failure, one_line, say};
 
 /// Follows keys until the process is told to stop.
@@ -37,7 +37,7 @@ pub(super) async fn run(
                     .status();
                 run.await.map_err(|error| Failure::usage(format!("cannot run {program}: {error}")))?;
             }
-            (None, Output::Json) => print(format!("{}\n", changes_to_json(&changes)).as_bytes())?,
+            (None, Output::Json) => print(&show::line(changes_to_json(&changes)))?,
             (None, Output::Text) => print(text(&changes).as_bytes())?,
         }
     }

@@ -1,10 +1,9 @@
 //! A node of the cluster, which runs as a child process.
 
 use std::io;
-use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, ChildStderr};
 use tokio::sync::watch;
@@ -44,11 +43,7 @@ impl Ended {
     pub(crate) fn describe(&self) -> String {
         let how = match &self.status {
             Err(error) => format!("has ended, and its exit status is unknown: {error}"),
-            Ok(status) => match (status.code(), status.signal()) {
-                (Some(code), _) => format!("has ended with exit code {code}"),
-                (None, Some(signal)) => format!("was killed by signal {signal}"),
-                (None, None) => format!("has ended: {status}"),
-            },
+            Ok(status) => program::ending(*status),
         };
         self.reason.as_ref().map_or(how.clone(), |reason| format!("{how}: {reason}"))
     }
@@ -69,18 +64,8 @@ impl Running {
     /// # Errors
     /// When the operating system refuses.
     pub(crate) fn start(member: Member, arguments: Vec<String>, prefix: String) -> io::Result<Running> {
-        let mut command = program::command()?;
-        command
-            .args(arguments)
-            // If this process ends for any reason, the pipe closes and the node stops.
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            // In its own process group, the node does not receive Ctrl-C. This process does, and stops the
-            // nodes in order.
-            .process_group(0)
-            .kill_on_drop(true);
-        Ok(Running { member, process: command.spawn()?, prefix })
+        let process = program::child()?.args(arguments).stderr(Stdio::piped()).spawn()?;
+        Ok(Running { member, process, prefix })
     }
 
     /// Returns the process id, so that the user can kill the node.
@@ -109,7 +94,7 @@ async fn until_end(process: &mut Child, mut orders: watch::Receiver<Order>) -> i
             Order::Run => {}
             Order::Stop => {
                 // Ignore errors: if the node has just ended, `wait` will return.
-                if let Some(pid) = process.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
+                if let Some(pid) = program::pid(process) {
                     let _ = kill_process(pid, Signal::TERM);
                 }
             }
@@ -124,7 +109,8 @@ async fn until_end(process: &mut Child, mut orders: watch::Receiver<Order>) -> i
 /// Prints log lines on stderr. Returns the line in which the node says why it ends.
 async fn pass_on(log: Option<ChildStderr>, prefix: &str) -> Option<String> {
     let mut log = BufReader::new(log?);
-    let (mut line, mut reason) = (Vec::new(), None);
+    let mut line = Vec::new();
+    let mut reason = None;
     while log.read_until(b'\n', &mut line).await.is_ok_and(|n| n > 0) {
         let text = String::from_utf8_lossy(&line);
         match text.strip_prefix("raft-server: ") {

@@ -7,6 +7,7 @@ mod view;
 mod words;
 
 pub(crate) use args::ClusterArgs;
+pub(crate) use view::agreed;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -108,7 +109,8 @@ impl Cluster {
         let mut agreement: Pin<Box<dyn Future<Output = Agreement>>> = Box::pin(self.agreement());
         let mut silence = Box::pin(view::silence(self.plan.members.clone()));
         let mut impatience = Box::pin(sleep(PATIENCE));
-        let (mut agreed, mut explained) = (false, false);
+        let mut agreed = false;
+        let mut explained = false;
         loop {
             tokio::select! {
                 () = signals.next() => return Ok(()),

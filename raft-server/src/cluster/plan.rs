@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use raft_node::config::{Storage, documented_cluster, parse_peers};
 use raft_node::core::types::NodeId;
@@ -10,6 +10,7 @@ use raft_node::core::types::NodeId;
 use super::args::ClusterArgs;
 use crate::failure::Failure;
 use crate::paths;
+use crate::program::peer_list;
 use crate::settings::Layers;
 
 /// The address on which all nodes listen.
@@ -58,9 +59,9 @@ impl Plan {
     /// When a setting is invalid or contradicts another.
     pub(crate) fn new(args: &ClusterArgs, layers: &Layers) -> Result<Plan, Failure> {
         let Some(last) = args.base_port.checked_add(args.nodes - 1) else {
-            let (nodes, base) = (args.nodes, args.base_port);
+            let ClusterArgs { nodes, base_port, .. } = args;
             return Err(Failure::usage(format!(
-                "--base-port {base} leaves no room for {nodes} ports: the last one is 65535"
+                "--base-port {base_port} leaves no room for {nodes} ports: the last one is 65535"
             )));
         };
         let mut members = Vec::new();
@@ -150,54 +151,38 @@ impl Plan {
     }
 
     fn peers(&self) -> String {
-        let pairs = self.members.iter().map(|m| format!("{}={}", m.node_id, m.address()));
-        pairs.collect::<Vec<_>>().join(",")
+        peer_list(self.members.iter().map(|member| (&member.node_id, member.address())))
     }
 
     /// Returns a node's arguments. They include settings that differ between nodes, because flags override
     /// `raft.toml` and the environment.
     pub(crate) fn arguments(&self, member: &Member) -> Vec<String> {
-        let mut arguments = self.identity(member);
-        arguments.extend([
-            format!("--peers={}", self.peers()),
-            format!("--host={HOST}"),
-            format!("--advertise={}", member.address()),
-            self.storage_of(member),
-            format!("--log-level={}", self.log_level),
-        ]);
-        arguments.extend(self.passed_on.iter().cloned());
-        arguments.push("--exit-with-parent".to_owned());
+        let mut arguments = self.arguments_with(member, |_| true);
+        arguments.extend([format!("--log-level={}", self.log_level), "--exit-with-parent".to_owned()]);
         arguments
     }
 
-    /// Returns the arguments with which the user can restart a node.
+    /// Returns the arguments with which the user can restart a node. They leave out what is the default.
     pub(crate) fn restart_arguments(&self, member: &Member) -> Vec<String> {
-        let mut arguments = self.identity(member);
-        let elsewhere = |name| self.elsewhere.contains(&name);
-        if elsewhere("peers") || !self.is_documented() {
-            arguments.push(format!("--peers={}", self.peers()));
+        self.arguments_with(member, |name| {
+            self.elsewhere.contains(&name) || name == "peers" && !self.is_documented()
+        })
+    }
+
+    fn arguments_with(&self, member: &Member, is_needed: impl Fn(&'static str) -> bool) -> Vec<String> {
+        let mut arguments = vec![member.node_id.to_string(), member.port.to_string()];
+        for (name, value) in [("peers", self.peers()), ("host", HOST.into()), ("advertise", member.address())]
+        {
+            arguments.extend(is_needed(name).then(|| format!("--{name}={value}")));
         }
-        if elsewhere("host") {
-            arguments.push(format!("--host={HOST}"));
-        }
-        if elsewhere("advertise") {
-            arguments.push(format!("--advertise={}", member.address()));
-        }
-        if elsewhere("data-dir") || elsewhere("ephemeral") {
-            arguments.push(self.storage_of(member));
+        if is_needed("data-dir") || is_needed("ephemeral") {
+            arguments.push(match self.data_dir() {
+                Some(base) => format!("--data-dir={}", paths::write(&base.join(member.node_id.as_str()))),
+                None => "--ephemeral".to_owned(),
+            });
         }
         arguments.extend(self.passed_on.iter().cloned());
         arguments
-    }
-
-    fn identity(&self, member: &Member) -> Vec<String> {
-        vec![member.node_id.to_string(), member.port.to_string()]
-    }
-
-    fn storage_of(&self, member: &Member) -> String {
-        let directory: Option<PathBuf> = self.data_dir().map(|base| base.join(member.node_id.as_str()));
-        directory
-            .map_or("--ephemeral".to_owned(), |directory| format!("--data-dir={}", paths::write(&directory)))
     }
 }
 

@@ -88,7 +88,8 @@ fn client(members: &[Member]) -> Option<Client> {
     Client::new(ClientConfig { endpoints, timeout: ANSWER, ..ClientConfig::default() }).ok()
 }
 
-fn agreed(views: &[Status]) -> Option<Agreement> {
+/// Returns the leader if all these nodes follow it in the same term.
+pub(crate) fn agreed(views: &[Status]) -> Option<Agreement> {
     // Nodes may still name a leader that was just killed, so the leader itself must answer.
     let leader = views.iter().find(|view| view.state == "leader")?;
     let follows =
@@ -101,16 +102,18 @@ mod tests {
     use super::*;
 
     fn view(node_id: &str, state: &str, term: u64, leader: Option<&str>) -> Status {
-        let (node_id, state) = (node_id.to_owned(), state.to_owned());
-        Status { node_id, state, term, leader_id: leader.map(str::to_owned), ..Status::default() }
+        let leader_id = leader.map(str::to_owned);
+        Status { node_id: node_id.into(), state: state.into(), term, leader_id, ..Status::default() }
     }
 
     #[test]
     fn all_must_know_the_same_living_leader() {
-        let (a, b) = (view("a", "leader", 2, Some("a")), view("b", "follower", 2, Some("a")));
+        let a = view("a", "leader", 2, Some("a"));
+        let b = view("b", "follower", 2, Some("a"));
         assert_eq!(agreed(&[b.clone(), a.clone()]), Some(Agreement { leader: "a".into(), term: 2 }));
         for other in [
             view("c", "follower", 1, Some("a")),
+            view("c", "follower", 2, Some("b")),
             view("c", "candidate", 2, None),
             view("c", "leader", 1, Some("c")),
         ] {

@@ -56,7 +56,6 @@ fn next_steps(plan: &Plan, pids: &BTreeMap<NodeId, u32>, seen: &Agreement) -> St
     let endpoints =
         if plan.is_documented() { String::new() } else { format!(" --endpoints {}", plan.endpoints()) };
     let client = format!("{} client{endpoints}", shell(program::name()));
-    let (first, last) = (&plan.members[0], &plan.members[plan.members.len() - 1]);
     let mut text = format!(
         "\nTry, in another terminal:\n  \
          {client} set name Raft\n  \
@@ -65,8 +64,8 @@ fn next_steps(plan: &Plan, pids: &BTreeMap<NodeId, u32>, seen: &Agreement) -> St
          curl -X POST http://{}/api/set -H 'Content-Type: application/json' \
          -d '{{\"key\":\"name\",\"value\":\"Raft\"}}'\n  \
          curl http://{}/api/get/name\n",
-        first.address(),
-        last.address(),
+        plan.members[0].address(),
+        plan.members[plan.members.len() - 1].address(),
     );
     if let Some(pid) = pid_of(pids, &seen.leader).filter(|_| plan.members.len() > 2) {
         let _ = writeln!(

@@ -12,6 +12,8 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::nodes::Node;
+use super::story::not_observed;
+use crate::failure::Failure;
 
 /// The time limit for the server.
 pub(super) const SERVER: Duration = Duration::from_millis(1000);
@@ -48,24 +50,24 @@ impl Answer {
 }
 
 /// `POST /api/set`.
-pub(super) async fn set(node: &Node, key: &str, value: u64) -> Result<Answer, String> {
+pub(super) async fn set(node: &Node, key: &str, value: u64) -> Result<Answer, Failure> {
     let target = format!("/api/set?timeout_ms={}", SERVER.as_millis());
     let body = json!({ "key": key, "value": value }).to_string();
     ask(node, Method::POST, &target, body).await
 }
 
 /// `GET /api/get/{key}`, with the given consistency.
-pub(super) async fn get(node: &Node, key: &str, consistency: &str) -> Result<Answer, String> {
+pub(super) async fn get(node: &Node, key: &str, consistency: &str) -> Result<Answer, Failure> {
     let target = format!("/api/get/{key}?consistency={consistency}&timeout_ms={}", SERVER.as_millis());
     ask(node, Method::GET, &target, String::new()).await
 }
 
-async fn ask(node: &Node, method: Method, target: &str, body: String) -> Result<Answer, String> {
+async fn ask(node: &Node, method: Method, target: &str, body: String) -> Result<Answer, Failure> {
     let exchange = exchange(&node.address, method, target, body);
     match timeout(PATIENCE, exchange).await {
         Ok(Ok(answer)) => Ok(answer),
-        Ok(Err(error)) => Err(format!("{} does not answer: {error}", node.name)),
-        Err(_) => Err(format!("{} does not answer within {} s", node.name, PATIENCE.as_secs())),
+        Ok(Err(error)) => Err(not_observed(format!("{} does not answer: {error}", node.name))),
+        Err(_) => Err(not_observed(format!("{} does not answer within {} s", node.name, PATIENCE.as_secs()))),
     }
 }
 

@@ -46,9 +46,11 @@ pub(super) async fn run(nodes: &mut Nodes, relays: &Relays, story: &Story) -> Re
 async fn linearizable(nodes: &[Node], story: &Story) -> Result<(), Failure> {
     story.title("1. Reads are linearizable: every server returns an acknowledged write at once")?;
     for writer in nodes {
-        let (mut sets, mut gets) = (Vec::new(), Vec::new());
+        let mut sets = Vec::new();
+        let mut gets = Vec::new();
         for value in 0..WRITES {
-            let (key, json) = (format!("through/{}", writer.name), value.to_string());
+            let key = format!("through/{}", writer.name);
+            let json = value.to_string();
             let began = Instant::now();
             writer.client.set(&key, &json).await?;
             sets.push(began.elapsed());
@@ -59,10 +61,8 @@ async fn linearizable(nodes: &[Node], story: &Story) -> Result<(), Failure> {
                 let read = item.map(|item| raft_node::value::to_json(&item.value, Default::default()));
                 if read.as_ref() != Some(&json) {
                     let read = read.unwrap_or_else(|| "nothing".to_owned());
-                    let (key, reader) = (&key, &reader.name);
-                    return Err(not_observed(format!(
-                        "{key} = {json} read through {reader}: it gave {read}"
-                    )));
+                    let name = &reader.name;
+                    return Err(not_observed(format!("{key} = {json} read through {name}: it gave {read}")));
                 }
             }
         }
@@ -85,7 +85,9 @@ async fn cut_off(nodes: &[Node], relays: &Relays, story: &Story) -> Result<Cut, 
     nodes[0].client.set(KEY, "100").await?;
     let old = agreement(nodes, &[0, 1, 2]).await?;
     let majority: Vec<usize> = (0..nodes.len()).filter(|n| *n != old.node).collect();
-    let (lone, first, second) = (&nodes[old.node], &nodes[majority[0]], &nodes[majority[1]]);
+    let lone = &nodes[old.node];
+    let first = &nodes[majority[0]];
+    let second = &nodes[majority[1]];
     let others = listed(&[&first.name, &second.name]);
     story.title(&format!("2. The leader, {}, is cut off from {others}", lone.name))?;
     story.line(&format!(
@@ -106,10 +108,10 @@ async fn cut_off(nodes: &[Node], relays: &Relays, story: &Story) -> Result<Cut, 
         first_write(nodes, &majority, began),
     );
     let (set, other, another, third, get, stale, gap) = asked;
-    let unacknowledged = [refused(set)?, refused(other)?, refused(another)?, refused(third)?];
+    let unacknowledged = [refused(set?)?, refused(other?)?, refused(another?)?, refused(third?)?];
     answered(story, &format!("set {KEY} = 200"), &unacknowledged[0])?;
-    answered(story, &format!("get {KEY}"), &refused(get)?)?;
-    stale_is(story, stale, 100)?;
+    answered(story, &format!("get {KEY}"), &refused(get?)?)?;
+    stale_is(story, &stale?, 100)?;
     let (gap, ledger) = gap?;
 
     let new = agreement(nodes, &majority).await?;
@@ -149,13 +151,13 @@ async fn first_write(
 /// Shows that the majority has the new value. The old leader has the old one, and returns it only for stale
 /// reads.
 async fn majority_goes_on(story: &Story, lone: &Node, first: &Node, second: &Node) -> Result<(), Failure> {
-    let answer = ask::set(first, KEY, 300).await.map_err(not_observed)?;
+    let answer = ask::set(first, KEY, 300).await?;
     if answer.status != 200 {
         return Err(not_observed(format!("{KEY} set through {}: {}", first.name, answer.brief())));
     }
     story.line(&format!("   set {KEY} = 300 through {}: {}", first.name, answer.brief()))?;
     for node in [first, second] {
-        let answer = ask::get(node, KEY, "linearizable").await.map_err(not_observed)?;
+        let answer = ask::get(node, KEY, "linearizable").await?;
         if answer.body["value"] != json!(300) {
             return Err(not_observed(format!("{KEY} = 300 read through {}: {}", node.name, answer.body)));
         }
@@ -163,13 +165,12 @@ async fn majority_goes_on(story: &Story, lone: &Node, first: &Node, second: &Nod
     }
     story.line(&format!("\n   {}, still cut off, meanwhile:\n", lone.name))?;
     let get = ask::get(lone, KEY, "linearizable").await;
-    answered(story, &format!("get {KEY}"), &refused(get)?)?;
-    stale_is(story, ask::get(lone, KEY, "stale").await, 100)
+    answered(story, &format!("get {KEY}"), &refused(get?)?)?;
+    stale_is(story, &ask::get(lone, KEY, "stale").await?, 100)
 }
 
 /// Checks that the old leader refused a request, with one of the two statuses that acknowledge nothing.
-fn refused(answer: Result<Answer, String>) -> Result<Answer, Failure> {
-    let answer = answer.map_err(not_observed)?;
+fn refused(answer: Answer) -> Result<Answer, Failure> {
     match answer.is_refusal() {
         true => Ok(answer),
         false => {
@@ -187,8 +188,7 @@ fn answered(story: &Story, what: &str, answer: &Answer) -> Result<(), Failure> {
     Ok(())
 }
 
-fn stale_is(story: &Story, answer: Result<Answer, String>, value: u64) -> Result<(), Failure> {
-    let answer = answer.map_err(not_observed)?;
+fn stale_is(story: &Story, answer: &Answer, value: u64) -> Result<(), Failure> {
     if answer.status != 200 || answer.body["value"] != json!(value) {
         return Err(not_observed(format!("a stale read of {value}: {} {}", answer.status, answer.body)));
     }

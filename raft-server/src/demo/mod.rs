@@ -25,42 +25,42 @@ use story::Story;
 /// # Errors
 /// When something was not as expected, or a signal arrived.
 pub(crate) fn run(args: &DemoArgs) -> Result<(), Failure> {
-    crate::runtime()?.block_on(show(args.demo, args.step))
+    crate::runtime()?.block_on(choose(args.demo, args.step))
 }
 
-async fn show(demo: Demo, step: bool) -> Result<(), Failure> {
-    let mut signals = Signals::take().map_err(Failure::usage)?;
+async fn choose(demo: Demo, step: bool) -> Result<(), Failure> {
+    let signals = Signals::take().map_err(Failure::usage)?;
     let story = Story::new(step);
     match demo {
         Demo::Failover { nodes, rounds } => {
-            let mut nodes = Nodes::alone(nodes)?;
-            let shown = async {
-                failover::run(&mut nodes, &story, rounds).await?;
-                story.pause().await
-            };
-            let result = tokio::select! {
-                result = shown => result,
-                () = signals.next() => Err(Failure::silent(INTERRUPTED)),
-            };
-            finish(nodes, &story, result).await
+            show(Nodes::alone(nodes)?, &story, signals, async |nodes| {
+                failover::run(nodes, &story, rounds).await
+            })
+            .await
         }
         Demo::Consistency => {
-            let (mut nodes, relays) = Nodes::behind_relays(3).await?;
-            let shown = async {
-                consistency::run(&mut nodes, &relays, &story).await?;
-                story.pause().await
-            };
-            let result = tokio::select! {
-                result = shown => result,
-                () = signals.next() => Err(Failure::silent(INTERRUPTED)),
-            };
-            finish(nodes, &story, result).await
+            let (nodes, relays) = Nodes::behind_relays(3).await?;
+            show(nodes, &story, signals, async |nodes| consistency::run(nodes, &relays, &story).await).await
         }
     }
 }
 
-/// Stops the servers, removes the directory, and reports the result.
-async fn finish(mut nodes: Nodes, story: &Story, result: Result<(), Failure>) -> Result<(), Failure> {
+/// Runs a demo until it ends or a signal arrives. Then stops the servers, removes the directory, and reports
+/// the result.
+async fn show(
+    mut nodes: Nodes,
+    story: &Story,
+    mut signals: Signals,
+    demo: impl AsyncFnOnce(&mut Nodes) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let shown = async {
+        demo(&mut nodes).await?;
+        story.pause().await
+    };
+    let result = tokio::select! {
+        result = shown => result,
+        () = signals.next() => Err(Failure::silent(INTERRUPTED)),
+    };
     // If somebody else has ended a server, the observations are worthless, and this explains why.
     let lost = nodes.lost();
     let cleared = nodes.close().await;

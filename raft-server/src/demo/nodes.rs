@@ -3,8 +3,7 @@
 use std::fs::File;
 use std::io;
 use std::net::TcpListener;
-use std::os::unix::process::ExitStatusExt;
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use raft_node::client::{Client, ClientConfig};
@@ -67,13 +66,12 @@ impl Nodes {
         let name = |n: usize| format!("node_{n}");
         let mut all = Vec::new();
         for (n, address) in addresses.iter().enumerate() {
-            let peers: Vec<String> =
-                (0..addresses.len()).map(|p| format!("{}={}", name(p), peer(n, p))).collect();
+            let peers = program::peer_list((0..addresses.len()).map(|p| (name(p), peer(n, p))));
             let port = address.rsplit(':').next().unwrap_or_default();
             let arguments = vec![
                 name(n),
                 port.to_owned(),
-                format!("--peers={}", peers.join(",")),
+                format!("--peers={peers}"),
                 "--log-level=warn".to_owned(),
                 "--exit-with-parent".to_owned(),
             ];
@@ -82,8 +80,8 @@ impl Nodes {
                 timeout: PATIENCE,
                 ..ClientConfig::default()
             };
-            let (client, address) = (Client::new(config)?, address.clone());
-            all.push(Node { name: name(n), address, client, arguments, process: None });
+            let client = Client::new(config)?;
+            all.push(Node { name: name(n), address: address.clone(), client, arguments, process: None });
         }
         Ok(Nodes { all, directory })
     }
@@ -98,18 +96,9 @@ impl Nodes {
         let node = &mut self.all[n];
         let log = self.directory.path().join(format!("{}.log", node.name));
         let log = File::create(log).map_err(cannot("make a log file"))?;
-        let mut command = program::command().map_err(cannot("find this executable"))?;
-        command
-            .args(&node.arguments)
-            // Ignore the user's `raft.toml`, which is meant for other servers.
-            .current_dir(self.directory.path())
-            // If this process ends for any reason, the pipe closes and the server stops.
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(log)
-            // In its own process group, the server does not receive Ctrl-C. This process does, and cleans up.
-            .process_group(0)
-            .kill_on_drop(true);
+        let mut command = program::child().map_err(cannot("find this executable"))?;
+        // In this directory, the server ignores the user's `raft.toml`, which is meant for other servers.
+        command.args(&node.arguments).current_dir(self.directory.path()).stderr(log);
         for (variable, _) in std::env::vars_os() {
             if variable.to_string_lossy().starts_with("RAFT_") {
                 command.env_remove(variable);
@@ -153,7 +142,7 @@ impl Nodes {
     }
 
     fn pid(&self, n: usize) -> Option<Pid> {
-        self.all[n].pid().and_then(|pid| Pid::from_raw(pid.cast_signed()))
+        self.all[n].process.as_ref().and_then(program::pid)
     }
 
     /// Returns a message if a server has ended that this demo did not kill.
@@ -172,12 +161,7 @@ impl Nodes {
         let log = self.directory.path().join(format!("{name}.log"));
         let last = std::fs::read_to_string(log).unwrap_or_default();
         let last = last.lines().last().map(|line| format!(": {line}")).unwrap_or_default();
-        let how = match (status.signal(), status.code()) {
-            (Some(signal), _) => format!("was killed by signal {signal}"),
-            (None, Some(code)) => format!("ended with exit code {code}"),
-            (None, None) => "ended".to_owned(),
-        };
-        Failure::new(NO, format!("{name} {how}, but not because of this demo{last}"))
+        Failure::new(NO, format!("{name} {}, but not because of this demo{last}", program::ending(status)))
     }
 
     /// Kills all servers and removes the directory.

@@ -28,7 +28,8 @@ impl Relays {
     /// # Errors
     /// When no port is available.
     pub(super) async fn start(targets: &[String]) -> io::Result<Relays> {
-        let (mut all, mut tasks) = (Vec::new(), JoinSet::new());
+        let mut all = Vec::new();
+        let mut tasks = JoinSet::new();
         for from in 0..targets.len() {
             for (to, target) in targets.iter().enumerate().filter(|(to, _)| *to != from) {
                 let listener = TcpListener::bind("127.0.0.1:0").await?;
@@ -85,7 +86,8 @@ async fn relay(mut caller: TcpStream, target: String, mut gate: watch::Receiver<
     let Ok(mut server) = TcpStream::connect(&target).await else { return };
     // Send data at once, because the servers do so too.
     let _ = (caller.set_nodelay(true), server.set_nodelay(true));
-    let ((from_caller, to_caller), (from_server, to_server)) = (caller.split(), server.split());
+    let (from_caller, to_caller) = caller.split();
+    let (from_server, to_server) = server.split();
     // When one side closes the connection, close the other side too.
     tokio::select! {
         _ = pass(from_caller, to_server, gate.clone()) => {}
@@ -100,7 +102,8 @@ async fn pass(
     mut to: impl AsyncWrite + Unpin,
     mut gate: watch::Receiver<bool>,
 ) -> Option<()> {
-    let (mut buffer, mut kept) = (vec![0; 64 << 10], Vec::new());
+    let mut buffer = vec![0; 64 << 10];
+    let mut kept = Vec::new();
     loop {
         let read = tokio::select! {
             biased;

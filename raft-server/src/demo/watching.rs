@@ -59,18 +59,12 @@ pub(super) async fn agreement(nodes: &[Node], these: &[usize]) -> Result<Leader,
     eventually(&what, async || {
         let mut views = Vec::new();
         for n in these {
-            views.push((*n, status(&nodes[*n]).await?));
+            views.push(status(&nodes[*n]).await?);
         }
-        agreed(&views)
+        let agreed = crate::cluster::agreed(&views)?;
+        Some(Leader { node: nodes.iter().position(|node| node.name == agreed.leader)?, term: agreed.term })
     })
     .await
-}
-
-fn agreed(views: &[(usize, Status)]) -> Option<Leader> {
-    let (node, leader) = views.iter().find(|(_, view)| view.state == "leader")?;
-    let follows =
-        |view: &Status| view.term == leader.term && view.leader_id.as_ref() == Some(&leader.node_id);
-    views.iter().all(|(_, view)| follows(view)).then_some(Leader { node: *node, term: leader.term })
 }
 
 /// Waits until a server follows the leader and has applied everything that was committed at the start.
@@ -108,28 +102,6 @@ pub(super) async fn store(
         }));
         if !page.more {
             return Ok(found);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn view(node_id: &str, state: &str, term: u64, leader: &str) -> Status {
-        let [node_id, state] = [node_id, state].map(str::to_owned);
-        Status { node_id, state, term, leader_id: Some(leader.to_owned()), ..Status::default() }
-    }
-
-    #[test]
-    fn all_must_know_the_same_leader_of_the_same_term() {
-        let (a, b) = ((0, view("a", "leader", 2, "a")), (1, view("b", "follower", 2, "a")));
-        assert_eq!(agreed(&[a.clone(), b.clone()]), Some(Leader { node: 0, term: 2 }));
-        assert_eq!(agreed(std::slice::from_ref(&b)), None);
-        for other in
-            [view("c", "follower", 3, "a"), view("c", "follower", 2, "b"), view("c", "leader", 1, "c")]
-        {
-            assert_eq!(agreed(&[a.clone(), b.clone(), (2, other)]), None);
         }
     }
 }

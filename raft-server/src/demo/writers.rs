@@ -68,7 +68,8 @@ impl Writers {
     pub(super) async fn first_after(&mut self, moment: Instant) -> Result<Instant, Failure> {
         let found = timeout(PATIENCE, async {
             while let Some(outcome) = self.outcomes.recv().await {
-                let (begun, ended) = (outcome.begun, outcome.ended);
+                let begun = outcome.begun;
+                let ended = outcome.ended;
                 if self.ledger.enter(outcome) && begun > moment {
                     return Some(ended);
                 }
@@ -124,7 +125,9 @@ async fn write(
         }
         while under_way.try_join_next().is_some() {}
         let Ok(place) = Arc::clone(&room).try_acquire_owned() else { continue };
-        let (client, tell, key) = (client.clone(), tell.clone(), format!("{PREFIX}{name}/{n}"));
+        let client = client.clone();
+        let tell = tell.clone();
+        let key = format!("{PREFIX}{name}/{n}");
         under_way.spawn(async move {
             let begun = Instant::now();
             let result = client.set(&key, &n.to_string()).await.map(|_| ());

@@ -3,6 +3,7 @@
 mod operations;
 mod rules;
 pub(super) mod schemas;
+pub(super) mod shapes;
 pub(super) mod transactions;
 pub(super) mod watching;
 
@@ -40,6 +41,9 @@ fn document() -> Bytes {
     static DOCUMENT: OnceLock<Bytes> = OnceLock::new();
     let write = || {
         let mut document = serde_json::to_value(describe()).expect("a description in memory");
+        for (name, shape) in shapes::all() {
+            document["components"]["schemas"][name] = shapes::schema(&shape);
+        }
         rules::add(&mut document);
         document.to_string().into()
     };

@@ -8,6 +8,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
+use super::shapes;
+use crate::store_json::operations::Shape;
+
 /// Matches base64 as the node reads it: with padding, and without bits that belong to no byte.
 pub(super) const BASE64: &str =
     "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/][AQgw]==|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=)?$";
@@ -18,7 +21,6 @@ const NUMBERS: [&str; 4] = ["revision", "created", "version", "lease"];
 /// Adds the rules to the schemas of the document. A field that is null counts as missing.
 pub(super) fn add(document: &mut Value) {
     let schemas = &mut document["components"]["schemas"];
-    join_condition(schemas);
     for schema in ["Test", "Condition"] {
         for number in NUMBERS {
             let rule = json!({ "oneOf": [number_schema(), comparison()] });
@@ -30,14 +32,15 @@ pub(super) fn add(document: &mut Value) {
             extend(key, json!({ "minLength": 4, "pattern": BASE64 }));
         }
     }
-    let mut all: BTreeMap<String, Value> = BTreeMap::new();
-    for (names, rule) in rules() {
-        for name in names {
-            let of_schema = all.entry(format!("#/components/schemas/{name}")).or_insert_with(|| json!({}));
-            extend(of_schema, rule.clone());
-        }
-    }
-    attach(document, &all);
+    let commands = [
+        json!({ "properties": { "op": { "const": "set" } }, "required": ["value"] }),
+        json!({ "properties": { "op": { "const": "delete" } }, "not": { "required": ["value"] } }),
+    ];
+    let mut rules = BTreeMap::from_iter(shapes::all().into_iter().map(|(name, shape)| (name, rule(&shape))));
+    rules.insert("LogCommand".to_owned(), json!({ "oneOf": commands }));
+    rules.insert("MemberRequest".to_owned(), json!({ "oneOf": member_changes() }));
+    rules.retain(|_, rule| !rule.is_null());
+    attach(document, &rules);
 }
 
 /// Puts the rules beside each reference to their schema.
@@ -46,7 +49,9 @@ fn attach(part: &mut Value, rules: &BTreeMap<String, Value>) {
         Value::Array(parts) => parts.iter_mut().for_each(|part| attach(part, rules)),
         Value::Object(fields) => {
             fields.values_mut().for_each(|part| attach(part, rules));
-            if let Some(rule) = fields.get("$ref").and_then(|name| rules.get(name.as_str()?)) {
+            if let Some(rule) =
+                fields.get("$ref").and_then(|name| rules.get(name.as_str()?.rsplit('/').next()?))
+            {
                 extend(part, always(rule));
             }
         }
@@ -58,26 +63,29 @@ fn always(rule: &Value) -> Value {
     json!({ "if": {}, "then": rule })
 }
 
-fn rules() -> [(&'static [&'static str], Value); 7] {
-    let one_key = [given("key", "string"), given("key_base64", "string")];
-    let range = json!({ "anyOf": [given("from", "string"), given("to", "string")] });
-    let some_keys = json!([one_key[0], one_key[1], given("prefix", "string"), range]);
-    let both = json!({ "lease": kind("integer"), "ttl_ms": kind("integer") });
-    let lease_and_time = json!({ "required": ["lease", "ttl_ms"], "properties": both });
-    let operations = ["set", "delete", "get", "increment", "txn"].map(|name| given(name, "object"));
-    let commands = [
-        json!({ "properties": { "op": { "const": "set" } }, "required": ["value"] }),
-        json!({ "properties": { "op": { "const": "delete" } }, "not": { "required": ["value"] } }),
-    ];
-    [
-        (&["SetRequest", "SetOperation"], json!({ "oneOf": one_key, "not": lease_and_time })),
-        (&["IncrementRequest", "IncrementOperation"], json!({ "oneOf": one_key })),
-        (&["DeleteRequest", "DeleteOperation", "GetOperation", "Condition"], json!({ "oneOf": some_keys })),
-        (&["Test", "Condition"], json!({ "anyOf": tests() })),
-        (&["Operation"], json!({ "oneOf": operations })),
-        (&["LogCommand"], json!({ "oneOf": commands })),
-        (&["MemberRequest"], json!({ "oneOf": member_changes() })),
-    ]
+/// Returns the rule that follows from the fields of a shape; null if there is none.
+fn rule(shape: &Shape) -> Value {
+    let has = |name| shape.fields.iter().any(|field| field.name == name);
+    let mut rule = Value::Null;
+    if has("key") {
+        let mut keys = vec![given("key", "string"), given("key_base64", "string")];
+        if has("prefix") {
+            let range = json!({ "anyOf": [given("from", "string"), given("to", "string")] });
+            keys.extend([given("prefix", "string"), range]);
+        }
+        rule["oneOf"] = keys.into();
+    }
+    if has("lease") && has("ttl_ms") {
+        let both = json!({ "lease": kind("integer"), "ttl_ms": kind("integer") });
+        rule["not"] = json!({ "required": ["lease", "ttl_ms"], "properties": both });
+    }
+    if has("absent") {
+        rule["anyOf"] = tests().into();
+    }
+    if has("txn") {
+        rule["oneOf"] = shape.fields.iter().map(|field| given(field.name, "object")).collect();
+    }
+    rule
 }
 
 /// A condition has at least one of these.
@@ -88,7 +96,9 @@ fn tests() -> Vec<Value> {
 
 /// The four changes: to add, replace or promote a member, or to set its priority.
 fn member_changes() -> [Value; 4] {
-    let (text, missing, off) = (kind("string"), kind("null"), json!({ "enum": [false, null] }));
+    let text = kind("string");
+    let missing = kind("null");
+    let off = json!({ "enum": [false, null] });
     let adds = json!({ "address": text, "replaces": missing, "promote": off });
     let replaces =
         json!({ "address": text, "replaces": text, "promote": off, "learner": off, "priority": missing });
@@ -102,17 +112,6 @@ fn member_changes() -> [Value; 4] {
         json!({ "required": ["promote"], "properties": promotes }),
         json!({ "required": ["priority"], "properties": prefers }),
     ]
-}
-
-/// Makes one object of the two in `Condition`, the keys and the test: the test forbids all other fields.
-fn join_condition(schemas: &mut Value) {
-    let test = schemas["Test"]["properties"].clone();
-    let condition = &mut schemas["Condition"];
-    let parts = fields(condition).remove("allOf").unwrap_or_default();
-    let keys = parts.as_array().into_iter().flatten().find(|part| part["properties"]["key"].is_object());
-    let mut properties = keys.map(|part| part["properties"].clone()).unwrap_or_default();
-    extend(&mut properties, test);
-    extend(condition, json!({ "type": "object", "properties": properties, "additionalProperties": false }));
 }
 
 fn kind(name: &str) -> Value {

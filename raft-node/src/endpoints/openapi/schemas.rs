@@ -8,31 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
-use super::transactions::{Row, Test};
-
-/// Sets a key.
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct SetRequest {
-    /// UTF-8, 1 to 4096 bytes.
-    #[schema(min_length = 1, max_length = 4096)]
-    key: Option<String>,
-    /// In place of `key`, for keys that are not text.
-    key_base64: Option<String>,
-    /// Any JSON value nested at most 100 levels deep; `{"$base64": "…"}` sets bytes.
-    value: Value,
-    /// Sets the key only if this holds.
-    #[serde(rename = "if")]
-    condition: Option<Test>,
-    /// The lease with which the key ends.
-    #[schema(minimum = 1, maximum = 9223372036854775807_u64)]
-    lease: Option<u64>,
-    /// Creates a lease of this many milliseconds for this key alone.
-    #[schema(minimum = 1, maximum = 316224000000_u64)]
-    ttl_ms: Option<u64>,
-    /// Whether to return what the key held.
-    previous: Option<bool>,
-}
+use super::transactions::Row;
 
 /// The key is set.
 #[derive(ToSchema)]
@@ -53,27 +29,6 @@ pub(crate) struct SetAnswer {
     /// What the key held, if asked for.
     #[schema(nullable = false)]
     previous: Option<Row>,
-}
-
-/// Removes a key.
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct DeleteRequest {
-    /// UTF-8, 1 to 4096 bytes.
-    #[schema(min_length = 1, max_length = 4096)]
-    key: Option<String>,
-    key_base64: Option<String>,
-    /// Deletes all keys that start with this, at most 100,000.
-    prefix: Option<String>,
-    /// Deletes the keys of a range from this one on …
-    from: Option<String>,
-    /// … up to this one, which stays.
-    to: Option<String>,
-    /// Deletes only if this holds for all of them.
-    #[serde(rename = "if")]
-    condition: Option<Test>,
-    /// Whether to return what they held.
-    previous: Option<bool>,
 }
 
 /// The key is deleted.

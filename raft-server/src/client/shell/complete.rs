@@ -72,7 +72,9 @@ fn within(command: &Command, name: &str, before: &[String], word: &str) -> Optio
             Some((name, before)) => within(sub, name, before, word),
         };
     }
-    let (mut positions, mut dashed, mut value_of) = (0, false, None);
+    let mut positions = 0;
+    let mut dashed = false;
+    let mut value_of = None;
     for word in before {
         let is_value = value_of.take().is_some();
         if !is_value && !dashed && word.starts_with("--") {
