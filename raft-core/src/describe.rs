@@ -18,7 +18,8 @@ pub fn message(message: &Message) -> String {
     match message {
         Message::RequestVote(request) => {
             let kind = if request.pre_vote { "RequestPreVote" } else { "RequestVote" };
-            let (index, term) = (request.last_log_index, request.last_log_term);
+            let index = request.last_log_index;
+            let term = request.last_log_term;
             format!("{kind} term={} last={index}/{term}", request.term)
         }
         Message::VoteReply(reply) => {
@@ -194,7 +195,8 @@ mod tests {
 
     #[test]
     fn what_is_to_be_done_aside_of_the_log_is_told() {
-        let (file, data) = ("snapshot-7.part".to_owned(), Bytes::from_static(b"abc"));
+        let file = "snapshot-7.part".to_owned();
+        let data = Bytes::from_static(b"abc");
         let ops = [
             (AsideOp::Create { file: file.clone() }, "create snapshot-7.part"),
             (

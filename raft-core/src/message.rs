@@ -495,7 +495,10 @@ mod tests {
     /// kind.
     #[test]
     fn no_message_hides_its_term() {
-        let (term, round, applied, index) = (Term(7), Round(1), Applied::default(), LogIndex(3));
+        let term = Term(7);
+        let round = Round(1);
+        let applied = Applied::default();
+        let index = LogIndex(3);
         let request = RequestVote {
             term,
             last_log_index: index,

@@ -163,8 +163,10 @@ pub struct Divergence {
 impl fmt::Display for Divergence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let peers: Vec<&str> = self.peers.iter().map(NodeId::as_str).collect();
-        let (index, peers) = (self.index, peers.join(", "));
-        let (ours, theirs) = (self.ours, self.theirs);
+        let index = self.index;
+        let peers = peers.join(", ");
+        let ours = self.ours;
+        let theirs = self.theirs;
         write!(
             f,
             "at log index {index} its state differs from that of {peers} (hash {ours} here, {theirs} there); \

@@ -207,8 +207,9 @@ fn head(input: &[u8]) {
         request = request.header(field.name, field.value);
     }
     let Ok(request) = request.body(()) else { return };
-    let (method, path, headers) =
-        (request.method().clone(), request.uri().path().to_owned(), request.headers().clone());
+    let method = request.method().clone();
+    let path = request.uri().path().to_owned();
+    let headers = request.headers().clone();
     let head = fuzzing::head(request, &config());
     if head.is_preflight {
         let origin = headers.get("origin").expect("a page asks").to_str().expect("text");
@@ -254,8 +255,9 @@ fn refused<T>(result: &Result<T, Refusal>, statuses: &[u16]) {
 fn is_session(step: Option<&SessionStep>, headers: &HeaderMap) {
     let all =
         |name: &str| headers.get_all(name).iter().map(|value| value.as_bytes().to_vec()).collect::<Vec<_>>();
-    let (keys, numbers, belows) =
-        (all("idempotency-key"), all("idempotency-sequence"), all("idempotency-answered-below"));
+    let keys = all("idempotency-key");
+    let numbers = all("idempotency-sequence");
+    let belows = all("idempotency-answered-below");
     let Some(SessionStep { client, sequence }) = step else {
         return assert!(keys.is_empty() && numbers.is_empty() && belows.is_empty());
     };

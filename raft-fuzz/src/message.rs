@@ -174,7 +174,8 @@ impl Maker<'_> {
             }),
             Draft::RequestVote { term, last, last_term, pre_vote, transfer } => {
                 let last_log_term = Term(last_term.to(self.consensus.log().last_term().0));
-                let (term, last_log_index) = (self.term(term), self.index(last));
+                let term = self.term(term);
+                let last_log_index = self.index(last);
                 Message::RequestVote(RequestVote { term, last_log_index, last_log_term, pre_vote, transfer })
             }
             Draft::VoteReply { term, pre_vote, refusal } => Message::VoteReply(VoteReply {
@@ -225,7 +226,8 @@ impl Maker<'_> {
         let Draft::Append { term, prev, prev_term, commit, round, loads } = draft else {
             unreachable!("called for nothing else")
         };
-        let (term, prev_log_index) = (self.term(term), self.index(prev));
+        let term = self.term(term);
+        let prev_log_index = self.index(prev);
         let known = self.consensus.log().term_at(prev_log_index).unwrap_or_default();
         let prev_log_term = prev_term.map_or(known, |near| Term(near.to(known.0)));
         let mut entries = Vec::new();
@@ -265,7 +267,9 @@ impl Maker<'_> {
                 TaskOutcome::Done(Administered::Transferred { leader: node_id, term: self.consensus.term() })
             }
             4 => {
-                let (index, bytes, took) = (LogIndex(kind.into()), 100, Duration::from_millis(10));
+                let index = LogIndex(kind.into());
+                let bytes = 100;
+                let took = Duration::from_millis(10);
                 TaskOutcome::Done(Administered::SnapshotTaken { index, bytes, took })
             }
             1 => TaskOutcome::Refused(TaskRefused::NotTakenOver { node_id }),

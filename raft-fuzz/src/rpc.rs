@@ -65,7 +65,8 @@ fn vote(world: &mut World, body: &[u8]) {
     let number = |at: usize| fields.as_ref().and_then(|fields| fields[at].as_u64());
     match fuzzing::vote_body(&body) {
         Ok((from, request)) => {
-            let (index, term) = (request.last_log_index.0, request.last_log_term.0);
+            let index = request.last_log_index.0;
+            let term = request.last_log_term.0;
             assert_eq!([number(0), number(2), number(3)], [Some(request.term.0), Some(index), Some(term)]);
             assert_eq!(fields.expect("an object")[1], from.as_str());
             assert!(index <= MOST && term <= MOST && !request.pre_vote && !request.transfer);
@@ -133,9 +134,11 @@ fn near(world: &mut World, is_vote: bool, data: &[u8]) {
     let mut from = Unstructured::new(data);
     let Ok(draft) = Draft::arbitrary(&mut from) else { return };
     let consensus = world.replica().consensus();
-    let (term, last) = (consensus.term().0, consensus.log().last_index());
+    let term = consensus.term().0;
+    let last = consensus.log().last_index();
     let id = format!("node_{}", draft.from % 4);
-    let (term, index) = (draft.term.to(term), draft.index.to(last.0));
+    let term = draft.term.to(term);
+    let index = draft.index.to(last.0);
     let known = consensus.log().term_at(raft_core::types::LogIndex(index)).unwrap_or_default().0;
     let index_term = draft.index_term.map_or(known, |near| near.to(known));
     if is_vote {
@@ -158,7 +161,8 @@ fn near(world: &mut World, is_vote: bool, data: &[u8]) {
             format!(r#"{{"term":{term},"command":{command}}}"#)
         })
         .collect();
-    let (commit, entries) = (draft.commit.to(last.0), entries.join(","));
+    let commit = draft.commit.to(last.0);
+    let entries = entries.join(",");
     let body = format!(
         r#"{{"term":{term},"leader_id":"{id}","prev_log_index":{index},"prev_log_term":{index_term},
             "entries":[{entries}],"leader_commit":{commit}}}"#

@@ -118,7 +118,8 @@ impl World {
             let client = ClientId::new(format!("c{}", client % 4).as_bytes()).expect("a valid id");
             Box::new(SessionStep { client, sequence })
         });
-        let (token, deadline) = (self.token(), self.now + PATIENCE);
+        let token = self.token();
+        let deadline = self.now + PATIENCE;
         self.step(Event::Propose { token, deadline, command: Command { session, data } });
     }
 
@@ -127,13 +128,15 @@ impl World {
         let key = kv::Key::new(&format!("k{}", name % 4)).expect("a valid key");
         let query = kv::Query::Get { key }.encode();
         let consistency = if stale { Consistency::Stale } else { Consistency::Linearizable };
-        let (token, deadline) = (self.token(), self.now + PATIENCE);
+        let token = self.token();
+        let deadline = self.now + PATIENCE;
         self.step(Event::Query { token, deadline, consistency, query });
     }
 
     /// An operator gives the replica a task.
     pub fn administer(&mut self, what: Option<u8>) {
-        let (token, deadline) = (self.token(), self.now + PATIENCE);
+        let token = self.token();
+        let deadline = self.now + PATIENCE;
         self.step(Event::Administer { token, deadline, task: task(what) });
     }
 

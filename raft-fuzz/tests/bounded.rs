@@ -46,7 +46,8 @@ fn bounded(name: &str) {
     inputs.iter().for_each(|input| run(name, target, input));
     let mut mutator = Mutator::new(number("RAFT_FUZZ_SEED", 1));
     for _ in 0..number("RAFT_FUZZ_MUTATIONS", MUTATIONS) {
-        let (of, other) = (mutator.below(inputs.len()), mutator.below(inputs.len()));
+        let of = mutator.below(inputs.len());
+        let other = mutator.below(inputs.len());
         let mut input = inputs[of].clone();
         mutator.mutate(&mut input, &inputs[other]);
         run(name, target, &input);

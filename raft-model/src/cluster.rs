@@ -102,7 +102,8 @@ impl fmt::Debug for Cluster {
 impl Cluster {
     /// The initial state: connected servers that know each other, with empty logs.
     pub(crate) fn fresh(steps: &Steps) -> Cluster {
-        let (bounds, renamings) = (steps.bounds(), steps.renamings());
+        let bounds = steps.bounds();
+        let renamings = steps.renamings();
         let mut cluster = Cluster {
             servers: fresh_servers(bounds.servers),
             packets: Vec::new(),
@@ -258,7 +259,8 @@ impl Cluster {
         let at = self.packets.iter().position(|other| other.is_like(packet)).expect("it is in flight");
         let mut position = 0;
         self.packets.retain(|other| {
-            let (earlier, this) = (position < at && other.same_link(packet), position == at);
+            let earlier = position < at && other.same_link(packet);
+            let this = position == at;
             position += 1;
             !this && (!earlier || way == Way::Overtaking)
         });
@@ -299,7 +301,8 @@ impl Cluster {
         }
         self.servers[server.at()] = Arc::clone(&step.server);
         let view = &step.server.view;
-        let (bounds, servers) = (steps.bounds(), &self.servers);
+        let bounds = steps.bounds();
+        let servers = &self.servers;
         self.packets.retain(|packet| {
             let ends = packet.from == server || packet.to == server;
             !ends || !packet.is_dead(&servers[packet.from.at()].view, &servers[packet.to.at()].view, bounds)
@@ -345,7 +348,8 @@ impl Cluster {
             return Ok(());
         }
         let mut link = self.packets.iter().enumerate().filter(|(_, other)| other.same_link(packet));
-        let (oldest, count) = (link.next().map(|(at, _)| at), link.clone().count() + 1);
+        let oldest = link.next().map(|(at, _)| at);
+        let count = link.clone().count() + 1;
         let newest = link.next_back().map(|(at, _)| at).or(oldest);
         // Sending the same message twice in a row has no further effect.
         if newest.is_some_and(|at| self.packets[at].is_like(packet)) {

@@ -46,7 +46,8 @@ impl Checked {
 
     /// Lists the steps that a server can take.
     fn kinds(&self, cluster: &Cluster, place: Place) -> Vec<Kind> {
-        let (remaining, server) = (&cluster.remaining, cluster.server(place));
+        let remaining = &cluster.remaining;
+        let server = cluster.server(place);
         let view = &server.view;
         let mut kinds = Vec::new();
         let leads = view.role == Role::Leader;

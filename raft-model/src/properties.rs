@@ -19,7 +19,8 @@ fn ensure(holds: bool, rule: Rule, how: impl FnOnce() -> String) -> Verdict {
 
 /// Checks a server's step from one state to the next. After a restart, the commit index may begin anew.
 pub(crate) fn step(server: Place, before: &View, after: &View, restarted: bool) -> Verdict {
-    let (was, is) = (before.commit_index, after.commit_index);
+    let was = before.commit_index;
+    let is = after.commit_index;
     ensure(restarted || was <= is, Rule::CommitGrows, || {
         format!("the commit index of {server} went back from {was} to {is}")
     })?;
@@ -74,14 +75,17 @@ fn log_matching(views: &[&View], server: Place) -> Verdict {
 
 fn note_committed(views: &[&View], past: &mut Arc<Past>, server: Place) -> Verdict {
     let view = views[server.at()];
-    let (term, count) = (view.term, usize::try_from(view.commit_index.0).expect("fits"));
+    let term = view.term;
+    let count = usize::try_from(view.commit_index.0).expect("fits");
     ensure(count <= view.log.len(), Rule::StateMachineSafety, || {
         format!("{server} takes entry {count} for committed, which it does not have")
     })?;
     let known = &past.committed;
     for (entry, (committed, _)) in view.log[..count].iter().zip(known) {
         ensure(entry == committed, Rule::StateMachineSafety, || {
-            let (index, ours, theirs) = (entry.index, entry.term, committed.term);
+            let index = entry.index;
+            let ours = entry.term;
+            let theirs = committed.term;
             format!("{server} takes {index}/{ours} for committed, another server {index}/{theirs}")
         })?;
     }
@@ -108,7 +112,8 @@ fn leader_completeness(views: &[&View], past: &Past) -> Verdict {
         let lacking = committed.iter().find(lacks);
         ensure(lacking.is_none(), Rule::LeaderCompleteness, || {
             let (entry, since) = lacking.expect("just seen");
-            let (index, of) = (entry.index, entry.term);
+            let index = entry.index;
+            let of = entry.term;
             format!("{server} leads term {} without {index}/{of}, committed in term {since}", view.term)
         })?;
     }

@@ -125,7 +125,10 @@ impl fmt::Display for Report {
              {crashes} crashes, {overtakes} overtakes, {duplicates} duplicates, {slow_disks} slow disks, \
              {step_downs} step-downs"
         )?;
-        let (generated, unique, depth, steps) = (self.generated, self.unique, self.depth, self.steps);
+        let generated = self.generated;
+        let unique = self.unique;
+        let depth = self.depth;
+        let steps = self.steps;
         let seconds = self.took.as_secs_f64();
         writeln!(
             f,

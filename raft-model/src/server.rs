@@ -138,7 +138,8 @@ impl Server {
             let mut work = self.work();
             work.input(input, servers);
             work.drain(disk_answers);
-            let (outputs, spoke_too_soon) = (std::mem::take(&mut work.outputs), work.spoke_too_soon.take());
+            let outputs = std::mem::take(&mut work.outputs);
+            let spoke_too_soon = work.spoke_too_soon.take();
             let failed = work.replica.failed().map(str::to_owned);
             Step { server: Arc::new(work.finish(renamings)), outputs, spoke_too_soon, failed }
         };

@@ -44,7 +44,8 @@ fn pre_votes_in_flight() {
 #[test]
 fn dead_messages_make_no_difference() {
     let bounds = Bounds { entries: 1, faults: 0, ..Bounds::default() };
-    let (without, with) = (explore(bounds), explore(Bounds { keep_dead: true, ..bounds }));
+    let without = explore(bounds);
+    let with = explore(Bounds { keep_dead: true, ..bounds });
     assert!(without.complete && with.complete);
     assert!(without.unique < with.unique, "{without}{with}");
     assert_eq!(without.never_seen, with.never_seen);

@@ -22,7 +22,8 @@ pub struct Caught {
 #[must_use]
 pub fn hunt(bug: Bug, seeds: u64, jobs: usize) -> Option<Caught> {
     planted::plant(Some(bug));
-    let (next, first) = (AtomicU64::new(0), Mutex::new(None::<Caught>));
+    let next = AtomicU64::new(0);
+    let first = Mutex::new(None::<Caught>);
     std::thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {

@@ -85,7 +85,8 @@ pub fn run(seed: u64, timeouts: (u64, u64), crash: Crash) -> Duration {
 /// Runs the seeds below `trials` on `jobs` threads. Returns the times in ascending order.
 #[must_use]
 pub fn run_all(trials: u64, timeouts: (u64, u64), crash: Crash, jobs: usize) -> Vec<Duration> {
-    let (next, times) = (AtomicU64::new(0), Mutex::new(Vec::new()));
+    let next = AtomicU64::new(0);
+    let times = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {

@@ -148,7 +148,8 @@ impl Faults {
         let share = [8, 25, 50, 75][swarm.index(4)];
         let mut one_in = Vec::with_capacity(Fault::ALL.len());
         for &fault in Fault::ALL {
-            let (is_on, strength) = (swarm.below(100) < share, swarm.below(5));
+            let is_on = swarm.below(100) < share;
+            let strength = swarm.below(5);
             let rarity = match strength {
                 0 => fault.rarity() * 4,
                 1 => fault.rarity() * 2,

@@ -393,7 +393,8 @@ impl History {
         let mut answered: Vec<(u64, u64)> =
             ordered.iter().filter_map(|operation| Some((operation.answered?, operation.index))).collect();
         answered.sort_unstable();
-        let (mut answered, mut latest) = (answered.into_iter().peekable(), 0);
+        let mut answered = answered.into_iter().peekable();
+        let mut latest = 0;
         // Operations are in the order of their requests.
         for operation in ordered {
             while let Some((_, index)) = answered.next_if(|(at, _)| *at < operation.asked) {

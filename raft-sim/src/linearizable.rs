@@ -163,7 +163,10 @@ impl<'a> Register<'a> {
         }
         let mut order: Vec<usize> = (0..calls.len()).collect();
         order.sort_by_key(|&at| calls[at].asked);
-        let (due, deletions, writes, readers) = (Vec::new(), Vec::new(), Vec::new(), HashMap::new());
+        let due = Vec::new();
+        let deletions = Vec::new();
+        let writes = Vec::new();
+        let readers = HashMap::new();
         let mut register = Register { calls, due, deletions, writes, readers };
         for at in order {
             let call = &calls[at];
@@ -200,7 +203,8 @@ impl<'a> Register<'a> {
     /// Returns the operations that may come next, and the earliest deadline among the remaining ones. An
     /// operation may come next if it was requested before that deadline.
     fn window(&self, state: &State) -> (Vec<usize>, u64) {
-        let (mut open, mut over) = (Vec::new(), u64::MAX);
+        let mut open = Vec::new();
+        let mut over = u64::MAX;
         for at in state.left.iter().copied().chain(state.next..self.due.len()) {
             let (call, by) = self.due[at];
             if self.calls[call].asked >= over {
@@ -373,7 +377,8 @@ mod tests {
     /// Draws a history of a few overlapping operations. About half of these histories are possible.
     fn any_history(dice: &mut Dice) -> Vec<Call> {
         let count = 2 + dice.below(6);
-        let (mut value, mut written) = (None, Vec::new());
+        let mut value = None;
+        let mut written = Vec::new();
         let mut calls = Vec::new();
         for number in 1..=count {
             let guess = match dice.below(3) {

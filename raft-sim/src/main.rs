@@ -135,7 +135,8 @@ fn jobs(args: &Args) -> usize {
 /// Prints a table of the planted bugs, with the check that caught each.
 #[cfg(feature = "planted-bugs")]
 fn bugs(args: &Args) -> ExitCode {
-    let (mut planted, mut missed) = (0, 0);
+    let mut planted = 0;
+    let mut missed = 0;
     println!("| bug | caught by | at seed |\n| --- | --- | --- |");
     for bug in Bug::simulated() {
         planted += 1;
@@ -192,8 +193,10 @@ fn many(options: &Options, args: &Args) -> ExitCode {
     let bar = ProgressBar::new(args.seeds);
     let style = ProgressStyle::with_template("{bar:40} {pos}/{len} seeds, {per_sec}, {eta} left");
     bar.set_style(style.expect("a valid template"));
-    let (next, is_over) = (AtomicU64::new(args.from), AtomicBool::new(false));
-    let (total, failed) = (Mutex::new(Counts::default()), Mutex::new(Vec::new()));
+    let next = AtomicU64::new(args.from);
+    let is_over = AtomicBool::new(false);
+    let total = Mutex::new(Counts::default());
+    let failed = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
         for _ in 0..jobs(args).max(1) {
             scope.spawn(|| {
@@ -219,7 +222,8 @@ fn many(options: &Options, args: &Args) -> ExitCode {
         }
     });
     bar.finish_and_clear();
-    let (counts, failed) = (total.into_inner().expect("done"), failed.into_inner().expect("done"));
+    let counts = total.into_inner().expect("done");
+    let failed = failed.into_inner().expect("done");
     println!("{}", counts.to_text(began.elapsed().as_secs_f64()));
     if args.faults {
         print!("{}", counts.faults_to_text());

@@ -112,7 +112,8 @@ impl Model {
 
     fn transact(&mut self, index: LogIndex, transaction: &Transaction) -> Result<Answer, Refusal> {
         let before = self.clone();
-        let (mut results, mut touched) = (Vec::new(), Touched::default());
+        let mut results = Vec::new();
+        let mut touched = Touched::default();
         let first = &transaction.blocks[0];
         let succeeded = before.run(self, index, transaction, first, &mut results, &mut touched)?;
         Ok(Answer::Transacted(Transacted { succeeded, results }))

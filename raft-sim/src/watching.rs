@@ -60,7 +60,8 @@ impl Watcher {
     pub(crate) fn begins_anew(&mut self, look: &Look) {
         assert!(!look.page.more, "Watch: there are only a few keys");
         let state = look.page.items.iter().map(|item| (item.key.clone(), item.clone())).collect();
-        let (begins, up_to) = (look.revision.0, look.revision.0);
+        let begins = look.revision.0;
+        let up_to = look.revision.0;
         self.stretches.push(Stretch { begins, up_to, seen: Vec::new(), state });
         self.is_lost = false;
     }
@@ -153,7 +154,8 @@ impl Look {
 /// Checks listings against the state that the log's commands had led to.
 pub(crate) fn check_looks(mut looks: Vec<Look>, past: &Past) {
     looks.sort_by_key(|look| look.revision);
-    let (mut state, mut changes) = (BTreeMap::new(), past.changes.iter().peekable());
+    let mut state = BTreeMap::new();
+    let mut changes = past.changes.iter().peekable();
     for look in looks {
         while let Some((_, changes)) = changes.next_if(|(revision, _)| **revision <= look.revision.0) {
             for (key, change) in changes {

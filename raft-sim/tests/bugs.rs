@@ -22,7 +22,8 @@ fn table() -> Vec<(String, u64)> {
 
 #[test]
 fn every_bug_is_caught_about_as_soon_as_it_was() {
-    let (table, jobs) = (table(), std::thread::available_parallelism().map_or(1, Into::into));
+    let table = table();
+    let jobs = std::thread::available_parallelism().map_or(1, Into::into);
     for bug in Bug::simulated() {
         let row = table.iter().find(|(name, _)| name == bug.name());
         let (_, seed) = row.unwrap_or_else(|| panic!("{} is not in docs/simulation.md", bug.name()));

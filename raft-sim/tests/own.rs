@@ -67,8 +67,11 @@ struct Shop {
 
 impl Shop {
     fn new(bug: Bug, shared: &Arc<AtomicU64>) -> Shop {
-        let (sold, frozen, restoring) = (BTreeMap::new(), Vec::new(), Vec::new());
-        let (shared, queries) = (shared.clone(), AtomicU64::new(0));
+        let sold = BTreeMap::new();
+        let frozen = Vec::new();
+        let restoring = Vec::new();
+        let shared = shared.clone();
+        let queries = AtomicU64::new(0);
         Shop { bug, shared, sold, orders: 0, version: 1, queries, frozen, restoring }
     }
 

@@ -7,7 +7,8 @@ use raft_sim::recorded::Recorded;
 /// Returns the line of an operation. The times are in milliseconds, and `rest` contains the remaining
 /// fields.
 fn line(client: &str, kind: &str, key: &str, (begin, end): (u64, u64), rest: &str) -> String {
-    let (begin, end) = (begin * 1_000_000, end * 1_000_000);
+    let begin = begin * 1_000_000;
+    let end = end * 1_000_000;
     let what = format!(r#""client":"{client}","kind":"{kind}","key":"{key}","begin":{begin},"end":{end}"#);
     format!("{{{what},{rest}}}\n")
 }

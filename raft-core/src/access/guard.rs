@@ -69,7 +69,9 @@ impl Guard {
     /// Guards a copy of the state machine with the same tokens.
     #[cfg(feature = "model")]
     pub(crate) fn fork(&self, machine: Box<dyn StateMachine>) -> Guard {
-        let (tokens, level, digest) = (Arc::clone(&self.tokens), self.level, self.digest);
+        let tokens = Arc::clone(&self.tokens);
+        let level = self.level;
+        let digest = self.digest;
         Guard { tokens, level, digest, ..Guard::new(machine) }
     }
 
@@ -186,7 +188,8 @@ impl StateMachine for Guard {
         if self.is_plain(batch) {
             return self.machine.submit(batch);
         }
-        let (mut known, mut commands) = (Vec::with_capacity(batch.len()), Vec::with_capacity(batch.len()));
+        let mut known = Vec::with_capacity(batch.len());
+        let mut commands = Vec::with_capacity(batch.len());
         for Committed { index, command } in batch {
             known.push(match self.decide(*index, command) {
                 Decided::Answer(answer) => Some(answer),

@@ -106,7 +106,8 @@ mod tests {
     }
 
     fn commands(key: &'static str) -> Vec<Command> {
-        let (named, value) = (Key::new(key).unwrap(), Value::Json("1".into()));
+        let named = Key::new(key).unwrap();
+        let value = Value::Json("1".into());
         let set = Set { key: key.into(), value: None, lease: Attach::Nothing, previous: false };
         let listing = Listing { keys: Keys::One(key.into()), descending: false, limit: 1, show: Show::Keys };
         let transact = |operation| Command::Transact(Transaction::new(vec![], vec![], vec![operation]));

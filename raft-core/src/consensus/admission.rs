@@ -419,7 +419,8 @@ impl Consensus {
             && !self.is_waiting_to_be_added()
             && !ours().eq(&hello.members)
         {
-            let (theirs, yours) = (listed(ours()), listed(&hello.members));
+            let theirs = listed(ours());
+            let yours = listed(&hello.members);
             return self.refuse(from, Unwelcome::OtherMembers { theirs, yours });
         }
         let known = self.known_incarnation(from);
@@ -474,12 +475,14 @@ impl Consensus {
     /// Handles an introduction that only the later of the two configurations can judge: this server's lacks
     /// the peer, or does not name the disk that the peer has now.
     fn stranger_introduced(&mut self, from: &NodeId, shown: Incarnation, hello: Hello) {
-        let (ours, theirs) = (self.configurations.index(), hello.configuration_index);
+        let ours = self.configurations.index();
+        let theirs = hello.configuration_index;
         let is_member_there = hello.members.contains(from);
         if self.is_unlisted_member(from, &hello) {
             let unlisted = &mut self.admission.unlisted;
             if unlisted.len() < Configuration::MAX_MEMBERS || unlisted.contains_key(from) {
-                let (address, is_another_disk) = (hello.address, hello.is_wiped);
+                let address = hello.address;
+                let is_another_disk = hello.is_wiped;
                 let introduced =
                     Introduced { incarnation: shown, address, is_another_disk, configuration_index: theirs };
                 unlisted.insert(from.clone(), introduced);
@@ -505,7 +508,8 @@ impl Consensus {
 
     /// Whether a peer presents a configuration at least as new as ours that names it and this server.
     fn is_unlisted_member(&self, from: &NodeId, hello: &Hello) -> bool {
-        let (ours, theirs) = (self.configurations.index(), hello.configuration_index);
+        let ours = self.configurations.index();
+        let theirs = hello.configuration_index;
         let is_later = theirs > LogIndex::ZERO && theirs >= ours && hello.cluster_id.is_some();
         is_later && hello.members.contains(from) && hello.members.contains(&self.id)
     }

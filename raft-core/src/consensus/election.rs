@@ -20,7 +20,8 @@ const STAGGER: Duration = Duration::from_millis(12);
 impl Consensus {
     /// Draws a new election timeout. It is random so that split votes are rare (paper §5.2).
     pub(super) fn reset_election_deadline(&mut self) {
-        let (min, max) = (self.timing.election_timeout_min, self.timing.election_timeout_max);
+        let min = self.timing.election_timeout_min;
+        let max = self.timing.election_timeout_max;
         let spread = u64::try_from((max - min).as_micros()).unwrap_or(u64::MAX).max(1);
         let timeout = min + Duration::from_micros(self.rng.next_u64() % spread);
         self.election_deadline = self.now + timeout + self.reluctance();

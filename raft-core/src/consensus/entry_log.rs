@@ -163,7 +163,8 @@ impl EntryLog {
 
     /// The entries in a range of indexes, without those that are not in memory.
     pub fn range(&self, range: RangeInclusive<LogIndex>) -> impl Iterator<Item = &Entry> + Clone {
-        let (first, end) = (*range.start().max(&self.cold().next()), *range.end().min(&self.last));
+        let first = *range.start().max(&self.cold().next());
+        let end = *range.end().min(&self.last);
         let (chunk, skip) = self.position(first).unwrap_or_default();
         let count = usize::try_from((end.0 + 1).saturating_sub(first.0)).unwrap_or(usize::MAX);
         self.chunks.iter().skip(chunk).flatten().skip(skip).take(count)
@@ -369,7 +370,8 @@ impl EntryLog {
     #[must_use]
     pub fn last_index_at_most(&self, from: LogIndex, term: Term) -> LogIndex {
         let base = self.base.index.0;
-        let (mut low, mut high) = (base, from.min(self.last).0.max(base));
+        let mut low = base;
+        let mut high = from.min(self.last).0.max(base);
         while low < high {
             let middle = low + (high - low).div_ceil(2);
             if self.term_at(LogIndex(middle)).is_some_and(|found| found <= term) {

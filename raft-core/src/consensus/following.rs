@@ -36,8 +36,9 @@ impl Consensus {
         if !is_match {
             return self.conflict(&append);
         }
-        let (leader_commit, round, is_heartbeat) =
-            (append.leader_commit, append.round, append.entries.is_empty());
+        let leader_commit = append.leader_commit;
+        let round = append.round;
+        let is_heartbeat = append.entries.is_empty();
         let end = LogIndex(append.prev_log_index.0 + append.entries.len() as u64);
         self.take_entries(append);
         let durable = self.reportable();
@@ -137,7 +138,9 @@ impl Consensus {
 
     /// Reports the durable entries to the leader if an answer is due.
     pub(super) fn report_to_leader(&mut self) {
-        let (term, durable, applied) = (self.term(), self.reportable(), self.applied);
+        let term = self.term();
+        let durable = self.reportable();
+        let applied = self.applied;
         let RoleState::Follower(following) = &mut self.role else { return };
         if !core::mem::take(&mut following.reply_due) {
             return;
@@ -146,7 +149,8 @@ impl Consensus {
         let match_index =
             if planted::is(Bug::AckBeyondMatch) { durable } else { following.verified.min(durable) };
         following.reported = match_index;
-        let (round, result) = (following.round, AppendResult::Matched { match_index });
+        let round = following.round;
+        let result = AppendResult::Matched { match_index };
         let reply = AppendReply { term, round, result, applied };
         self.send(&leader, Message::AppendReply(reply));
     }

@@ -77,10 +77,12 @@ impl Consensus {
     pub(super) fn become_leader(&mut self) {
         let last = self.log.last_index();
         let progress = self.others().into_iter().map(|id| (id, Progress::new(last, self.now))).collect();
-        let (round, term_start) = (Round::default(), last.next());
+        let round = Round::default();
+        let term_start = last.next();
         let changes = Changes::new(self.now);
         let quorum_check_at = self.now + self.timing.heartbeat_interval;
-        let (transfer, raise) = (None, None);
+        let transfer = None;
+        let raise = None;
         self.role = RoleState::Leader(Leadership {
             progress,
             term_start,
@@ -123,8 +125,11 @@ impl Consensus {
 
     /// Sends every follower the entries that it lacks and has room for, and heartbeats when they are due.
     pub(super) fn replicate(&mut self) {
-        let (term, now, leader_commit) = (self.term(), self.now, self.commit_index);
-        let (unavailable, to_send) = (self.log.unavailable(), self.snapshot_to_send());
+        let term = self.term();
+        let now = self.now;
+        let leader_commit = self.commit_index;
+        let unavailable = self.log.unavailable();
+        let to_send = self.snapshot_to_send();
         let RoleState::Leader(leadership) = &mut self.role else { return };
         let round = leadership.round;
         for (peer, progress) in &mut leadership.progress {
@@ -176,7 +181,8 @@ impl Consensus {
 
     /// The followers whose next entry is only on this leader's disk, each with its index.
     fn lack_cold_entries(&self) -> impl Iterator<Item = (&NodeId, &Progress)> + Clone {
-        let (cold, unavailable) = (self.log.cold(), self.log.unavailable());
+        let cold = self.log.cold();
+        let unavailable = self.log.unavailable();
         let followers = self.leadership().into_iter().flat_map(|leadership| &leadership.progress);
         followers.filter(move |(peer, progress)| {
             let is_cold = progress.next_index > unavailable && progress.next_index <= cold;
@@ -207,7 +213,8 @@ impl Consensus {
     /// the next heartbeat, clients that watch keys at a follower would learn of each change that much later.
     /// If there is nothing else to commit, a follower with clients learns of it now.
     pub(super) fn tell_commit_soon(&mut self) {
-        let (now, is_all) = (self.now, self.commit_index == self.log.last_index());
+        let now = self.now;
+        let is_all = self.commit_index == self.log.last_index();
         let RoleState::Leader(leadership) = &mut self.role else { return };
         for (peer, progress) in &mut leadership.progress {
             if self.connected.contains(peer) && progress.installing().is_none() {
@@ -229,7 +236,8 @@ impl Consensus {
 
     /// Handles a follower's answer to AppendEntries.
     pub(super) fn handle_append_reply(&mut self, from: &NodeId, reply: &AppendReply) {
-        let (last, base) = (self.log.last_index(), self.log.base().index);
+        let last = self.log.last_index();
+        let base = self.log.base().index;
         // A follower that refuses a message of an earlier term has not taken part in this term's rounds.
         let is_stale = reply.result == AppendResult::StaleTerm && reply.term <= self.term();
         let candidate = match reply.result {
@@ -277,7 +285,8 @@ impl Consensus {
     /// that clients look for a leader that can answer them.
     pub(super) fn tick_leader(&mut self) {
         let RoleState::Leader(leadership) = &mut self.role else { return };
-        let (now, patience) = (self.now, self.timing.election_timeout_max);
+        let now = self.now;
+        let patience = self.timing.election_timeout_max;
         if leadership.transfer.as_ref().is_some_and(|transfer| transfer.deadline <= now) {
             leadership.transfer = None;
         }

@@ -213,7 +213,8 @@ impl Consensus {
     /// Adjusts replication to the new members. A member that is new or has a new disk starts with fresh
     /// progress, and a welcome tells it that the configuration names its disk.
     fn follow_members(&mut self, before: &Configuration) {
-        let (now, last) = (self.now, self.log.last_index());
+        let now = self.now;
+        let last = self.log.last_index();
         let until = now + self.timing.election_timeout_max * FAREWELL;
         let current = self.configurations.current().clone();
         let RoleState::Leader(leadership) = &mut self.role else { return };
@@ -349,8 +350,10 @@ impl Consensus {
     }
 
     fn has_caught_up(&mut self, id: &NodeId) -> bool {
-        let (now, last) = (self.now, self.log.last_index());
-        let (patience, is_reachable) = (self.timing.election_timeout_min, self.is_reachable(id));
+        let now = self.now;
+        let last = self.log.last_index();
+        let patience = self.timing.election_timeout_min;
+        let is_reachable = self.is_reachable(id);
         let RoleState::Leader(leadership) = &mut self.role else { return false };
         let Some(progress) = leadership.progress.get(id).filter(|_| is_reachable) else {
             leadership.changes.rounds.remove(id);
@@ -514,7 +517,8 @@ mod tests {
         consensus.become_leader();
         consensus.entries_durable(LogIndex(1));
         let result = AppendResult::Matched { match_index: LogIndex(1) };
-        let (term, round) = (consensus.term(), Round::default());
+        let term = consensus.term();
+        let round = Round::default();
         for (id, millis) in answered {
             consensus.peer_connected(&named(id));
             consensus.now = Time::ZERO + Duration::from_millis(millis);

@@ -73,7 +73,8 @@ impl Installing {
     /// A transfer that waits for the follower to say how much of the snapshot it has.
     #[must_use]
     pub fn new(snapshot: EntryId) -> Installing {
-        let (acknowledged, next) = (0, 0);
+        let acknowledged = 0;
+        let next = 0;
         let pause_until = Time::ZERO;
         Installing { snapshot, acknowledged, next, is_located: false, is_sent: false, pause_until }
     }

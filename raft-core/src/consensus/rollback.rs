@@ -311,7 +311,8 @@ mod tests {
         let mut configuration = Configuration::new([named("n2")]);
         let learner = Member { role: MemberRole::Learner, ..Member::default() };
         configuration.members.insert(named("n1"), learner);
-        let (supported, level) = (Level::LATEST, Level::LATEST);
+        let supported = Level::LATEST;
+        let level = Level::LATEST;
         let mut leader = Consensus::new(Start { admitted: true, supported, level, ..start(configuration) });
         leader.peer_connected(&named("n1"));
         leader.peer_understands(&named("n1"), Level::LATEST);
@@ -330,7 +331,8 @@ mod tests {
     #[test]
     fn a_server_that_is_taken_back_by_a_snapshot_does_not_stand() {
         let members = ["n1", "n2", "n3"].map(named);
-        let (supported, level) = (Level::LATEST, Level::LATEST);
+        let supported = Level::LATEST;
+        let level = Level::LATEST;
         let mut server = Consensus::new(Start {
             admitted: true,
             peers: [(named("n1"), Incarnation(1)), (named("n3"), Incarnation(3))].into(),

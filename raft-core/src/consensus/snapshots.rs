@@ -93,8 +93,10 @@ impl Consensus {
     /// Sends a chunk that was read, unless the follower needs another one by now.
     pub(crate) fn send_chunk(&mut self, chunk: ChunkRead, data: Bytes, is_last: bool) {
         let ChunkRead { to, snapshot, offset } = &chunk;
-        let (snapshot, offset) = (*snapshot, *offset);
-        let (term, now) = (self.term(), self.now);
+        let snapshot = *snapshot;
+        let offset = *offset;
+        let term = self.term();
+        let now = self.now;
         let RoleState::Leader(leadership) = &mut self.role else { return };
         let round = leadership.round;
         let Some(progress) = leadership.progress.get_mut(to) else { return };

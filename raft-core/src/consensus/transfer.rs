@@ -95,7 +95,8 @@ impl Consensus {
 
     /// Tells the target to stand for election once it has the whole log.
     pub(super) fn pursue_transfer(&mut self) {
-        let (term, last) = (self.term(), self.log.last_index());
+        let term = self.term();
+        let last = self.log.last_index();
         let RoleState::Leader(leadership) = &mut self.role else { return };
         let Some(transfer) = leadership.transfer.as_mut().filter(|transfer| !transfer.told) else { return };
         let matched = leadership.progress.get(&transfer.target).map_or(LogIndex::ZERO, |p| p.match_index);
@@ -142,7 +143,8 @@ mod tests {
 
     #[test]
     fn a_disk_that_hangs_leaves_the_lead_to_a_voter_that_is_there_and_has_what_it_owes() {
-        let (voter, learner) = (MemberRole::Voter, MemberRole::Learner);
+        let voter = MemberRole::Voter;
+        let learner = MemberRole::Learner;
         for matched in [5, 6] {
             assert_eq!(successor(voter, true, true, matched), Some(named("n1")));
         }

@@ -74,7 +74,8 @@ impl Consensus {
         if !self.log.is_up_to_date(request.last_log_term, request.last_log_index)
             && !planted::is(Bug::NoUpToDateCheck)
         {
-            let (last_log_index, last_log_term) = (self.log.last_index(), self.log.last_term());
+            let last_log_index = self.log.last_index();
+            let last_log_term = self.log.last_term();
             return Some(VoteRefusal::LogBehind { last_log_index, last_log_term });
         }
         None

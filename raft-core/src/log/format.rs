@@ -60,7 +60,8 @@ impl SegmentNumber {
     #[must_use]
     pub fn file_name(self) -> FileName {
         // Every write names its file, and `format!` would take longer than the checksum of a short entry.
-        let (mut name, mut left) = (*b"log-00000000000000000000", self.0);
+        let mut name = *b"log-00000000000000000000";
+        let mut left = self.0;
         for digit in name[4..].iter_mut().rev() {
             *digit = b'0' + (left % 10) as u8;
             left /= 10;

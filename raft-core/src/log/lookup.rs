@@ -63,7 +63,8 @@ impl From<Unreadable> for Enough {
 
 fn find(disk: &dyn ReadDisk, file: &str, first: EntryId, most: usize) -> Result<Vec<Entry>, ReadError> {
     let bytes = disk.read(file)?;
-    let (mut found, mut cost) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut cost = 0;
     let header = SegmentNumber::from_file_name(file).zip(SegmentHeader::decode(&bytes).ok());
     let Some((number, SegmentHeader { incarnation, .. })) = header else { return Ok(found) };
     let segment = Segment { number, incarnation, bytes };

@@ -113,7 +113,8 @@ pub fn recover(
     let recovery = read(disk, node_id, options)?;
     if let Recovery::Found(found) = &recovery {
         let last = found.last();
-        let (entry, term) = (last.index, found.hard_state.term);
+        let entry = last.index;
+        let term = found.hard_state.term;
         if last.term > term && !planted::is(Bug::HardStateNeverWritten) {
             return Err(RecoveryError::EntryAhead { entry, found: last.term, term });
         }
@@ -270,7 +271,8 @@ impl Walk {
             && let Some((header, _)) = segment.frame_header(offset)
             && header.seq != expected
         {
-            let (file, found) = (segment.file(), header.seq);
+            let file = segment.file();
+            let found = header.seq;
             return Err(RecoveryError::FrameGap { file, offset: offset as u64, found, expected });
         }
         let continues =

@@ -48,7 +48,8 @@ pub(super) fn settle(tail: &Tail, last: FrameSeq) -> Result<Settled, RecoveryErr
     let missing = last.next();
     let Tail { segments, offset, unmade } = tail;
     let frames = search(segments, *offset, missing)?;
-    let (ending, later) = (&segments[0], &segments[1..]);
+    let ending = &segments[0];
+    let later = &segments[1..];
     let used = ending.used_until(*offset) - offset;
     let used_later: usize = later.iter().map(|s| s.used_until(SEGMENT_HEADER) - SEGMENT_HEADER).sum();
     let dropped_bytes = (used + used_later) as u64;
@@ -82,7 +83,8 @@ pub(super) fn search(segments: &[Segment], end: usize, missing: FrameSeq) -> Res
         for (offset, header) in segment.headers_from(from) {
             let offset = offset as u64;
             if header.seq < missing {
-                let (file, found) = (segment.file(), header.seq);
+                let file = segment.file();
+                let found = header.seq;
                 return Err(RecoveryError::FrameGap { file, offset, found, expected: missing });
             }
             if header.synced >= missing {

@@ -50,7 +50,8 @@ impl Segment {
             Err(BadHeader::Damaged) => return Err(RecoveryError::SegmentHeader { file }),
         };
         if header.incarnation != self.incarnation {
-            let (found, expected) = (header.incarnation, self.incarnation);
+            let found = header.incarnation;
+            let expected = self.incarnation;
             return Err(RecoveryError::WrongIncarnation { file, found, expected });
         }
         if header.number != self.number {

@@ -91,13 +91,15 @@ impl Recovered {
                 break;
             }
             if ours != theirs {
-                let (this, that) = (self.identity.node_id.clone(), other.identity.node_id.clone());
+                let this = self.identity.node_id.clone();
+                let that = other.identity.node_id.clone();
                 return Err(Contradiction::DifferentEntry(this, that, ours.index));
             }
             common = ours.index;
         }
         if other.known_committed() > common {
-            let (knows, best) = (other.identity.node_id.clone(), self.identity.node_id.clone());
+            let knows = other.identity.node_id.clone();
+            let best = self.identity.node_id.clone();
             return Err(Contradiction::CommittedIsMissing { knows, best, index: other.known_committed() });
         }
         Ok(Overlap { common, discarded: other.last().index.0.saturating_sub(common.0) })

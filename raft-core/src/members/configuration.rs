@@ -403,7 +403,8 @@ mod tests {
         let outgoing = named.members.keys().cloned().collect();
         let joint = Configuration { outgoing, ..named.clone() };
         for configuration in [three, named, joint] {
-            let (cost, written) = (configuration.cost(), written(&configuration));
+            let cost = configuration.cost();
+            let written = written(&configuration);
             assert!(cost.abs_diff(written) <= 8, "{cost} of {written}: {configuration:?}");
         }
     }

@@ -143,7 +143,8 @@ pub fn replay(
     machine: &mut dyn FnMut() -> Box<dyn StateMachine>,
     tell: &mut dyn FnMut(Time, Told<'_>),
 ) -> Result<Summary, ReplayError> {
-    let (base, mut first) = (base.unwrap_or_default(), 0);
+    let base = base.unwrap_or_default();
+    let mut first = 0;
     let mut play = |first, attempt, tell: &mut dyn FnMut(Time, Told<'_>)| {
         Player::new(program, base.clone(), machine(), first, attempt).play(bytes, tell)
     };
@@ -289,7 +290,8 @@ impl<'a> Player<'a> {
         // Read the header first: the checkpoint of another version may be unreadable.
         let header: Header = next(&mut payload)?;
         if header.program != self.program {
-            let (found, ours) = (header.program, self.program.into());
+            let found = header.program;
+            let ours = self.program.into();
             return Err(Stop::Error(ReplayError::OtherProgram { found, ours }));
         }
         let checkpoint: Checkpoint = next(&mut payload)?;
@@ -301,7 +303,8 @@ impl<'a> Player<'a> {
             self.why = Some(why);
             return Ok(());
         }
-        let (from, missing) = (checkpoint.at(), checkpoint.log_began()..self.beginning.base.index);
+        let from = checkpoint.at();
+        let missing = checkpoint.log_began()..self.beginning.base.index;
         let machine = self.machine.take().expect("one replica is made");
         let replica = Replica::resume(checkpoint, core::mem::take(&mut self.beginning), machine)
             .map_err(|error| Stop::Error(ReplayError::Resume(error)))?;
@@ -468,7 +471,9 @@ impl Replaying {
     }
 
     fn differs(&self, what: String) -> Stop {
-        let (turn, time, program) = (self.turns, self.time, self.header.program.clone());
+        let turn = self.turns;
+        let time = self.time;
+        let program = self.header.program.clone();
         Stop::Error(ReplayError::Differs { turn, time, program, what })
     }
 

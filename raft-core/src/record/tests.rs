@@ -109,7 +109,8 @@ impl Alone {
     fn propose(&mut self, data: Bytes) {
         let command = Command { session: None, data };
         self.requests += 1;
-        let (token, deadline) = (Token(self.requests), self.now + Duration::from_secs(5));
+        let token = Token(self.requests);
+        let deadline = self.now + Duration::from_secs(5);
         self.record(Event::Propose { token, deadline, command });
     }
 
@@ -117,7 +118,8 @@ impl Alone {
     fn record_large(&mut self, data: Vec<u8>) {
         let data = [&data[..], &data, &[0; 5000]].concat();
         let command = Command { session: None, data: data.into() };
-        let (token, deadline) = (Token(9999), self.now + Duration::from_secs(5));
+        let token = Token(9999);
+        let deadline = self.now + Duration::from_secs(5);
         self.record(Event::Propose { token, deadline, command });
         self.turn();
     }
@@ -132,7 +134,8 @@ impl Alone {
 
     fn take_snapshot(&mut self) {
         self.requests += 1;
-        let (token, deadline) = (Token(self.requests), self.now + Duration::from_secs(5));
+        let token = Token(self.requests);
+        let deadline = self.now + Duration::from_secs(5);
         let taken = self.replica.snapshots().taken;
         self.record(Event::Administer { token, deadline, task: Task::Snapshot });
         while self.replica.snapshots().taken == taken || !self.replica.has_checkpoint() {
@@ -347,7 +350,8 @@ fn another_version_is_refused_at_once() {
     alone.work(3);
     let other =
         replay(&alone.files[0], None, "1.2.4", &mut || Box::new(Store::new()), &mut |_, _| {}).unwrap_err();
-    let (found, ours) = ("1.2.3".to_string(), "1.2.4".to_string());
+    let found = "1.2.3".to_string();
+    let ours = "1.2.4".to_string();
     assert_eq!(other, ReplayError::OtherProgram { found, ours });
     let mut newer = Vec::new();
     frame::begin(&mut newer);
@@ -377,14 +381,16 @@ fn a_replica_that_does_something_else_is_noticed() {
     let mut alone = Alone::new();
     alone.work(10);
     // Record events that the replica never received.
-    let (now, token) = (alone.now, Token(1000));
+    let now = alone.now;
+    let token = Token(1000);
     alone.recorder.step(now, &Event::Stop { deadline: now });
     alone.recorder.step(now, &Event::Called { token, from: NodeId::new("x").unwrap(), call: vote() });
     alone.turn();
     let differs = again(&alone.files[0], None).unwrap_err();
     assert!(matches!(&differs, ReplayError::Differs { turn: 14, .. }), "{differs}");
     // Record a replica that did as many actions but reached another position.
-    let (mut alone, mut other) = (Alone::new(), Alone::new());
+    let mut alone = Alone::new();
+    let mut other = Alone::new();
     alone.work(10);
     other.work(12);
     let bytes = alone.recorder.drained(&other.replica, alone.replica.drain().len()).to_vec();
@@ -411,6 +417,7 @@ fn a_checkpoint_is_small_however_long_the_log() {
     alone.new_file();
     alone.work(500);
     alone.new_file();
-    let (early, late) = (alone.files[1].len(), alone.files[2].len());
+    let early = alone.files[1].len();
+    let late = alone.files[2].len();
     assert!(late < 1000, "{early} bytes at first, {late} in the end");
 }

@@ -150,7 +150,8 @@ impl Replica {
 
     fn transfer(&mut self, origin: Origin, to: Option<NodeId>) {
         if to.as_ref() == Some(&self.consensus.id) {
-            let (leader, term) = (self.consensus.id.clone(), self.consensus.term());
+            let leader = self.consensus.id.clone();
+            let term = self.consensus.term();
             return self.task_ends(origin, TaskOutcome::Done(Administered::Transferred { leader, term }));
         }
         if let Some(under_way) = self.consensus.transfer_target().cloned() {
@@ -172,7 +173,8 @@ impl Replica {
         let deadline = self.now + self.consensus.timing.election_timeout_max;
         match self.consensus.begin_transfer(to.as_ref(), deadline) {
             Ok(target) => {
-                let (term, waiting) = (self.consensus.term(), alloc::vec![(origin, to)]);
+                let term = self.consensus.term();
+                let waiting = alloc::vec![(origin, to)];
                 self.administration.handover = Some(Handover { term, target, waiting });
             }
             Err(reason) => self.task_ends(origin, TaskOutcome::Refused(reason)),

@@ -375,7 +375,8 @@ mod tests {
     /// Applies `entries` after `empty` empty ones. Where a bit of `ends` is set, a batch ends before that
     /// entry.
     fn apply(empty: u64, entries: &[Entry], ends: u32) -> Result {
-        let (mut machine, mut sessions) = (Counter::default(), Sessions::with_limits(3, 150));
+        let mut machine = Counter::default();
+        let mut sessions = Sessions::with_limits(3, 150);
         let mut chain = HashChain::default();
         (1..=empty).for_each(|index| chain.fold(&noop(index), None, || 0));
         let mut batch = Batch {

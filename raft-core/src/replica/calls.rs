@@ -79,7 +79,8 @@ impl Replica {
         if self.calls.is_empty() {
             return;
         }
-        let (durable, term) = (self.consensus.log.durable(), self.consensus.term());
+        let durable = self.consensus.log.durable();
+        let term = self.consensus.term();
         for mut call in core::mem::take(&mut self.calls) {
             if let Pending::Entries(_, taken_in) = call.answer
                 && taken_in != term

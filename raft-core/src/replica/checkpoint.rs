@@ -152,7 +152,8 @@ impl Checkpoint {
     /// When the beginning starts too late for the checkpoint, or its snapshot cannot be read.
     pub fn check(&self, beginning: &Beginning) -> Result<(), ResumeError> {
         let begins = beginning.header()?.map_or(LogIndex::ZERO, |header| header.index);
-        let (made, needed) = (self.applied.index, self.base);
+        let made = self.applied.index;
+        let needed = self.base;
         // The original may have applied less than the snapshot holds, for example right after its start.
         if begins > made {
             return Err(ResumeError::TooOld { made, begins });
@@ -337,7 +338,8 @@ impl Replica {
         };
         // Applying entries again also repeats what a server does when the level rises. The original did that
         // before the checkpoint, so restore the levels and disk records afterwards.
-        let (levels, disks) = (replica.consensus.levels.clone(), replica.consensus.disks.clone());
+        let levels = replica.consensus.levels.clone();
+        let disks = replica.consensus.disks.clone();
         if let Some(file) = beginning.snapshot {
             let restored = replica.restore_whole(file);
             restored.map_err(|reason| ResumeError::Snapshot { reason })?;

@@ -64,7 +64,9 @@ impl Replica {
     pub(super) fn watch_disk(&mut self) {
         self.make_way_for_room();
         let Some(in_flight) = &self.storage.in_flight else { return };
-        let (since, owed, patience) = (in_flight.since, in_flight.last_entry, self.disk_patience());
+        let since = in_flight.since;
+        let owed = in_flight.last_entry;
+        let patience = self.disk_patience();
         let waited = self.now.since(since);
         if waited < patience {
             return;

@@ -96,7 +96,8 @@ impl Replica {
             peer.differs = None;
         } else {
             let since = peer.differs.map_or(self.now, |known| known.since);
-            let (index, theirs) = (theirs.index, theirs.hash);
+            let index = theirs.index;
+            let theirs = theirs.hash;
             peer.differs = Some(Difference { index, ours, theirs, since, told: false });
         }
         self.judge();
@@ -167,7 +168,8 @@ impl Replica {
         if term != self.consensus.term() || self.consensus.leader() != Some(from) {
             return;
         }
-        let (index, theirs) = (at.index, at.hash);
+        let index = at.index;
+        let theirs = at.hash;
         if let Some(ours) = self.hash_at(index).filter(|ours| *ours != theirs) {
             self.diverge(Divergence { index, ours, theirs, peers: [from.clone()].into() });
         }

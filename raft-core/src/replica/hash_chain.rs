@@ -76,7 +76,8 @@ impl HashChain {
 fn link(before: StateHash, entry: &Entry, outcome: Option<&Outcome>) -> u64 {
     let [kind, payload, client, sequence, number, below] = payload_words(&entry.payload);
     let [result, answer, took_effect_at] = outcome_words(outcome);
-    let (index, term) = (entry.index.0, entry.term.0);
+    let index = entry.index.0;
+    let term = entry.term.0;
     hash::of_words([
         before.0,
         index,
@@ -218,7 +219,8 @@ mod tests {
     #[test]
     fn the_hash_is_a_format() {
         let mut chain = HashChain::default();
-        let (payloads, outcomes) = (payloads(), outcomes());
+        let payloads = payloads();
+        let outcomes = outcomes();
         for index in 1..=130 {
             let payload = payloads[index % payloads.len()].clone();
             let entry = Entry { index: LogIndex(index as u64), term: Term(3), payload };
@@ -237,7 +239,8 @@ mod tests {
             });
             hashes.collect::<Vec<_>>()
         };
-        let (one, other) = (run(1), run(2));
+        let one = run(1);
+        let other = run(2);
         let due = DIGEST_EVERY as usize - 1;
         assert_eq!(one[..due], other[..due]);
         assert!(one[due..].iter().zip(&other[due..]).all(|(one, other)| one != other), "from then on");

@@ -35,7 +35,8 @@ impl Replica {
     /// Hands over to a follower that has applied its log up to `applied`, if the state machine here hangs
     /// before that.
     pub(super) fn make_way_for(&mut self, follower: &NodeId, applied: LogIndex) {
-        let (now, patience) = (self.now, self.consensus.timing.election_timeout_max);
+        let now = self.now;
+        let patience = self.consensus.timing.election_timeout_max;
         let Some((hung, submitted)) = self.hung_machine.as_mut().zip(self.submitted.as_ref()) else { return };
         if !self.consensus.leads() || applied < submitted.last {
             return;

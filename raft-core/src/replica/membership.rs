@@ -56,7 +56,8 @@ impl Replica {
         if self.administration.changes.is_empty() {
             return;
         }
-        let (leads, term) = (self.consensus.leads(), self.consensus.term());
+        let leads = self.consensus.leads();
+        let term = self.consensus.term();
         let mut awaited = Vec::new();
         for AwaitedChange { origin, change, begun } in core::mem::take(&mut self.administration.changes) {
             match (begun, self.consensus.change_state(&change)) {

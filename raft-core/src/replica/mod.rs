@@ -435,7 +435,8 @@ impl Replica {
             Message::Diverged { term, at } => self.told_of_divergence(from, term, at),
             Message::InstallSnapshot(install) => self.receive_snapshot(from, install),
             Message::AppendReply(reply) => {
-                let (term, applied) = (reply.term, reply.applied);
+                let term = reply.term;
+                let applied = reply.applied;
                 self.consensus.receive(from, Message::AppendReply(reply));
                 self.compare(from, term, applied);
                 self.make_way_for(from, applied.index);

@@ -284,7 +284,8 @@ mod tests {
 
     /// Runs a command the way the replica does; the state machine's answer is the command itself.
     fn run(sessions: &mut Sessions, index: u64, step: &SessionStep, command: &'static str) -> Outcome {
-        let (index, command) = (LogIndex(index), Bytes::from_static(command.as_bytes()));
+        let index = LogIndex(index);
+        let command = Bytes::from_static(command.as_bytes());
         match sessions.judge(index, step, &command) {
             Verdict::Answer(outcome) => outcome,
             Verdict::Execute => {
@@ -311,7 +312,8 @@ mod tests {
     #[test]
     fn a_command_may_be_repeated_with_another_token() {
         let mut sessions = Sessions::new();
-        let (refused, done) = (Bytes::from_static(REFUSED), Bytes::from_static(b"done"));
+        let refused = Bytes::from_static(REFUSED);
+        let done = Bytes::from_static(b"done");
         let mut run = |index, step: &SessionStep, token, answer: &Bytes| {
             let command = Caller::Token(TokenId(LogIndex(token))).call(&Bytes::from_static(b"a"));
             match sessions.judge(LogIndex(index), step, &command) {

@@ -92,7 +92,8 @@ impl Replica {
             return;
         }
         let log = &self.consensus.log;
-        let (has_state, has_entries) = (self.consensus.has_unwritten_state(), log.has_unwritten());
+        let has_state = self.consensus.has_unwritten_state();
+        let has_entries = log.has_unwritten();
         if !has_state && !has_entries && storage.extra.is_empty() {
             return self.write_hint();
         }
@@ -115,7 +116,8 @@ impl Replica {
             let entries = self.consensus.log.take_unwritten(MAX_BATCH_BYTES);
             ops.extend(storage.writer.append_entries(&records, entries, &rest).1);
         }
-        let (frame, last_entry) = (storage.writer.last_frame(), self.consensus.log.written());
+        let frame = storage.writer.last_frame();
+        let last_entry = self.consensus.log.written();
         storage.in_flight = Some(InFlight { seq, frame, last_entry, since: self.now });
         storage.hint_due = self.now + HINT_DELAY;
         self.actions.push(Action::Disk(DiskBatch { seq, ops, sync: true }));
@@ -125,7 +127,8 @@ impl Replica {
     /// no harm. The record also names the last durable frame. So recovery notices damage even in the last
     /// batch of the log.
     fn write_hint(&mut self) {
-        let (storage, commit_index) = (&mut self.storage, self.consensus.commit_index);
+        let storage = &mut self.storage;
+        let commit_index = self.consensus.commit_index;
         let is_news = commit_index > storage.hinted || self.consensus.has_disk_record();
         if !is_news || self.now < storage.hint_due {
             return;

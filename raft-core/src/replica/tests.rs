@@ -297,7 +297,8 @@ fn only_the_leader_makes_a_server_stand_at_once() {
 fn a_vote_is_refused_while_the_leader_was_just_heard() {
     for (millis, is_refused) in [(150, true), (151, false)] {
         let mut replica = following();
-        let (last_log_index, last_log_term) = (LogIndex(1), Term(1));
+        let last_log_index = LogIndex(1);
+        let last_log_term = Term(1);
         let request =
             RequestVote { term: Term(2), last_log_index, last_log_term, pre_vote: false, transfer: false };
         let actions = happens(&mut replica, at(millis), received("n3", Message::RequestVote(request)));
@@ -505,7 +506,8 @@ fn a_write_is_handed_on_again_where_its_leader_does_not_lead() {
     let asked = forwards(&happens(&mut replica, at(101), propose(1, at(900))));
     assert_eq!(asked.len(), 1);
 
-    let (request, outcome) = (asked[0], ForwardOutcome::NotLeader);
+    let request = asked[0];
+    let outcome = ForwardOutcome::NotLeader;
     let actions = happens(&mut replica, at(102), received("n2", Message::ForwardReply { request, outcome }));
     assert_eq!(forwards(&actions), [], "it has just said no");
     let again = at(102) + Duration::from_micros(12_500);
@@ -549,7 +551,8 @@ fn what_a_leader_has_applied_counts_no_more() {
 fn who_has_diverged_can_say_how() {
     let mut replica = following();
     assert_eq!((replica.last_applied(), replica.diverged()), (LogIndex(1), None));
-    let (ours, theirs) = (replica.applied_hash(), StateHash(7));
+    let ours = replica.applied_hash();
+    let theirs = StateHash(7);
     let at_one = |hash| Message::Diverged { term: Term(1), at: Applied { index: LogIndex(1), hash } };
     happens(&mut replica, at(2), received("n2", at_one(ours)));
     assert_eq!((replica.failed(), replica.diverged()), (None, None), "it is in order");

@@ -285,7 +285,8 @@ impl Replica {
     }
 
     fn forget_forwards(&mut self, is_lost: impl Fn(&Forwarded, &Clients, &Guard) -> bool) {
-        let (clients, machine) = (&self.clients, &self.machine);
+        let clients = &self.clients;
+        let machine = &self.machine;
         let lost = self.writes.forwarded.extract_if(.., |_, forwarded| is_lost(forwarded, clients, machine));
         for (_, Forwarded { token, command, .. }) in lost.collect::<Vec<_>>() {
             if is_repeatable(&command, &self.machine) || planted::is(Bug::SessionlessRetry) {

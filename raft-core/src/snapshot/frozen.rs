@@ -230,7 +230,8 @@ mod tests {
         for key in 1..=254 {
             change(&mut now, &mut frozen, key, Some(0));
         }
-        let (mut calls, mut told) = (0, 0);
+        let mut calls = 0;
+        let mut told = 0;
         while frozen.read(&now, 16, |_, _| {
             told += 1;
             Wants::More

@@ -154,7 +154,8 @@ impl Reader {
             };
         }
         let Some(prefix) = self.peek(CHUNK_PREFIX) else { return Ok(false) };
-        let (stored, content) = (u32_at(&prefix, 0) as usize, u32_at(&prefix, 4) as usize);
+        let stored = u32_at(&prefix, 0) as usize;
+        let content = u32_at(&prefix, 4) as usize;
         let is_end = (stored, content) == (0, 0);
         if !is_end && !(1..=CHUNK_BYTES).contains(&content) || stored > content || (stored == 0) != is_end {
             return Err(self.damaged("a chunk has lengths that none has"));
@@ -212,7 +213,8 @@ impl Reader {
         let Some(prefix) = self.peek(PREFIX) else { return Ok(false) };
         // All versions keep magic, version and crc at these offsets, so that this build recognises newer
         // files.
-        let (version, length) = (u32_at(&prefix, 8), u32_at(&prefix, 12) as usize);
+        let version = u32_at(&prefix, 8);
+        let length = u32_at(&prefix, 12) as usize;
         if prefix[..8] != MAGIC || length > MAX_HEADER {
             return Err(self.damaged("it does not begin like a snapshot"));
         }

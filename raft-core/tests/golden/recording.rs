@@ -73,12 +73,14 @@ fn written() -> Files {
     let mut server = Recorded::start();
     (0..4).for_each(|_| server.turn([]));
     for (number, value) in (1..).zip(["1", "\"two\""]) {
-        let (token, deadline) = (Token(number), server.now + Duration::from_secs(5));
+        let token = Token(number);
+        let deadline = server.now + Duration::from_secs(5);
         let command = Command { session: None, data: set("key", json(value)) };
         server.turn([Event::Propose { token, deadline, command }]);
     }
     let query = raft_core::kv::Query::Get { key: raft_core::kv::Key::new("key").expect("a key") }.encode();
-    let (token, deadline) = (Token(9), server.now + Duration::from_secs(5));
+    let token = Token(9);
+    let deadline = server.now + Duration::from_secs(5);
     let consistency = Consistency::Linearizable;
     server.turn([Event::Query { token, deadline, consistency, query }]);
     (0..3).for_each(|_| server.turn([]));

@@ -34,7 +34,8 @@ pub(crate) fn directory(files: &BTreeMap<FileName, Vec<u8>>) -> String {
     }
     let mut server = Server::start(files.clone());
     for (key, item) in server.keys() {
-        let (index, value) = (item.revision, value(&item.value));
+        let index = item.revision;
+        let value = value(&item.value);
         let _ = writeln!(told, "key {key} {value} (since {index})");
     }
     for (name, command) in repeated() {
@@ -63,7 +64,8 @@ fn at_rest(found: &Recovered) -> String {
         let _ = writeln!(told, "level {}, takes part as {}", found.level, found.incarnation);
     }
     for (id, disk) in found.disks.iter() {
-        let (run, went_back) = (disk.run, if disk.went_back { ", went back" } else { "" });
+        let run = disk.run;
+        let went_back = if disk.went_back { ", went back" } else { "" };
         let _ = writeln!(
             told,
             "disk of {id} by {}: run {} from frame {} to {}{went_back}",
@@ -133,7 +135,8 @@ fn configuration(configuration: &Configuration) -> String {
             Promotion::InPlaceOf(old) => format!(", to vote in place of {old}"),
         };
         let incarnation = member.incarnation.map_or(String::new(), |known| format!(" by {known}"));
-        let (address, priority) = (&member.address, member.priority);
+        let address = &member.address;
+        let priority = member.priority;
         told.push(format!("{id}{incarnation} at {address} {role}{promotion}, priority {priority}"));
     }
     let outgoing: Vec<&str> = configuration.outgoing().map(NodeId::as_str).collect();

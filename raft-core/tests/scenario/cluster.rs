@@ -381,7 +381,9 @@ impl Cluster {
 
     pub(crate) fn deliver_without_draining(&mut self, from: &NodeId, to: &NodeId, at: usize) {
         let Some(packet) = self.network.link(from, to).queue.remove(at) else { return };
-        let (from, to, message) = (from.clone(), to.clone(), packet.message);
+        let from = from.clone();
+        let to = to.clone();
+        let message = packet.message;
         if !self.is_up(&to) {
             self.happenings.push(Happening::Lost { from, to, message });
             return;

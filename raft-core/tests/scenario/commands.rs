@@ -245,7 +245,8 @@ impl Scenario {
     }
 
     fn belongs(&mut self, words: &Words<'_>) -> Outcome {
-        let (id, cluster_id) = (words.node(1)?, ClusterId(number(words.at(2)?)?.into()));
+        let id = words.node(1)?;
+        let cluster_id = ClusterId(number(words.at(2)?)?.into());
         let cluster = self.cluster()?;
         cluster.crash(&id, Unanswered::Kept);
         let node = cluster.node(&id);
@@ -307,7 +308,8 @@ impl Scenario {
             cluster.settle();
             return Ok(());
         }
-        let (from, to) = (words.node(1)?, words.node(2)?);
+        let from = words.node(1)?;
+        let to = words.node(2)?;
         let link = cluster.network.link(&from, &to);
         let waiting = link.queue.len();
         match (words.at(0)?, words.at(3).unwrap_or("1")) {
@@ -486,7 +488,8 @@ impl Scenario {
                 self.cluster()?.step(&id, Event::Called { token, from, call });
             }
             _ => {
-                let (from, to) = (id, words.node(2)?);
+                let from = id;
+                let to = words.node(2)?;
                 let message = self.rpc(words)?;
                 let cluster = self.cluster()?;
                 let incarnation = cluster.node(&from).incarnation;
@@ -508,14 +511,16 @@ impl Scenario {
         }
         if words.plain.contains(&"vote") {
             let (last_log_index, last_log_term) = words.position("last")?;
-            let (pre_vote, transfer) = (words.plain.contains(&"pre"), words.plain.contains(&"transfer"));
+            let pre_vote = words.plain.contains(&"pre");
+            let transfer = words.plain.contains(&"transfer");
             let request = RequestVote { term, last_log_index, last_log_term, pre_vote, transfer };
             return Ok(Message::RequestVote(request));
         }
         if words.plain.contains(&"received") {
             let (index, its_term) = words.position("snapshot")?;
             let received = Received::UpTo(words.number("bytes")?.unwrap_or_default());
-            let (round, snapshot) = (Round::default(), EntryId { index, term: its_term });
+            let round = Round::default();
+            let snapshot = EntryId { index, term: its_term };
             return Ok(Message::InstallReply(InstallReply { term, round, snapshot, received }));
         }
         if words.plain.contains(&"welcome") {
@@ -524,10 +529,12 @@ impl Scenario {
             return Ok(Message::Welcome { known, by: KnownBy::Record });
         }
         if words.plain.contains(&"diverged") {
-            let (from, cluster) = (words.node(1)?, self.cluster()?);
+            let from = words.node(1)?;
+            let cluster = self.cluster()?;
             cluster.invariants.expect_divergence();
             let sender = cluster.replica(&from).ok_or("the sender is down")?;
-            let (last, hash) = (sender.last_applied(), sender.applied_hash());
+            let last = sender.last_applied();
+            let hash = sender.applied_hash();
             let index = words.number("index")?.map_or(last, LogIndex);
             return Ok(Message::Diverged { term, at: Applied { index, hash } });
         }

@@ -114,7 +114,8 @@ impl Disk {
         let content = self.files.get_mut(file).expect("a write to a file that was not prepared");
         let end = start + data.len();
         for sector in start / SECTOR..end.div_ceil(SECTOR) {
-            let (from, to) = (start.max(sector * SECTOR), end.min((sector + 1) * SECTOR));
+            let from = start.max(sector * SECTOR);
+            let to = end.min((sector + 1) * SECTOR);
             if dice.one_in(2) {
                 content[from..to].copy_from_slice(&data[from - start..to - start]);
             }

@@ -59,7 +59,8 @@ impl Scenario {
         let incarnations = [(id.clone(), node.incarnation)].into();
         let configuration = Configuration::new([id.clone()]);
         let configuration = if is_named { configuration.naming(&incarnations) } else { configuration };
-        let (cluster_id, term) = (ClusterId(8), old.hard_state.term);
+        let cluster_id = ClusterId(8);
+        let term = old.hard_state.term;
         let to = NewCluster { cluster_id, configuration, incarnations, term };
         for batch in rebuild(old.old_log(), id, &to, LOG).map_err(|error| error.to_string())? {
             node.disk.apply_all(&batch);

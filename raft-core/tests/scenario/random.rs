@@ -164,7 +164,8 @@ impl World {
             }
             _ => {
                 self.writes += 1;
-                let (value, protected) = (self.writes, self.dice.one_in(2));
+                let value = self.writes;
+                let protected = self.dice.one_in(2);
                 self.label(token, || format!("put {id} {key}={value} protected={protected}"));
                 let session = protected.then(|| {
                     let client = ClientId::new(format!("client {value}").as_bytes()).expect("valid");
@@ -185,7 +186,8 @@ impl World {
     }
 
     fn streams(&mut self) {
-        let (a, b) = (self.node(), self.node());
+        let a = self.node();
+        let b = self.node();
         match self.dice.below(20) {
             0..4 => {
                 let ids = self.ids.clone();
@@ -242,7 +244,8 @@ impl World {
     }
 
     fn administer(&mut self, id: &NodeId, task: Task) {
-        let (token, deadline) = (self.cluster.token(), self.cluster.now + Duration::from_millis(700));
+        let token = self.cluster.token();
+        let deadline = self.cluster.now + Duration::from_millis(700);
         self.label(token, || format!("{id}: {task:?}"));
         self.open.insert(token, id.clone());
         self.tasks.insert(token);
@@ -261,7 +264,8 @@ impl World {
         let change = match self.dice.below(8) {
             0..2 => Change::Remove { id: who, force: self.dice.one_in(8) },
             2..5 => {
-                let (learner_only, priority) = (self.dice.one_in(4), self.dice.below(3) as u8);
+                let learner_only = self.dice.one_in(4);
+                let priority = self.dice.below(3) as u8;
                 Change::Add { id: who, address, learner_only, priority }
             }
             5 => Change::Promote { id: who },

@@ -74,7 +74,8 @@ fn tell(text: &str, told: &mut String) -> Result<(), String> {
 
 /// Compares two texts line by line. Common lines are indented, others start with `-` or `+`.
 pub(crate) fn difference(expected: &str, found: &str) -> String {
-    let (old, new): (Vec<&str>, Vec<&str>) = (expected.lines().collect(), found.lines().collect());
+    let old: Vec<&str> = expected.lines().collect();
+    let new: Vec<&str> = found.lines().collect();
     let mut common = vec![vec![0usize; new.len() + 1]; old.len() + 1];
     for i in (0..old.len()).rev() {
         for j in (0..new.len()).rev() {
@@ -85,7 +86,9 @@ pub(crate) fn difference(expected: &str, found: &str) -> String {
             };
         }
     }
-    let (mut i, mut j, mut out) = (0, 0, String::new());
+    let mut i = 0;
+    let mut j = 0;
+    let mut out = String::new();
     while i < old.len() || j < new.len() {
         let line = if i < old.len() && j < new.len() && old[i] == new[j] {
             (i, j) = (i + 1, j + 1);

@@ -42,7 +42,8 @@ pub(crate) fn message(message: &Message) -> String {
         Message::Hello(hello) => {
             let members: Vec<&str> = hello.members.iter().map(NodeId::as_str).collect();
             let cluster = if hello.cluster_id.is_some() { " cluster=known" } else { "" };
-            let (index, wiped) = (hello.configuration_index, if hello.is_wiped { " wiped" } else { "" });
+            let index = hello.configuration_index;
+            let wiped = if hello.is_wiped { " wiped" } else { "" };
             let at = if index > LogIndex(1) { format!(" at={index}") } else { String::new() };
             format!("Hello members={}{at}{cluster}{wiped}", members.join(","))
         }
@@ -80,7 +81,8 @@ pub(crate) fn message(message: &Message) -> String {
 fn request_vote(request: &RequestVote) -> String {
     let kind = if request.pre_vote { "RequestPreVote" } else { "RequestVote" };
     let transfer = if request.transfer { " transfer" } else { "" };
-    let (index, last_term) = (request.last_log_index, request.last_log_term);
+    let index = request.last_log_index;
+    let last_term = request.last_log_term;
     format!("{kind} term={} last={index}/{last_term}{transfer}", request.term)
 }
 
@@ -100,7 +102,8 @@ fn append_entries(append: &AppendEntries) -> String {
     } else {
         format!(" entries=[{}]", entries(&append.entries))
     };
-    let (index, term) = (append.prev_log_index, append.prev_log_term);
+    let index = append.prev_log_index;
+    let term = append.prev_log_term;
     format!("AppendEntries term={} prev={index}/{term}{entries} commit={}", append.term, append.leader_commit)
 }
 
@@ -120,7 +123,8 @@ pub(crate) fn entries(entries: &[Entry]) -> String {
     if entries.len() < LONG {
         return show(entries);
     }
-    let (first, last) = (&entries[..2], &entries[entries.len() - 1..]);
+    let first = &entries[..2];
+    let last = &entries[entries.len() - 1..];
     format!("{}, .. {} more .., {}", show(first), entries.len() - 3, show(last))
 }
 
@@ -338,7 +342,8 @@ pub(crate) fn snapshots(replica: &Replica) -> String {
     let latest = consensus
         .latest_snapshot()
         .map_or("no snapshot".to_owned(), |latest| format!("a snapshot of {}/{}", latest.index, latest.term));
-    let (base, last) = (consensus.log().base(), consensus.log().last_index());
+    let base = consensus.log().base();
+    let last = consensus.log().last_index();
     format!("has {latest}, and the log after {}/{} up to {last}", base.index, base.term)
 }
 

@@ -52,7 +52,10 @@ pub(super) fn raw_input(directory: &Directory) -> Vec<u8> {
 pub(super) fn forged(input: &[u8]) -> Directory {
     let mut directory = Directory::new();
     directory.insert(IDENTITY_FILE.to_owned(), identity().encode().into_bytes());
-    let (mut number, mut seq, mut synced, mut previous) = (1_u64, 0_u64, 0_u64, 0);
+    let mut number = 1_u64;
+    let mut seq = 0_u64;
+    let mut synced = 0_u64;
+    let mut previous = 0;
     let mut segment = vec![0; SEGMENT_HEADER];
     for chunk in Chunks::of(input) {
         if chunk.kind & 1 != 0 && segment.len() > SEGMENT_HEADER {

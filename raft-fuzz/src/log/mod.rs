@@ -132,7 +132,9 @@ fn apply_half(directory: &mut Directory, op: &DiskOp) {
 /// Appends records in several frames, so that the log reaches another segment, and recovers them.
 fn goes_on(mut directory: Directory, found: Recovered) {
     let mut writer = found.writer;
-    let (base, mut entries, term) = (found.base.index.0, found.entries, found.hard_state.term);
+    let base = found.base.index.0;
+    let mut entries = found.entries;
+    let term = found.hard_state.term;
     let vote = HardState { term, voted_for: Some(node()) };
     for _ in 0..3 {
         let index = LogIndex(base + entries.len() as u64 + 1);

@@ -103,7 +103,8 @@ pub(super) fn conversations() -> Vec<Vec<u8>> {
             let key = kv::Key::new(&format!("k{turn}")).expect("a valid key");
             let data = kv::Command::Delete { key }.encode();
             let deadline = cluster.now + Duration::from_secs(1);
-            let (token, command) = (Token(turn), Command { session: None, data });
+            let token = Token(turn);
+            let command = Command { session: None, data };
             if turn > 5 && (cluster.replicas[at].consensus().role() == Role::Leader || turn % 2 == 0) {
                 cluster.step(at, Event::Propose { token, deadline, command });
             }

@@ -89,7 +89,8 @@ impl Checks {
     /// Checks that the state on which a message depends is on disk.
     pub(super) fn sent(&mut self, disk: &Directory, to: &NodeId, message: &Message) {
         let stored = self.stored(disk);
-        let (term, voted_for) = (stored.hard_state.term, stored.hard_state.voted_for.as_ref());
+        let term = stored.hard_state.term;
+        let voted_for = stored.hard_state.voted_for.as_ref();
         let voted =
             |in_term: Term, who: &NodeId| term > in_term || (term == in_term && voted_for == Some(who));
         match message {

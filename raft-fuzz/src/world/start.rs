@@ -87,7 +87,8 @@ impl World {
     #[must_use]
     pub fn new(beginning: Beginning) -> World {
         let disk = directory(beginning);
-        let (records, now) = (Records::default(), Time::from_micros(1));
+        let records = Records::default();
+        let now = Time::from_micros(1);
         let replica = replica(&disk, RecordedStore::new(&records), now);
         let waiting = std::collections::VecDeque::new();
         let checks = Checks::of(&replica);

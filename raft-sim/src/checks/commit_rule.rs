@@ -24,7 +24,8 @@ impl CommitRule {
         if consensus.role() != Role::Leader {
             return;
         }
-        let (term, commit_index) = (consensus.term(), consensus.commit_index());
+        let term = consensus.term();
+        let commit_index = consensus.commit_index();
         if let Some((_, known)) = before.filter(|(led, known)| *led == term && commit_index > *known) {
             let counted = consensus.log().term_at(commit_index);
             assert_eq!(

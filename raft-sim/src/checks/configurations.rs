@@ -44,7 +44,9 @@ impl Configurations {
     /// Checks a server after a step. Its log has not changed up to `kept`.
     pub(crate) fn check(&mut self, server: &Server<'_>, kept: LogIndex, committed: &LeaderCompleteness) {
         let consensus = server.replica.consensus();
-        let (id, log, known) = (consensus.id(), consensus.log(), &mut self.in_log[server.at]);
+        let id = consensus.id();
+        let log = consensus.log();
+        let known = &mut self.in_log[server.at];
         let base = log.first_index().prev();
         let has_started = known.is_empty();
         known.retain(|(index, _)| *index <= kept);

@@ -106,7 +106,8 @@ impl DurableFirst {
             let is_new = safe.hard_state == HardState::default() && safe.entries == LogIndex::ZERO;
             return assert!(is_new, "Durable First: server {at} finds an empty disk where {safe:?} was safe");
         };
-        let (was, is) = (&safe.hard_state, &found.hard_state);
+        let was = &safe.hard_state;
+        let is = &found.hard_state;
         let has_vote = was.voted_for.is_none() || was.voted_for == is.voted_for;
         assert!(
             is.term > was.term || (is.term == was.term && has_vote),
@@ -157,7 +158,8 @@ impl DurableFirst {
 
     /// Checks that a server uses a new incarnation only after it is durable.
     pub(crate) fn renewed(&self, server: &Server<'_>) {
-        let (is, safe) = (server.replica.consensus().incarnation(), self.safe[server.at].renewed);
+        let is = server.replica.consensus().incarnation();
+        let safe = self.safe[server.at].renewed;
         assert_eq!(
             safe,
             Some(is),
@@ -209,7 +211,8 @@ impl DurableFirst {
         if consensus.role() != Role::Leader {
             return;
         }
-        let (term, committed) = (consensus.term(), consensus.commit_index());
+        let term = consensus.term();
+        let committed = consensus.commit_index();
         let before = before.filter(|led| led.term == term);
         let configuration = match &before {
             Some(led) if led.configuration_index == consensus.configuration_index() => None,

@@ -24,7 +24,8 @@ impl LeaderAppendOnly {
         if consensus.role() != Role::Leader {
             return;
         }
-        let (term, log) = (consensus.term(), consensus.log());
+        let term = consensus.term();
+        let log = consensus.log();
         if let Some((_, index, end)) = before.filter(|(led, ..)| *led == term) {
             let now = log.term_at(index);
             assert_eq!(now, Some(end), "Leader Append-Only: {id} changed entry {index} in its own term");

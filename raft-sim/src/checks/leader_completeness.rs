@@ -21,8 +21,10 @@ impl LeaderCompleteness {
 
     /// Records the entries that a server considers committed, and checks that all servers agree on them.
     pub(crate) fn note_committed(&mut self, server: &Server<'_>, consensus: &Consensus) {
-        let (at, id) = (server.at, server.id);
-        let (term, commit_index) = (consensus.term(), consensus.commit_index());
+        let at = server.at;
+        let id = server.id;
+        let term = consensus.term();
+        let commit_index = consensus.commit_index();
         let noted = &mut self.noted[at];
         let from = if commit_index < *noted { LogIndex(1) } else { noted.next() };
         *noted = commit_index;

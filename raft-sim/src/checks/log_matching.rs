@@ -47,8 +47,10 @@ impl LogMatching {
         log: &EntryLog,
         committed: &LeaderCompleteness,
     ) -> LogIndex {
-        let (at, id) = (server.at, server.id);
-        let (known, base) = (&mut self.terms[at], log.first_index().prev());
+        let at = server.at;
+        let id = server.id;
+        let known = &mut self.terms[at];
+        let base = log.first_index().prev();
         let mut same = known.len().min(usize::try_from(log.last_index().0).expect("fits"));
         let before = usize::try_from(base.0).expect("fits");
         while same > 0 && same >= before && log.term_at(LogIndex(same as u64)) != Some(known[same - 1]) {

@@ -46,7 +46,8 @@ impl OneVote {
         if self.forgetful.contains(voter.id) {
             return;
         }
-        let (id, incarnation) = (voter.id.clone(), voter.replica.consensus().incarnation());
+        let id = voter.id.clone();
+        let incarnation = voter.replica.consensus().incarnation();
         let first = self.votes.entry((id, term, incarnation)).or_insert_with(|| candidate.clone());
         assert_eq!(first, candidate, "One Vote: {} voted twice in term {term}", voter.id);
     }

@@ -20,7 +20,8 @@ impl EqualHashes {
     }
 
     pub(crate) fn check(&mut self, server: &Server<'_>) {
-        let (applied, hash) = (server.replica.last_applied(), server.replica.applied_hash());
+        let applied = server.replica.last_applied();
+        let hash = server.replica.applied_hash();
         // Damaged memory may cause a difference. The other servers have to notice it: see `world/memory.rs`.
         if server.memory.is_damaged() || server.spoiled.is_some_and(|entry| entry.index <= applied) {
             return;

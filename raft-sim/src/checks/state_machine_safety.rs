@@ -50,7 +50,8 @@ impl StateMachineSafety {
     }
 
     pub(crate) fn check(&mut self, server: &Server<'_>) {
-        let (id, done) = (server.id, &mut self.done[server.at]);
+        let id = server.id;
+        let done = &mut self.done[server.at];
         let applied = server.replica.last_applied();
         if server.memory.restored() != done.restored {
             // The next executed command shows where the snapshot ends. The check of the state hash would

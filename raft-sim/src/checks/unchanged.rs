@@ -35,7 +35,8 @@ impl Unchanged {
     }
 
     pub(crate) fn check(self, consensus: &Consensus) {
-        let (id, now) = (consensus.id(), consensus.term());
+        let id = consensus.id();
+        let now = consensus.term();
         match self {
             Unchanged::PreVote { term } => {
                 assert_eq!(term, now, "Pre-Vote Changes Nothing: it raised the term of {id}");

@@ -108,7 +108,8 @@ mod tests {
     #[test]
     fn what_was_flushed_outlives_the_power() {
         for seed in 1..200 {
-            let (mut aside, mut safe) = (AsideFiles::default(), Files::new());
+            let mut aside = AsideFiles::default();
+            let mut safe = Files::new();
             let mut faults = Faults::draw(seed, &[]);
             let flushed = [7; 2 * SECTOR];
             for op in [AsideOp::Create { file: "s".to_owned() }, write(&flushed, 0, true)] {
@@ -128,7 +129,8 @@ mod tests {
     fn power_takes_what_was_not_flushed_in_every_way() {
         let mut ends = std::collections::BTreeSet::new();
         for seed in 1..400 {
-            let (mut aside, mut safe) = (AsideFiles::default(), Files::new());
+            let mut aside = AsideFiles::default();
+            let mut safe = Files::new();
             let mut faults = Faults::draw(seed, &[]);
             for op in [AsideOp::Create { file: "s".to_owned() }, write(&[9; 2 * SECTOR], 0, false)] {
                 aside.carry_out(&op, &mut safe).expect("done");
@@ -145,7 +147,8 @@ mod tests {
 
     #[test]
     fn a_finished_file_has_its_new_name_only() {
-        let (mut aside, mut safe) = (AsideFiles::default(), Files::new());
+        let mut aside = AsideFiles::default();
+        let mut safe = Files::new();
         let finish = AsideOp::Finish { file: "s".to_owned(), length: 2, name: "whole".to_owned() };
         for op in [AsideOp::Create { file: "s".to_owned() }, write(b"abc", 0, false), finish] {
             aside.carry_out(&op, &mut safe).expect("done");

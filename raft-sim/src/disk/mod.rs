@@ -213,7 +213,8 @@ impl Disk {
 
     fn half_prepare(&mut self, file: &FileName, size: u64, head: &Bytes, faults: &mut Faults) {
         let dice = faults.dice(Fault::PrepareTorn);
-        let (length, has_head) = (dice.below(size + 1), dice.one_in(2));
+        let length = dice.below(size + 1);
+        let has_head = dice.one_in(2);
         let mut content = vec![0; to_usize(length)];
         if has_head && content.len() >= head.len() {
             content[..head.len()].copy_from_slice(head);
@@ -307,7 +308,8 @@ fn tear(files: &mut Files, op: &DiskOp, faults: &mut Faults) {
     let content = files.get_mut(file).expect("a write to a file that was not prepared");
     let end = (start + data.len()).min(content.len());
     for sector in start / SECTOR..end.div_ceil(SECTOR) {
-        let (from, to) = (start.max(sector * SECTOR), end.min((sector + 1) * SECTOR));
+        let from = start.max(sector * SECTOR);
+        let to = end.min((sector + 1) * SECTOR);
         if faults.dice(Fault::TornSector).one_in(2) {
             content[from..to].copy_from_slice(&data[from - start..to - start]);
         }

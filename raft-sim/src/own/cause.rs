@@ -104,7 +104,8 @@ fn compare_restored(maker: &Maker, steps: &[Step], at: LogIndex) {
     let new = || maker.make(Instance::default(), &ledger);
     follow(maker, &ledger, steps);
     let (before, after) = steps.split_at(end_of(steps, at));
-    let (mut taker, mut restored) = (new(), new());
+    let mut taker = new();
+    let mut restored = new();
     taker.follow(before);
     restored.copy(&mut taker);
     restored.follow(after);

@@ -87,7 +87,8 @@ fn of_snapshots(index: LogIndex, gave: &Pair<Vec<Bytes>>, steps: &[Step], cause:
     } else {
         format!("{} and {} took different snapshots of the same state.", name(a), name(b))
     };
-    let (whole_a, whole_b) = (first.concat(), second.concat());
+    let whole_a = first.concat();
+    let whole_b = second.concat();
     if whole_a == whole_b {
         let sizes = |pieces: &[Bytes]| {
             let sizes: Vec<String> = pieces.iter().map(|piece| piece.len().to_string()).collect();
@@ -170,7 +171,8 @@ fn shown(bytes: &[u8], at: usize) -> String {
         Some(text) => text[text.floor_char_boundary(from)..text.floor_char_boundary(to)].replace('\n', "\\n"),
         None => bytes[from..to].iter().fold("0x".to_owned(), |hex, byte| format!("{hex}{byte:02x}")),
     };
-    let (before, after) = (if from > 0 { "…" } else { "" }, if to < bytes.len() { "…" } else { "" });
+    let before = if from > 0 { "…" } else { "" };
+    let after = if to < bytes.len() { "…" } else { "" };
     format!("{before}{part}{after}")
 }
 
@@ -196,7 +198,8 @@ mod tests {
 
     #[test]
     fn pieces_of_other_sizes_are_shown_by_their_sizes() {
-        let (a, b) = (Instance { server: Some(0), life: 1, restored: None }, Instance::default());
+        let a = Instance { server: Some(0), life: 1, restored: None };
+        let b = Instance::default();
         let piece = Bytes::from_static;
         let gave = [(a, vec![piece(b"ab"), piece(b"c")]), (b, vec![piece(b"abc")])];
         let text = of(&Flaw::Snapshots { index: LogIndex(3), gave }, &[], Cause::Outside);

@@ -191,16 +191,20 @@ impl Recorded {
             };
             let source = &self.operations[write];
             if source.key != operation.key || operation.end.is_some_and(|end| end < source.begin) {
-                let (at, write) = (self.tell(at), self.tell(write));
+                let at = self.tell(at);
+                let write = self.tell(write);
                 violations.push(format!("A Value From Nowhere: {at}, but {write}"));
             } else if source.outcome == Outcome::Failed && write != at {
-                let (at, write) = (self.tell(at), self.tell(write));
+                let at = self.tell(at);
+                let write = self.tell(write);
                 violations.push(format!("Without Effect: {write}, but {at}"));
             }
             for &revision in &operation.revisions {
                 let (first, by) = *seen.entry(write).or_insert((revision, at));
                 if first != revision {
-                    let (write, by, at) = (self.tell(write), self.tell(by), self.tell(at));
+                    let write = self.tell(write);
+                    let by = self.tell(by);
+                    let at = self.tell(at);
                     violations.push(format!(
                         "Exactly Once: {write} took effect at revision {first} ({by}) and at {revision} \
                          ({at})"
@@ -267,7 +271,9 @@ impl Recorded {
             let calls = calls.iter().map(|&call| self.tell(register.places[call]));
             calls.collect::<Vec<_>>().join("; ")
         };
-        let (placed, all, next) = (stuck.placed, register.calls.len(), tell(&stuck.next));
+        let placed = stuck.placed;
+        let all = register.calls.len();
+        let next = tell(&stuck.next);
         let why = match stuck.unread.as_slice() {
             [] => "none of these fits".to_owned(),
             unread => format!("{} found that later; but first one of these has to come", tell(unread)),
@@ -278,7 +284,9 @@ impl Recorded {
     /// Describes an operation, with its line number.
     fn tell(&self, at: usize) -> String {
         let operation = &self.operations[at];
-        let (client, key, value) = (&operation.client, &operation.key, operation.value.as_deref());
+        let client = &operation.client;
+        let key = &operation.key;
+        let value = operation.value.as_deref();
         let did = match (operation.kind, operation.outcome) {
             (Kind::Set, _) => format!("set {key:?} to {:?}", value.unwrap_or_default()),
             (Kind::Delete, _) => format!("delete {key:?}, found {:?}", operation.deleted),
@@ -291,7 +299,9 @@ impl Recorded {
             [] => String::new(),
             revisions => format!(", revisions {revisions:?}"),
         };
-        let (line, begin, outcome) = (at + 1, seconds(operation.begin), operation.outcome);
+        let line = at + 1;
+        let begin = seconds(operation.begin);
+        let outcome = operation.outcome;
         format!("line {line} ({client}: {did}, {outcome:?}, {begin:.6}{until} s{revisions})")
     }
 }

@@ -31,7 +31,8 @@ impl Maker {
     pub(crate) fn make(&self, instance: Instance, ledger: &Ledger) -> Watched {
         let made = catch_unwind(AssertUnwindSafe(|| (self.make)()));
         let own = made.unwrap_or_else(|panic| {
-            let (by, words) = (instance, crate::words_of(panic.as_ref()));
+            let by = instance;
+            let words = crate::words_of(panic.as_ref());
             Flaw::Panic { by, after: LogIndex::ZERO, doing: "being made", words, steps: Vec::new() }.raise()
         });
         Watched::new(own, self.version, self.queries.clone(), instance, ledger.clone())

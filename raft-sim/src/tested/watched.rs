@@ -138,7 +138,8 @@ impl Watched {
             self.panicked("applying", steps, panic.as_ref())
         });
         if answers.len() != batch.len() {
-            let (given, commands) = (answers.len(), batch.len());
+            let given = answers.len();
+            let commands = batch.len();
             self.breaks_rule(format!("`apply` got {commands} commands and returned {given} answers"));
         }
         for (committed, answer) in batch.iter().zip(&answers) {

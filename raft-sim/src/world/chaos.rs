@@ -72,7 +72,8 @@ impl World {
             F::StrangersMessage | F::TermBeyondAll | F::StrangersCall => self.intrude(fault, somebody),
             F::Jump => {
                 let by = Duration::from_millis(self.faults.dice(fault).between(1, 2000));
-                let (node, now) = (&mut self.nodes[somebody], self.now);
+                let node = &mut self.nodes[somebody];
+                let now = self.now;
                 node.clock.jump(now, by);
                 self.times.jumps(somebody, now, by);
                 if self.nodes[somebody].is_up() {
@@ -216,7 +217,8 @@ impl World {
     /// reached.
     fn intrude(&mut self, fault: Fault, at: usize) {
         let peer = &self.nodes[(at + 1) % self.nodes.len()];
-        let (from, incarnation) = (peer.id.clone(), peer.incarnation);
+        let from = peer.id.clone();
+        let incarnation = peer.incarnation;
         let node = &self.nodes[at];
         let Some(replica) = node.replica.as_ref() else { return };
         let ours = replica.consensus().term();

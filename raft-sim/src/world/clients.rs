@@ -149,7 +149,8 @@ impl World {
     fn choose(&mut self, client: usize) -> Kind {
         let keys = self.plan.keys as u64;
         let known = &self.clients.clients[client];
-        let (protected, is_open) = (known.protection != Protection::None, known.is_open);
+        let protected = known.protection != Protection::None;
+        let is_open = known.is_open;
         if known.protection == Protection::Session && !is_open {
             return Kind::Open;
         }
@@ -308,7 +309,8 @@ impl World {
             return;
         }
         self.clients.attempts[index(number)].is_over = true;
-        let (client, operation) = (attempt.client, attempt.operation);
+        let client = attempt.client;
+        let operation = attempt.operation;
         let verdict = match &answer {
             Answer::Reply(reply) => self.history.hear(operation, reply),
             Answer::NoConnection => {

@@ -124,7 +124,8 @@ impl World {
             return false;
         }
         let message = Message::VoteReply(VoteReply { term: request.term, pre_vote: true, refusal: None });
-        let (voter, incarnation) = (self.nodes[to].id.clone(), self.nodes[to].incarnation);
+        let voter = self.nodes[to].id.clone();
+        let incarnation = self.nodes[to].incarnation;
         self.comes_in(from, Event::Received { from: voter, incarnation, message });
         true
     }

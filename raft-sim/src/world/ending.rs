@@ -87,7 +87,8 @@ impl World {
             self.next();
         }
         let states: Vec<String> = (0..self.nodes.len()).map(|at| self.state_of(at)).collect();
-        let (states, unknown) = (states.join("; "), self.unknown_disks());
+        let states = states.join("; ");
+        let unknown = self.unknown_disks();
         panic!(
             "Liveness: {patience:?} after all healed no cluster that {what}: {states}; disks unknown: {unknown:?}"
         );
@@ -117,7 +118,8 @@ impl World {
     fn agrees(&self) -> bool {
         let Some(leader) = self.latest_leader().and_then(|node| node.replica.as_ref()) else { return false };
         let consensus = leader.consensus();
-        let (term, configuration) = (consensus.term(), consensus.configuration());
+        let term = consensus.term();
+        let configuration = consensus.configuration();
         let is_settled = consensus.configuration_index() <= consensus.commit_index()
             && !configuration.is_joint()
             && configuration.votes(consensus.id())

@@ -92,7 +92,8 @@ impl World {
         let life = self.nodes[at].life;
         for to in (0..self.nodes.len()).filter(|to| *to != at) {
             let link = self.network.link(at, to);
-            let (stream, is_open) = (link.stream, link.is_open);
+            let stream = link.stream;
+            let is_open = link.is_open;
             if is_open && !self.speaks_to(at, to) {
                 let ended = Coming::Ended { from: at, to, life, stream, process_died: false };
                 self.queue.put(self.now + LINGER, ended);
@@ -120,7 +121,8 @@ impl World {
         }
         let Some(at) = self.faults.dice(fault).pick(&others) else { return };
         self.isolate(fault, at, 3000);
-        let (id, patience) = (self.nodes[at].id.clone(), self.faults.dice(fault).between(100, 5000));
+        let id = self.nodes[at].id.clone();
+        let patience = self.faults.dice(fault).between(100, 5000);
         self.order(leader, Task::Change(Change::Remove { id, force: false }), patience);
     }
 
@@ -130,7 +132,8 @@ impl World {
             let fits = members.members().filter(|(_, member)| member.role == role);
             fits.map(|(id, _)| id.clone()).collect()
         };
-        let (voters, learners) = (listed(MemberRole::Voter), listed(MemberRole::Learner));
+        let voters = listed(MemberRole::Voter);
+        let learners = listed(MemberRole::Learner);
         let all = [voters.clone(), learners.clone()].concat();
         let may_be_fewer = self.may_be_fewer();
         let dice = self.faults.dice(fault);
@@ -141,7 +144,8 @@ impl World {
             Fault::PromoteMember => Some(Change::Promote { id: one_of(dice, &learners)? }),
             Fault::AddMember => {
                 let learner_only = dice.one_in(4);
-                let (id, priority) = (self.fresh_server(fault, &members)?, 0);
+                let id = self.fresh_server(fault, &members)?;
+                let priority = 0;
                 let address = address_of(&id);
                 Some(Change::Add { id, address, learner_only, priority })
             }

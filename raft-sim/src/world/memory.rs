@@ -42,10 +42,12 @@ impl World {
 
     /// Flips a bit of a value in a store. Searches for a value, beginning with this server and a random key.
     pub(super) fn flip_state_bit(&mut self, first: usize) {
-        let (servers, keys) = (self.nodes.len(), self.plan.keys);
+        let servers = self.nodes.len();
+        let keys = self.plan.keys;
         let first_key = self.faults.dice(Fault::StateBit).index(keys);
         let flip = |step: usize| {
-            let (at, key) = ((first + step / keys) % servers, (first_key + step) % keys);
+            let at = (first + step / keys) % servers;
+            let key = (first_key + step) % keys;
             let node = &self.nodes[at];
             (node.is_up() && node.memory.flip_bit(&key_name(key))).then_some((at, key))
         };
@@ -129,7 +131,8 @@ impl World {
 impl Node {
     /// Returns the index of the damaged entry if it is in the server's log.
     pub(crate) fn spoiled_log(&self) -> Option<LogIndex> {
-        let (spoiled, replica) = (self.spoiled.as_ref()?, self.replica.as_ref()?);
+        let spoiled = self.spoiled.as_ref()?;
+        let replica = self.replica.as_ref()?;
         let log: &EntryLog = replica.consensus().log();
         (log.get(spoiled.index) == Some(spoiled)).then_some(spoiled.index)
     }

@@ -66,7 +66,9 @@ impl World {
     pub(super) fn order_transfer(&mut self, at: usize) {
         let servers = self.nodes.len();
         let dice = self.faults.dice(Fault::Transfer);
-        let (names, to, patience) = (dice.one_in(2), dice.index(servers), dice.between(100, 2000));
+        let names = dice.one_in(2);
+        let to = dice.index(servers);
+        let patience = dice.between(100, 2000);
         let to = names.then(|| self.nodes[to].id.clone());
         self.order(at, Task::Transfer { to }, patience);
     }

@@ -120,7 +120,8 @@ impl World {
             node.disk.submit(DiskBatch { seq: WriteSeq(0), ops, sync: true });
             node.disk.crash(Death::Power, &mut self.faults);
             self.counts.crashes += 1;
-            let (at, life) = (node.at, node.life);
+            let at = node.at;
+            let life = node.life;
             self.queue.put(self.now + Duration::from_millis(5), Coming::Start { at, life });
             return None;
         }
@@ -348,7 +349,8 @@ impl World {
         if !batch.sync || self.writes_beside_requests(at) {
             takes = 1;
         }
-        let (seq, life) = (batch.seq, node.life);
+        let seq = batch.seq;
+        let life = node.life;
         self.trace.tell(self.now, || format!("n{}'s disk begins batch {}, for {takes} µs", at + 1, seq.0));
         self.queue.put(self.now + Duration::from_micros(takes), Coming::DiskDone { at, life, seq });
     }
@@ -360,7 +362,8 @@ impl World {
             return;
         };
         let is_larger = batch.ops.iter().any(|op| matches!(op, DiskOp::Prepare { .. }));
-        let (was_full, fails) = (node.is_full, batch.sync && self.faults.strikes(Fault::FlushFails));
+        let was_full = node.is_full;
+        let fails = batch.sync && self.faults.strikes(Fault::FlushFails);
         if is_larger && !was_full && self.faults.strikes(Fault::FullDisk) {
             return self.disk_is_full(at, seq);
         }

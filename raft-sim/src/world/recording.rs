@@ -88,7 +88,8 @@ impl World {
     }
 
     fn begin_recording(&mut self, at: usize) {
-        let (base, recorder) = (self.beginning_at(at), Recorder::new());
+        let base = self.beginning_at(at);
+        let recorder = Recorder::new();
         let mut recording =
             Recording { recorder, bytes: Vec::new(), base, actions: Vec::new(), files: Vec::new() };
         let node = &self.nodes[at];

@@ -71,7 +71,8 @@ impl World {
     /// Refuses a connection if one of the two servers could not read the log of the other's cluster. Returns
     /// whether it did.
     pub(super) fn refuses_release(&mut self, from: usize, to: usize, life: u64) -> bool {
-        let (a, b) = (&self.nodes[from], &self.nodes[to]);
+        let a = &self.nodes[from];
+        let b = &self.nodes[to];
         let is_refused = a.release < b.cluster_level || b.release < a.cluster_level;
         if is_refused {
             self.queue.put(self.now + REFUSED, Coming::Dial { from, to, life });

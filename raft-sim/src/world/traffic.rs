@@ -29,7 +29,8 @@ impl World {
         let bytes = Bytes::from(postcard::to_allocvec(message).expect("a message that can be written"));
         self.trace.note_bytes(&bytes);
         self.counts.messages += 1;
-        let (is_open, is_dead) = (self.network.link(from, to).is_open, self.network.link(from, to).is_dead);
+        let is_open = self.network.link(from, to).is_open;
+        let is_dead = self.network.link(from, to).is_dead;
         if !is_open || self.skips_pre_vote(from, to, message) {
             return;
         }
@@ -47,7 +48,8 @@ impl World {
             let dice = self.faults.dice(Fault::Duplicate);
             let most = [5000, 500_000, 5_000_000][dice.index(3)];
             let arrival = self.now + Duration::from_micros(dice.between(1, most));
-            let (stream, packet) = (self.network.link(from, to).stream, packet.clone());
+            let stream = self.network.link(from, to).stream;
+            let packet = packet.clone();
             self.queue.put(arrival, Coming::Arrival { from, to, stream, is_late: true, packet });
         }
         self.put_on_way(from, to, packet);
@@ -68,7 +70,8 @@ impl World {
             arrival = arrival.max(link.last_arrival);
             link.last_arrival = arrival;
         }
-        let (stream, is_late) = (link.stream, self.faults.strikes(Fault::Late));
+        let stream = link.stream;
+        let is_late = self.faults.strikes(Fault::Late);
         self.queue.put(arrival, Coming::Arrival { from, to, stream, is_late, packet });
     }
 
@@ -97,7 +100,8 @@ impl World {
         }
         self.spoil_on_arrival(to, &mut message);
         self.trace.tell(self.now, || format!("n{} -> n{} {}", from + 1, to + 1, describe::message(&message)));
-        let (from, incarnation) = (self.nodes[from].id.clone(), packet.incarnation);
+        let from = self.nodes[from].id.clone();
+        let incarnation = packet.incarnation;
         self.comes_in(to, Event::Received { from, incarnation, message });
     }
 
@@ -155,7 +159,8 @@ impl World {
             return;
         }
         link.is_dead = true;
-        let (stream, life) = (link.stream, self.nodes[from].life);
+        let stream = link.stream;
+        let life = self.nodes[from].life;
         self.queue.put(self.now + after, Coming::Ended { from, to, life, stream, process_died });
     }
 

@@ -94,8 +94,10 @@ impl World {
 
     /// Draws a transaction. It has the operation's number in it, so no two are equal.
     fn draw_transaction(&mut self, operation: usize) -> Command {
-        let (keys, dice) = (self.plan.keys, &mut self.clients.dice);
-        let (key, value) = (dice.index(keys), value_of(operation, dice.index(20)));
+        let keys = self.plan.keys;
+        let dice = &mut self.clients.dice;
+        let key = dice.index(keys);
+        let value = value_of(operation, dice.index(20));
         let other = (key + 1) % keys;
         let known = self.history.last_seen(key);
         let transaction = match dice.below(10) {

@@ -121,7 +121,8 @@ fn changes_that_break_a_rule_change_nothing() {
 
 #[test]
 fn a_cluster_without_tokens_stores_and_compares_what_older_releases_do() {
-    let (mut guard, mut store) = (guard(), Store::new());
+    let mut guard = guard();
+    let mut store = Store::new();
     store.level_raised(Level::TRANSACTIONS);
     run(&mut guard, 1, &set(1));
     store.apply(&[Committed { index: LogIndex(1), command: &set(1) }]);
@@ -144,7 +145,8 @@ fn a_snapshot_has_the_tokens_of_the_moment() {
     let mut guard = guard();
     change(&mut guard, 1, &add("app"));
     change(&mut guard, 2, &Change::Require(true));
-    let (tokens, digest) = (guard.tokens().clone(), guard.digest());
+    let tokens = guard.tokens().clone();
+    let digest = guard.digest();
     guard.freeze();
     change(&mut guard, 3, &revoke("app"));
     let pieces: Vec<Bytes> = core::iter::from_fn(|| guard.next_piece()).collect();
@@ -233,8 +235,10 @@ proptest! {
             };
             Caller::Member.call(&change.encode())
         }).collect();
-        let (mut together, mut alone) = (guard(), guard());
-        let (mut batch, mut all): (Vec<Committed<'_>>, Vec<Bytes>) = (vec![], vec![]);
+        let mut together = guard();
+        let mut alone = guard();
+        let mut batch: Vec<Committed<'_>> = vec![];
+        let mut all: Vec<Bytes> = vec![];
         for ((index, command), (.., ends)) in (1..).zip(&commands).zip(&steps) {
             batch.push(Committed { index: LogIndex(index), command });
             if *ends {
@@ -279,7 +283,8 @@ impl StateMachine for Later {
 fn a_batch_that_a_snapshot_replaces_leaves_no_answers_behind() {
     let mut guard = Guard::new(Box::new(Later(vec![])));
     guard.level_raised(Level::TRANSACTIONS);
-    let (change, plain) = (Caller::Member.call(&add("app").encode()), Bytes::from_static(b"command"));
+    let change = Caller::Member.call(&add("app").encode());
+    let plain = Bytes::from_static(b"command");
     let committed = |index, command| Committed { index: LogIndex(index), command };
     assert_eq!(guard.submit(&[committed(1, &change), committed(2, &plain)]), None);
     guard.restored().unwrap();
@@ -304,7 +309,8 @@ fn teams(level: Level) -> (Guard, Caller, Caller) {
 }
 
 fn attach(key: &'static str, lease: LeaseId) -> Command {
-    let (value, lease) = (Some(Value::Json("1".into())), Attach::Lease(lease));
+    let value = Some(Value::Json("1".into()));
+    let lease = Attach::Lease(lease);
     let set = Operation::Set(Set { key: key.into(), value, lease, previous: false });
     Command::Transact(Transaction::new(vec![], vec![set], vec![]))
 }
@@ -316,7 +322,9 @@ fn answer(guard: &mut Guard, index: u64, caller: Caller, command: &Command) -> A
 #[test]
 fn a_token_cannot_touch_a_lease_for_keys_that_it_does_not_have() {
     let (mut guard, jobs, app) = teams(Level::RIGHTS);
-    let (lease, free, of_all) = (LeaseId(7), LeaseId(8), LeaseId(10));
+    let lease = LeaseId(7);
+    let free = LeaseId(8);
+    let of_all = LeaseId(10);
     let refused = |lease| Answer::Refused(Refusal::LeaseOfOthers(lease));
     for (index, id) in [(3, lease), (4, free)] {
         answer(&mut guard, index, jobs, &Command::Grant { lease: Some(id), ttl_ms: 1000 });

@@ -102,7 +102,8 @@ mod tests {
         let mut consensus = Consensus::new(start(Configuration::new([named("n2")])));
         consensus.wait_for_others(Duration::from_secs(2));
         if let Some(members) = existing {
-            let (cluster_id, members) = (Some(ClusterId(7)), members.map(named).into());
+            let cluster_id = Some(ClusterId(7));
+            let members = members.map(named).into();
             let hello = Hello { cluster_id, members, configuration_index: LogIndex(5), ..Hello::default() };
             consensus.handle_hello(&named("n1"), Incarnation(1), hello);
         }

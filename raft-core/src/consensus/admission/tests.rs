@@ -54,7 +54,8 @@ pub(in super::super) fn start_with(index: u64, configuration: Configuration) -> 
     let mut entries: Vec<Entry> = (1..index).map(noop).collect();
     entries.push(configuration_at(index, configuration));
     entries[0] = genesis;
-    let (log, commit_index) = (EntryLog::new(entries), LogIndex(index));
+    let log = EntryLog::new(entries);
+    let commit_index = LogIndex(index);
     Start { cluster_id: Some(ClusterId(7)), log, commit_index, ..start(two()) }
 }
 

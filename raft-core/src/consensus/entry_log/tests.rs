@@ -162,7 +162,8 @@ fn command(index: u64, bytes: usize) -> Entry {
 #[test]
 fn only_the_latest_bytes_stay_in_memory() {
     const VALUE: usize = 1 << 20;
-    let (mut log, room) = (log(&[]), 10 * VALUE);
+    let mut log = log(&[]);
+    let room = 10 * VALUE;
     (1..=50).for_each(|n| log.append(command(n, VALUE)));
     log.free_some(room, LogIndex(50));
     assert_eq!(log.cold(), LogIndex::ZERO, "nothing is durable");

@@ -175,7 +175,8 @@ fn the_next_segment_is_prepared_once_the_one_in_use_is_half_full() {
 /// A batch that fills the prepared segment to the last byte still fits.
 #[test]
 fn a_segment_is_prepared_again_only_where_it_is_too_short() {
-    let (mut exact, mut longer) = (0, 0);
+    let mut exact = 0;
+    let mut longer = 0;
     for size in 1700..2100 {
         let (_, mut writer) = created();
         let (_, ops) = writer.append(&[entry(1, 1, vec![0; 1200])]);
@@ -223,7 +224,8 @@ fn a_writer_knows_how_much_is_durable() {
 #[test]
 #[should_panic(expected = "a frame that is not aligned")]
 fn a_writer_that_contradicts_itself_does_not_go_on() {
-    let (segment, last) = (SegmentNumber::FIRST, FrameSeq(0));
+    let segment = SegmentNumber::FIRST;
+    let last = FrameSeq(0);
     let extents = Extents::default();
     let end = End { segment, size: 2048, offset: 65, prepared: None, last, last_crc: 0, extents };
     let _ = Writer::resume(Incarnation(1), OPTIONS, end, Preamble::default());
@@ -338,7 +340,8 @@ fn place() -> Place {
 
 #[test]
 fn headers_keep_their_numbers() {
-    let (number, incarnation) = (SegmentNumber(0x0102_0304_0506_0708), Incarnation(0x1112_1314_1516_1718));
+    let number = SegmentNumber(0x0102_0304_0506_0708);
+    let incarnation = Incarnation(0x1112_1314_1516_1718);
     let segment = SegmentHeader { number, incarnation, size: 0x2122_2324_2526_2728 };
     assert_eq!(SegmentHeader::decode(&segment.encode()), Ok(segment));
     let frame = FrameHeader {
@@ -355,7 +358,8 @@ fn headers_keep_their_numbers() {
 #[test]
 fn no_frame_testifies_to_itself() {
     for (synced, is_frame) in [(4, true), (5, false), (6, false)] {
-        let (seq, synced) = (FrameSeq(5), FrameSeq(synced));
+        let seq = FrameSeq(5);
+        let synced = FrameSeq(synced);
         let header = FrameHeader { length: 8, payload_crc: 0, previous: 0, seq, synced };
         let found = FrameHeader::decode(place(), &header.encode(place()).0);
         assert_eq!(found.is_some(), is_frame, "synced {synced}");

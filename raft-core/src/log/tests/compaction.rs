@@ -201,8 +201,8 @@ fn snapshot_files_are_told_apart() {
     log.append(&[snapshot(15, 3)]);
     log.compact(10);
     let base = recover_found(&log.disk).base.index.0;
-    let (whole, part) =
-        (|index| SnapshotFile::Whole(LogIndex(index)), |index| SnapshotFile::Part(LogIndex(index)));
+    let whole = |index| SnapshotFile::Whole(LogIndex(index));
+    let part = |index| SnapshotFile::Part(LogIndex(index));
     for file in [whole(base - 1), whole(base), whole(14), part(14), part(15), part(18)] {
         log.disk.put(&file.file_name(), vec![1]);
     }
@@ -271,7 +271,8 @@ fn every_damaged_byte_of_a_compacted_log_is_noticed() {
     log.compact(15);
     log.append(&[entry(21, 3, "a")]);
     log.append(&[Record::CommitHint(LogIndex(21))]);
-    let (segments, whole) = (log.segments(), recover_found(&log.disk));
+    let segments = log.segments();
+    let whole = recover_found(&log.disk);
     for name in &segments {
         let bytes = log.disk.clone().bytes(name).clone();
         let used = bytes.iter().rposition(|&b| b != 0).unwrap_or(0).next_multiple_of(8);

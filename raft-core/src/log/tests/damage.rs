@@ -80,7 +80,8 @@ enum Outcome {
 fn every_damaged_byte_is_noticed() {
     let written = written();
     let names = written.disk.names();
-    let (mut refused, mut cut) = (0, 0);
+    let mut refused = 0;
+    let mut cut = 0;
     for name in &names {
         let bytes = written.disk.clone().bytes(name).clone();
         // No frame was ever written after the last one and its padding. The last segment is unused.
@@ -154,7 +155,8 @@ fn segments_that_change_places_are_noticed() {
     let segments = written.segments();
     for (a, b) in [(0, 1), (1, 2), (0, 3)] {
         let mut disk = written.disk.clone();
-        let (first, second) = (disk.remove(&segments[a]), disk.remove(&segments[b]));
+        let first = disk.remove(&segments[a]);
+        let second = disk.remove(&segments[b]);
         disk.put(&segments[a], second);
         disk.put(&segments[b], first);
         let outcome = written.check(&disk, "swapped");

@@ -114,7 +114,8 @@ fn the_new_log_tells_the_same_of_a_new_cluster() {
             let new = found(&disk, member);
             assert_is_rebuilt(&new, &old, &to);
             // The new log accepts further entries.
-            let (mut writer, last) = (new.writer, new.entries.len() as u64);
+            let mut writer = new.writer;
+            let last = new.entries.len() as u64;
             disk.apply_all(&writer.append(&[entry(last + 1, 12, &b"more"[..])]).1);
             assert_eq!(found(&disk, member).last(), EntryId { index: LogIndex(last + 1), term: Term(12) });
         }
@@ -214,7 +215,8 @@ fn what_another_log_has_besides() {
     assert_eq!(overlap(&[], 1), is(1, 0));
     assert_eq!(overlap(&[(1, 1), (2, 2), (2, 3), (2, 4)], 2), is(2, 3));
     assert_eq!(best.configuration(), Some(&Configuration::new([node("node_5")])));
-    let (one, two) = (node("node_1"), node("node_2"));
+    let one = node("node_1");
+    let two = node("node_2");
     let different = Contradiction::DifferentEntry(one.clone(), two.clone(), LogIndex(3));
     assert_eq!(overlap(&[(1, 1), (1, 5)], 1), Err(different));
     let missing = Contradiction::CommittedIsMissing { knows: two, best: one, index: LogIndex(3) };

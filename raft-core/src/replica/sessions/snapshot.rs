@@ -164,7 +164,8 @@ mod tests {
 
     fn run(sessions: &mut Sessions, index: u64, client: u8, sequence: Sequence) {
         let client = ClientId::new(format!("client {client}").as_bytes()).unwrap();
-        let (step, command) = (SessionStep { client, sequence }, Bytes::from_static(b"command"));
+        let step = SessionStep { client, sequence };
+        let command = Bytes::from_static(b"command");
         if sessions.judge(LogIndex(index), &step, &command) == Verdict::Execute {
             let result = CommandResult::Answer(Bytes::from(vec![index as u8; 3]));
             sessions.executed(&step, &command, &Outcome { index: LogIndex(index), result });
@@ -215,7 +216,8 @@ mod tests {
             let mut sessions = Sessions::new();
             for index in 1..3 {
                 let client = ClientId::new(format!("{index}").as_bytes()).unwrap();
-                let (step, command) = (SessionStep { client, sequence: Sequence::Only }, Bytes::new());
+                let step = SessionStep { client, sequence: Sequence::Only };
+                let command = Bytes::new();
                 sessions.judge(LogIndex(index), &step, &command);
                 let result = CommandResult::Answer(vec![7; answer].into());
                 sessions.executed(&step, &command, &Outcome { index: LogIndex(index), result });

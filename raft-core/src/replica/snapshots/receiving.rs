@@ -182,7 +182,9 @@ impl Replica {
         }
         let end = receiving.received + chunk.data.len() as u64;
         let sync = chunk.is_last || end / FLUSH_EVERY > receiving.received / FLUSH_EVERY;
-        let (file, offset, data) = (file.file_name(), chunk.offset, chunk.data.clone());
+        let file = file.file_name();
+        let offset = chunk.offset;
+        let data = chunk.data.clone();
         receiving.received = end;
         receiving.is_last = chunk.is_last;
         receiving.writes.push_back((end, sync));
@@ -204,7 +206,8 @@ impl Replica {
             Stage::Receiving(_) | Stage::Finishing => Received::UpTo(receiving.acceptable()),
         };
         receiving.reported = receiving.acceptable();
-        let (leader, snapshot) = (receiving.leader.clone(), receiving.snapshot);
+        let leader = receiving.leader.clone();
+        let snapshot = receiving.snapshot;
         self.consensus.report_received(&leader, snapshot, received);
     }
 
@@ -215,7 +218,9 @@ impl Replica {
 
     fn notify_receiving(&mut self) {
         let Some(Receiving { leader, snapshot, received, .. }) = &self.snapshots.receiving else { return };
-        let (from, index, bytes) = (leader.clone(), snapshot.index, *received);
+        let from = leader.clone();
+        let index = snapshot.index;
+        let bytes = *received;
         self.consensus.notify(Notice::ReceivingSnapshot { from, index, bytes });
     }
 
@@ -343,7 +348,8 @@ impl Replica {
     /// Drops an unusable snapshot. The leader may send it again later.
     fn refuse(&mut self, reason: String) {
         let Some(receiving) = &self.snapshots.receiving else { return };
-        let (leader, snapshot) = (receiving.leader.clone(), receiving.snapshot);
+        let leader = receiving.leader.clone();
+        let snapshot = receiving.snapshot;
         self.abandon_receiving();
         self.consensus.report_received(&leader, snapshot, Received::Refused);
         self.not_received(snapshot, reason);

@@ -72,7 +72,8 @@ impl Replica {
         self.machine.freeze();
         self.sessions.freeze();
         let at = EntryId { index: self.last_applied, term };
-        let (state_hash, level) = (self.chain.applied().hash, self.consensus.level());
+        let state_hash = self.chain.applied().hash;
+        let level = self.consensus.level();
         self.begin_taking(Frozen { at, state_hash, level });
     }
 
@@ -108,7 +109,8 @@ impl Replica {
     /// Handles the next part of the file that is being checked.
     pub(in super::super) fn checked_aside(&mut self, outcome: AsideOutcome) {
         let Some(mut checking) = self.snapshots.checking.take() else { return };
-        let (snapshot, by) = (checking.snapshot, checking.by.clone());
+        let snapshot = checking.snapshot;
+        let by = checking.by.clone();
         match outcome.map_err(|error| error.reason).and_then(|part| checking.read(part)) {
             Ok(true) => self.snapshots.sound = Some(snapshot),
             Ok(false) => self.check_on(checking),

@@ -214,7 +214,8 @@ impl Replica {
         // A snapshot that is being taken has an older state, so it is not needed any more.
         self.abandon_taking();
         self.take_over(header)?;
-        let (index, configuration) = (header.configuration_index, header.configuration.clone());
+        let index = header.configuration_index;
+        let configuration = header.configuration.clone();
         self.consensus.restore_configuration(header.index, index, configuration);
         self.join_cluster(header.cluster_id);
         Ok(())

@@ -353,7 +353,9 @@ impl Replica {
                 self.snapshots.marks.replace_later(self.now);
             }
             Ok(_) if taking.source == Source::Finishing => {
-                let (at, bytes, took) = (taking.at, taking.writer.taken(), self.now.since(taking.since));
+                let at = taking.at;
+                let bytes = taking.writer.taken();
+                let took = self.now.since(taking.since);
                 self.snapshots.taking = None;
                 let marks = &mut self.snapshots.marks;
                 (marks.bytes, marks.took, marks.problem) = (bytes, took, None);

@@ -60,7 +60,8 @@ fn nothing_is_applied_or_read_before_the_state_is_restored() {
     server.receives("n2", Message::AppendEntries(append));
     assert_eq!(server.replica.consensus().commit_index(), LogIndex(42), "it follows");
     let query = kv::Query::Get { key: kv::Key::new("k1").expect("a key") }.encode();
-    let (token, consistency) = (Token(1), Consistency::Stale);
+    let token = Token(1);
+    let consistency = Consistency::Stale;
     server.replica.step(
         server.now,
         Event::Query { token, deadline: server.now + Duration::from_secs(9), consistency, query },
@@ -104,7 +105,8 @@ fn a_damaged_snapshot_keeps_a_server_from_starting() {
 #[test]
 fn a_follower_without_a_log_gets_a_snapshot() {
     let snapshot = snapshot_file(200, 30_000);
-    let (mut leader, mut follower) = (Server::leader("n1", &snapshot), Server::fresh("n2"));
+    let mut leader = Server::leader("n1", &snapshot);
+    let mut follower = Server::fresh("n2");
     connect(&mut leader, &mut follower);
     elect(&mut leader);
     exchange(&mut leader, &mut follower, u64::MAX);
@@ -131,7 +133,8 @@ fn a_transfer_that_is_cut_off_goes_on_where_it_was() {
     let snapshot = snapshot_file(200, 30_000);
     let length = snapshot.1.len() as u64;
     for cut in 0..12 {
-        let (mut leader, mut follower) = (Server::leader("n1", &snapshot), Server::fresh("n2"));
+        let mut leader = Server::leader("n1", &snapshot);
+        let mut follower = Server::fresh("n2");
         connect(&mut leader, &mut follower);
         elect(&mut leader);
         let at = length / 12 * cut + 1;
@@ -195,7 +198,8 @@ fn an_older_snapshot_replaces_nothing() {
 fn a_log_that_holds_the_snapshots_last_entry_keeps_what_follows() {
     for (term_here, kept) in [(1, true), (0, false)] {
         let snapshot = snapshot_file(200, 30_000);
-        let (mut leader, mut follower) = (Server::leader("n1", &snapshot), Server::fresh("n2"));
+        let mut leader = Server::leader("n1", &snapshot);
+        let mut follower = Server::fresh("n2");
         let entries = (1..=210).map(|index| noop(index, term_here)).collect();
         let append = AppendEntries {
             term: Term(1),
@@ -221,7 +225,8 @@ fn a_log_that_holds_the_snapshots_last_entry_keeps_what_follows() {
 #[test]
 fn what_is_damaged_on_its_way_is_not_taken() {
     let snapshot = snapshot_file(200, 30_000);
-    let (mut leader, mut follower) = (Server::leader("n1", &snapshot), Server::fresh("n2"));
+    let mut leader = Server::leader("n1", &snapshot);
+    let mut follower = Server::fresh("n2");
     let name = SnapshotFile::Whole(snapshot.0.index).file_name();
     leader.files.get_mut(&name).expect("its file")[2_000_000] ^= 1;
     connect(&mut leader, &mut follower);
@@ -245,7 +250,8 @@ fn what_is_damaged_on_its_way_is_not_taken() {
 #[test]
 fn a_full_disk_ends_the_attempt_and_not_the_server() {
     let snapshot = snapshot_file(200, 30_000);
-    let (mut leader, mut follower) = (Server::leader("n1", &snapshot), Server::fresh("n2"));
+    let mut leader = Server::leader("n1", &snapshot);
+    let mut follower = Server::fresh("n2");
     connect(&mut leader, &mut follower);
     elect(&mut leader);
     follower.answers_aside = false;
@@ -435,7 +441,8 @@ fn a_replica_is_resumed_after_a_snapshot() {
     assert_eq!(again.applied_hash(), server.replica.applied_hash());
     assert_eq!(again.checkpoint().base(), server.replica.checkpoint().base());
     let later = resumed(&snapshot_file(41, 10).1).err();
-    let (made, begins) = (snapshot.0.index, LogIndex(42));
+    let made = snapshot.0.index;
+    let begins = LogIndex(42);
     assert_eq!(later, Some(ResumeError::TooOld { made, begins }));
     let other = resumed(&snapshot_file(39, 10).1).err();
     assert!(
@@ -450,12 +457,14 @@ fn a_replica_is_resumed_after_a_snapshot() {
 #[test]
 fn a_follower_takes_the_snapshot_that_had_no_room_once_there_is() {
     let snapshot = snapshot_file(20, 1000);
-    let (mut leader, mut follower) = (Server::leader("n1", &snapshot), Server::fresh("n2"));
+    let mut leader = Server::leader("n1", &snapshot);
+    let mut follower = Server::fresh("n2");
     connect(&mut leader, &mut follower);
     elect(&mut leader);
     exchange(&mut leader, &mut follower, u64::MAX);
     follower.answers_aside = false;
-    let (token, deadline) = (Token(1), leader.now + Duration::from_secs(5));
+    let token = Token(1);
+    let deadline = leader.now + Duration::from_secs(5);
     leader.happens(Event::Administer { token, deadline, task: Task::Snapshot });
     while follower.replica.snapshots().taking.is_none() {
         round(&mut leader, &mut follower, u64::MAX);
@@ -472,7 +481,8 @@ fn a_follower_takes_the_snapshot_that_had_no_room_once_there_is() {
     for _ in 0..4 {
         round(&mut leader, &mut follower, u64::MAX);
     }
-    let (theirs, ours) = (leader.replica.snapshots().index, follower.replica.snapshots());
+    let theirs = leader.replica.snapshots().index;
+    let ours = follower.replica.snapshots();
     assert_eq!((ours.index, ours.problem), (theirs, None));
     assert_eq!(theirs, had, "the others need no further one");
 }

@@ -25,7 +25,8 @@ impl StateMachine for Slow {
 /// Heartbeats do not wait for a long log. The replica's deadline makes it continue with the rest.
 #[test]
 fn a_long_log_is_applied_in_parts_without_a_pause() {
-    let (log, hard_state) = (EntryLog::new(entries(1500)), HardState { term: Term(1), voted_for: None });
+    let log = EntryLog::new(entries(1500));
+    let hard_state = HardState { term: Term(1), voted_for: None };
     let mut replica =
         start(&MEMBERS, Stored { log, hard_state, commit_hint: LogIndex(1500), ..stored(&MEMBERS) });
     assert_eq!(replica.deadline(), Time::ZERO);

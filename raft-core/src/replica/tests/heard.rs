@@ -78,7 +78,8 @@ fn a_leader_that_leads_again_may_have_other_entries() {
 #[test]
 fn entries_from_before_the_log_are_passed_over() {
     for prev in [0, 1, 2] {
-        let (log, hard_state) = (EntryLog::new(entries(3)), HardState { term: Term(1), voted_for: None });
+        let log = EntryLog::new(entries(3));
+        let hard_state = HardState { term: Term(1), voted_for: None };
         let mut replica =
             start(&MEMBERS, Stored { log, hard_state, commit_hint: LogIndex(3), ..stored(&MEMBERS) });
         replica.consensus.log.compact(LogIndex(2));
@@ -96,7 +97,8 @@ fn entries_from_before_the_log_are_passed_over() {
 fn a_stale_read_waits_for_nothing() {
     let mut replica = start(&MEMBERS, stored(&MEMBERS));
     let query = kv::Query::Get { key: kv::Key::new("a").unwrap() }.encode();
-    let (token, consistency) = (Token(1), Consistency::Stale);
+    let token = Token(1);
+    let consistency = Consistency::Stale;
     let asked = Event::Query { token, deadline: at(100), consistency, query };
     let found = told(&happens(&mut replica, at(1), asked), 1);
     assert!(matches!(found, Some(Reply::Found(_))), "{found:?}");

@@ -54,7 +54,8 @@ fn a_task_is_handed_on_again_where_its_leader_does_not_lead() {
     let asked = forwarded(&happens(&mut replica, at(101), administer(1, at(900), transfer(None))));
     assert_eq!(asked.len(), 1);
 
-    let (request, outcome) = (asked[0], TaskOutcome::NotLeader);
+    let request = asked[0];
+    let outcome = TaskOutcome::NotLeader;
     let reply = Message::AdministerReply { request, outcome };
     assert_eq!(forwarded(&happens(&mut replica, at(102), received("n2", reply))), [], "it has just said no");
     let again = at(102) + Duration::from_micros(12_500);
@@ -100,7 +101,8 @@ fn who_leads_again_says_that_nobody_took_over() {
         for (token, to) in [(1, None), (2, Some("n2"))] {
             happens(&mut replica, at(302), administer(token, at(9000), transfer(to)));
         }
-        let (last_log_index, last_log_term) = (LogIndex(1), Term(1));
+        let last_log_index = LogIndex(1);
+        let last_log_term = Term(1);
         let request =
             RequestVote { term: Term(2), last_log_index, last_log_term, pre_vote: false, transfer: true };
         happens(&mut replica, at(303), received("n3", Message::RequestVote(request)));
@@ -151,7 +153,9 @@ fn a_change_whose_leader_is_deposed_is_asked_of_the_next() {
 /// Programs depend on these words: they are the `reason` in the HTTP API.
 #[test]
 fn the_words_for_refusals_stay() {
-    let (node_id, to, leader) = (node("n2"), node("n2"), node("n2"));
+    let node_id = node("n2");
+    let to = node("n2");
+    let leader = node("n2");
     for (reason, word) in [
         (TaskRefused::NoSuchMember { node_id: node_id.clone() }, "no_such_member"),
         (TaskRefused::NotAVoter { node_id: node_id.clone() }, "not_a_voter"),

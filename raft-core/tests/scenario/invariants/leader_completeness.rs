@@ -17,7 +17,8 @@ pub(crate) struct LeaderCompleteness {
 impl LeaderCompleteness {
     /// Records the entries that a server considers committed, and checks that all servers agree on them.
     pub(crate) fn note_committed(&mut self, id: &NodeId, consensus: &Consensus) {
-        let (term, commit_index) = (consensus.term(), consensus.commit_index());
+        let term = consensus.term();
+        let commit_index = consensus.commit_index();
         let noted = self.noted.entry(id.clone()).or_default();
         let from = if commit_index < *noted { LogIndex(1) } else { noted.next() };
         *noted = commit_index;

@@ -27,7 +27,8 @@ impl StateHashes {
             assert_eq!(replica.diverged(), None, "{} takes itself for diverged", node.id);
         }
         if !node.memory.is_damaged() {
-            let (index, hash) = (replica.last_applied(), replica.applied_hash());
+            let index = replica.last_applied();
+            let hash = replica.applied_hash();
             let known = *self.known.entry(index).or_insert(hash);
             assert_eq!(known, hash, "{} has another state hash at {index}", node.id);
         }

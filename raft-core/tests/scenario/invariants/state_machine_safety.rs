@@ -41,7 +41,8 @@ impl StateMachineSafety {
     }
 
     pub(crate) fn check(&mut self, node: &Node) {
-        let (id, done) = (&node.id, self.done.entry(node.id.clone()).or_default());
+        let id = &node.id;
+        let done = self.done.entry(node.id.clone()).or_default();
         let applied = node.replica.as_ref().map_or(LogIndex::ZERO, |replica| replica.last_applied());
         if node.memory.restored() != done.restored {
             // The next command that the server executes shows where its snapshot ends. `StateHashes` checks

@@ -152,7 +152,8 @@ impl Server {
     }
 
     fn propose(&mut self, session: Option<Box<SessionStep>>, command: &kv::Command) {
-        let (token, deadline) = (Token(1), self.now + Duration::from_secs(9));
+        let token = Token(1);
+        let deadline = self.now + Duration::from_secs(9);
         let command = Command { session, data: command.encode() };
         self.happens(Event::Propose { token, deadline, command });
     }
@@ -192,7 +193,8 @@ impl Server {
 
     /// The last applied index, the state hash, and the content of the store.
     fn state(&self) -> (u64, String, (u64, u64)) {
-        let (applied, hash) = (self.replica.last_applied(), self.replica.applied_hash());
+        let applied = self.replica.last_applied();
+        let hash = self.replica.applied_hash();
         (applied.0, hash.to_string(), self.content())
     }
 }
@@ -327,7 +329,8 @@ fn half_a_snapshot_is_no_snapshot() {
     let done = server.aside_done(seq, &op);
     server.happens(done);
     assert_eq!(server.snapshot_files().len(), 1);
-    let (content, mark) = (server.content(), server.replica.snapshots().taking.unwrap());
+    let content = server.content();
+    let mark = server.replica.snapshots().taking.unwrap();
     let mut again = server.restart();
     assert_eq!(again.content(), content);
     assert_eq!(again.taken()[0], mark.0, "the mark is still there, and was applied again");
@@ -442,7 +445,8 @@ fn a_large_state_is_not_written_more_often_than_it_changes() {
         Notice::SnapshotTaken { bytes, .. } => *bytes,
         _ => 0,
     });
-    let (written, log) = (bytes.sum::<u64>(), 600 * 150);
+    let written = bytes.sum::<u64>();
+    let log = 600 * 150;
     assert!(server.taken().len() > 3 && written < 2 * log, "{written} bytes for {log} of log");
 }
 
@@ -453,7 +457,8 @@ impl Server {
 
     fn ask_for_snapshot_within(&mut self, time: Duration) {
         self.asked += 1;
-        let (token, deadline) = (Token(100 + self.asked), self.now + time);
+        let token = Token(100 + self.asked);
+        let deadline = self.now + time;
         self.happens(Event::Administer { token, deadline, task: Task::Snapshot });
     }
 
@@ -469,7 +474,8 @@ fn one_that_is_asked_for_is_taken_at_once() {
     server.ask_for_snapshot();
     let index = server.last_index();
     let file = &server.files[&SnapshotFile::Whole(index).file_name()];
-    let (bytes, took) = (file.len() as u64, Duration::ZERO);
+    let bytes = file.len() as u64;
+    let took = Duration::ZERO;
     let done = Administered::SnapshotTaken { index, bytes, took };
     assert_eq!(server.replies.last(), Some(&Reply::Administered(done)));
     assert_eq!(server.replica.snapshots().index, index);

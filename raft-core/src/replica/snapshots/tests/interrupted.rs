@@ -93,7 +93,8 @@ fn begun(server: &Server) -> Vec<(u64, u64)> {
 /// This works whether or not the follower restarts in between.
 #[test]
 fn another_leader_goes_on_with_the_snapshot_that_a_follower_has_a_part_of() {
-    let (older, newer) = (snapshot_file(200, 30_000), snapshot_file(220, 30_000));
+    let older = snapshot_file(200, 30_000);
+    let newer = snapshot_file(220, 30_000);
     for is_restarted in [false, true] {
         let mut follower = follower_with_a_part(&older, 3_000_000);
         if is_restarted {
@@ -113,7 +114,8 @@ fn another_leader_goes_on_with_the_snapshot_that_a_follower_has_a_part_of() {
 /// The new leader does not have the old snapshot, so it sends its own, and the follower removes the part.
 #[test]
 fn a_part_to_which_nobody_has_the_rest_is_given_up() {
-    let (older, newer) = (snapshot_file(200, 30_000), snapshot_file(220, 30_000));
+    let older = snapshot_file(200, 30_000);
+    let newer = snapshot_file(220, 30_000);
     for is_restarted in [false, true] {
         let mut follower = follower_with_a_part(&older, 3_000_000);
         if is_restarted {
@@ -152,7 +154,8 @@ fn a_part_with_a_damaged_header_is_begun_anew() {
 /// Makes `n3` acknowledge the leader's whole log, so that the leader can commit without `n2`.
 fn third_agrees(leader: &mut Server) {
     let consensus = leader.replica.consensus();
-    let (term, match_index) = (consensus.term(), consensus.log().last_index());
+    let term = consensus.term();
+    let match_index = consensus.log().last_index();
     let result = AppendResult::Matched { match_index };
     let applied = Applied::default();
     leader.receives("n3", Message::AppendReply(AppendReply { term, round: Round(0), result, applied }));
@@ -280,7 +283,8 @@ fn a_leader_that_is_started_again_goes_on_with_an_old_snapshot() {
 /// The follower has a part of a snapshot that the new leader is still taking. It waits for that snapshot.
 #[test]
 fn a_leader_that_is_not_done_with_a_snapshot_goes_on_with_it_later() {
-    let (older, newer) = (snapshot_file(200, 9_000), snapshot_file(220, 9_000));
+    let older = snapshot_file(200, 9_000);
+    let newer = snapshot_file(220, 9_000);
     let mut follower = follower_with_a_part(&newer, 800_000);
     let mut second = server_with("n3", &older, &newer);
     // The older snapshot is recorded only after the newer one was begun.
@@ -305,7 +309,8 @@ fn a_leader_that_is_not_done_with_a_snapshot_goes_on_with_it_later() {
 /// leader has passed that index without taking the snapshot, it never will.
 #[test]
 fn a_leader_that_may_take_a_snapshot_yet_is_waited_for() {
-    let (older, newer) = (snapshot_file(200, 9_000), snapshot_file(220, 9_000));
+    let older = snapshot_file(200, 9_000);
+    let newer = snapshot_file(220, 9_000);
     for (applied, may_take_it) in [(201, true), (221, false), (222, false)] {
         let mut follower = follower_with_a_part(&newer, 800_000);
         let mut second = server_from("n3", &log_between(&older, &newer), &[&older]);

@@ -31,9 +31,11 @@ fn chunk(term: u64, (snapshot, file): &Snapshot, offset: u64) -> Message {
     let start = usize::try_from(offset).expect("small");
     let end = file.len().min(start + CHUNK);
     let data = Bytes::copy_from_slice(&file[start..end]);
-    let (checksum, is_last) = (checksum(&data), end == file.len());
+    let checksum = checksum(&data);
+    let is_last = end == file.len();
     let chunk = Some(SnapshotChunk { offset, checksum, data, is_last });
-    let (snapshot, sent) = (*snapshot, end as u64);
+    let snapshot = *snapshot;
+    let sent = end as u64;
     let install = InstallSnapshot { term: Term(term), round: Round(1), snapshot, sent, chunk };
     Message::InstallSnapshot(install)
 }
@@ -61,7 +63,8 @@ fn not_received(server: &Server) -> Vec<&Notice> {
 
 #[test]
 fn a_server_reads_its_own_snapshot_before_it_receives_one() {
-    let (own, offered) = (snapshot_file(40, 30_000), snapshot_file(200, 10).0);
+    let own = snapshot_file(40, 30_000);
+    let offered = snapshot_file(200, 10).0;
     let server = Server::leader("n2", &own);
     let mut server = Server { answers_aside: false, ..Server::start(&server.id, server.files) };
     server.happens(Event::Tick);
@@ -78,7 +81,8 @@ fn a_server_reads_its_own_snapshot_before_it_receives_one() {
 /// shows that it does not.
 #[test]
 fn another_snapshot_is_taken_from_its_start_alone() {
-    let (older, newer) = (snapshot_file(20, 30_000), snapshot_file(40, 30_000));
+    let older = snapshot_file(20, 30_000);
+    let newer = snapshot_file(40, 30_000);
     let mut follower = follower_with_a_part(&older, 300_000);
     let had = part(&follower).expect("a part");
     follower.receives("n3", chunk(3, &newer, had.1));
@@ -97,7 +101,8 @@ fn another_snapshot_is_taken_from_its_start_alone() {
 /// this process and for one from an earlier process.
 #[test]
 fn a_part_of_what_is_committed_is_of_no_use() {
-    let (older, newer) = (snapshot_file(20, 30_000), snapshot_file(40, 30_000));
+    let older = snapshot_file(20, 30_000);
+    let newer = snapshot_file(40, 30_000);
     let file = SnapshotFile::Part(older.0.index).file_name();
     let mut follower = follower_with_a_part(&older, 300_000);
     assert!(follower.files.contains_key(&file) && !follower.replica.has_checkpoint());
@@ -114,7 +119,8 @@ fn a_part_of_what_is_committed_is_of_no_use() {
 /// The disk may still finish an operation for the transfer that was dropped.
 #[test]
 fn what_becomes_of_an_earlier_part_is_nothing_to_a_later_one() {
-    let (older, newer) = (snapshot_file(20, 30_000), snapshot_file(40, 30_000));
+    let older = snapshot_file(20, 30_000);
+    let newer = snapshot_file(40, 30_000);
     let mut follower = follower_with_a_part(&older, 300_000);
     let had = part(&follower).expect("a part");
     follower.answers_aside = false;
@@ -134,7 +140,9 @@ fn a_leader_hears_of_what_the_state_machine_keeps_up_with() {
     let snapshot = snapshot_file(200, 30_000);
     let mut follower = Server::fresh("n2");
     follower.receives("n1", offer(2, snapshot.0, 0));
-    let (from, incarnation, now) = (node("n1"), Incarnation(1), follower.now);
+    let from = node("n1");
+    let incarnation = Incarnation(1);
+    let now = follower.now;
     let arrives = |message| Event::Received { from: from.clone(), incarnation, message };
     for nth in 0..20 {
         follower.replica.step(now, arrives(chunk(2, &snapshot, nth * CHUNK as u64)));
@@ -170,7 +178,8 @@ fn a_leader_hears_of_what_the_state_machine_keeps_up_with() {
 #[test]
 fn a_snapshot_that_ends_too_early_is_refused() {
     let snapshot = snapshot_file(40, 30_000);
-    let (mut leader, mut follower) = (Server::leader("n1", &snapshot), Server::fresh("n2"));
+    let mut leader = Server::leader("n1", &snapshot);
+    let mut follower = Server::fresh("n2");
     let name = SnapshotFile::Whole(snapshot.0.index).file_name();
     leader.files.get_mut(&name).expect("its file").truncate(snapshot.1.len() - 10);
     connect(&mut leader, &mut follower);
@@ -187,7 +196,8 @@ fn a_snapshot_that_ends_too_early_is_refused() {
 #[test]
 fn little_is_taken_in_at_a_time() {
     let (_, file) = snapshot_file(40, 30_000);
-    let (mut machine, mut sessions) = (Store::new(), Sessions::new());
+    let mut machine = Store::new();
+    let mut sessions = Sessions::new();
     let mut restoring = Restoring::new("the snapshot".into());
     restoring.feed(file.into());
     while restoring.has_more() {

@@ -42,7 +42,8 @@ impl Cluster {
     fn work(&mut self) {
         for _ in 0..3 {
             self.keys += 1;
-            let (token, deadline) = (Token(self.keys), self.leader.now + Duration::from_secs(5));
+            let token = Token(self.keys);
+            let deadline = self.leader.now + Duration::from_secs(5);
             let command = Command { session: None, data: set(self.keys, 10) };
             self.leader.happens(Event::Propose { token, deadline, command });
             self.exchange();
@@ -52,7 +53,8 @@ impl Cluster {
     fn take_snapshot(&mut self) -> EntryId {
         let before = self.leader.replica.snapshots().index;
         self.keys += 1;
-        let (token, deadline) = (Token(self.keys), self.leader.now + Duration::from_secs(5));
+        let token = Token(self.keys);
+        let deadline = self.leader.now + Duration::from_secs(5);
         self.leader.happens(Event::Administer { token, deadline, task: Task::Snapshot });
         for _ in 0..4 {
             self.exchange();
@@ -66,7 +68,8 @@ impl Cluster {
 /// two.
 fn done_again(what: &Other) -> Summary {
     let first = snapshot_file(20, 100);
-    let (mut leader, mut follower) = (Server::leader("n1", &first), Server::fresh("n2"));
+    let mut leader = Server::leader("n1", &first);
+    let mut follower = Server::fresh("n2");
     let mut other = Server::fresh("n3");
     connect(&mut leader, &mut follower);
     connect(&mut leader, &mut other);

@@ -21,7 +21,8 @@ fn says(leader: &mut Server, peer: &str, snapshot: EntryId, received: Received) 
 /// Connects a follower that has an empty log and nothing of the snapshot.
 fn begins(leader: &mut Server, peer: &str, snapshot: EntryId) {
     leader.happens(Event::Connected { peer: node(peer) });
-    let (term, rejected) = (leader.replica.consensus().term(), snapshot.index);
+    let term = leader.replica.consensus().term();
+    let rejected = snapshot.index;
     let result = AppendResult::Conflict { rejected, hint_index: LogIndex(0), hint_term: Term(0) };
     let refusal = AppendReply { term, round: Round(0), result, applied: Applied::default() };
     leader.receives(peer, Message::AppendReply(refusal));
@@ -90,7 +91,8 @@ fn a_snapshot_whose_file_is_gone_or_damaged_is_taken_again() {
     let snapshot = snapshot_file(40, 30_000);
     let name = SnapshotFile::Whole(snapshot.0.index).file_name();
     for is_damaged in [false, true] {
-        let (mut leader, mut follower) = (Server::leader("n1", &snapshot), Server::fresh("n2"));
+        let mut leader = Server::leader("n1", &snapshot);
+        let mut follower = Server::fresh("n2");
         connect(&mut leader, &mut follower);
         elect(&mut leader);
         let file = leader.files.remove(&name).expect("it is there");
@@ -134,13 +136,15 @@ fn a_snapshot_that_a_follower_refuses_is_checked_and_sent_again_after_ten_electi
 
 /// A leader with a short log in memory and a long one on the disk, and a follower that has nothing of it.
 fn leader_with_cold_entries() -> (Server, Server) {
-    let (mut leader, mut other) = (Server::fresh("n1"), Server::fresh("n2"));
+    let mut leader = Server::fresh("n1");
+    let mut other = Server::fresh("n2");
     leader.replica.limit_log_memory(1000);
     connect(&mut leader, &mut other);
     elect(&mut leader);
     for key in 0..100 {
         let command = Command { session: None, data: set(key, 100) };
-        let (token, deadline) = (Token(key), leader.now + Duration::from_secs(5));
+        let token = Token(key);
+        let deadline = leader.now + Duration::from_secs(5);
         leader.happens(Event::Propose { token, deadline, command });
         exchange(&mut leader, &mut other, u64::MAX);
     }

@@ -283,7 +283,8 @@ pub(super) fn elect(server: &mut Server) {
 }
 
 pub(super) fn connect(a: &mut Server, b: &mut Server) {
-    let (of_a, of_b) = (a.id.clone(), b.id.clone());
+    let of_a = a.id.clone();
+    let of_b = b.id.clone();
     a.happens(Event::Connected { peer: of_b });
     b.happens(Event::Connected { peer: of_a });
 }
@@ -293,7 +294,8 @@ pub(super) fn connect(a: &mut Server, b: &mut Server) {
 pub(super) fn round(leader: &mut Server, follower: &mut Server, until: u64) {
     leader.now = leader.now + Duration::from_millis(50);
     leader.happens(Event::Tick);
-    let (from, to) = (leader.id.clone(), follower.id.clone());
+    let from = leader.id.clone();
+    let to = follower.id.clone();
     for message in leader.takes(&to) {
         if follower.written() < until {
             follower.receives(from.as_str(), message);

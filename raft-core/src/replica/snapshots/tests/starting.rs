@@ -38,13 +38,15 @@ fn reads_on(server: &mut Server) {
 fn a_server_does_not_stand_before_it_has_its_state() {
     let (snapshot, file) = snapshot_file(40, 900);
     let members = Box::new(Configuration::new(["n1", "n2", "n3"].map(node)));
-    let (index, term) = (snapshot.index.next(), snapshot.term);
+    let index = snapshot.index.next();
+    let term = snapshot.term;
     let tells = Record::Entry(Entry { index, term, payload: Payload::Configuration(members) });
     for log in [vec![], vec![tells]] {
         let mut server = reading("n1", (snapshot, file.clone()), &log);
         let role = |server: &Server| server.replica.consensus().role();
         assert_eq!(server.replica.consensus().knows_configuration(), !log.is_empty());
-        let (prev_log_index, prev_log_term) = (LogIndex(snapshot.index.0 + log.len() as u64), term);
+        let prev_log_index = LogIndex(snapshot.index.0 + log.len() as u64);
+        let prev_log_term = term;
         let heard = AppendEntries {
             term: Term(2),
             prev_log_index,

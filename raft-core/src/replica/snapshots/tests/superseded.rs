@@ -6,11 +6,13 @@ use crate::types::{EntryId, LogIndex, Term};
 
 #[test]
 fn the_last_recorded_one_stays_until_the_record_of_the_next_is_durable() {
-    let (mut leader, mut follower) = (Server::leader("n1", &snapshot_file(20, 100)), Server::fresh("n2"));
+    let mut leader = Server::leader("n1", &snapshot_file(20, 100));
+    let mut follower = Server::fresh("n2");
     connect(&mut leader, &mut follower);
     elect(&mut leader);
     exchange(&mut leader, &mut follower, u64::MAX);
-    let (own, received) = (22, 60);
+    let own = 22;
+    let received = 60;
     let [own, received] = [own, received].map(|index| EntryId { index: LogIndex(index), term: Term(2) });
     follower.writes_log = false;
     follower.replica.consensus.install(received);

@@ -11,7 +11,8 @@ fn a_snapshot_that_could_not_be_written_is_taken_once_the_fault_is_over() {
     while server.replica.snapshots().problem.is_none() {
         server.write(1);
     }
-    let (applied, mut waited) = (server.replica.last_applied(), vec![]);
+    let applied = server.replica.last_applied();
+    let mut waited = vec![];
     while server.replica.snapshots().problem.is_some() {
         let deadline = server.replica.deadline();
         let failed = server.notices.len();

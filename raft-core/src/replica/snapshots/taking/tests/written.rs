@@ -75,7 +75,9 @@ fn written(pieces: u32, random: Option<ChaCha8Rng>) -> (usize, Vec<(usize, bool)
     server.is_held_up = true;
     server.ask_for_snapshot();
     assert!(asked.is_frozen.load(Relaxed));
-    let (mut most, mut writes, mut events) = (0, vec![], VecDeque::new());
+    let mut most = 0;
+    let mut writes = vec![];
+    let mut events = VecDeque::new();
     while !server.aside.is_empty() || !events.is_empty() || server.replica.deadline() <= server.now {
         if let Some((seq, op)) = server.aside.pop_front() {
             if let AsideOp::Write { data, sync, .. } = &op {
