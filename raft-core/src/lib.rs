@@ -20,7 +20,6 @@
 //! | [`outcome`], [`task`], [`notice`] | results of commands; operators' tasks; events that operators see |
 //! | [`record`] | recordings of a replica's events, and their replay |
 //! | [`describe`] | messages, events, actions and log entries in words |
-//! | [`planted`] | bugs that tests plant on purpose |
 #![no_std]
 #![forbid(unsafe_code)]
 
@@ -40,7 +39,6 @@ pub mod members;
 pub mod message;
 pub mod notice;
 pub mod outcome;
-pub mod planted;
 pub mod record;
 pub mod replica;
 pub mod run;

@@ -2,8 +2,7 @@
 //! restored disks planted in the code, at least one scenario must give another result. A bug that shows
 //! only with large values is found by using the store directly.
 //!
-//! `cargo test -p raft-core --features planted-bugs --test planted`
-#![cfg(feature = "planted-bugs")]
+//! `mutants/plant.py test -p raft-core --test planted`
 
 #[allow(dead_code, reason = "the other tests ask it for more")]
 mod scenario;
@@ -12,9 +11,9 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
+use planted::Bug;
 use raft_core::access::{Caller, Guard, TokenId, is_refusal};
 use raft_core::kv::{Attach, Command, Keys, Operation, Query, QueryAnswer, Set, Store, Transaction, Value};
-use raft_core::planted::{self, Bug};
 use raft_core::state_machine::{Committed, StateMachine};
 use raft_core::types::{Level, LogIndex};
 use scenario::script;

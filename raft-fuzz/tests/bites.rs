@@ -1,12 +1,11 @@
 //! Checks that the targets can find bugs: mutations of the corpus must find each bug that is planted here.
 //!
-//! `cargo test --release -p raft-fuzz --features planted-bugs --test bites -- --nocapture` prints how many
-//! inputs each bug takes.
+//! `mutants/plant.py test -p raft-fuzz --test bites -- --nocapture` prints how many inputs each bug takes.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
 use std::path::Path;
 
-use raft_core::planted::{self, Bug};
+use planted::Bug;
 use raft_fuzz::mutate::Mutator;
 use raft_fuzz::{TARGETS, seeds};
 

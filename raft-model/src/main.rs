@@ -31,7 +31,7 @@ fn main() -> ExitCode {
         Effort { threads: arguments.threads, max_states: arguments.max_states, until_broken: true };
     #[cfg(feature = "planted-bugs")]
     if let Some(name) = &arguments.bug {
-        use raft_core::planted::{Bug, plant};
+        use planted::{Bug, plant};
         let Some(bug) = Bug::ALL.iter().find(|bug| bug.name() == name) else {
             let names: Vec<_> = Bug::ALL.iter().map(|bug| bug.name()).collect();
             eprintln!("there is no bug {name}; there are {}", names.join(" "));

@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use raft_core::planted::{Bug, plant};
+use planted::{Bug, plant};
 use raft_model::{Bounds, Counterexample, Effort, Rule, run};
 
 /// All tests of a process share the planted bug, so only one may run at a time.

@@ -1,10 +1,10 @@
-//! Checks that the simulator finds planted bugs. It plants one bug of [`raft_core::planted`] at a time, and
+//! Checks that the simulator finds planted bugs. It plants one bug of [`planted`] at a time, and
 //! runs seeds until a check fails.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use raft_core::planted::{self, Bug};
+use planted::Bug;
 
 use crate::{Failure, Options, run};
 

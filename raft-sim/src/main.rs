@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
 #[cfg(feature = "planted-bugs")]
-use raft_core::planted::Bug;
+use planted::Bug;
 use raft_sim::recorded::{Recorded, Verdict};
 use raft_sim::{Counts, Fault, Options, Run, minimise, run};
 
@@ -85,19 +85,22 @@ fn main() -> ExitCode {
         };
         without.push(fault);
     }
-    // Failing seeds are reported below, so do not print their panics.
-    std::panic::set_hook(Box::new(|_| {}));
-    #[cfg(feature = "planted-bugs")]
-    if args.bugs {
-        return bugs(&args);
-    }
     #[cfg(feature = "planted-bugs")]
     if let Some(name) = &args.bug {
         let Some(bug) = Bug::ALL.iter().find(|bug| bug.name() == name) else {
             eprintln!("raft-sim: there is no bug {name:?}; --bugs shows all of them");
             return ExitCode::from(2);
         };
-        raft_core::planted::plant(Some(*bug));
+        planted::plant(Some(*bug));
+    } else if args.bugs {
+        // Outside the woven copy this panics with advice, which the hook below would hide.
+        planted::plant(None);
+    }
+    // Failing seeds are reported below, so do not print their panics.
+    std::panic::set_hook(Box::new(|_| {}));
+    #[cfg(feature = "planted-bugs")]
+    if args.bugs {
+        return bugs(&args);
     }
     let options = Options { without, operations: args.operations, wants_story: args.story };
     match args.seed {
@@ -132,23 +135,22 @@ fn jobs(args: &Args) -> usize {
     args.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, Into::into))
 }
 
-/// Prints a table of the planted bugs, with the check that caught each.
+/// Prints each planted bug with the first seed and the check that caught it, as in `tests/bugs.txt`.
 #[cfg(feature = "planted-bugs")]
 fn bugs(args: &Args) -> ExitCode {
     let mut planted = 0;
     let mut missed = 0;
-    println!("| bug | caught by | at seed |\n| --- | --- | --- |");
     for bug in Bug::simulated() {
         planted += 1;
         match raft_sim::bugs::hunt(bug, args.seeds, jobs(args)) {
-            Some(caught) => println!("| {} | {} | {} |", bug.name(), caught.failure.check, caught.seed),
+            Some(caught) => println!("{:<32} {:>4}  {}", bug.name(), caught.seed, caught.failure.check),
             None => {
                 missed += 1;
-                println!("| {} | nothing in {} seeds | |", bug.name(), args.seeds);
+                println!("{:<32} missed in {} seeds", bug.name(), args.seeds);
             }
         }
     }
-    println!("\n{planted} bugs planted, {missed} missed");
+    eprintln!("{planted} bugs planted, {missed} missed");
     if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 

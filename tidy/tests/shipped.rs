@@ -34,7 +34,7 @@ fn features_of(package: &str, arguments: &[&str]) -> Vec<String> {
 #[test]
 fn nothing_that_ships_can_be_given_a_bug() {
     for build in SHIPS {
-        for line in features_of("raft-core", build) {
+        for line in features(build) {
             let on = line.split_once("features: ").expect("as asked for").1;
             assert!(!on.contains("planted-bugs") && !on.contains("model"), "{build:?} builds {line}");
         }
@@ -52,8 +52,10 @@ fn nothing_that_ships_can_be_fuzzed_from_within() {
 
 #[test]
 fn the_tests_would_see_it() {
-    for line in features_of("raft-core", &["-p", "raft-model", "--features", "planted-bugs"]) {
-        assert!(line.contains("planted-bugs") && line.contains("model"), "{line}");
+    for (package, feature) in [("raft-core", "model"), ("raft-model", "planted-bugs")] {
+        for line in features_of(package, &["-p", "raft-model", "--features", "planted-bugs"]) {
+            assert!(line.contains(feature), "{line}");
+        }
     }
     for package in ["raft-node", "raft-server"] {
         for line in features_of(package, &["-p", "raft-fuzz", "--features", "targets"]) {

@@ -11,7 +11,6 @@ use bytes::Bytes;
 use super::{CHANGE, Caller, Change, Changed, MARK, REFUSED, Token, Tokens, decode, marked};
 use crate::hash;
 use crate::kv;
-use crate::planted::{self, Bug};
 use crate::state_machine::{Committed, RestoreError, StateMachine};
 use crate::types::{Level, LogIndex, Time};
 
@@ -105,9 +104,7 @@ impl Guard {
     /// Returns the command or query if its caller may use the cluster.
     fn let_in(&self, data: &Bytes) -> Option<Bytes> {
         match Caller::split(data) {
-            Some((caller, inner)) => {
-                (self.tokens.admits(caller) || planted::is(Bug::RevokedTokenWorks)).then_some(inner)
-            }
+            Some((caller, inner)) => self.tokens.admits(caller).then_some(inner),
             // A server that does not know yet that clients need a token names no caller.
             None => (!self.tokens.is_required()).then(|| data.clone()),
         }

@@ -42,7 +42,6 @@ use super::{Configuration, Consensus, Member, MemberRole, RoleState};
 use crate::log::Record;
 use crate::message::{Hello, KnownBy, Message, Unwelcome};
 use crate::notice::Notice;
-use crate::planted::{self, Bug};
 use crate::types::{Incarnation, LogIndex, NodeId, Time};
 
 /// An unanswered introduction is repeated at this interval.
@@ -136,11 +135,8 @@ impl Suspension {
 
 impl Admission {
     pub(super) fn new(admitted: bool, peers: BTreeMap<NodeId, Incarnation>) -> Admission {
-        let standing = if admitted || planted::is(Bug::WipedMemberVotes) {
-            Standing::Admitted
-        } else {
-            Standing::Waiting { witnesses: BTreeSet::new() }
-        };
+        let standing =
+            if admitted { Standing::Admitted } else { Standing::Waiting { witnesses: BTreeSet::new() } };
         Admission {
             standing,
             peers,
@@ -350,7 +346,7 @@ impl Consensus {
     /// the member's. A peer with a newer configuration may be heard although it has another disk. But by this
     /// server's configuration, the earlier disk is still a voter, and could return.
     pub(crate) fn may_count(&self, from: &NodeId, shown: Incarnation) -> bool {
-        self.known_incarnation(from).is_none_or(|known| known == shown) || planted::is(Bug::WipedMemberVotes)
+        self.known_incarnation(from).is_none_or(|known| known == shown)
     }
 
     /// Checks whether to process a message other than an introduction. If not, tells the peer why.
@@ -358,7 +354,7 @@ impl Consensus {
         let known = self.known_incarnation(from);
         let known = self.unlisted_incarnation(from, known).filter(|_| known != Some(shown)).or(known);
         match known {
-            Some(known) if known == shown || planted::is(Bug::WipedMemberVotes) => {
+            Some(known) if known == shown => {
                 let is_listed = self.admission.listed_by.contains(from)
                     && !matches!(self.admission.standing, Standing::Suspended { .. });
                 let may_listen = self.admission.is_admitted() || is_listed;
@@ -372,7 +368,6 @@ impl Consensus {
                 self.refuse(from, Unwelcome::OtherIncarnation { known, shown });
                 false
             }
-            None if planted::is(Bug::RemovedHeard) => self.admission.peers.get(from) == Some(&shown),
             None => {
                 if self.configurations.index() > LogIndex::ZERO && !self.configuration().contains(from) {
                     let address = self.admission.introduced.get(from).map(|said| said.address.clone());
@@ -424,7 +419,7 @@ impl Consensus {
             return self.refuse(from, Unwelcome::OtherMembers { theirs, yours });
         }
         let known = self.known_incarnation(from);
-        let differs = known.is_some_and(|known| known != shown) && !planted::is(Bug::WipedMemberVotes);
+        let differs = known.is_some_and(|known| known != shown);
         let member = self.configuration().member(from).cloned().unwrap_or_default();
         // A server that still reads its snapshot has no configuration either, but it knows its cluster.
         let is_new = hello.configuration_index == LogIndex::ZERO && hello.cluster_id.is_none();

@@ -9,7 +9,6 @@ use rand_chacha::rand_core::Rng;
 use super::{Consensus, Following, RoleState, Votes};
 use crate::message::{Message, RequestVote, VoteReply};
 use crate::notice::{Notice, Role};
-use crate::planted::{self, Bug};
 use crate::types::{NodeId, Term};
 
 /// After a leader's process died, the follower with the highest priority and lowest id stands for election at
@@ -125,8 +124,7 @@ impl Consensus {
         // own term.
         let expected =
             if reply.pre_vote && reply.refusal.is_none() { self.term().next() } else { self.term() };
-        let is_current = reply.term == expected || planted::is(Bug::StaleVoteCounted);
-        if !asked || (reply.refusal.is_none() && !is_current) {
+        if !asked || (reply.refusal.is_none() && reply.term != expected) {
             return;
         }
         if let RoleState::PreCandidate(votes) | RoleState::Candidate(votes) = &mut self.role {

@@ -3,7 +3,6 @@
 use super::history::brought_by;
 use super::{Configuration, Consensus, RoleState};
 use crate::message::{AppendEntries, AppendReply, AppendResult, Message};
-use crate::planted::{self, Bug};
 use crate::types::{LogIndex, NodeId, Term};
 
 impl Consensus {
@@ -24,16 +23,13 @@ impl Consensus {
     /// `Matched` covers only durable entries.
     pub(crate) fn append_from_leader(&mut self, from: &NodeId, append: AppendEntries) -> AppendResult {
         let usurps = self.is_led_by_another(from, append.term);
-        let is_over = append.term < self.term() && !planted::is(Bug::DeposedLeaderHeard);
+        let is_over = append.term < self.term();
         if is_over || usurps || !is_well_formed(&append) || self.contradicts_settled_entries(from, &append) {
             return AppendResult::StaleTerm;
         }
         self.hear_leader(from, append.term);
         let append = self.without_discarded_entries(append);
-        let before = self.log.term_at(append.prev_log_index);
-        let is_match =
-            before == Some(append.prev_log_term) || (before.is_some() && planted::is(Bug::NoMatchCheck));
-        if !is_match {
+        if self.log.term_at(append.prev_log_index) != Some(append.prev_log_term) {
             return self.conflict(&append);
         }
         let leader_commit = append.leader_commit;
@@ -41,7 +37,7 @@ impl Consensus {
         let is_heartbeat = append.entries.is_empty();
         let end = LogIndex(append.prev_log_index.0 + append.entries.len() as u64);
         self.take_entries(append);
-        let durable = self.reportable();
+        let durable = self.log.durable();
         let RoleState::Follower(following) = &mut self.role else { unreachable!("just became a follower") };
         following.verified = following.verified.max(end);
         // New entries are acknowledged once they are durable. All other messages are answered at the next
@@ -50,9 +46,7 @@ impl Consensus {
         following.round = following.round.max(round);
         // The smaller of the leader's commit index and the last entry known to match the leader's (paper
         // Figure 2).
-        let known =
-            if planted::is(Bug::CommitBeyondMatch) { self.log.last_index() } else { following.verified };
-        self.commit_index = self.commit_index.max(leader_commit.min(known));
+        self.commit_index = self.commit_index.max(leader_commit.min(following.verified));
         AppendResult::Matched { match_index: following.verified.min(durable) }
     }
 
@@ -87,13 +81,9 @@ impl Consensus {
     fn take_entries(&mut self, append: AppendEntries) {
         for entry in append.entries {
             match self.log.term_at(entry.index) {
-                Some(term) if term == entry.term && !planted::is(Bug::TruncateCommitted) => {}
-                Some(_) if planted::is(Bug::ConflictIgnored) => {}
+                Some(term) if term == entry.term => {}
                 Some(_) => {
-                    assert!(
-                        entry.index > self.commit_index || planted::is(Bug::TruncateCommitted),
-                        "what is committed is never removed"
-                    );
+                    assert!(entry.index > self.commit_index, "what is committed is never removed");
                     self.truncate_log(entry.index);
                     self.append_to_log(entry);
                 }
@@ -131,23 +121,17 @@ impl Consensus {
             || append.entries.iter().any(|entry| differs(entry.index, entry.term))
     }
 
-    /// The last index that this server may acknowledge: the last durable one.
-    fn reportable(&self) -> LogIndex {
-        if planted::is(Bug::AckBeforeSync) { self.log.last_index() } else { self.log.durable() }
-    }
-
     /// Reports the durable entries to the leader if an answer is due.
     pub(super) fn report_to_leader(&mut self) {
         let term = self.term();
-        let durable = self.reportable();
+        let durable = self.log.durable();
         let applied = self.applied;
         let RoleState::Follower(following) = &mut self.role else { return };
         if !core::mem::take(&mut following.reply_due) {
             return;
         }
         let Some(leader) = following.leader.clone() else { return };
-        let match_index =
-            if planted::is(Bug::AckBeyondMatch) { durable } else { following.verified.min(durable) };
+        let match_index = following.verified.min(durable);
         following.reported = match_index;
         let round = following.round;
         let result = AppendResult::Matched { match_index };

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use super::Configuration;
 use crate::entry::{Entry, Payload};
-use crate::planted::{self, Bug};
 use crate::types::LogIndex;
 
 /// The configurations in the log, and the last one before the log begins.
@@ -51,9 +50,7 @@ impl History {
 
     /// Forgets the configurations at and after `from`, because the log was truncated there.
     pub(crate) fn truncate(&mut self, from: LogIndex) {
-        if !planted::is(Bug::ConfigurationOutlivesTruncation) {
-            self.in_log.retain(|(index, _)| *index < from);
-        }
+        self.in_log.retain(|(index, _)| *index < from);
     }
 
     /// Keeps only the last configuration up to `up_to`, because the log was compacted to there.

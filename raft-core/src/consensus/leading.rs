@@ -15,7 +15,6 @@ use super::{Consensus, RoleState};
 use crate::entry::{Entry, Genesis, Payload};
 use crate::message::{AppendEntries, AppendReply, AppendResult, InstallSnapshot, Message, Round};
 use crate::notice::{Notice, Role};
-use crate::planted::{self, Bug};
 use crate::types::{ClusterId, LogIndex, NodeId, Term, Time};
 
 /// The most bytes of entries in one AppendEntries, unless a single entry is larger.
@@ -271,7 +270,7 @@ impl Consensus {
             self.adopt_term(term, None, "a follower is in a later term");
             return None;
         }
-        let of_this_term = term == self.term() || planted::is(Bug::EpochMixup);
+        let of_this_term = term == self.term();
         let now = self.now;
         let RoleState::Leader(leadership) = &mut self.role else { return None };
         let progress = leadership.progress.get_mut(from).filter(|_| of_this_term)?;
@@ -305,8 +304,8 @@ impl Consensus {
         self.pass_disks_on(due, next);
         let RoleState::Leader(leadership) = &mut self.role else { return };
         // A member that was removed and added again ignores this leader if the member's configuration does
-        // not name the leader yet. So the leader introduces itself again. Who has answered in this term knows
-        // the leader, and would take the introduction for that of a new stream.
+        // not name the leader yet. So the leader introduces itself again. A follower that has answered in this
+        // term knows the leader, and would mistake the introduction for a new connection.
         let silent = leadership
             .progress
             .iter()

@@ -16,7 +16,6 @@ use crate::entry::{Entry, Payload};
 use crate::log::Record;
 use crate::message::{ForwardOutcome, Message};
 use crate::notice::Notice;
-use crate::planted::{self, Bug};
 use crate::types::{Level, LogIndex, NodeId};
 
 /// The levels that this server knows of.
@@ -64,7 +63,7 @@ impl Levels {
 
     fn can_read_entry(&self, peer: &NodeId, entry: &Entry) -> bool {
         match entry.payload {
-            Payload::Level(level) => self.may_send(peer, level) || planted::is(Bug::UnreadableSent),
+            Payload::Level(level) => self.may_send(peer, level),
             _ => true,
         }
     }
@@ -86,7 +85,7 @@ impl Levels {
 
     /// Whether this server may write records to its log that need this level.
     pub(crate) fn may_store(&self, level: Level) -> bool {
-        self.current.max(self.recorded) >= level || planted::is(Bug::UnreadableStored)
+        self.current.max(self.recorded) >= level
     }
 }
 
@@ -153,7 +152,6 @@ impl Consensus {
         let understood = others
             .map(|(id, _)| self.level_of(id))
             .try_fold(self.levels.supported, |least, level| Some(least.min(level?)));
-        let understood = understood.or(planted::is(Bug::LevelRaisedEarly).then_some(self.levels.supported));
         if let Some(level) = understood.filter(|level| *level > self.levels.current) {
             let index = self.append_own(Payload::Level(level));
             if let RoleState::Leader(leadership) = &mut self.role {

@@ -19,7 +19,6 @@ use crate::entry::Payload;
 use crate::members::{Change, ChangeRefused, ChangeState};
 use crate::members::{Configuration, Member, MemberRole, Promotion};
 use crate::message::{KnownBy, Round};
-use crate::planted::{self, Bug};
 use crate::types::{LogIndex, NodeId, Time};
 
 /// A leader hands over to a voter of higher priority only after it has led for this many maximum election
@@ -118,20 +117,16 @@ impl Consensus {
 
     /// Whether this leader has committed an entry of its term. Only then does it know what is committed.
     fn term_is_open(&self) -> bool {
-        let opened = self.leadership().is_some_and(|leadership| leadership.term_start <= self.commit_index);
-        opened || planted::is(Bug::ChangeBeforeTermStart)
+        self.leadership().is_some_and(|leadership| leadership.term_start <= self.commit_index)
     }
 
     /// Whether the configuration in force is committed.
     fn is_configuration_committed(&self) -> bool {
-        self.configurations.index() <= self.commit_index || planted::is(Bug::ChangesOverlap)
+        self.configurations.index() <= self.commit_index
     }
 
     /// The reason why a new change has to wait, in words.
     fn change_under_way(&self, change: &Change) -> Option<alloc::string::String> {
-        if planted::is(Bug::ChangesOverlap) {
-            return None;
-        }
         if !self.is_configuration_committed() {
             return Some("a configuration is in the log and not committed yet".into());
         }
@@ -440,7 +435,7 @@ impl Consensus {
         self.admission.is_admitted()
             && self.knows_configuration()
             && self.may_found()
-            && (!told || planted::is(Bug::RemovedStands))
+            && !told
             && (self.configuration().votes(&self.id) || committed.votes(&self.id))
     }
 

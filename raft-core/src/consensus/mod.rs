@@ -29,8 +29,6 @@
 //! not delay messages: a leader sends entries to its followers while it writes them to its own disk. That is
 //! safe because a follower acknowledges only durable entries, and a leader counts its own copy only once that
 //! copy is durable.
-//!
-//! `planted::is(..)` is `false` in all that ships: only tests [plant](planted) bugs. Skip it when you read.
 
 mod admission;
 mod checkpoint;
@@ -79,7 +77,6 @@ use crate::log::Record;
 pub use crate::members::{Change, ChangeRefused, ChangeState, Configuration, Member, MemberRole, Promotion};
 use crate::message::{Message, RequestId, Round, VoteRefusal};
 use crate::notice::{Notice, Role};
-use crate::planted::{self, Bug};
 use crate::run::{DiskRecords, Writers};
 use crate::types::{
     Applied, ClusterId, EntryId, FrameSeq, HardState, Incarnation, Level, LogIndex, NodeId, Term, Time,
@@ -216,10 +213,7 @@ impl Consensus {
     #[must_use]
     pub fn new(start: Start) -> Consensus {
         assert!(start.configuration.contains(&start.id), "a server is one of its configuration");
-        assert!(
-            start.commit_index <= start.log.last_index() || planted::is(Bug::CommitIndexAheadOfLog),
-            "the commit hint is clamped to the log"
-        );
+        assert!(start.commit_index <= start.log.last_index(), "the commit hint is clamped to the log");
         let own = start.configuration.member(&start.id);
         let address = own.map(|member| member.address.clone()).unwrap_or_default();
         let mut configurations = History::new(start.configuration);
@@ -258,9 +252,6 @@ impl Consensus {
             notices: Vec::new(),
             records: Vec::new(),
         };
-        if planted::is(Bug::HardStateNeverWritten) {
-            consensus.hard_state.term = consensus.log.last_term();
-        }
         consensus.reset_election_deadline();
         consensus.wait_for_others(Duration::ZERO);
         consensus
@@ -363,10 +354,8 @@ impl Consensus {
     /// Takes the queued records, and adds the hard state if it has changed.
     pub(crate) fn take_state_records(&mut self) -> Vec<Record> {
         let mut records = core::mem::take(&mut self.records);
-        if core::mem::take(&mut self.hard_state_changed) && !planted::is(Bug::HardStateNeverWritten) {
-            let forgets = planted::is(Bug::VoteNotPersisted);
-            let voted_for = self.hard_state.voted_for.clone().filter(|_| !forgets);
-            records.push(Record::HardState(HardState { voted_for, ..self.hard_state }));
+        if core::mem::take(&mut self.hard_state_changed) {
+            records.push(Record::HardState(self.hard_state.clone()));
         }
         records
     }
@@ -490,9 +479,6 @@ impl Consensus {
     /// The cluster's members: the latest configuration in the log, committed or not (paper §6).
     #[must_use]
     pub fn configuration(&self) -> &Configuration {
-        if planted::is(Bug::ConfigurationAtCommit) {
-            return self.configurations.at(self.commit_index).1;
-        }
         self.configurations.current()
     }
 
@@ -521,12 +507,10 @@ impl Consensus {
         index: LogIndex,
         configuration: Configuration,
     ) {
-        if !planted::is(Bug::SnapshotLosesMembers) {
-            if index > self.configurations.index() {
-                self.renew_if_taken_back(&configuration);
-            }
-            self.configurations.restore(snapshot, index, configuration);
+        if index > self.configurations.index() {
+            self.renew_if_taken_back(&configuration);
         }
+        self.configurations.restore(snapshot, index, configuration);
     }
 
     /// Whether this server knows the cluster's members. A server that starts from a snapshot knows them only

@@ -5,8 +5,7 @@
 
 use super::{Consensus, RoleState};
 use crate::message::Round;
-use crate::planted::{self, Bug};
-use crate::types::LogIndex;
+use crate::types::{LogIndex, NodeId};
 
 impl Consensus {
     /// Starts a round of heartbeats. Returns it with the commit index that a read arriving at this moment
@@ -19,11 +18,8 @@ impl Consensus {
         let now = self.now;
         let commit_index = self.commit_index;
         let RoleState::Leader(leadership) = &mut self.role else { return None };
-        if commit_index < leadership.term_start && !planted::is(Bug::ReadBeforeTermStart) {
+        if commit_index < leadership.term_start {
             return None;
-        }
-        if planted::is(Bug::ReadWithoutRound) {
-            return Some((Round::default(), commit_index));
         }
         leadership.round = Round(leadership.round.0 + 1);
         for progress in leadership.progress.values_mut() {
@@ -35,14 +31,7 @@ impl Consensus {
     /// The latest round in which a majority confirmed that this server leads.
     pub(crate) fn confirmed_round(&self) -> Option<Round> {
         let RoleState::Leader(leadership) = &self.role else { return None };
-        let lease = self.timing.election_timeout_max;
-        let echoed = |id: &crate::types::NodeId| match leadership.progress.get(id) {
-            Some(_) if planted::is(Bug::StaleLeaderServes) => leadership.round,
-            Some(progress)
-                if planted::is(Bug::LeaseMisuse) && self.now.since(progress.last_contact) < lease =>
-            {
-                leadership.round
-            }
+        let echoed = |id: &NodeId| match leadership.progress.get(id) {
             Some(progress) => progress.round,
             None => leadership.round,
         };

@@ -17,7 +17,6 @@ use crate::hash;
 use crate::log::Record;
 use crate::message::{BackedMessage, Message};
 use crate::notice::Notice;
-use crate::planted::{self, Bug};
 use crate::run::{DiskRecord, DiskRecords, Run, RunStart, Writers};
 use crate::types::{FrameSeq, Incarnation, Level, NodeId, Time};
 
@@ -112,7 +111,7 @@ impl Consensus {
         let interval = (self.timing.heartbeat_interval * REPEAT).as_micros();
         let repeats = u128::from(due.as_micros()) / interval < u128::from(next.as_micros()) / interval;
         let is_news = core::mem::take(&mut self.disks.is_news);
-        if !(is_news || repeats) || planted::is(Bug::DisksNotPassedOn) {
+        if !(is_news || repeats) {
             return;
         }
         self.disks.is_unstored |= is_news;
@@ -126,7 +125,7 @@ impl Consensus {
     /// The record that names this process as the writer. It belongs in the first frame that the process
     /// writes, or in the first one after the level allows it.
     pub(crate) fn take_run_record(&mut self) -> Option<Record> {
-        if self.disks.is_recorded || !self.levels.may_store(Level::RUNS) || planted::is(Bug::RunNotStored) {
+        if self.disks.is_recorded || !self.levels.may_store(Level::RUNS) {
             return None;
         }
         self.disks.is_recorded = true;
@@ -143,7 +142,7 @@ impl Consensus {
 
     /// Whether this record must be stored.
     pub(crate) fn has_disk_record(&self) -> bool {
-        self.disks.is_unstored && self.levels.may_store(Level::RUNS) && !planted::is(Bug::DisksNotStored)
+        self.disks.is_unstored && self.levels.may_store(Level::RUNS)
     }
 
     /// Handles a member's report of how far its disk and the others' have come. Returns whether to accept
@@ -155,9 +154,6 @@ impl Consensus {
         run: Run,
         others: &DiskRecords,
     ) -> bool {
-        if planted::is(Bug::DiskWentBackUnnoticed) {
-            return true;
-        }
         others.iter().filter(|(id, _)| *id != from).for_each(|(id, said)| self.note_disk(id, *said));
         let is_news = self.disks.known.note(from, DiskRecord { incarnation, run, went_back: false });
         self.disks.is_news |= is_news;
@@ -181,9 +177,6 @@ impl Consensus {
         level: Level,
         disks: &DiskRecords,
     ) {
-        if planted::is(Bug::DiskWentBackUnnoticed) {
-            return;
-        }
         let is_member = self.may_be_the_disk_of(from, shown);
         for (id, said) in disks.iter() {
             if *id == self.id {
@@ -253,9 +246,6 @@ impl Consensus {
     /// Handles the news that this server has forgotten something on which others rely. It takes no part
     /// until the cluster admits it again.
     fn disk_went_back(&mut self, told_by: &NodeId, level: Level) {
-        if planted::is(Bug::ToldAndVotes) {
-            return;
-        }
         if !matches!(self.admission.standing(), Standing::Suspended { .. }) {
             self.suspend(told_by, Suspension::WentBack);
             self.notify(Notice::WentBack { peer: told_by.clone() });

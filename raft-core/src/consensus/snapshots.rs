@@ -14,7 +14,6 @@ use crate::checksum::checksum;
 use crate::disk::AsideError;
 use crate::message::{InstallReply, InstallSnapshot, Message, Received, Round, SnapshotChunk};
 use crate::notice::Notice;
-use crate::planted::{self, Bug};
 use crate::types::{EntryId, LogIndex, NodeId};
 
 /// A leader stops keeping a snapshot for a follower that made no progress while the leader took more than
@@ -203,11 +202,9 @@ impl Consensus {
             return Offer::Refused;
         }
         self.hear_leader(from, install.term);
-        let is_older = install.snapshot.index <= self.commit_index;
-        let is_known = is_older && !planted::is(Bug::OlderSnapshotInstalled);
         let RoleState::Follower(following) = &mut self.role else { unreachable!("just became a follower") };
         following.round = following.round.max(install.round);
-        if is_known {
+        if install.snapshot.index <= self.commit_index {
             // Every leader has all committed entries, so up to here the logs are equal (paper Figure 3,
             // leader completeness).
             following.verified = following.verified.max(install.snapshot.index);
@@ -233,8 +230,7 @@ impl Consensus {
     /// # Panics
     /// When that would discard committed entries.
     pub(crate) fn install(&mut self, snapshot: EntryId) {
-        let keeps = planted::is(Bug::SnapshotKeepsConflict) && self.log.last_index() > snapshot.index;
-        if !self.log.holds(snapshot) && !keeps {
+        if !self.log.holds(snapshot) {
             assert!(snapshot.index > self.commit_index, "what is committed is never removed");
             self.log.restart(snapshot);
             self.configurations.truncate(snapshot.index.next());

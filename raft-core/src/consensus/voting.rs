@@ -3,16 +3,12 @@
 use super::{Consensus, RoleState};
 use crate::message::{RequestVote, VoteRefusal, VoteReply};
 use crate::notice::Role;
-use crate::planted::{self, Bug};
 use crate::types::NodeId;
 
 impl Consensus {
     /// Answers a candidate. The answer is sent only once the vote is durable.
     pub(crate) fn handle_request_vote(&mut self, from: &NodeId, request: &RequestVote) -> VoteReply {
         let refusal = self.reason_to_refuse(from, request);
-        if planted::is(Bug::PreVoteBumpsTerm) && request.pre_vote && request.term > self.term() {
-            self.adopt_term(request.term, None, "a candidate is in a later term");
-        }
         if refusal.is_none() && !request.pre_vote {
             if request.term > self.term() {
                 self.adopt_term(request.term, None, "a candidate is in a later term");
@@ -38,8 +34,7 @@ impl Consensus {
 
     fn grant(&mut self, candidate: &NodeId) {
         assert!(
-            self.hard_state.voted_for.as_ref().is_none_or(|voted_for| voted_for == candidate)
-                || planted::is(Bug::VoteTwice),
+            self.hard_state.voted_for.as_ref().is_none_or(|voted_for| voted_for == candidate),
             "one vote a term (paper §5.2)"
         );
         if self.hard_state.voted_for.as_ref() != Some(candidate) {
@@ -67,13 +62,10 @@ impl Consensus {
         if !request.pre_vote
             && request.term == self.term()
             && let Some(candidate) = self.hard_state.voted_for.as_ref().filter(|voted_for| *voted_for != from)
-            && !(planted::is(Bug::VoteTwice) && matches!(self.role, RoleState::Follower(_)))
         {
             return Some(VoteRefusal::VotedFor { candidate: candidate.clone() });
         }
-        if !self.log.is_up_to_date(request.last_log_term, request.last_log_index)
-            && !planted::is(Bug::NoUpToDateCheck)
-        {
+        if !self.log.is_up_to_date(request.last_log_term, request.last_log_index) {
             let last_log_index = self.log.last_index();
             let last_log_term = self.log.last_term();
             return Some(VoteRefusal::LogBehind { last_log_index, last_log_term });

@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use super::keys::{KeyValue, Keys};
 use super::stored::Stored;
 use super::value::Value;
-use crate::planted::{self, Bug};
 use crate::types::LogIndex;
 
 /// A change of one key, as the store keeps it. What it returns shares the store's memory.
@@ -118,8 +117,7 @@ impl History {
 
     /// Forgets all changes, because a snapshot has replaced the state.
     pub(super) fn begin_at(&mut self, revision: LogIndex) {
-        let begins = if planted::is(Bug::WatchOverGap) { self.begins } else { revision };
-        *self = History { begins, ..History::default() };
+        *self = History { begins: revision, ..History::default() };
     }
 
     pub(super) fn add(&mut self, revision: LogIndex, before: Option<Stored>, after: Option<Stored>) {
@@ -162,8 +160,7 @@ impl History {
         let mut page = ChangesPage { up_to: after, ..ChangesPage::default() };
         let mut bytes = 0;
         for change in self.after(after) {
-            let is_next = change.revision > page.up_to;
-            if bytes >= most && (is_next || planted::is(Bug::WatchSplitsRevision)) {
+            if bytes >= most && change.revision > page.up_to {
                 page.more = true;
                 return page;
             }

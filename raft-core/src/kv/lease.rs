@@ -17,7 +17,6 @@ use serde::{Deserialize, Serialize};
 use super::limits::Prefixes;
 use crate::encoding;
 use crate::hash;
-use crate::planted::{self, Bug};
 use crate::snapshot::{Frozen, PIECE_BYTES, Wants};
 use crate::types::{LogIndex, Time};
 
@@ -53,7 +52,7 @@ impl Lease {
     }
 
     fn ttl(&self) -> Duration {
-        Duration::from_millis(if planted::is(Bug::LeaseEndsEarly) { self.ttl_ms / 2 } else { self.ttl_ms })
+        Duration::from_millis(self.ttl_ms)
     }
 }
 
@@ -215,9 +214,8 @@ impl Leases {
 
     /// Returns those of the leases that were not kept after the given index.
     pub(super) fn ended(&self, leases: &[(LeaseId, LogIndex)]) -> Vec<LeaseId> {
-        let is_over = |(id, kept): &(LeaseId, LogIndex)| {
-            self.all.get(id).is_some_and(|lease| lease.kept == *kept || planted::is(Bug::KeptLeaseExpires))
-        };
+        let is_over =
+            |(id, kept): &(LeaseId, LogIndex)| self.all.get(id).is_some_and(|lease| lease.kept == *kept);
         leases.iter().filter(|lease| is_over(lease)).map(|(id, _)| *id).collect()
     }
 

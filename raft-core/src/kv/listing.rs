@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 use super::keys::{Keys, Listing, Page, Show};
 use super::store::Store;
 use super::stored::Stored;
-use crate::planted::{self, Bug};
 use crate::types::LogIndex;
 
 /// The answer to a listing.
@@ -67,7 +66,7 @@ impl Store {
         if revision < self.history.begins() {
             return Listed::Compacted { oldest: self.history.begins() };
         }
-        if revision == current || planted::is(Bug::ListedAsItIsNow) {
+        if revision == current {
             return Listed::Page { page: self.listing(listing, Self::PAGE_BYTES), revision };
         }
         Listed::Page { page: self.earlier(listing, revision), revision }

@@ -32,7 +32,6 @@ use super::lease::Leases;
 use super::store::Store;
 use super::stored::Stored;
 use crate::encoding;
-use crate::planted::{self, Bug};
 use crate::snapshot::{Discarded, Frozen, PIECE_BYTES, Wants};
 use crate::state_machine::RestoreError;
 use crate::types::LogIndex;
@@ -250,7 +249,7 @@ impl Restoring {
         }
     }
 
-    fn item(&mut self, mut stored: Stored) -> Result<(), RestoreError> {
+    fn item(&mut self, stored: Stored) -> Result<(), RestoreError> {
         if self.items.last().is_some_and(|last| *last >= stored) {
             return Err(RestoreError::new("the keys of the store are not in order"));
         }
@@ -258,15 +257,10 @@ impl Restoring {
             if !self.leases.contains(lease) {
                 return Err(RestoreError::new(alloc::format!("a key has lease {lease}, which is missing")));
             }
-            if !planted::is(Bug::SnapshotLosesLeaseKeys) {
-                self.leases.attach(lease, stored.shared_key());
-            }
+            self.leases.attach(lease, stored.shared_key());
         }
         self.digest = self.digest.wrapping_add(stored.digest());
         self.bytes += stored.len() as u64;
-        if planted::is(Bug::SnapshotLosesVersions) {
-            stored.version = 1;
-        }
         self.items.insert(stored);
         Ok(())
     }

@@ -17,7 +17,6 @@ use super::stored::{CommandRef, Stored};
 use super::value::Key;
 use super::{level, limits};
 use crate::hash;
-use crate::planted::{self, Bug};
 use crate::state_machine::{Committed, RestoreError, StateMachine};
 use crate::types::{Level, LogIndex, Time};
 
@@ -155,9 +154,7 @@ impl Store {
 
     /// Saves an item before it changes, for a snapshot that is being taken.
     fn save(&mut self, stored: &Stored, value: Option<&()>) {
-        if let Some(taking) = &mut self.snapshots.taking
-            && !planted::is(Bug::SnapshotNotFrozen)
-        {
+        if let Some(taking) = &mut self.snapshots.taking {
             taking.items.save(stored, value);
         }
     }

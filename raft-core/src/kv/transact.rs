@@ -15,7 +15,6 @@ use super::store::Store;
 use super::stored::Stored;
 use super::transaction::{Block, Comparison, Condition, Operand, Transacted, Transaction};
 use super::value::Value;
-use crate::planted::{self, Bug};
 use crate::types::LogIndex;
 
 /// A part of what a transaction does, once its conditions are checked.
@@ -42,9 +41,7 @@ impl Store {
             return Answer::Unreadable;
         }
         let (succeeded, steps) = self.choose(transaction);
-        if let Err(refusal) = self.check(&steps, limits)
-            && !planted::is(Bug::RefusedHalfDone)
-        {
+        if let Err(refusal) = self.check(&steps, limits) {
             return Answer::Refused(refusal);
         }
         for operation in operations(&steps) {
@@ -53,25 +50,7 @@ impl Store {
             }
         }
         let mut room = Self::PAGE_BYTES;
-        if planted::is(Bug::ConditionsCheckedLate) {
-            return self.check_conditions_late(index, transaction, succeeded);
-        }
         let results = steps.iter().map(|step| self.take_step(index, step, &mut room)).collect();
-        Answer::Transacted(Transacted { succeeded, results })
-    }
-
-    /// Chooses each operation only after the earlier ones have run, for [`Bug::ConditionsCheckedLate`].
-    fn check_conditions_late(
-        &mut self,
-        index: LogIndex,
-        transaction: &Transaction,
-        succeeded: bool,
-    ) -> Answer {
-        let mut results = Vec::new();
-        let mut room = Self::PAGE_BYTES;
-        while let Some(step) = self.choose(transaction).1.get(results.len()) {
-            results.push(self.take_step(index, step, &mut room));
-        }
         Answer::Transacted(Transacted { succeeded, results })
     }
 
@@ -101,7 +80,6 @@ impl Store {
 
     fn holds(&self, block: &Block) -> bool {
         block.conditions.iter().all(|condition| self.condition_holds(condition))
-            || planted::is(Bug::ConditionsIgnored)
     }
 
     fn condition_holds(&self, condition: &Condition) -> bool {

@@ -16,7 +16,6 @@ use super::writer::{End, Extents, Writer};
 use super::{LogOptions, Record, segments_among};
 use crate::disk::{DiskOp, FileName, ReadDisk, SnapshotFile, Unrecorded};
 use crate::entry::Entry;
-use crate::planted::{self, Bug};
 use crate::run::{DiskRecords, Writers};
 use crate::snapshot::{self, Reader};
 use crate::types::{ClusterId, EntryId, HardState, Incarnation, Level, LogIndex, NodeId, Term};
@@ -115,7 +114,7 @@ pub fn recover(
         let last = found.last();
         let entry = last.index;
         let term = found.hard_state.term;
-        if last.term > term && !planted::is(Bug::HardStateNeverWritten) {
+        if last.term > term {
             return Err(RecoveryError::EntryAhead { entry, found: last.term, term });
         }
     }
@@ -277,9 +276,7 @@ impl Walk {
         }
         let continues =
             |frame: &Frame| frame.header.seq == expected && frame.header.previous == self.last_crc;
-        let is_last = |frame: &Frame| segment.frame(frame.end).is_none();
-        let cut = |frame: &Frame| planted::is(Bug::TailCutTooFar) && is_last(frame);
-        Ok(segment.frame(offset).filter(continues).filter(|frame| !cut(frame)))
+        Ok(segment.frame(offset).filter(continues))
     }
 
     fn frame(&mut self, segment: &Segment, offset: usize, frame: &Frame) -> Result<(), RecoveryError> {
@@ -368,7 +365,6 @@ fn finish(
         Files::tell_apart(snapshots, &found, |file| unrecorded(disk, file, identity.cluster_id))?;
     let Settled { base, entries, snapshot } = found;
     let again = walk.unproven.into_iter().map(|(_, write)| write);
-    let again = again.filter(|_| !planted::is(Bug::RepairsSkipped));
     let repairs = settled.removals.into_iter().chain(settled.clearing).chain(again).collect();
     let ending = &tail.segments[0];
     let end = End {
@@ -382,12 +378,11 @@ fn finish(
     };
     let preamble = walk.preamble;
     let last_index = LogIndex(base.index.0 + entries.len() as u64);
-    let unclamped = planted::is(Bug::CommitIndexAheadOfLog);
     let known = preamble.commit_hint.max(snapshot.unwrap_or_default().index);
     Ok(Recovery::Found(Box::new(Recovered {
         hard_state: preamble.hard_state.clone(),
         base,
-        commit_hint: if unclamped { known } else { known.min(last_index) },
+        commit_hint: known.min(last_index),
         peers: preamble.peers.clone(),
         admitted: preamble.admitted,
         incarnation: preamble.incarnation.unwrap_or(identity.incarnation),

@@ -8,7 +8,6 @@ use super::format::{
     SegmentNumber, align,
 };
 use crate::disk::{FileName, ReadDisk};
-use crate::planted::{self, Bug};
 use crate::types::Incarnation;
 
 #[derive(Clone)]
@@ -84,7 +83,7 @@ impl Segment {
         let payload = self.bytes.slice(start..start + length);
         let whole =
             crate::checksum::checksum(&payload) == header.payload_crc && padding.iter().all(|&b| b == 0);
-        (whole || planted::is(Bug::ChecksumIgnored)).then_some(Frame { header, crc, payload, end })
+        whole.then_some(Frame { header, crc, payload, end })
     }
 
     /// Finds all valid frame headers from this offset on.

@@ -18,7 +18,6 @@ use super::{LogOptions, Record};
 use crate::checksum::checksum;
 use crate::disk::{DiskOp, FileName};
 use crate::entry::Entry;
-use crate::planted::{self, Bug};
 use crate::types::{Incarnation, LogIndex};
 
 /// Encodes the frames of the log.
@@ -119,10 +118,7 @@ pub fn create(identity: &Identity, options: LogOptions) -> (Writer, Vec<DiskOp>)
         offset: writer.offset,
         data: Bytes::from_static(&[0; ALIGNMENT]),
     };
-    let mut ops = vec![writer.prepare(first, size), wait, identity.store()];
-    if planted::is(Bug::IdentityFirst) {
-        ops.rotate_right(1);
-    }
+    let ops = vec![writer.prepare(first, size), wait, identity.store()];
     (writer, ops)
 }
 

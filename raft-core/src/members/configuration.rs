@@ -10,7 +10,6 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::planted::{self, Bug};
 use crate::types::{Incarnation, NodeId};
 
 /// The members of a cluster. All counts of votes, matches and rounds use this type, so that majority is
@@ -175,20 +174,13 @@ impl Configuration {
 
     /// The highest value that a majority has reached, or the default if there are no voters.
     pub fn reached_by_majority<T: Ord + Copy + Default>(&self, value: impl Fn(&NodeId) -> T) -> T {
-        if planted::is(Bug::LearnerCounted) {
-            return reached_by(self.members.keys(), self.members.len(), value);
-        }
         let incoming = reached_by(self.voters(), self.voter_count(), &value);
-        if !self.is_joint() || planted::is(Bug::JointIsNewAlone) {
+        if !self.is_joint() {
             return incoming;
         }
         // An outgoing voter that is a learner now has lost its disk. So its current reports prove nothing
         // about what it reported before.
         let counts = |id: &NodeId| if self.votes(id) { value(id) } else { T::default() };
-        if planted::is(Bug::JointIsOne) {
-            let all: BTreeSet<&NodeId> = self.outgoing.iter().chain(self.voters()).collect();
-            return reached_by(all.iter().copied(), all.len(), counts);
-        }
         incoming.min(reached_by(self.outgoing.iter(), self.outgoing.len(), counts))
     }
 
@@ -229,7 +221,7 @@ impl Configuration {
 }
 
 fn majority_of(voters: usize) -> usize {
-    if planted::is(Bug::HalfIsMajority) { voters.div_ceil(2) } else { voters / 2 + 1 }
+    voters / 2 + 1
 }
 
 fn reached_by<'a, T: Ord + Copy + Default>(

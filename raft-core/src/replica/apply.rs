@@ -10,9 +10,8 @@ use super::Replica;
 use super::hash_chain::HashChain;
 use super::sessions::{Sessions, Verdict};
 use super::snapshots::Frozen;
-use crate::entry::{ClientId, Command, Entry, Payload, Sequence, SessionStep};
+use crate::entry::{ClientId, Command, Entry, Payload, Sequence};
 use crate::outcome::{CommandResult, Outcome};
-use crate::planted::{self, Bug};
 use crate::state_machine::{Committed, StateMachine};
 use crate::types::{ClusterId, EntryId, Level, LogIndex, Term};
 
@@ -119,7 +118,7 @@ impl<'a> Batch<'a> {
     }
 
     fn add_command(&mut self, entry: &'a Entry, command: &'a Command) -> Flow {
-        if let Some(step) = self.step_of(command) {
+        if let Some(step) = command.session.as_deref() {
             let earlier = self.clients.get(&step.client).copied();
             let in_batch = match InBatch::and(earlier, step.sequence) {
                 Some(in_batch) => in_batch,
@@ -142,13 +141,6 @@ impl<'a> Batch<'a> {
         }
         self.commands.push((entry, command));
         Flow::Continue(())
-    }
-
-    /// The command's place in its client's session, if it has one.
-    fn step_of(&self, command: &'a Command) -> Option<&'a SessionStep> {
-        let is_ignored =
-            planted::is(Bug::TransactionTwice) && self.machine.level_of(&command.data) > Level::FIRST;
-        command.session.as_deref().filter(|_| !is_ignored)
     }
 
     /// Applies the collected commands.
@@ -179,7 +171,7 @@ impl<'a> Batch<'a> {
         assert_eq!(answers.len(), commands.len(), "the state machine gives one answer for each command");
         for ((entry, command), answer) in commands.drain(..).zip(answers) {
             let outcome = Outcome { index: entry.index, result: CommandResult::Answer(answer) };
-            if let Some(step) = self.step_of(command) {
+            if let Some(step) = command.session.as_deref() {
                 self.sessions.executed(step, &command.data, &outcome);
             }
             self.done(entry, Some(outcome));
@@ -245,8 +237,7 @@ impl Replica {
             },
             None => None,
         };
-        let again = planted::is(Bug::ApplyTwice) && self.last_applied < self.consensus.commit_index;
-        let first = if again { self.last_applied } else { self.last_applied.next() };
+        let first = self.last_applied.next();
         let last = self.consensus.commit_index.min(LogIndex(self.last_applied.0 + MAX_APPLY));
         if first > last {
             return;
@@ -308,9 +299,6 @@ impl Replica {
         }
         let Batch { applied, frozen, level, genesis, submitted, .. } = batch;
         self.submitted = submitted;
-        if planted::is(Bug::DedupeLostOnRestart) && self.last_applied == LogIndex::ZERO {
-            self.sessions = Sessions::new();
-        }
         debug_assert!(applied.is_sorted_by_key(|(index, ..)| *index), "answers come in the order of the log");
         if let Some((last, ..)) = applied.last() {
             self.last_applied = *last;
@@ -337,6 +325,7 @@ mod tests {
     use alloc::vec;
 
     use super::*;
+    use crate::entry::SessionStep;
     use crate::types::StateHash;
 
     /// Answers each command with its index. The digest is the sum of all indexes.

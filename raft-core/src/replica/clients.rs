@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use super::Replica;
 use super::event::{Action, Refused, Reply, Token};
 use crate::outcome::CommandResult;
-use crate::planted::{self, Bug};
 use crate::types::Time;
 
 /// This node's client requests that have no answer yet.
@@ -103,7 +102,6 @@ impl Replica {
             && deadline <= self.now
         {
             let refused = match self.clients.open.get(&token).map(|open| open.kind) {
-                _ if planted::is(Bug::UncertainToldNoEffect) => Refused::NoLeader,
                 Some(Kind::Routed | Kind::Uncertain) => Refused::Unknown,
                 Some(Kind::Read) if self.consensus.leader().is_some() => Refused::ReadTimeout,
                 _ => Refused::NoLeader,

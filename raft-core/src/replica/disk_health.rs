@@ -26,7 +26,6 @@ use super::{Replica, Time};
 use crate::disk::DiskHealth;
 use crate::message::Message;
 use crate::notice::{Notice, Role};
-use crate::planted::{self, Bug};
 use crate::types::{LogIndex, NodeId};
 
 /// How long a leader with a full disk waits before it tries again to free space and to hand over.
@@ -84,7 +83,7 @@ impl Replica {
         let is_alone = self.is_only_voter();
         let consensus = &mut self.consensus;
         match consensus.role() {
-            Role::Leader if is_alone || planted::is(Bug::HungDiskLeads) => {}
+            Role::Leader if is_alone => {}
             Role::Leader if self.now < deadline => consensus.begin_transfer_past(owed, deadline),
             Role::Leader | Role::Candidate | Role::PreCandidate => consensus.step_down("its disk hangs"),
             Role::Follower | Role::Learner => {}

@@ -34,7 +34,6 @@ use serde::{Deserialize, Serialize};
 use super::Replica;
 use crate::message::Message;
 use crate::notice::{Divergence, Notice};
-use crate::planted::{self, Bug};
 use crate::types::{Applied, LogIndex, NodeId, StateHash, Term, Time};
 
 /// What a leader knows of its followers' states.
@@ -81,8 +80,7 @@ impl Comparison {
 impl Replica {
     /// Compares a follower's state hash with this leader's hash at the same index.
     pub(super) fn compare(&mut self, from: &NodeId, term: Term, theirs: Applied) {
-        let is_old = !self.consensus.leads() || term != self.consensus.term();
-        if is_old || planted::is(Bug::StatesNotCompared) {
+        if !self.consensus.leads() || term != self.consensus.term() {
             return;
         }
         // If one of the two is too far ahead, a later report will do.

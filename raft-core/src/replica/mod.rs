@@ -50,10 +50,9 @@ pub use snapshots::{SnapshotEvery, SnapshotPart, SnapshotProgress};
 
 use crate::access::{Guard, Tokens};
 use crate::consensus::{Configuration, Consensus, EntryLog, Start, Timing};
-use crate::disk::{FileName, Unrecorded, WriteSeq};
+use crate::disk::{FileName, Unrecorded};
 use crate::log::{Identity, Recovered, Writer};
 use crate::message::{BackedMessage, Message, Received};
-use crate::planted::{self, Bug};
 use crate::run::{DiskRecords, Writers};
 use crate::state_machine::StateMachine;
 use crate::types::{EntryId, HardState, Incarnation, Level, LogIndex, NodeId, Term, Time};
@@ -226,8 +225,6 @@ impl Replica {
             now: options.now,
         });
         let first_request = consensus.first_request();
-        let applied =
-            if planted::is(Bug::AppliedIndexAheadOfData) { stored.commit_hint } else { LogIndex::ZERO };
         let mut replica = Replica {
             now: options.now,
             identity: stored.identity,
@@ -237,7 +234,7 @@ impl Replica {
             snapshots: Snapshots::new(options.snapshot_every, stored.later),
             machine: Guard::new(machine),
             sessions: Sessions::new(),
-            last_applied: applied,
+            last_applied: LogIndex::ZERO,
             submitted: None,
             hung_machine: None,
             timers_of: Term::default(),
@@ -299,9 +296,6 @@ impl Replica {
             Event::Called { token, from, call } => self.call(token, &from, call),
             Event::Persisted(seq) => self.persisted(seq),
             Event::AsideDone { seq, outcome } => self.aside_done(seq, outcome),
-            Event::DiskFailed { .. } if planted::is(Bug::DiskFailureIgnored) => {
-                self.persisted(WriteSeq(u64::MAX));
-            }
             Event::DiskFailed { reason } => self.fail(reason),
             Event::DiskFull { reason } => self.disk_full(reason),
             Event::DiskHasRoom => self.disk_has_room(),
@@ -408,8 +402,8 @@ impl Replica {
         if *from == self.consensus.id || message.term().is_some_and(|term| term > Term::MAX) {
             return;
         }
-        // The first three belong to introductions. The fourth may report that this server's own disk went
-        // back in time, so it counts whoever sends it.
+        // Handle these before checking the sender. Three belong to introductions. The fourth may report that
+        // this server's own disk went back in time, so it counts from any sender.
         let accepted = match message {
             Message::Hello(hello) => {
                 self.consensus.handle_hello(from, incarnation, hello);

@@ -11,7 +11,6 @@ use super::clients::Kind;
 use super::event::{Action, Consistency, Refused, Reply, Token};
 use super::{Clients, Replica};
 use crate::message::{Message, RequestId, Round};
-use crate::planted::{self, Bug};
 use crate::state_machine::StateMachine as _;
 use crate::types::{LogIndex, NodeId, Term, Time};
 
@@ -229,8 +228,7 @@ impl Replica {
     /// Answers the reads whose round is confirmed and whose index is applied.
     pub(super) fn finish_reads(&mut self) {
         self.confirm_round();
-        let applied =
-            if planted::is(Bug::ReadBeforeApplied) { LogIndex(u64::MAX) } else { self.last_applied };
+        let applied = self.last_applied;
         if self.reads.ready.iter().any(|(index, _)| *index <= applied) {
             let (done, waiting) =
                 core::mem::take(&mut self.reads.ready).into_iter().partition(|(index, _)| *index <= applied);

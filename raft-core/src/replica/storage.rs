@@ -15,7 +15,6 @@ use super::recall::Recall;
 use crate::disk::{DiskBatch, DiskOp, WriteSeq};
 use crate::log::{FrameSeq, Record, Writer};
 use crate::message::Message;
-use crate::planted::{self, Bug};
 use crate::state_machine::StateMachine as _;
 use crate::types::{Level, LogIndex, NodeId, Time};
 
@@ -105,8 +104,7 @@ impl Replica {
             storage.state_seq = seq;
         }
         if has_entries || !records.is_empty() {
-            let ahead = planted::is(Bug::CommitIndexAheadOfLog);
-            let hint = if ahead { self.consensus.log.last_index() } else { self.consensus.commit_index };
+            let hint = self.consensus.commit_index;
             let mut rest = Vec::with_capacity(2);
             if hint > storage.hinted {
                 storage.hinted = hint;
@@ -163,7 +161,7 @@ impl Replica {
 
     /// Sends the messages whose hard state and records are durable, and holds the others back.
     pub(super) fn release_messages(&mut self) {
-        let required = if planted::is(Bug::TermNotPersisted) { WriteSeq(0) } else { self.state_needed() };
+        let required = self.state_needed();
         let hangs = self.consensus.disk.is_hung();
         for (to, message) in self.consensus.take_outbox() {
             if hangs {
@@ -202,7 +200,7 @@ impl Replica {
     /// Switches to a new incarnation once the disk has stored it.
     pub(super) fn renew(&mut self) {
         if self.consensus.has_renewal()
-            && (self.is_stored(self.state_needed()) || planted::is(Bug::RenewedBeforeStored))
+            && self.is_stored(self.state_needed())
             && let Some(incarnation) = self.consensus.renew()
         {
             self.actions.push(Action::Renewed { incarnation });

@@ -17,7 +17,6 @@ use crate::access::Guard;
 use crate::entry::{Command, Entry, Payload};
 use crate::message::{ForwardOutcome, LevelTooLow, Message, RequestId};
 use crate::outcome::Outcome;
-use crate::planted::{self, Bug};
 use crate::state_machine::StateMachine as _;
 use crate::types::{Level, LogIndex, NodeId, Term, Time};
 
@@ -33,8 +32,8 @@ pub(super) struct Writes {
     /// answered that it does not.
     pub(super) retry_at: Option<(Time, Term)>,
     pub(super) forwarded: BTreeMap<RequestId, Forwarded>,
-    /// The latest term whose leader has got what was forwarded to earlier ones. A recording need not have it:
-    /// to look again finds nothing.
+    /// The latest term whose leader has got the commands that were forwarded to earlier leaders. Not
+    /// recorded: repeating the search is harmless.
     #[serde(skip)]
     pub(super) taken_back_in: Term,
     pub(super) next_request: RequestId,
@@ -78,7 +77,7 @@ impl Writes {
     /// Drops the commands that wait for a leader, or for its answer, if their clients have an answer already.
     pub(super) fn forget_answered(&mut self, clients: &Clients) {
         self.forwarded.retain(|_, forwarded| clients.is_open(forwarded.token));
-        self.parked.retain(|(token, _)| clients.is_open(*token) || planted::is(Bug::OldWriteAfterNew));
+        self.parked.retain(|(token, _)| clients.is_open(*token));
     }
 
     pub(super) fn new(next_request: RequestId) -> Writes {
@@ -171,7 +170,7 @@ impl Replica {
             return None;
         }
         let needed = self.machine.level_of(&command.data);
-        (needed > current && !planted::is(Bug::LevelNotAwaited)).then_some(LevelTooLow { needed, current })
+        (needed > current).then_some(LevelTooLow { needed, current })
     }
 
     /// Appends a command to this leader's log. Returns false if too many commands are pending.
@@ -200,7 +199,7 @@ impl Replica {
         let may_forward = self.other_leader().is_some() && self.writes.retry_at.is_none();
         if leads || may_forward {
             for (token, command) in core::mem::take(&mut self.writes.parked) {
-                if self.clients.is_open(token) || planted::is(Bug::OldWriteAfterNew) {
+                if self.clients.is_open(token) {
                     self.route_command(token, command);
                 }
             }
@@ -246,7 +245,7 @@ impl Replica {
     }
 
     fn park(&mut self, token: Token, command: Command) {
-        if self.clients.is_open(token) || planted::is(Bug::OldWriteAfterNew) {
+        if self.clients.is_open(token) {
             self.clients.set_kind(token, Kind::Parked);
             self.writes.parked.push_back((token, command));
         }
@@ -289,7 +288,7 @@ impl Replica {
         let machine = &self.machine;
         let lost = self.writes.forwarded.extract_if(.., |_, forwarded| is_lost(forwarded, clients, machine));
         for (_, Forwarded { token, command, .. }) in lost.collect::<Vec<_>>() {
-            if is_repeatable(&command, &self.machine) || planted::is(Bug::SessionlessRetry) {
+            if is_repeatable(&command, &self.machine) {
                 self.clients.set_kind(token, Kind::Uncertain);
                 self.park(token, command);
             } else {

@@ -13,7 +13,6 @@ use super::format::{
     chunk_crc, header_crc, u32_at,
 };
 use crate::disk::FileName;
-use crate::planted::{self, Bug};
 use crate::types::Level;
 
 /// Reads a snapshot's file from its first byte on.
@@ -163,8 +162,7 @@ impl Reader {
         let length = if is_end { END } else { stored };
         let Some(chunk) = self.peek(CHUNK_PREFIX + length) else { return Ok(false) };
         let stored = chunk.slice(CHUNK_PREFIX..);
-        let is_sound = u32_at(&chunk, 8) == chunk_crc(header_crc, self.number, &chunk[..8], &stored);
-        if !is_sound && !planted::is(Bug::SnapshotChecksumsIgnored) {
+        if u32_at(&chunk, 8) != chunk_crc(header_crc, self.number, &chunk[..8], &stored) {
             return Err(self.damaged("the checksum of a chunk is wrong"));
         }
         if is_end {
@@ -197,8 +195,7 @@ impl Reader {
 
     fn end(&mut self, end: &[u8]) -> Result<(), SnapshotError> {
         let expected = [self.number, self.length, self.checksum.digest()];
-        let is_sound = end == expected.map(u64::to_le_bytes).as_flattened();
-        if !is_sound && !planted::is(Bug::SnapshotChecksumsIgnored) {
+        if end != expected.map(u64::to_le_bytes).as_flattened() {
             return Err(self.damaged("its chunks are not those that its end mark tells of"));
         }
         if self.given < self.content.len() {

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use raft_core::disk::{AsideOp, AsideOutcome, DiskBatch, DiskOp, FileName};
-use raft_core::planted::{self, Bug};
 
 use crate::fault::{Fault, Faults};
 use aside::AsideFiles;
@@ -55,8 +54,6 @@ pub(crate) struct Disk {
     aside: AsideFiles,
     /// Whether a flush has failed. Unflushed data is lost then.
     has_failed: bool,
-    /// Files whose names may not be durable. Only a planted bug causes this.
-    unsafe_names: Vec<FileName>,
 }
 
 impl Disk {
@@ -107,11 +104,6 @@ impl Disk {
 
     fn flush(&mut self, is_repair: bool) {
         for op in std::mem::take(&mut self.cached) {
-            if let DiskOp::Prepare { file, .. } = &op
-                && planted::is(Bug::DirectoryNotSynced)
-            {
-                self.unsafe_names.push(file.clone());
-            }
             if let DiskOp::Write { file, offset, data } = &op {
                 self.flushed.push(Flushed {
                     file: file.clone(),
@@ -196,8 +188,7 @@ impl Disk {
             let is_last = at + 1 == begun.len();
             match op {
                 DiskOp::Prepare { file, size, head } => {
-                    let is_awaited = !planted::is(Bug::PrepareNotAwaited)
-                        && begun[at + 1..].iter().any(|later| names(later) == file);
+                    let is_awaited = begun[at + 1..].iter().any(|later| names(later) == file);
                     if !is_awaited && faults.strikes(Fault::PrepareTorn) {
                         self.half_prepare(file, *size, head, faults);
                     } else {
@@ -241,12 +232,6 @@ impl Disk {
     fn lose_power(&mut self, faults: &mut Faults) {
         self.settle_names();
         self.aside.lose_power(&mut self.files, faults);
-        for file in std::mem::take(&mut self.unsafe_names) {
-            if faults.dice(Fault::AllLost).one_in(2) {
-                self.files.remove(&file);
-                self.cached.retain(|op| *names(op) != file);
-            }
-        }
         let ops = std::mem::take(&mut self.cached);
         if ops.is_empty() || faults.strikes(Fault::AllLost) {
             return;
@@ -288,12 +273,7 @@ fn apply(files: &mut Files, op: &DiskOp) {
         DiskOp::Write { file, offset, data } => {
             let offset = to_usize(*offset);
             let content = files.get_mut(file).expect("a write to a file that was not prepared");
-            let is_whole = content.len() >= offset + data.len();
-            assert!(
-                is_whole || planted::is(Bug::PrepareNotAwaited),
-                "Disk: a write beyond the end of {file}"
-            );
-            content.resize(content.len().max(offset + data.len()), 0);
+            assert!(content.len() >= offset + data.len(), "Disk: a write beyond the end of {file}");
             content[offset..offset + data.len()].copy_from_slice(data);
         }
         DiskOp::Replace { file, content } => drop(files.insert(file.clone(), content.to_vec())),

@@ -14,7 +14,6 @@ use core::time::Duration;
 use super::super::Consensus;
 use super::Standing;
 use crate::message::Hello;
-use crate::planted::{self, Bug};
 use crate::types::{LogIndex, NodeId};
 
 impl Consensus {
@@ -25,9 +24,7 @@ impl Consensus {
         // only first member, any cluster that has it must be the earlier one.
         let is_alone = self.configuration().voter_count() == 1;
         let has_changed = hello.cluster_id.is_some() && (is_alone || hello.configuration_index > LogIndex(1));
-        let is_awaited =
-            has_changed && self.is_first_member_without_log() && hello.members.contains(&self.id);
-        if is_awaited && !planted::is(Bug::LaterMemberWitnesses) {
+        if has_changed && self.is_first_member_without_log() && hello.members.contains(&self.id) {
             self.admission.awaited_by = Some(peer.clone());
         }
     }
@@ -42,19 +39,19 @@ impl Consensus {
     /// or has lost its own disk. After a change of the members, it does not know which of the two it is.
     pub(super) fn knows_first_members(&self) -> bool {
         let has_first_log = self.configurations.index() == LogIndex(1) && self.admission.is_admitted();
-        self.is_first_member_without_log() || has_first_log || planted::is(Bug::LaterMemberWitnesses)
+        self.is_first_member_without_log() || has_first_log
     }
 
     /// Lets the members of an existing cluster find this server before it founds one alone: for `least`, but
     /// at least for an election timeout.
     pub(crate) fn wait_for_others(&mut self, least: Duration) {
-        if !self.admission.is_admitted() && !planted::is(Bug::SecondClusterFounded) {
+        if !self.admission.is_admitted() {
             self.admission.alone_until = self.now + least.max(self.timing.election_timeout_min);
             self.election_deadline = self.election_deadline.max(self.admission.alone_until);
         }
     }
 
-    /// Whether this server may lead a new cluster. It has to record as many others as must record it.
+    /// Whether this server may lead a new cluster. It must have recorded `witnesses()` other voters first.
     /// Otherwise it could acknowledge a write and fail before it has vouched for a member that the others
     /// then need. Always true once the log has a configuration.
     pub(in super::super) fn may_found(&self) -> bool {

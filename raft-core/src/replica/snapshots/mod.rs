@@ -40,7 +40,6 @@ use super::aside::Purpose;
 use crate::consensus::ChunkRead;
 use crate::disk::{AsideOp, AsideOutcome, SnapshotFile, Unrecorded, WriteSeq};
 use crate::log::Record;
-use crate::planted::{self, Bug};
 use crate::types::{EntryId, NodeId, Time};
 
 pub(super) use asked::AwaitedSnapshot;
@@ -147,8 +146,7 @@ impl Replica {
             "the snapshot {index} goes before its entries, of which {durable} are safe"
         );
         self.consensus.record(Record::Snapshot { index, term });
-        let early = planted::is(Bug::LogRemovedFirst);
-        let batch = if early { WriteSeq(0) } else { self.state_needed() };
+        let batch = self.state_needed();
         self.snapshots.recorded.push_back((EntryId { index, term }, batch));
     }
 

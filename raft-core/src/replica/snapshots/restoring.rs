@@ -13,7 +13,6 @@ use super::super::hash_chain::HashChain;
 use super::super::sessions::Sessions;
 use crate::disk::{AsideOp, AsideOutcome, FileName, SnapshotFile};
 use crate::notice::Notice;
-use crate::planted::{self, Bug};
 use crate::snapshot::{Header, Piece, Reader};
 use crate::state_machine::StateMachine;
 use crate::types::{Applied, EntryId};
@@ -81,7 +80,6 @@ impl Restoring {
             }
             let piece = self.reader.next_piece().map_err(|error| Unusable::Damaged(error.to_string()))?;
             let taken = match &piece {
-                Some(Piece::Sessions(_)) if planted::is(Bug::SnapshotLosesSessions) => Ok(()),
                 Some(Piece::Sessions(piece)) => sessions.restore_piece(piece),
                 Some(Piece::Machine(piece)) => machine.restore_piece(piece),
                 None => {

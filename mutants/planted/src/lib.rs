@@ -1,15 +1,14 @@
-//! Protocol bugs planted on purpose, to prove that the simulator and the model checker would find them.
+//! Protocol bugs planted on purpose, to prove that the simulator, the model checker and the fuzzers would
+//! find them.
 //!
-//! Each [`Bug`] breaks one rule. The rule's own code asks [`is`] whether its bug is planted, so that a test
-//! can choose the bug at run time. Compiling one program for each of the bugs would take hours.
+//! Each [`Bug`] breaks one rule. The shipped sources know nothing of it: `hooks.txt` has the wrong code, and
+//! `mutants/plant.py` weaves that into a copy of the repository. There, the rule asks [`is`] whether its bug
+//! is planted, so a test can choose the bug at run time. Compiling one program for each bug would take hours.
 //!
-//! Only the cargo feature `planted-bugs` compiles the bugs in, and no shipped crate enables it. Without it,
-//! [`is`] is the constant `false`, and the compiler removes the broken branch.
-//!
-//! `plant` acts on all replicas of the process, so a program plants one bug at a time. The replica cannot
-//! carry out the last two bugs: the simulated disk does.
+//! [`plant`] acts on all replicas of the process, so a program plants one bug at a time.
+#![no_std]
+#![forbid(unsafe_code)]
 
-#[cfg(feature = "planted-bugs")]
 use core::sync::atomic::{AtomicU32, Ordering};
 
 macro_rules! bugs {
@@ -261,7 +260,7 @@ impl Bug {
         &[Bug::DiskWentBackUnnoticed, Bug::ToldAndVotes, Bug::DisksNotPassedOn, Bug::RunNotStored];
 
     /// The bugs that the simulator must catch. For the others, the situation is too rare there, and only
-    /// `tests/planted.rs` catches them.
+    /// `raft-core/tests/planted.rs` catches them.
     pub fn simulated() -> impl Iterator<Item = Bug> {
         let is_rare = |bug: &Bug| {
             matches!(
@@ -278,31 +277,27 @@ impl Bug {
     }
 }
 
-#[cfg(feature = "planted-bugs")]
 static PLANTED: AtomicU32 = AtomicU32::new(0);
 
-#[cfg(feature = "planted-bugs")]
+#[inline]
 fn number(bug: Bug) -> u32 {
     bug as u32 + 1
 }
 
 /// Plants a bug in every replica of this process, and removes the previous one. `None` only removes it.
-#[cfg(feature = "planted-bugs")]
+///
+/// # Panics
+/// Outside the woven copy, where the bug would have no effect.
 pub fn plant(bug: Option<Bug>) {
+    if !cfg!(feature = "woven") {
+        panic!("this build has no hooks for bugs: use `mutants/plant.py` in place of `cargo`");
+    }
     PLANTED.store(bug.map_or(0, number), Ordering::SeqCst);
 }
 
 /// Whether this bug is planted.
-#[cfg(feature = "planted-bugs")]
+#[inline]
 #[must_use]
 pub fn is(bug: Bug) -> bool {
     PLANTED.load(Ordering::Relaxed) == number(bug)
-}
-
-/// Always `false` in a build without planted bugs.
-#[cfg(not(feature = "planted-bugs"))]
-#[inline]
-#[must_use]
-pub const fn is(_: Bug) -> bool {
-    false
 }
