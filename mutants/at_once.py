@@ -1,9 +1,18 @@
 #!/usr/bin/env python3
-"""Runs the mutants of raft-core, all compiled into one program: see docs/mutation.md."""
+"""Runs the mutants of raft-core, all compiled into one program, and prints those that no test notices.
+
+An environment variable chooses the version of each function that runs. Mutants that do not compile are
+removed. Some cannot be chosen at run time (constants, functions that return `impl Iterator`): they are
+printed as `apart`, for `cargo mutants` itself. Each test first runs alone, which shows its duration and the
+functions that it reaches. Then each mutant runs the tests that reach its function, quick ones first, until
+one fails. missed.txt explains the mutants that no test can notice. All outcomes are in
+target/mutants.woven/outcomes.jsonl.
+"""
 
 import argparse
 import json
 import os
+import re
 import resource
 import shutil
 import subprocess
@@ -18,6 +27,7 @@ from pathlib import Path
 import weave
 
 ROOT = Path(__file__).parent.parent
+MISSED = Path(__file__).with_name("missed.txt")
 WOVEN = ROOT / "target/mutants.woven"
 # Two to three times what all tests take: what is slower, does not end.
 TIMEOUT = 25.0
@@ -152,6 +162,13 @@ class Tests:
             return seconds, [int(line) for line in reached.read_text().split()] if reached.exists() else []
 
 
+def is_explained(name: str) -> bool:
+    """Whether missed.txt has the mutant with this name."""
+    without_place = re.sub(r"^raft-core/src/(.*?):\d+:\d+:", r"\1:", name)
+    lines = [line for line in MISSED.read_text("utf-8").splitlines() if line and not line.startswith("#")]
+    return any(re.fullmatch(re.escape(line).replace("…", ".*"), without_place) for line in lines)
+
+
 def _environment() -> dict[str, str]:
     # The harness of Rust's tests takes --fail-fast from those who say that they are nightly.
     return os.environ | {"RUSTC_BOOTSTRAP": "1", "PROPTEST_MAX_SHRINK_ITERS": "0", "RUST_BACKTRACE": "0"}
@@ -207,11 +224,12 @@ def main() -> None:
     tests.measure(options.jobs)
     counts = Counter(apart=len(program.apart), invalid=len(program.invalid))
     with ThreadPoolExecutor(options.jobs) as pool, (options.directory / "outcomes.jsonl").open("w") as file:
-        for mutant, outcome in zip(program.woven, pool.map(tests.outcome, program.woven), strict=True):
-            counts[outcome] += 1
+        for mutant, found in zip(program.woven, pool.map(tests.outcome, program.woven), strict=True):
             name = program.mutants[mutant].name
+            outcome = "explained" if found in ("missed", "unreached") and is_explained(name) else found
+            counts[outcome] += 1
             print(json.dumps({"mutant": name, "outcome": outcome}), file=file, flush=True)
-            if outcome != "caught":
+            if outcome not in ("caught", "explained"):
                 print(f"{outcome}: {name}", flush=True)
     for mutant in program.apart:
         print(f"apart: {program.mutants[mutant].name}")

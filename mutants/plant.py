@@ -48,7 +48,9 @@ def read_hooks(text: str) -> list[Hook]:
         elif mark == "+" and previous in ("-", "+"):
             hooks[-1].woven += rest + "\n"
         elif line and mark != "#":
-            raise SystemExit(f"{HOOKS}:{number}: expected `== FILE`, `- right text`, or after it `+ its hook`")
+            raise SystemExit(
+                f"{HOOKS}:{number}: expected `== FILE`, `- right text`, or after it `+ its hook`"
+            )
         previous = mark
     return hooks
 

@@ -2,7 +2,13 @@
 linearizable, nothing acknowledged is lost, no write happens twice, and writes go on soon.
 
 RAFT_CHAOS_SECONDS sets how long (15; 600 for the full proof). RAFT_SEED repeats a run's choices.
-docs/chaos.md says what is done and what is checked.
+raft_harness/chaos.py has the faults, and raft_harness/chaos_clients.py the clients. These must hold:
+
+- Every answer is one that the API allows during a fault. No node fails, or has another state than the rest.
+- Within 10 s after a fault is mended, a write is acknowledged.
+- At the end, writes are repeated under their `Idempotency-Key`s, and each key is read through each node.
+  All nodes then hold the same store, and have the same `applied_hash`.
+- `raft-sim --history` accepts all of it, and refuses it once one read is changed to a stale one.
 """
 
 import os

@@ -1,5 +1,6 @@
 """mutants/weave.py: every mutant is where it belongs, whatever the source looks like."""
 
+from at_once import is_explained
 from weave import Mutant, Place, weave
 
 SOURCE = """\
@@ -58,3 +59,11 @@ def test_every_function_comes_in_as_many_versions_as_it_has_mutants() -> None:
     }
     assert "_ => {" + body + "\n} }\n\nimpl Thing {" in woven.text
     assert "const fn third() -> u8 { 1 }" in woven.text
+
+
+def test_only_the_listed_mutants_are_explained() -> None:
+    file = "raft-core/src/replica/clients.rs:91:36"
+    assert is_explained(f"{file}: replace < with <= in Replica::expire_clients")
+    assert not is_explained(f"{file}: replace < with > in Replica::expire_clients")
+    assert is_explained("raft-core/src/log/recovery.rs:320:35: replace * with +")
+    assert not is_explained("raft-core/src/log/recovery.rs:99:9: replace * with + in settle")

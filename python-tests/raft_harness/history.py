@@ -1,4 +1,4 @@
-"""What clients asked for and heard, in the form that `raft-sim --history` checks (docs/simulation.md)."""
+"""What clients asked for and heard, in the form that `raft-sim --history` checks."""
 
 import json
 import os

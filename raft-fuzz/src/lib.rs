@@ -2,8 +2,8 @@
 //!
 //! A *target* is a function that takes bytes and panics if a property does not hold. `fuzz/` runs the targets
 //! with libFuzzer, which searches for such bytes. `tests/bounded.rs` needs only a stable compiler: it runs
-//! each target with its corpus and a fixed number of mutations. docs/fuzzing.md lists the properties of each
-//! target.
+//! each target with its corpus and a fixed number of mutations. The comment of each target lists its
+//! properties.
 //!
 //! | file | what it answers |
 //! | --- | --- |

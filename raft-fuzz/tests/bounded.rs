@@ -84,13 +84,13 @@ fn config() {
     bounded("config");
 }
 
-/// The library, the targets of cargo-fuzz, the tests above and docs/fuzzing.md must all list the same
-/// targets.
+/// The library, the targets of cargo-fuzz and the tests above must all list the same targets. The comment
+/// of each target must say what it checks.
 #[test]
 fn every_target_is_everywhere() {
     let manifest = std::fs::read_to_string(top().join("Cargo.toml")).expect("readable");
     let tests = include_str!("bounded.rs");
-    let page = std::fs::read_to_string(top().with_file_name("docs").join("fuzzing.md")).expect("readable");
+    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     for (name, _) in TARGETS {
         assert!(
             manifest.contains(&format!("path = \"fuzz_targets/{name}.rs\"")),
@@ -100,7 +100,12 @@ fn every_target_is_everywhere() {
             std::fs::read_to_string(top().join(format!("fuzz_targets/{name}.rs"))).expect("readable");
         assert!(source.contains(&format!("raft_fuzz::{name}::run(data)")), "{source}");
         assert!(tests.contains(&format!("bounded(\"{name}\");")), "{name} is not tested");
-        assert!(page.contains(&format!("| `{name}` |")), "{name} is not in docs/fuzzing.md");
+        let read = |file: String| std::fs::read_to_string(sources.join(file));
+        let module =
+            read(format!("{name}.rs")).or_else(|_| read(format!("{name}/mod.rs"))).expect("readable");
+        let is_described =
+            module.starts_with(&format!("//! The target `{name}`:")) && module.contains("\n//! - ");
+        assert!(is_described, "the comment of {name} does not list its properties");
     }
     assert_eq!(manifest.matches("[[bin]]").count(), TARGETS.len());
 }

@@ -2,8 +2,7 @@
 //!
 //! Each state contains real [`raft_core::replica::Replica`]s, each with a log that the real writer wrote to
 //! its own simulated disk. After a crash, the real recovery reads that log. The checker (stateright) explores
-//! everything that can happen within [`Bounds`]. `docs/model-checking.md` lists what this covers and what it
-//! does not.
+//! everything that can happen within [`Bounds`]. `docs/internals/testing.md` lists what it leaves out.
 //!
 //! | file | what it answers |
 //! | --- | --- |
@@ -15,6 +14,27 @@
 //! | `view` | what do the rules see of a server? |
 //! | `names`, `fingerprint` | which states are equal? |
 //! | `model`, `report` | what does the checker explore, and what did it find? |
+//!
+//! At any moment, any server may reach an election timeout, send a heartbeat, get a command or a read if it
+//! leads, or receive a message. Any message may be lost. A crash keeps or loses whole batches that were not
+//! synced. Servers introduce themselves at once when a stream opens, and an idle disk is never due to note
+//! the commit index.
+//!
+//! # Why states may be joined
+//!
+//! - **Names.** States that differ only in the names of the servers count as one.
+//! - **Time.** Every step begins as if all timers had expired: leases are over, no retry waits, and a timeout
+//!   may come at any moment. Real clocks allow less than this, and safety must not depend on clocks.
+//! - **Fields.** A fingerprint leaves out what no later step depends on. `consensus/model.rs` and
+//!   `replica/model.rs` in `raft-core` name every field, so a new one does not compile until its author
+//!   decides.
+//! - **Pre-votes.** Without `--pre-votes`, a server that may ask for pre-votes gets them at once. That allows
+//!   every election that pre-votes allow, and more.
+//! - **Dead messages**, such as an answer to a question of a past term (`Packet::is_dead`), are dropped.
+//!   `--keep-dead` keeps them, and a test compares the two.
+//! - **Messages that change nothing** stay in flight, because delivering them makes no difference.
+//! - **Fingerprints** have 64 bits. Two of ten million states share one with a chance of about 3 in a
+//!   million.
 #![forbid(unsafe_code)]
 #![cfg(feature = "checker")]
 

@@ -1,4 +1,7 @@
 //! Checks that the model checker finds planted bugs, so that a run without findings means something.
+//!
+//! `CommitOldTerm`, `AckBeyondMatch`, `EpochMixup` and `DeposedLeaderHeard` do not show within small bounds.
+//! The simulator catches them.
 
 use std::sync::{Mutex, PoisonError};
 

@@ -1,5 +1,14 @@
 //! Repeats the experiment of Figure 16 of the extended Raft paper: how long does a cluster have no leader
-//! after the leader crashes, and how does that depend on the election timeouts?
+//! after the leader crashes, and how does that depend on the election timeouts? The lesson is the
+//! paper's: without randomness, votes split again and again. With 25 ms of it, most first elections succeed.
+//!
+//! Messages take 0.3 to 4.5 ms, and writes 2 to 6 ms. These times are chosen so that the curves fit: the
+//! paper gives only their sum, roughly 15 ms, and its shortest trials were faster than that. The curves for
+//! 150–155 ms differ most. They depend on how much the delays of messages vary, which the paper does not say.
+//!
+//! The shipped servers need a round trip for pre-votes, and store their vote before they request others. That
+//! adds some milliseconds. But followers that cannot win do not spend their votes on themselves, so most
+//! first elections succeed even without randomness.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};

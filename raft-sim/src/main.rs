@@ -18,7 +18,7 @@ use raft_sim::{Counts, Fault, Options, Run, minimise, run};
 
 /// Simulates whole clusters of the shipped replica, one from each seed, with everything going wrong.
 #[derive(Debug, Parser)]
-#[command(name = "raft-sim")]
+#[command(name = "raft-sim", after_long_help = include_str!("recorded/form.txt"))]
 struct Args {
     /// How many seeds to run.
     #[arg(long, default_value_t = 1000)]

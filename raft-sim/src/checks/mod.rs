@@ -21,7 +21,28 @@
 //! | recovery notices damage to the log and to snapshots | – | `damage`, `snapshot_damage` |
 //! | the first release can read what it receives | – | `first_release` |
 //!
-//! A failed check panics. The message begins with the name of the property and a colon.
+//! A failed check panics. The message begins with the name of the property and a colon. "Assertion" means
+//! that one of the replica's own assertions failed.
+//!
+//! Other modules check the following, the first three during a run and the others at its end:
+//!
+//! | property | it fails when |
+//! | --- | --- |
+//! | Went Back | a server was told that its disk went back in time, and takes part as before |
+//! | Level | a leader raises the level before every member has said that it understands it |
+//! | Replay | a recording, replayed from a checkpoint, ends in another state than its process |
+//! | Linearizability | no order of operations on one register explains what clients saw of a key |
+//! | Exactly Once | a write ran twice, or its repetition got another answer |
+//! | Nothing Acknowledged Is Lost | an acknowledged write is not where it was acknowledged |
+//! | Without Effect | a write or a transaction ran although it was refused "without effect" |
+//! | Transactions | a command did not answer what the plain model answers |
+//! | Leases | a lease ended early, counted from the request; or a second late under a steady leader |
+//! | Listing | a listing shows other keys than there were at its revision |
+//! | Watch | a change arrives late, twice, in part or never; or the changes do not lead to the state |
+//! | A Value From Nowhere | a client read a value that no client wrote |
+//! | Quiet | once all is well, a removed server causes an election within ten timeouts |
+//! | Removed | by then a removed server that reaches the leader does not know it, or stands for election |
+//! | Liveness | a healed cluster does not agree and serve within 20 s and 20 election timeouts |
 
 mod commit_grows;
 mod commit_rule;

@@ -1,8 +1,11 @@
 //! Checks a history that real clients recorded, with one JSON object in each line.
 //!
-//! `docs/simulation.md` describes the format. Each key must behave like a separate register
-//! (`linearizable`). Recorded revisions allow further checks: they are indexes of one log, so each write has
-//! exactly one, and later writes have higher ones.
+//! Each key must behave like a separate register (`linearizable`). Recorded revisions allow further checks:
+//! they are indexes of one log, so each write has exactly one, and later writes have higher ones.
+//!
+//! ```text
+#![doc = include_str!("form.txt")]
+//! ```
 
 mod register;
 
@@ -27,7 +30,7 @@ pub enum RecordedError {
         source: std::io::Error,
     },
     /// A line is not an operation.
-    #[error("line {line} is not an operation: {reason}; docs/simulation.md has the form")]
+    #[error("line {line} is not an operation: {reason}; `raft-sim --help` shows the form")]
     NotAnOperation {
         /// The number of the line, from 1.
         line: usize,
