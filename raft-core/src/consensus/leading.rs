@@ -304,8 +304,8 @@ impl Consensus {
         self.pass_disks_on(due, next);
         let RoleState::Leader(leadership) = &mut self.role else { return };
         // A member that was removed and added again ignores this leader if the member's configuration does
-        // not name the leader yet. So the leader introduces itself again. A follower that has answered in this
-        // term knows the leader, and would mistake the introduction for a new connection.
+        // not name the leader yet. So the leader introduces itself again. A follower that has answered in
+        // this term knows the leader, and would mistake the introduction for a new connection.
         let silent = leadership
             .progress
             .iter()

@@ -16,10 +16,11 @@ use raft_core::log::{NewCluster, rebuild};
 use raft_core::replica::{Event, Replica, Task};
 use raft_core::types::{ClusterId, NodeId};
 
-use super::commands::{Outcome, Scenario, Words, duration, number};
+use super::commands::{Outcome, Scenario};
 use super::disk::LOG;
 use super::invariants::Invariants;
 use super::show;
+use super::words::{Words, duration, number};
 
 impl Scenario {
     /// Runs one of these commands.

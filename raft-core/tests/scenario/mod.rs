@@ -16,3 +16,4 @@ pub(crate) mod paper;
 pub(crate) mod random;
 pub(crate) mod script;
 pub(crate) mod show;
+pub(crate) mod words;
