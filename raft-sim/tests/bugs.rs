@@ -5,8 +5,10 @@
 
 use planted::Bug;
 use raft_sim::bugs::hunt;
+use raft_sim::{Options, run};
 
-/// This test leaves out bugs that take more seeds. `raft-sim --bugs` checks all of them.
+/// Many changes of the code give a seed another run. The test then tries this many seeds, and leaves out the
+/// bugs that may take more. `raft-sim --bugs` checks all of them.
 const MOST_SEEDS: u64 = 400;
 
 fn recorded_seed(bug: Bug) -> Option<u64> {
@@ -14,12 +16,19 @@ fn recorded_seed(bug: Bug) -> Option<u64> {
     rows.find_map(|mut row| if row.next()? == bug.name() { row.next()?.parse().ok() } else { None })
 }
 
+fn is_caught_at(seed: u64, bug: Bug) -> bool {
+    planted::plant(Some(bug));
+    let failure = run(seed, &Options::default()).failure;
+    planted::plant(None);
+    failure.is_some()
+}
+
 #[test]
 fn every_bug_is_caught_about_as_soon_as_it_was() {
     let jobs = std::thread::available_parallelism().map_or(1, Into::into);
     for bug in Bug::simulated() {
         let seed = recorded_seed(bug).unwrap_or_else(|| panic!("bugs.txt has no seed for {}", bug.name()));
-        if seed * 4 < MOST_SEEDS {
+        if !is_caught_at(seed, bug) && seed * 4 < MOST_SEEDS {
             let caught = hunt(bug, MOST_SEEDS, jobs);
             assert!(caught.is_some(), "{} was caught at seed {seed}, and is not any more", bug.name());
         }
