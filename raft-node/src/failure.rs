@@ -3,8 +3,7 @@
 
 use crate::client::{ClientError, EndpointFailure};
 use crate::error::{RequestError, StartError};
-use crate::http::problem::of_refusal;
-use crate::http::rows::row_or_null;
+use crate::http::problem::Problem;
 use crate::session::NoRandomNumbers;
 use crate::value::InvalidJson;
 
@@ -22,127 +21,86 @@ pub struct Failure {
     pub current: Option<String>,
 }
 
-/// The kinds of failure. New ones may be added, but none is renamed. Those that HTTP has too use the same
-/// `code`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum FailureCode {
+/// Defines [`FailureCode`] from a list of its variants with their names.
+macro_rules! failure_codes {
+    ($($(#[$comment:meta])* $variant:ident = $name:literal,)*) => {
+        /// The kinds of failure. New ones may be added, but none is renamed. Those that HTTP has too use the
+        /// same `code`.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+        pub enum FailureCode {
+            $($(#[$comment])* $variant,)*
+        }
+
+        impl FailureCode {
+            /// All kinds.
+            pub const ALL: [FailureCode; [$($name),*].len()] = [$(FailureCode::$variant),*];
+
+            /// Returns the stable name.
+            #[must_use]
+            pub fn as_str(self) -> &'static str {
+                [$($name),*][self as usize]
+            }
+        }
+    };
+}
+
+failure_codes! {
     /// An argument is invalid. Nothing was done.
-    BadRequest,
+    BadRequest = "bad_request",
     /// The configuration of a node is invalid.
-    Config,
+    Config = "config",
     /// The node cannot listen on the address: it is in use, not permitted, or does not belong to this
     /// machine.
-    Listen,
+    Listen = "listen",
     /// The data directory cannot be used: another process uses it, or it is not writable.
-    DataDirectory,
+    DataDirectory = "data_directory",
     /// The data directory is damaged, or belongs to another node.
-    Damaged,
+    Damaged = "damaged",
     /// The operating system refused a resource.
-    System,
+    System = "system",
     /// No leader was known until the deadline. The call had no effect.
-    NoLeader,
+    NoLeader = "no_leader",
     /// No endpoint could be reached until the deadline. The call had no effect.
-    Unreachable,
+    Unreachable = "unreachable",
     /// No answer came until the deadline. The call had no effect.
-    Timeout,
+    Timeout = "timeout",
     /// The outcome of a write is unknown: it may have happened, or may still happen.
-    OutcomeUnknown,
+    OutcomeUnknown = "outcome_unknown",
     /// Too many requests are waiting. The call had no effect.
-    Overloaded,
+    Overloaded = "overloaded",
     /// A key or value is too large. The call had no effect.
-    TooLarge,
+    TooLarge = "too_large",
     /// The call contradicts an earlier one, or the cluster's state does not allow it. It had no effect.
-    Conflict,
+    Conflict = "conflict",
     /// The node requires an access token, or does not accept the one it got. The call had no effect.
-    Unauthorized,
+    Unauthorized = "unauthorized",
     /// The node does not allow the call. It had no effect.
-    Forbidden,
+    Forbidden = "forbidden",
     /// The node is stopping, has stopped, or has not started, or the client was stopped. The call had no
     /// effect.
-    ShuttingDown,
+    ShuttingDown = "shutting_down",
     /// The node has failed. Its log and status say why.
-    Failed,
+    Failed = "failed",
     /// The caller stopped waiting. A write may have happened, or may still happen.
-    Interrupted,
+    Interrupted = "interrupted",
     /// An endpoint is not a Raft node.
-    Protocol,
+    Protocol = "protocol",
     /// The node or client was created by the parent of this process. After fork(), a child must create its
     /// own.
-    Forked,
+    Forked = "forked",
     /// The leader's disk is full, and no other node can lead. The call had no effect.
-    DiskFull,
+    DiskFull = "disk_full",
     /// The cluster runs another state machine than the call is for. The call had no effect.
-    OtherStateMachine,
+    OtherStateMachine = "other_state_machine",
     /// The condition of a write does not hold. The call had no effect.
-    ConditionFailed,
+    ConditionFailed = "condition_failed",
     /// The lease has expired, was revoked, or never existed. The call had no effect.
-    LeaseNotFound,
+    LeaseNotFound = "lease_not_found",
     /// The node does not know the requested revision, or not all changes since.
-    Compacted,
+    Compacted = "compacted",
 }
 
 impl FailureCode {
-    /// All kinds.
-    pub const ALL: [FailureCode; 25] = [
-        FailureCode::BadRequest,
-        FailureCode::Config,
-        FailureCode::Listen,
-        FailureCode::DataDirectory,
-        FailureCode::Damaged,
-        FailureCode::System,
-        FailureCode::NoLeader,
-        FailureCode::Unreachable,
-        FailureCode::Timeout,
-        FailureCode::OutcomeUnknown,
-        FailureCode::Overloaded,
-        FailureCode::TooLarge,
-        FailureCode::Conflict,
-        FailureCode::Unauthorized,
-        FailureCode::Forbidden,
-        FailureCode::ShuttingDown,
-        FailureCode::Failed,
-        FailureCode::Interrupted,
-        FailureCode::Protocol,
-        FailureCode::Forked,
-        FailureCode::DiskFull,
-        FailureCode::OtherStateMachine,
-        FailureCode::ConditionFailed,
-        FailureCode::LeaseNotFound,
-        FailureCode::Compacted,
-    ];
-
-    /// Returns the stable name.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            FailureCode::BadRequest => "bad_request",
-            FailureCode::Config => "config",
-            FailureCode::Listen => "listen",
-            FailureCode::DataDirectory => "data_directory",
-            FailureCode::Damaged => "damaged",
-            FailureCode::System => "system",
-            FailureCode::NoLeader => "no_leader",
-            FailureCode::Unreachable => "unreachable",
-            FailureCode::Timeout => "timeout",
-            FailureCode::OutcomeUnknown => "outcome_unknown",
-            FailureCode::Overloaded => "overloaded",
-            FailureCode::TooLarge => "too_large",
-            FailureCode::Conflict => "conflict",
-            FailureCode::Unauthorized => "unauthorized",
-            FailureCode::Forbidden => "forbidden",
-            FailureCode::ShuttingDown => "shutting_down",
-            FailureCode::Failed => "failed",
-            FailureCode::Interrupted => "interrupted",
-            FailureCode::Protocol => "protocol",
-            FailureCode::Forked => "forked",
-            FailureCode::DiskFull => "disk_full",
-            FailureCode::OtherStateMachine => "other_state_machine",
-            FailureCode::ConditionFailed => "condition_failed",
-            FailureCode::LeaseNotFound => "lease_not_found",
-            FailureCode::Compacted => "compacted",
-        }
-    }
-
     /// Whether a write with this failure may have happened, or may still happen.
     #[must_use]
     pub fn maybe_happened(self) -> bool {
@@ -156,7 +114,9 @@ impl FailureCode {
 }
 
 impl Failure {
-    pub(crate) fn new(code: FailureCode, message: impl Into<String>) -> Failure {
+    /// Creates a failure without further details.
+    #[must_use]
+    pub fn new(code: FailureCode, message: impl Into<String>) -> Failure {
         Failure { code, message: message.into(), endpoints: Vec::new(), current: None }
     }
 
@@ -184,37 +144,18 @@ impl Failure {
 
 impl From<RequestError> for Failure {
     fn from(error: RequestError) -> Failure {
-        let code = match &error {
-            RequestError::NoLeader { .. } => FailureCode::NoLeader,
+        let message = error.to_string();
+        // Only these differ from the code that HTTP has for the error.
+        let own = match error {
             RequestError::Unknown | RequestError::FailedMeanwhile { .. } | RequestError::TaskUnknown => {
-                FailureCode::OutcomeUnknown
+                Some(FailureCode::OutcomeUnknown)
             }
-            RequestError::ReadTimeout => FailureCode::Timeout,
-            RequestError::Overloaded | RequestError::TooManyWatchers { .. } => FailureCode::Overloaded,
-            RequestError::SessionExpired
-            | RequestError::SequenceReused
-            | RequestError::CommandDiffers
-            | RequestError::LevelTooLow(_)
-            | RequestError::NoSnapshot
-            | RequestError::TokenExists { .. }
-            | RequestError::Declined(_) => FailureCode::Conflict,
-            RequestError::DiskFull { .. } => FailureCode::DiskFull,
-            RequestError::OtherStateMachine { .. } => FailureCode::OtherStateMachine,
-            RequestError::ShuttingDown => FailureCode::ShuttingDown,
-            RequestError::Failed { .. } => FailureCode::Failed,
-            RequestError::Invalid(_) => FailureCode::BadRequest,
-            RequestError::TooLarge { .. } | RequestError::StoreFull { .. } => FailureCode::TooLarge,
-            RequestError::Refused(refusal) => FailureCode::of_problem(of_refusal(refusal).as_str()),
-            RequestError::ConditionFailed { .. } => FailureCode::ConditionFailed,
-            RequestError::Compacted { .. } => FailureCode::Compacted,
-            RequestError::Unauthorized { .. } => FailureCode::Unauthorized,
-            RequestError::NotAMember { .. } | RequestError::Forbidden { .. } => FailureCode::Forbidden,
-        };
-        let current = match &error {
-            RequestError::ConditionFailed { current } => Some(row_or_null(current.as_deref())),
+            RequestError::NoSnapshot => Some(FailureCode::Conflict),
             _ => None,
         };
-        Failure { current, ..Failure::new(code, error.to_string()) }
+        let Problem { code, current, .. } = Problem::from(error);
+        let code = own.unwrap_or_else(|| FailureCode::of_problem(code.as_str()));
+        Failure { current, ..Failure::new(code, message) }
     }
 }
 

@@ -55,8 +55,13 @@ struct Crowd {
 
 impl Crowd {
     fn new() -> Crowd {
-        let (calls, overlapped, helper) = (AtomicUsize::new(0), AtomicBool::new(false), Mutex::default());
-        Crowd { calls, overlapped, helper, over: Notify::new(), stopped: Semaphore::new(0) }
+        Crowd {
+            calls: AtomicUsize::new(0),
+            overlapped: AtomicBool::new(false),
+            helper: Mutex::default(),
+            over: Notify::new(),
+            stopped: Semaphore::new(0),
+        }
     }
 
     /// Adds a call. Starts a helper if there are others.
@@ -67,7 +72,8 @@ impl Crowd {
             let mut helper = self.helper.lock();
             if helper.as_ref().is_none_or(JoinHandle::is_finished) {
                 join(helper.take());
-                let (crowd, runtime) = (Arc::clone(self), Arc::clone(runtime));
+                let crowd = Arc::clone(self);
+                let runtime = Arc::clone(runtime);
                 // Without a thread, the calls do the work themselves.
                 *helper = threads::spawn("raft-client", move || crowd.help(runtime)).ok();
             }
