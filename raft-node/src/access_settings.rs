@@ -94,8 +94,10 @@ fn as_browsers_write(text: &str) -> Option<String> {
         return Some(ALL.to_owned());
     }
     let uri: Uri = text.parse().ok()?;
-    let (scheme, authority) = (uri.scheme_str()?, uri.authority()?);
-    let (host, is_whole) = (authority.host(), uri.path_and_query().is_none_or(|rest| rest == "/"));
+    let scheme = uri.scheme_str()?;
+    let authority = uri.authority()?;
+    let host = authority.host();
+    let is_whole = uri.path_and_query().is_none_or(|rest| rest == "/");
     let port = match (scheme, authority.as_str().strip_prefix(host)?.strip_prefix(':')) {
         (_, None) if authority.as_str() == host => String::new(),
         ("http", Some("80")) | ("https", Some("443")) => String::new(),

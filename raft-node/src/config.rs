@@ -290,7 +290,8 @@ pub fn check_peers<'a>(
 ) -> Result<BTreeMap<NodeId, String>, ConfigError> {
     let mut peers: BTreeMap<NodeId, String> = BTreeMap::new();
     for (id, address) in pairs {
-        let (node_id, address) = (NodeId::new(id.trim())?, address.trim().to_owned());
+        let node_id = NodeId::new(id.trim())?;
+        let address = address.trim().to_owned();
         split_address(&address)?;
         if let Some((first, _)) = peers.iter().find(|(_, known)| **known == address) {
             return Err(ConfigError::DuplicateAddress { first: first.clone(), second: node_id, address });

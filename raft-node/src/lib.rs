@@ -43,6 +43,7 @@ pub mod offline;
 pub mod record;
 mod recorder;
 mod session;
+pub mod settings;
 mod sockets;
 mod start;
 mod store_json;

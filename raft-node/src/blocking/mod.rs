@@ -1,9 +1,11 @@
 //! A blocking node and a blocking client, for programs without an async runtime and for other languages. Any
 //! number of threads can use them at the same time.
 //!
-//! [`Node`] runs in this process. [`Client`] connects to other nodes. Both implement [`Store`].
+//! [`Node`] runs in this process. [`Client`] connects to other nodes. Both implement [`Store`] and
+//! [`Cluster`].
 
 mod client;
+mod cluster;
 mod node;
 mod replicated;
 mod requests;
@@ -19,6 +21,7 @@ pub use crate::node::{
     Changed, Changes, Consistency, Deleted, Item, KeyValue, Keys, Leadership, Value, WatchRequest, Written,
 };
 pub use client::Client;
+pub use cluster::Cluster;
 pub use node::{Node, STOP};
 pub use replicated::{AppClient, Replicated};
 pub use requests::{Requests, watch_request};

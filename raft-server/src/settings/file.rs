@@ -44,7 +44,8 @@ fn twice(line: &str, error: &toml::de::Error) -> Option<String> {
 /// Explains a line whose value is none in TOML. Most other formats do not need quotes around text.
 fn unquoted(line: &str) -> Option<String> {
     let (key, value) = line.split_once('=')?;
-    let (key, value) = (key.trim(), value.split(" #").next()?.trim());
+    let key = key.trim();
+    let value = value.split(" #").next()?.trim();
     let is_address = value.starts_with("[:") || value.contains("]:");
     let is_text = is_address || !value.starts_with(['"', '\'', '[', '{']);
     let is_key = find(key).is_some() || NodeId::new(key).is_ok();

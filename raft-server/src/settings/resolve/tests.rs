@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use raft_node::config::Storage;
 
@@ -318,7 +319,8 @@ fn flag_then_environment_then_file_then_default() {
         let (variable, key) = names(row);
         let [in_file, in_environment, in_flag] = row.given;
         let file = format!("{key} = {in_file:?}");
-        let (flags, variables) = ([(row.name, in_flag)], [(variable.as_str(), in_environment)]);
+        let flags = [(row.name, in_flag)];
+        let variables = [(variable.as_str(), in_environment)];
         // Without a certificate, these need to be told that TLS is off.
         let needs_mode = ["tls-key", "tls-client-auth"].contains(&row.name);
         let mode = if needs_mode { &[("RAFT_TLS_MODE", "off")][..] } else { &[] };

@@ -1,0 +1,54 @@
+//! Everything that both a node and a client can do, as one trait.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{Administration, Call, Client, Failure, Node, Requests, Store};
+
+/// A cluster, reached through a node in this process or through a client. Code that takes a `dyn Cluster`
+/// works with both.
+pub trait Cluster: Store + Administration + Requests + Send + Sync {
+    /// As [`Node::propose`].
+    ///
+    /// # Errors
+    /// As [`Node::propose`].
+    fn propose(&self, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure>;
+
+    /// As [`Node::query`].
+    ///
+    /// # Errors
+    /// As [`Node::query`].
+    fn query(&self, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure>;
+
+    /// Returns the time limit of calls that have none.
+    fn time_limit(&self) -> Duration;
+}
+
+impl Cluster for Node {
+    fn propose(&self, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.propose(command, call)
+    }
+
+    fn query(&self, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.query(question, call)
+    }
+
+    fn time_limit(&self) -> Duration {
+        self.inner().config().request_timeout
+    }
+}
+
+impl Cluster for Client {
+    fn propose(&self, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.propose(command, call)
+    }
+
+    fn query(&self, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.query(question, call)
+    }
+
+    fn time_limit(&self) -> Duration {
+        self.inner().timeout()
+    }
+}
