@@ -32,6 +32,8 @@ static raft_node *make_node(unsigned short port)
     CHECK(raft_node_config_set_request_timeout_ms(config, 30000) == RAFT_OK);
     CHECK(raft_node_config_set_record_mib(config, 1) == RAFT_OK);
     CHECK(raft_node_config_set_snapshot_mib(config, 1) == RAFT_OK);
+    CHECK(raft_node_config_set(config, "max_keys", "100000") == RAFT_OK);
+    CHECK(raft_node_config_set(config, "max_keys", "many") == RAFT_CONFIG);
     CHECK(raft_node_open(config, &node) == RAFT_OK);
     raft_node_config_free(config);
     return node;

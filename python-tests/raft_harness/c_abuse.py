@@ -131,6 +131,11 @@ ROWS: dict[str, Row] = {
     "raft_last_error_message": Row(),
     "raft_last_error_current": Row(),
     "raft_node_config_new": _setter("node_id", CONFIG),
+    "raft_node_config_set": Row(
+        empty={"name": CONFIG, "value": CONFIG},
+        too_long={"name": BAD, "value": BAD},
+        not_utf8={"name": UTF8, "value": UTF8},
+    ),
     "raft_node_config_set_peers": _setter("peers", CONFIG),
     "raft_node_config_set_join": _setter("endpoints", CONFIG),
     "raft_node_config_set_host": _setter("host"),
@@ -198,6 +203,8 @@ ROWS: dict[str, Row] = {
 GOOD_TEXTS = {
     "node_id": b"n",
     "old_id": b"n",
+    "name": b"max_keys",
+    "value": b"1000",
     "peers": b"n=127.0.0.1:1",
     "host": b"127.0.0.1",
     "address": b"127.0.0.1:1",

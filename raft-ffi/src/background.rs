@@ -136,7 +136,8 @@ mod tests {
 
     #[test]
     fn all_work_is_done_before_the_end() {
-        let (background, done) = (Background::default(), Arc::new(AtomicUsize::new(0)));
+        let background = Background::default();
+        let done = Arc::new(AtomicUsize::new(0));
         for n in 0..500 {
             let done = Arc::clone(&done);
             let work = move || {

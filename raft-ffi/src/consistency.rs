@@ -1,7 +1,9 @@
 //! How fresh a read has to be.
 
+use raft_node::blocking::Call;
 use raft_node::client::Consistency;
 
+use crate::input;
 use crate::problem::Problem;
 use crate::status::raft_status::RAFT_BAD_REQUEST;
 
@@ -31,4 +33,9 @@ pub(crate) fn read(given: u32) -> Result<Option<Consistency>, Problem> {
             Err(Problem::new(RAFT_BAD_REQUEST, message))
         }
     }
+}
+
+/// Returns the options of a read.
+pub(crate) fn call(consistency: u32, timeout_ms: u32) -> Result<Call<'static>, Problem> {
+    Ok(Call { consistency: read(consistency)?, ..input::call(timeout_ms) })
 }

@@ -12,10 +12,10 @@ use raft_node::machine::Hosted;
 
 use crate::caller;
 use crate::handle::Home;
-use crate::input::{self, setting};
+use crate::input::{self, Text};
 use crate::machine::{raft_command, raft_reply, raft_state_machine};
 use crate::problem::Problem;
-use crate::status::raft_status::{RAFT_CONFLICT, RAFT_NULL_ARGUMENT};
+use crate::status::raft_status::RAFT_CONFLICT;
 
 /// The size of the struct in the first version that had it, up to the callbacks that may be missing.
 const LEAST: usize = offset_of!(raft_state_machine, run_version);
@@ -71,9 +71,9 @@ impl Host {
         // SAFETY: guaranteed by the caller. Every field may be zero.
         let machine = unsafe { input::versioned(machine, LEAST, "the state machine")? };
         // SAFETY: guaranteed by the caller.
-        let name = unsafe { input::text(machine.name, setting("the state machine's name"))? };
+        let name = unsafe { Text::new(machine.name) }.parse("the state machine's name")?;
         Ok(Host {
-            name: name.to_owned(),
+            name,
             version: machine.version,
             user_data: machine.user_data,
             apply: machine.apply.ok_or_else(|| missing("apply"))?,
@@ -186,7 +186,7 @@ impl Drop for Host {
 }
 
 fn missing(callback: &str) -> Problem {
-    Problem::new(RAFT_NULL_ARGUMENT, format!("the state machine's callback `{callback}` is NULL"))
+    input::null(&format!("the state machine's callback `{callback}`"))
 }
 
 /// Bytes for C: aligned as by `malloc`, and followed by a NUL.
@@ -219,7 +219,8 @@ struct Run {
 impl Run {
     /// Runs a callback on the state of this run.
     fn with<T>(&self, work: impl FnOnce(&Host, &mut State) -> Result<T, String>) -> Result<T, String> {
-        let (host, mut state) = (&*self.host, self.host.state.lock());
+        let host = &*self.host;
+        let mut state = host.state.lock();
         if host.runs.load(Ordering::SeqCst) != self.number {
             return Err("the node was stopped".to_owned());
         }

@@ -4,9 +4,11 @@ use std::ffi::{OsStr, c_char, c_void};
 use std::mem::MaybeUninit;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
+use std::str::FromStr;
 use std::time::Duration;
 
-use raft_node::blocking::{Call, Failure};
+use bytes::Bytes;
+use raft_node::blocking::Call;
 use raft_node::config::MAX_VALUE_BYTES;
 use raft_node::core::kv::Key;
 
@@ -16,30 +18,30 @@ use crate::status::raft_status::{RAFT_BAD_REQUEST, RAFT_INVALID_UTF8, RAFT_NULL_
 
 /// The name of a text argument for error messages, and the most bytes that it may have.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Text {
+pub(crate) struct Limit {
     what: &'static str,
-    limit: usize,
+    bytes: usize,
     too_long: raft_status,
 }
 
-pub(crate) const KEY: Text = Text { what: "the key", limit: Key::MAX_LEN, too_long: RAFT_BAD_REQUEST };
-pub(crate) const NODE_ID: Text = Text { what: "the node's id", ..KEY };
-pub(crate) const OLD_ID: Text = Text { what: "the old node's id", ..KEY };
-pub(crate) const PREFIX: Text = Text { what: "the prefix", ..KEY };
-pub(crate) const TEXT: Text = Text { what: "the text", limit: MAX_VALUE_BYTES, too_long: RAFT_TOO_LARGE };
+pub(crate) const KEY: Limit = Limit { what: "the key", bytes: Key::MAX_LEN, too_long: RAFT_BAD_REQUEST };
+pub(crate) const NODE_ID: Limit = Limit { what: "the node's id", ..KEY };
+pub(crate) const OLD_ID: Limit = Limit { what: "the old node's id", ..KEY };
+pub(crate) const PREFIX: Limit = Limit { what: "the prefix", ..KEY };
+pub(crate) const TEXT: Limit = Limit { what: "the text", bytes: MAX_VALUE_BYTES, too_long: RAFT_TOO_LARGE };
 /// The limit is higher than for other values, because base64 makes bytes a third longer and JSON may have
 /// blanks.
-pub(crate) const JSON: Text = Text { what: "the JSON text", limit: 2 * MAX_VALUE_BYTES, ..TEXT };
-pub(crate) const CONDITION: Text = Text { what: "the value of the condition", ..JSON };
-pub(crate) const TRANSACTION: Text = Text { what: "the transaction", ..JSON };
-pub(crate) const QUERY: Text = Text { what: "the query", limit: 32_768, too_long: RAFT_BAD_REQUEST };
+pub(crate) const JSON: Limit = Limit { what: "the JSON text", bytes: 2 * MAX_VALUE_BYTES, ..TEXT };
+pub(crate) const CONDITION: Limit = Limit { what: "the value of the condition", ..JSON };
+pub(crate) const TRANSACTION: Limit = Limit { what: "the transaction", ..JSON };
+pub(crate) const QUERY: Limit = Limit { what: "the query", bytes: 32_768, too_long: RAFT_BAD_REQUEST };
 
 /// A text argument of a configuration.
-pub(crate) const fn setting(what: &'static str) -> Text {
-    Text { what, limit: 1 << 20, too_long: RAFT_BAD_REQUEST }
+pub(crate) const fn setting(what: &'static str) -> Limit {
+    Limit { what, bytes: 1 << 20, too_long: RAFT_BAD_REQUEST }
 }
 
-fn null(what: &str) -> Problem {
+pub(crate) fn null(what: &str) -> Problem {
     Problem::new(RAFT_NULL_ARGUMENT, format!("{what} is NULL"))
 }
 
@@ -52,88 +54,93 @@ pub(crate) unsafe fn borrow<'a, T>(pointer: *const T, what: &str) -> Result<&'a 
     unsafe { pointer.as_ref() }.ok_or_else(|| null(what))
 }
 
-/// Writes the safe value to an out-parameter, then borrows it.
-///
-/// # Safety
-/// If it is not NULL, it may be written to for as long as the borrow is used.
-pub(crate) unsafe fn out<'a, T>(pointer: *mut T, safe: T, what: &str) -> Result<&'a mut T, Problem> {
-    // SAFETY: guaranteed by the caller.
-    unsafe { maybe_out(pointer, safe) }.ok_or_else(|| null(what))
+/// A type of which C holds objects.
+pub(crate) trait Named {
+    /// The name of such an object in error messages.
+    const NAME: &'static str;
 }
 
-/// Like [`out`], for an out-parameter that may be NULL.
-///
-/// # Safety
-/// Like [`out`].
-pub(crate) unsafe fn maybe_out<'a, T>(pointer: *mut T, safe: T) -> Option<&'a mut T> {
-    if pointer.is_null() {
-        return None;
-    }
-    // SAFETY: it may be written to. Its old content may be uninitialised, so it is not dropped.
-    unsafe {
-        pointer.write(safe);
-        Some(&mut *pointer)
+/// A `T *` that is NULL, or came from this library and was not freed. Only C creates one, as an argument.
+#[repr(transparent)]
+#[derive(Debug)]
+pub(crate) struct Object<T>(*mut T);
+
+impl<T: Named> Object<T> {
+    /// Borrows the object.
+    pub(crate) fn get(&self) -> Result<&T, Problem> {
+        // SAFETY: the caller of the exported function guarantees that it stays valid during the call.
+        unsafe { borrow(self.0, T::NAME) }
     }
 }
 
-/// The bytes of a NUL-terminated text, without the NUL. Never reads beyond the text's limit.
-///
-/// # Safety
-/// If it is not NULL, it points at a NUL-terminated text, or at `limit` + 1 readable bytes, which do not
-/// change while the borrow is used.
-pub(crate) unsafe fn raw_text<'a>(pointer: *const c_char, text: Text) -> Result<&'a [u8], Problem> {
-    let Text { what, limit, too_long } = text;
-    if pointer.is_null() {
-        return Err(null(what));
+/// A `const char *` that is NULL, or points at a NUL-terminated text which does not change during the call.
+#[repr(transparent)]
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Text(*const c_char);
+
+impl Text {
+    /// Wraps a field of a struct that C has passed.
+    ///
+    /// # Safety
+    /// The pointer is as [`Text`] describes it.
+    pub(crate) unsafe fn new(pointer: *const c_char) -> Text {
+        Text(pointer)
     }
-    // SAFETY: strnlen reads up to the NUL or `limit` + 1 bytes, whichever comes first.
-    let length = unsafe { libc::strnlen(pointer, limit + 1) };
-    if length > limit {
-        return Err(Problem::new(too_long, format!("{what} is longer than {limit} bytes")));
+
+    pub(crate) fn is_null(self) -> bool {
+        self.0.is_null()
     }
-    // SAFETY: strnlen has just read these bytes.
-    Ok(unsafe { std::slice::from_raw_parts(pointer.cast(), length) })
+
+    /// Returns the bytes, without the NUL. Never reads beyond the limit.
+    pub(crate) fn bytes(&self, limit: Limit) -> Result<&[u8], Problem> {
+        let Limit { what, bytes, too_long } = limit;
+        if self.is_null() {
+            return Err(null(what));
+        }
+        // SAFETY: strnlen reads up to the NUL or `bytes` + 1 bytes, whichever comes first.
+        let length = unsafe { libc::strnlen(self.0, bytes + 1) };
+        if length > bytes {
+            return Err(Problem::new(too_long, format!("{what} is longer than {bytes} bytes")));
+        }
+        // SAFETY: strnlen has just read these bytes.
+        Ok(unsafe { std::slice::from_raw_parts(self.0.cast(), length) })
+    }
+
+    /// Returns the text, which has to be UTF-8.
+    pub(crate) fn read(&self, limit: Limit) -> Result<&str, Problem> {
+        std::str::from_utf8(self.bytes(limit)?)
+            .map_err(|error| Problem::new(RAFT_INVALID_UTF8, format!("{} is not UTF-8: {error}", limit.what)))
+    }
+
+    /// Parses the value of a setting.
+    pub(crate) fn parse<T: FromStr<Err: ToString>>(self, what: &'static str) -> Result<T, Problem> {
+        let parsed = self.read(setting(what))?.parse::<T>();
+        parsed.map_err(|error| Problem::new(RAFT_BAD_REQUEST, error.to_string()))
+    }
+
+    /// Returns a path, which need not be UTF-8.
+    pub(crate) fn path(self, what: &'static str) -> Result<PathBuf, Problem> {
+        match self.bytes(setting(what))? {
+            [] => Err(Problem::new(RAFT_BAD_REQUEST, format!("{what} is an empty text"))),
+            path => Ok(PathBuf::from(OsStr::from_bytes(path))),
+        }
+    }
 }
 
-/// A NUL-terminated text in UTF-8.
+/// Copies a value, a command or a question. `what` names it in error messages.
 ///
 /// # Safety
-/// Like [`raw_text`].
-pub(crate) unsafe fn text<'a>(pointer: *const c_char, text: Text) -> Result<&'a str, Problem> {
-    // SAFETY: guaranteed by the caller.
-    let bytes = unsafe { raw_text(pointer, text)? };
-    std::str::from_utf8(bytes)
-        .map_err(|error| Problem::new(RAFT_INVALID_UTF8, format!("{} is not UTF-8: {error}", text.what)))
-}
-
-/// A path, which need not be UTF-8.
-///
-/// # Safety
-/// Like [`raw_text`].
-pub(crate) unsafe fn path(pointer: *const c_char, what: &'static str) -> Result<PathBuf, Problem> {
-    // SAFETY: guaranteed by the caller.
-    let path = unsafe { raw_text(pointer, setting(what))? };
-    if path.is_empty() {
-        return Err(Problem::from(Failure::bad_request(format!("{what} is an empty text"))));
-    }
-    Ok(PathBuf::from(OsStr::from_bytes(path)))
-}
-
-/// The bytes of a value, a command or a question. `what` names them in error messages.
-///
-/// # Safety
-/// If `data` is not NULL and `size` is within the limit of any value, it points at `size` readable bytes,
-/// which do not change while the borrow is used.
-pub(crate) unsafe fn bytes<'a>(data: *const c_void, size: usize, what: &str) -> Result<&'a [u8], Problem> {
+/// If `data` is not NULL and `size` is within the limit of any value, it points at `size` readable bytes.
+pub(crate) unsafe fn bytes(data: *const c_void, size: usize, what: &str) -> Result<Bytes, Problem> {
     if size > MAX_VALUE_BYTES {
         let message = format!("{what} has {size} bytes: at most {MAX_VALUE_BYTES} can be allowed");
         return Err(Problem::new(RAFT_TOO_LARGE, message));
     }
     match (data.is_null(), size) {
-        (_, 0) => Ok(&[]),
+        (_, 0) => Ok(Bytes::new()),
         (true, _) => Err(null(&format!("{what}'s data"))),
         // SAFETY: not NULL, and within the limit.
-        (false, _) => Ok(unsafe { std::slice::from_raw_parts(data.cast(), size) }),
+        (false, _) => Ok(Bytes::copy_from_slice(unsafe { std::slice::from_raw_parts(data.cast(), size) })),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::ffi::{CString, c_char};
 
-use crate::objects::free;
+use crate::output::free;
 use crate::problem::guard;
 
 /// A list of keys. It is a copy and never changes. Free it with raft_keys_free().

@@ -1,15 +1,15 @@
 //! The C library. It only translates between C and `raft_node::blocking`; all decisions are made there.
 //!
-//! cbindgen writes `include/raft.h` from these files and copies the comments, so the comment on a function
-//! here is also its documentation for C. All exported functions follow these rules:
+//! `tests/header.rs` writes `include/raft.h` from these files and copies the comments, so the comment on a
+//! function here is also its documentation for C. All exported functions follow these rules:
 //!
-//! - They run inside [`problem::guard`] or [`problem::status_of`], so that no panic crosses into C.
+//! - They run inside `problem::guard` or `problem::status_of`, so that no panic crosses into C.
 //! - They write a safe value to every out-parameter before anything can fail.
 //! - They check every length against its limit before they read the memory.
 //! - They borrow a handle only during the call. Each type of handle has one function that frees it.
 //!
-//! Nodes and clients have mostly the same functions. Each is declared for both, because cbindgen finds no
-//! functions that a macro generates. Their code is shared.
+//! The macro `exported!` applies the first two rules. `both!` does the same, and exports a function twice:
+//! `fn get` becomes `raft_node_get` and `raft_client_get`.
 //!
 //! `python-tests/test_c_abuse.py` checks every function of the header for these rules.
 
@@ -33,13 +33,17 @@ pub mod client_config;
 
 pub mod client;
 
+mod store;
+
+mod administration;
+
 pub mod write_options;
 
-pub mod writes;
+mod writes;
 
-pub mod leases;
+mod leases;
 
-pub mod transactions;
+mod transactions;
 
 pub mod watch;
 
@@ -53,13 +57,12 @@ pub mod keys;
 
 pub mod log;
 
-mod administration;
 mod background;
+mod both;
 mod caller;
-mod configuration;
+mod exported;
 mod handle;
 mod host;
 mod input;
-mod objects;
+mod output;
 mod requests;
-mod store;

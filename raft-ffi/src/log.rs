@@ -101,8 +101,8 @@ impl Lines {
             if let Some(lines) = unsafe { lines.as_ref() }.filter(|lines| lines.home.is_here()) {
                 return lines;
             }
-            let (home, queue, changed) = (Process::here(), Mutex::default(), Condvar::new());
-            let new = Box::into_raw(Box::new(Lines { home, queue, changed }));
+            let new = Lines { home: Process::here(), queue: Mutex::default(), changed: Condvar::new() };
+            let new = Box::into_raw(Box::new(new));
             if LINES.compare_exchange(lines, new, Ordering::SeqCst, Ordering::SeqCst).is_err() {
                 // SAFETY: another thread was quicker, and nobody has seen this one.
                 drop(unsafe { Box::from_raw(new) });
@@ -127,7 +127,8 @@ impl Lines {
     fn pass_on(&self) {
         let mut queue = self.queue.lock();
         loop {
-            let (callback, user_data) = (CALLBACK.load(Ordering::SeqCst), USER_DATA.load(Ordering::SeqCst));
+            let callback = CALLBACK.load(Ordering::SeqCst);
+            let user_data = USER_DATA.load(Ordering::SeqCst);
             if callback.is_null() {
                 *queue = Queue::default();
                 return;
@@ -299,7 +300,8 @@ fn hand_over(event: &Event<'_>) {
         // Writing into a String cannot fail.
         let _ = write!(line.fields, " node={node}");
     }
-    let (target, message) = (text(event.metadata().target()), text(&(line.message + &line.fields)));
+    let target = text(event.metadata().target());
+    let message = text(&(line.message + &line.fields));
     Lines::here().add((level(*event.metadata().level()), target, message));
 }
 

@@ -4,9 +4,9 @@ use std::ffi::{c_char, c_void};
 
 use raft_fork::sync::Mutex;
 
-use crate::input::{self, setting};
-use crate::problem::{Problem, status_of};
-use crate::status::raft_status;
+use crate::exported::exported;
+use crate::input::{self, Named, Object, Text, setting};
+use crate::problem::{Outcome, Problem};
 use crate::status::raft_status::RAFT_TOO_LARGE;
 
 /// A state machine of your own, which the cluster replicates in place of the key-value store. Pass it to
@@ -117,6 +117,10 @@ impl Default for raft_reply {
     }
 }
 
+impl Named for raft_reply {
+    const NAME: &'static str = "the reply";
+}
+
 impl raft_reply {
     /// Returns what was written, or why the callback failed.
     pub(crate) fn into_written(self) -> Result<Vec<u8>, String> {
@@ -138,25 +142,19 @@ impl raft_reply {
     }
 }
 
-/// Adds `size` bytes to an answer or a snapshot. The library copies them. A callback may write any number of
-/// times; the parts follow each other without a gap.
-///
-/// `data` may be NULL if `size` is 0. An invalid argument also fails the callback, as raft_reply_fail() does,
-/// so you need not check the status.
-///
-/// Threads: any, during the callback that received `reply`.
-///
-/// # Safety
-/// `reply` is NULL, or came with the callback that is running; `data` is NULL or points at `size` bytes.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_reply_write(
-    reply: *mut raft_reply,
-    data: *const c_void,
-    size: usize,
-) -> raft_status {
-    status_of(|| {
-        // SAFETY: guaranteed by the caller.
-        let reply = unsafe { input::borrow(reply, "the reply")? };
+exported!(
+    /// Adds `size` bytes to an answer or a snapshot. The library copies them. A callback may write any number
+    /// of times; the parts follow each other without a gap.
+    ///
+    /// `data` may be NULL if `size` is 0. An invalid argument also fails the callback, as raft_reply_fail()
+    /// does, so you need not check the status.
+    ///
+    /// Threads: any, during the callback that received `reply`.
+    ///
+    /// # Safety
+    /// `reply` is NULL, or came with the callback that is running; `data` is NULL or points at `size` bytes.
+    fn raft_reply_write(reply: Object<raft_reply>, data: *const c_void, size: usize) -> Outcome {
+        let reply = reply.get()?;
         if size > isize::MAX.unsigned_abs() {
             let message = format!("a part of an answer has {size} bytes, which no memory can hold");
             reply.fail(&message);
@@ -171,28 +169,23 @@ pub unsafe extern "C" fn raft_reply_write(
         // SAFETY: the caller guarantees `size` bytes from the first one on, and the length is valid.
         reply.write(unsafe { std::slice::from_raw_parts(first, size) });
         Ok(())
-    })
-}
+    }
 
-/// Fails the callback that received `reply`. What that means depends on the callback: see raft_state_machine.
-/// The library copies the text. The callback still has to return. If it fails several times, the first reason
-/// counts.
-///
-/// Threads: any, during the callback that received `reply`.
-///
-/// # Safety
-/// `reply` is NULL, or came with the callback that is running; `reason` is NULL or a NUL-terminated text.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_reply_fail(reply: *mut raft_reply, reason: *const c_char) -> raft_status {
-    status_of(|| {
-        // SAFETY: guaranteed by the caller.
-        let reply = unsafe { input::borrow(reply, "the reply")? };
-        // SAFETY: guaranteed by the caller.
-        let reason = unsafe { input::raw_text(reason, setting("the reason")) };
+    /// Fails the callback that received `reply`. What that means depends on the callback: see
+    /// raft_state_machine. The library copies the text. The callback still has to return. If it fails several
+    /// times, the first reason counts.
+    ///
+    /// Threads: any, during the callback that received `reply`.
+    ///
+    /// # Safety
+    /// `reply` is NULL, or came with the callback that is running; `reason` is NULL or a NUL-terminated text.
+    fn raft_reply_fail(reply: Object<raft_reply>, reason: Text) -> Outcome {
+        let reply = reply.get()?;
+        let reason = reason.bytes(setting("the reason"));
         match reason {
             Ok(reason) => reply.fail(&String::from_utf8_lossy(reason)),
             Err(_) => reply.fail("the state machine failed, and gave no reason that can be read"),
         }
         reason.map(drop)
-    })
-}
+    }
+);

@@ -1,30 +1,25 @@
 //! Nodes in this process.
 
-use std::ffi::{c_char, c_void};
-use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ::raft_node::Config;
-use ::raft_node::blocking::{Administration, Call, Failure, FailureCode, Node, Requests, STOP, Store};
+use ::raft_node::blocking::{Call, Cluster, Failure, FailureCode, Node, STOP};
 use ::raft_node::threads;
 use parking_lot::Mutex;
 use raft_fork::sync::RwLock;
 
-use crate::administration;
 use crate::background::Background;
-use crate::handle::{self, Handle, Home, Machine};
+use crate::exported::exported;
+use crate::handle::{self, Handle, Home};
 use crate::host::Host;
-use crate::input;
-use crate::keys::raft_keys;
+use crate::input::{self, Named, Object};
 use crate::log;
 use crate::node_config::raft_node_config;
-use crate::problem::{Problem, status_of};
-use crate::status::raft_status;
+use crate::output::Out;
+use crate::problem::{Outcome, Problem};
 use crate::status::raft_status::{RAFT_SHUTTING_DOWN, RAFT_TIMEOUT};
-use crate::store::{self, Content, Document};
-use crate::value::raft_value;
 
 /// A node in this process. It is a member of a cluster, with its own threads, port and data directory. Free
 /// it with raft_node_free().
@@ -49,12 +44,12 @@ impl raft_node {
     }
 
     /// Refuses a call that would wait forever: in a forked child, and in a callback of the state machine.
-    fn check(&self) -> Result<(), Problem> {
+    fn check(&self) -> Outcome {
         self.home.check()?;
         self.machine.as_ref().map_or(Ok(()), |machine| machine.check_outside())
     }
 
-    fn start(&self) -> Result<(), Problem> {
+    fn start(&self) -> Outcome {
         self.check()?;
         let _changing = self.changing.lock();
         self.is_wanted.store(true, Ordering::SeqCst);
@@ -86,10 +81,11 @@ impl raft_node {
         Ok(())
     }
 
-    fn stop(&self, timeout_ms: u32) -> Result<(), Problem> {
+    fn stop(&self, timeout_ms: u32) -> Outcome {
         self.check()?;
         self.is_wanted.store(false, Ordering::SeqCst);
-        let (began, limit) = (Instant::now(), input::call(timeout_ms).timeout.unwrap_or(STOP));
+        let began = Instant::now();
+        let limit = input::call(timeout_ms).timeout.unwrap_or(STOP);
         // Another call may be stopping the node, with more patience.
         let Some(changing) = self.changing.try_lock_for(limit) else {
             return Err(Problem::new(RAFT_TIMEOUT, "another call is still stopping the node"));
@@ -134,44 +130,42 @@ fn not_running() -> Problem {
     Problem::new(RAFT_SHUTTING_DOWN, "the node was not started, or has been stopped")
 }
 
-impl Handle for raft_node {
+impl Named for raft_node {
     const NAME: &'static str = "the node";
+}
 
-    fn home(&self) -> Home {
-        self.home
-    }
-
-    fn store(
-        &self,
-    ) -> Result<impl Deref<Target = impl Store + Administration + Requests + Machine>, Problem> {
+impl Handle for raft_node {
+    fn cluster(&self) -> Result<Arc<dyn Cluster>, Problem> {
         self.check()?;
-        self.running().ok_or_else(not_running)
+        Ok(self.running().ok_or_else(not_running)?)
     }
 
-    fn background(&self) -> Result<(Arc<impl Machine + Send + Sync + 'static>, &Background), Problem> {
+    fn background(&self) -> Result<(Arc<dyn Cluster>, &Background), Problem> {
         self.home.check()?;
         Ok((self.running().ok_or_else(not_running)?, &self.background))
     }
+
+    fn name(&self) -> &'static str {
+        Self::NAME
+    }
 }
 
-/// Creates a node from a copy of a configuration. It does nothing until raft_node_start() is called. If the
-/// configuration has a state machine of your own, the node takes it.
-///
-/// `*node` receives the node, or NULL on failure. Returns RAFT_CONFIG if the configuration cannot work, or if
-/// another node has taken its state machine.
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `config` is NULL, or came from this library and was not freed; `node` is NULL or may be written to.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_node_open(
-    config: *const raft_node_config,
-    node: *mut *mut raft_node,
-) -> raft_status {
-    let new = |config: &raft_node_config| {
-        let (config, machine) = config.checked()?;
-        Ok(raft_node {
+exported!(
+    /// Creates a node from a copy of a configuration. It does nothing until raft_node_start() is called. If
+    /// the configuration has a state machine of your own, the node takes it.
+    ///
+    /// `*node` receives the node, or NULL on failure. Returns RAFT_CONFIG if the configuration cannot work,
+    /// or if another node has taken its state machine.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `config` is NULL, or came from this library and was not freed; `node` is NULL or may be written to.
+    fn raft_node_open(config: *const raft_node_config, node: Out<*mut raft_node>) -> Outcome {
+        node.require(raft_node::NAME)?;
+        // SAFETY: guaranteed by the caller.
+        let (config, machine) = unsafe { input::borrow(config, raft_node_config::NAME) }?.checked()?;
+        node.give(raft_node {
             config,
             background: Background::default(),
             machine,
@@ -179,49 +173,44 @@ pub unsafe extern "C" fn raft_node_open(
             changing: Mutex::new(()),
             is_wanted: AtomicBool::new(false),
             running: RwLock::new(None),
-        })
-    };
-    // SAFETY: guaranteed by the caller.
-    unsafe { handle::open(config, node, new) }
-}
+        });
+        Ok(())
+    }
 
-/// Opens the data directory, listens on the port, and runs the node on its own threads. Returns as soon as
-/// the node runs. It may have no leader yet; later calls wait for one.
-///
-/// Returns RAFT_LISTEN, RAFT_DATA_DIRECTORY, RAFT_DAMAGED or RAFT_SYSTEM if the node cannot start; nothing is
-/// left running then. Returns RAFT_SHUTTING_DOWN if another thread stops it meanwhile. It may then go on
-/// reading its log for a while, and keep its port and data directory until that ends.
-///
-/// Does nothing if the node already runs. A node that was stopped or has failed may be started again. If it
-/// has not ended yet, this waits for that, and returns RAFT_TIMEOUT after 10 seconds.
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `node` is NULL, or came from this library and was not freed.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_node_start(node: *mut raft_node) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    status_of(|| log::told(unsafe { input::borrow(node, raft_node::NAME) }?.start()))
-}
+    /// Opens the data directory, listens on the port, and runs the node on its own threads. Returns as soon
+    /// as the node runs. It may have no leader yet; later calls wait for one.
+    ///
+    /// Returns RAFT_LISTEN, RAFT_DATA_DIRECTORY, RAFT_DAMAGED or RAFT_SYSTEM if the node cannot start;
+    /// nothing is left running then. Returns RAFT_SHUTTING_DOWN if another thread stops it meanwhile. It may
+    /// then go on reading its log for a while, and keep its port and data directory until that ends.
+    ///
+    /// Does nothing if the node already runs. A node that was stopped or has failed may be started again. If
+    /// it has not ended yet, this waits for that, and returns RAFT_TIMEOUT after 10 seconds.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed.
+    fn raft_node_start(node: Object<raft_node>) -> Outcome {
+        log::told(node.get()?.start())
+    }
 
-/// Stops the node, and returns once its threads have ended and its port is free. If the node leads, it
-/// transfers leadership first. Calls in progress in other threads, including raft_node_start(), return
-/// RAFT_SHUTTING_DOWN or RAFT_OUTCOME_UNKNOWN. Does nothing if the node does not run.
-///
-/// `timeout_ms`: the longest time that this may take; 0 for 10 seconds. Returns RAFT_TIMEOUT if it takes
-/// longer, for example because the disk or the state machine hangs. The node still stops, and another call
-/// can wait for it.
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `node` is NULL, or came from this library and was not freed.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_node_stop(node: *mut raft_node, timeout_ms: u32) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    status_of(|| unsafe { input::borrow(node, raft_node::NAME) }?.stop(timeout_ms))
-}
+    /// Stops the node, and returns once its threads have ended and its port is free. If the node leads, it
+    /// transfers leadership first. Calls in progress in other threads, including raft_node_start(), return
+    /// RAFT_SHUTTING_DOWN or RAFT_OUTCOME_UNKNOWN. Does nothing if the node does not run.
+    ///
+    /// `timeout_ms`: the longest time that this may take; 0 for 10 seconds. Returns RAFT_TIMEOUT if it takes
+    /// longer, for example because the disk or the state machine hangs. The node still stops, and another
+    /// call can wait for it.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed.
+    fn raft_node_stop(node: Object<raft_node>, timeout_ms: u32) -> Outcome {
+        node.get()?.stop(timeout_ms)
+    }
+);
 
 /// Stops the node if it runs, like raft_node_stop(), and frees it. Returns after the last callback of
 /// raft_node_propose_async(), raft_node_query_async() and the node's own state machine, however long that
@@ -234,343 +223,5 @@ pub unsafe extern "C" fn raft_node_stop(node: *mut raft_node, timeout_ms: u32) -
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn raft_node_free(node: *mut raft_node) {
     // SAFETY: guaranteed by the caller.
-    unsafe { handle::close(node) }
-}
-
-/// Sets a key (1 byte to 4 KiB of UTF-8) to `size` bytes. Returns once the write is on the disks of a
-/// majority and applied. The write is executed only once, even if the node has to send it several times.
-///
-/// `data` may be NULL if `size` is 0. `timeout_ms`: the longest time that the call may take; 0 for the node's
-/// default. `revision` receives the key's new revision, or 0 on failure; may be NULL.
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `node` is NULL, or came from this library and was not freed; `key` is NULL or a NUL-terminated text;
-/// `data` is NULL or points at `size` bytes; `revision` is NULL or may be written to.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_node_set(
-    node: *mut raft_node,
-    key: *const c_char,
-    data: *const c_void,
-    size: usize,
-    timeout_ms: u32,
-    revision: *mut u64,
-) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    unsafe { store::set(node, key, Content::Bytes(data, size), timeout_ms, revision) }
-}
-
-/// Sets a key to a text in UTF-8. JSON, Python and the shell show it as a string. Otherwise like
-/// raft_node_set().
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `node` is NULL, or came from this library and was not freed; `key` and `text` are NULL or NUL-terminated
-/// texts; `revision` is NULL or may be written to.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_node_set_text(
-    node: *mut raft_node,
-    key: *const c_char,
-    text: *const c_char,
-    timeout_ms: u32,
-    revision: *mut u64,
-) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    unsafe { store::set(node, key, Content::Text(text), timeout_ms, revision) }
-}
-
-/// Sets a key to the JSON value in the text `json`, where {"$base64":"..."} stands for bytes. Returns
-/// RAFT_BAD_REQUEST if the text is not valid JSON. Otherwise like raft_node_set().
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `node` is NULL, or came from this library and was not freed; `key` and `json` are NULL or NUL-terminated
-/// texts; `revision` is NULL or may be written to.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_node_set_json(
-    node: *mut raft_node,
-    key: *const c_char,
-    json: *const c_char,
-    timeout_ms: u32,
-    revision: *mut u64,
-) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    unsafe { store::set(node, key, Content::Json(json), timeout_ms, revision) }
-}
-
-/// Reads a key. Returns RAFT_NOT_FOUND if it is not set.
-///
-/// `consistency`: a raft_consistency. `timeout_ms`: the longest time that the call may take; 0 for the node's
-/// default. `*value` receives the value, to be freed with raft_value_free(), or NULL if there is none.
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `node` is NULL, or came from this library and was not freed; `key` is NULL or a NUL-terminated text;
-/// `value` is NULL or may be written to.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_node_get(
-    node: *mut raft_node,
-    key: *const c_char,
-    consistency: u32,
-    timeout_ms: u32,
-    value: *mut *mut raft_value,
-) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    unsafe { store::get(node, key, consistency, timeout_ms, value) }
-}
-
-/// Deletes a key. Returns once the deletion is on the disks of a majority and applied. It is executed only
-/// once, even if it has to be sent several times. Returns RAFT_OK also if the key was not set.
-///
-/// `timeout_ms`: the longest time that the call may take; 0 for the node's default. `deleted` receives
-/// whether the key was set before; may be NULL. `revision` receives the revision of the deletion; may be
-/// NULL.
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `node` is NULL, or came from this library and was not freed; `key` is NULL or a NUL-terminated text;
-/// `deleted` and `revision` are NULL or may be written to.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_node_delete(
-    node: *mut raft_node,
-    key: *const c_char,
-    timeout_ms: u32,
-    deleted: *mut bool,
-    revision: *mut u64,
-) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    unsafe { store::delete(node, key, timeout_ms, deleted, revision) }
-}
-
-/// Reads all keys that start with `prefix` ("" for all keys), in the order of their bytes. Long lists are
-/// read in pages, and the store may change between two pages.
-///
-/// `consistency`: a raft_consistency. `timeout_ms`: the longest time that the call may take; 0 for the node's
-/// default. `*keys` receives the list, to be freed with raft_keys_free(), or NULL on failure.
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `node` is NULL, or came from this library and was not freed; `prefix` is NULL or a NUL-terminated text;
-/// `keys` is NULL or may be written to.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_node_keys(
-    node: *mut raft_node,
-    prefix: *const c_char,
-    consistency: u32,
-    timeout_ms: u32,
-    keys: *mut *mut raft_keys,
-) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    unsafe { store::keys(node, prefix, consistency, timeout_ms, keys) }
-}
-
-/// Reads the status of this node and its cluster: the JSON text of GET /api/status.
-///
-/// `timeout_ms`: the longest time that the call may take; 0 for the node's default. `*json` receives the
-/// text, to be freed with raft_string_free(), or NULL on failure.
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `node` is NULL, or came from this library and was not freed; `json` is NULL or may be written to.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_node_status(
-    node: *mut raft_node,
-    timeout_ms: u32,
-    json: *mut *mut c_char,
-) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    unsafe { store::document(node, Document::Status, timeout_ms, json) }
-}
-
-/// Explains why the cluster has no leader or does not work otherwise, and what would help: the JSON text of
-/// GET /api/why.
-///
-/// `timeout_ms`: the longest time that the call may take; 0 for the node's default. `*json` receives the
-/// text, to be freed with raft_string_free(), or NULL on failure.
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `node` is NULL, or came from this library and was not freed; `json` is NULL or may be written to.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_node_explain(
-    node: *mut raft_node,
-    timeout_ms: u32,
-    json: *mut *mut c_char,
-) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    unsafe { store::document(node, Document::Explanation, timeout_ms, json) }
-}
-
-/// Transfers leadership to the voter `node_id`, or if that is NULL to the voter that has most of the log.
-/// Returns RAFT_OK once another leader is known, or at once if `node_id` already leads. Returns RAFT_CONFLICT
-/// if the old leader stays; raft_last_error_message() says why.
-///
-/// `timeout_ms`: the longest time that the call may take; 0 for the node's default. `leader` receives the id
-/// of the new leader, to be freed with raft_string_free(), or NULL on failure; may be NULL.
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `node` is NULL, or came from this library and was not freed; `node_id` is NULL or a NUL-terminated text;
-/// `leader` is NULL or may be written to.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_node_transfer(
-    node: *mut raft_node,
-    node_id: *const c_char,
-    timeout_ms: u32,
-    leader: *mut *mut c_char,
-) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    unsafe { administration::transfer(node, node_id, timeout_ms, leader) }
-}
-
-/// Lists the members of the cluster: the JSON text of GET /api/members.
-///
-/// `timeout_ms`: the longest time that the call may take; 0 for the node's default. `*json` receives the
-/// text, to be freed with raft_string_free(), or NULL on failure.
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `node` is NULL, or came from this library and was not freed; `json` is NULL or may be written to.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_node_members(
-    node: *mut raft_node,
-    timeout_ms: u32,
-    json: *mut *mut c_char,
-) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    unsafe { store::document(node, Document::Members, timeout_ms, json) }
-}
-
-/// Adds the server `node_id` to the cluster. The other members reach it at `address` ("HOST:PORT"). Returns
-/// once the server has caught up and votes, or, if `learner` is true, once it is a member without a vote.
-/// Returns RAFT_CONFLICT if the leader refuses; raft_last_error_message() says why. If the same change is
-/// already in progress, the call waits for it.
-///
-/// `timeout_ms`: the longest time that the call may take; 0 for the node's default.
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `node` is NULL, or came from this library and was not freed; `node_id` and `address` are NULL or
-/// NUL-terminated texts.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_node_add_member(
-    node: *mut raft_node,
-    node_id: *const c_char,
-    address: *const c_char,
-    learner: bool,
-    timeout_ms: u32,
-) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    unsafe { administration::add_member(node, node_id, address, learner, timeout_ms) }
-}
-
-/// Makes the learner `node_id` a voter, once it has caught up. Otherwise like raft_node_add_member().
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `node` is NULL, or came from this library and was not freed; `node_id` is NULL or a NUL-terminated text.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_node_promote_member(
-    node: *mut raft_node,
-    node_id: *const c_char,
-    timeout_ms: u32,
-) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    unsafe { administration::promote_member(node, node_id, timeout_ms) }
-}
-
-/// Replaces the voter `old_id` by the server `node_id`, once that has caught up. The other members reach the
-/// new server at `address` ("HOST:PORT"). Otherwise like raft_node_add_member().
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `node` is NULL, or came from this library and was not freed; `old_id`, `node_id` and `address` are NULL or
-/// NUL-terminated texts.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_node_replace_member(
-    node: *mut raft_node,
-    old_id: *const c_char,
-    node_id: *const c_char,
-    address: *const c_char,
-    timeout_ms: u32,
-) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    unsafe { administration::replace_member(node, old_id, node_id, address, timeout_ms) }
-}
-
-/// Sets the priority of the member `node_id`. Of all members that can lead, the one with the highest priority
-/// does. Otherwise like raft_node_add_member().
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `node` is NULL, or came from this library and was not freed; `node_id` is NULL or a NUL-terminated text.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_node_set_priority(
-    node: *mut raft_node,
-    node_id: *const c_char,
-    priority: u8,
-    timeout_ms: u32,
-) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    unsafe { administration::set_priority(node, node_id, priority, timeout_ms) }
-}
-
-/// Takes a snapshot on all nodes now. It holds every write that was acknowledged before this call, and maybe
-/// later ones. Returns once the leader's snapshot is on its disk. Returns RAFT_CONFLICT if the leader cannot
-/// write one; raft_last_error_message() says why.
-///
-/// `timeout_ms`: the longest time that the call may take; 0 for the node's default. `index` receives the log
-/// index of the snapshot, `bytes` the length of its file, and `took_ms` how many milliseconds the leader
-/// needed. Each is 0 on failure, and may be NULL.
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `node` is NULL, or came from this library and was not freed; `index`, `bytes` and `took_ms` are NULL or
-/// may be written to.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_node_snapshot(
-    node: *mut raft_node,
-    timeout_ms: u32,
-    index: *mut u64,
-    bytes: *mut u64,
-    took_ms: *mut u64,
-) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    unsafe { administration::snapshot(node, timeout_ms, index, bytes, took_ms) }
-}
-
-/// Removes the member `node_id`. Returns once that is committed. Returns RAFT_CONFLICT if a majority of the
-/// remaining voters cannot be reached, unless `force` is true. With `force`, the cluster accepts no writes
-/// until enough of them are back.
-///
-/// `timeout_ms`: the longest time that the call may take; 0 for the node's default.
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `node` is NULL, or came from this library and was not freed; `node_id` is NULL or a NUL-terminated text.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_node_remove_member(
-    node: *mut raft_node,
-    node_id: *const c_char,
-    force: bool,
-    timeout_ms: u32,
-) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    unsafe { administration::remove_member(node, node_id, force, timeout_ms) }
+    unsafe { handle::close(node, |node| node.home) }
 }

@@ -20,6 +20,9 @@ pub(crate) struct Problem {
     current: Option<String>,
 }
 
+/// How a call ends. C gets it as a `raft_status`.
+pub(crate) type Outcome = Result<(), Problem>;
+
 impl Problem {
     pub(crate) fn new(status: raft_status, message: impl Into<String>) -> Problem {
         Problem { status, message: message.into(), current: None }
@@ -62,8 +65,8 @@ fn recorded(text: impl FnOnce(&Last) -> Option<*const c_char>) -> Option<*const 
 }
 
 /// Runs a call. Turns every error and panic into a status, and stores the message.
-pub(crate) fn status_of(work: impl FnOnce() -> Result<(), Problem>) -> raft_status {
-    let recorded = |work: Result<(), Problem>| match work {
+pub(crate) fn status_of(work: impl FnOnce() -> Outcome) -> raft_status {
+    let recorded = |work: Outcome| match work {
         Ok(()) => RAFT_OK,
         Err(problem) => {
             record(&problem.message, problem.current.as_deref());

@@ -3,77 +3,22 @@
 use std::ffi::c_void;
 use std::time::Instant;
 
-use ::raft_node::blocking::{Call, Item, Value};
-use ::raft_node::core::types::LogIndex;
 use bytes::Bytes;
+use raft_node::blocking::{Call, Cluster, Failure, Item, Value};
+use raft_node::core::types::LogIndex;
 
-use crate::client::raft_client;
+use crate::both::both;
 use crate::consistency;
-use crate::handle::{Handle, Machine};
+use crate::handle::Handle;
 use crate::input;
-use crate::node::raft_node;
-use crate::objects::give;
-use crate::problem::{Problem, status_of};
+use crate::output::Out;
+use crate::problem::{Outcome, Problem, status_of};
 use crate::status::raft_status;
-use crate::status::raft_status::{RAFT_NULL_ARGUMENT, RAFT_SHUTTING_DOWN, RAFT_TIMEOUT};
+use crate::status::raft_status::{RAFT_SHUTTING_DOWN, RAFT_TIMEOUT};
 use crate::value::raft_value;
 
-/// What C asks of a state machine.
-enum Request {
-    Propose(Bytes),
-    /// A question, and a `raft_consistency`.
-    Query(Bytes, u32),
-}
-
-impl Request {
-    /// # Safety
-    /// Like [`input::bytes`].
-    unsafe fn command(data: *const c_void, size: usize) -> Result<Request, Problem> {
-        // SAFETY: guaranteed by the caller. What is borrowed is copied at once.
-        let command = unsafe { input::bytes(data, size, "the command")? };
-        Ok(Request::Propose(Bytes::copy_from_slice(command)))
-    }
-
-    /// # Safety
-    /// Like [`input::bytes`].
-    unsafe fn question(data: *const c_void, size: usize, consistency: u32) -> Result<Request, Problem> {
-        // SAFETY: guaranteed by the caller. What is borrowed is copied at once.
-        let question = unsafe { input::bytes(data, size, "the question")? };
-        consistency::read(consistency)?;
-        Ok(Request::Query(Bytes::copy_from_slice(question), consistency))
-    }
-
-    /// Sends the request, waits, and gives the answer to C.
-    fn send(self, to: &impl Machine, call: Call<'_>, place: &mut *mut raft_value) -> Result<(), Problem> {
-        let answer = match self {
-            Request::Propose(command) => to.propose(command, call)?,
-            Request::Query(question, consistency) => {
-                to.query(question, Call { consistency: consistency::read(consistency)?, ..call })?
-            }
-        };
-        give(place, raft_value::from(Item { value: Value::Bytes(answer), revision: LogIndex(0) }));
-        Ok(())
-    }
-}
-
-/// Carries out a request on the calling thread.
-///
-/// # Safety
-/// The pointers have to meet the requirements of `raft_node_propose`, and `read` may be called.
-unsafe fn now<H: Handle>(
-    handle: *const H,
-    read: impl FnOnce() -> Result<Request, Problem>,
-    timeout_ms: u32,
-    answer: *mut *mut raft_value,
-) -> raft_status {
-    status_of(|| {
-        // SAFETY: guaranteed by the caller.
-        let (answer, handle) = unsafe {
-            let answer = input::out(answer, std::ptr::null_mut(), "the place for the answer")?;
-            (answer, input::borrow(handle, H::NAME)?)
-        };
-        read()?.send(&*handle.store()?, input::call(timeout_ms), answer)
-    })
+fn value_of(answer: Bytes) -> raft_value {
+    raft_value::from(Item { value: Value::Bytes(answer), revision: LogIndex(0) })
 }
 
 /// Receives the result of a call that has returned at once, such as raft_node_propose_async(): the status
@@ -96,239 +41,166 @@ struct Done {
 unsafe impl Send for Done {}
 
 impl Done {
+    /// # Safety
+    /// `callback` is NULL, or may be called once from any thread with `user_data`.
+    unsafe fn new(callback: raft_done_callback, user_data: *mut c_void) -> Result<Done, Problem> {
+        Ok(Done { callback: callback.ok_or_else(|| input::null("the callback"))?, user_data })
+    }
+
     fn call(self, status: raft_status, answer: *mut raft_value) {
         // SAFETY: the host has promised that one call may come from any thread.
         unsafe { (self.callback)(status, answer, self.user_data) }
     }
 }
 
-/// Carries out a request on another thread, then runs the callback there.
-///
-/// # Safety
-/// `handle` is NULL or points at a handle that was not freed; `read` may be called; `callback` may be called
-/// once, from any thread.
-unsafe fn later<H: Handle>(
-    handle: *const H,
-    read: impl FnOnce() -> Result<Request, Problem>,
+/// Runs `send` on another thread, and then the callback.
+fn later(
+    handle: &dyn Handle,
     timeout_ms: u32,
-    callback: raft_done_callback,
-    user_data: *mut c_void,
-) -> raft_status {
-    status_of(|| {
+    done: Done,
+    send: impl FnOnce(&dyn Cluster, Call<'_>) -> Result<Bytes, Failure> + Send + 'static,
+) -> Outcome {
+    let begun = Instant::now();
+    let name = handle.name();
+    let (cluster, background) = handle.background()?;
+    let is_freed = background.is_over();
+    background.give(Box::new(move || {
+        let mut answer = std::ptr::null_mut();
+        let status = status_of(|| {
+            if is_freed() {
+                let message = format!("{name} was freed before this call was begun");
+                return Err(Problem::new(RAFT_SHUTTING_DOWN, message));
+            }
+            let limit = input::call(timeout_ms).timeout.unwrap_or_else(|| cluster.time_limit());
+            let left = limit.saturating_sub(begun.elapsed());
+            if left.is_zero() {
+                let message =
+                    format!("too many calls of {name} were waiting: this one was not begun in time");
+                return Err(Problem::new(RAFT_TIMEOUT, message));
+            }
+            let call = Call { timeout: Some(left), interrupted: Some(&is_freed), ..Call::default() };
+            answer = Box::into_raw(Box::new(value_of(send(&*cluster, call)?)));
+            Ok(())
+        });
+        // First, because the callback may free the handle.
+        drop(cluster);
+        done.call(status, answer);
+    }))
+}
+
+both!(
+    /// Proposes a command of `size` bytes to the cluster's state machine. Returns once the command is on the
+    /// disks of a majority and applied. It is applied only once, even if it has to be sent several times.
+    ///
+    /// `command` may be NULL if `size` is 0. `timeout_ms`: the longest time that the call may take; 0 for the
+    /// node's default. `*answer` receives what `apply` wrote, as bytes, to be freed with raft_value_free(),
+    /// or NULL on failure. Returns RAFT_OTHER_STATE_MACHINE if the cluster runs the key-value store.
+    ///
+    /// Client: Threads: any, at any time.
+    ///
+    /// Node: Threads: any, at any time, but not from a callback of the node's own state machine.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `command` is NULL or points at `size`
+    /// bytes; `answer` is NULL or may be written to.
+    fn propose(
+        handle: &dyn Handle,
+        command: *const c_void,
+        size: usize,
+        timeout_ms: u32,
+        answer: Out<*mut raft_value>,
+    ) -> Outcome {
+        answer.require("the answer")?;
         // SAFETY: guaranteed by the caller.
-        let handle = unsafe { input::borrow(handle, H::NAME)? };
-        let callback = callback.ok_or_else(|| Problem::new(RAFT_NULL_ARGUMENT, "the callback is NULL"))?;
-        let (done, request, begun) = (Done { callback, user_data }, read()?, Instant::now());
-        let (machine, background) = handle.background()?;
-        let is_freed = background.is_over();
-        background.give(Box::new(move || {
-            let mut answer = std::ptr::null_mut();
-            let status = status_of(|| {
-                if is_freed() {
-                    let message = format!("{} was freed before this call was begun", H::NAME);
-                    return Err(Problem::new(RAFT_SHUTTING_DOWN, message));
-                }
-                let limit = input::call(timeout_ms).timeout.unwrap_or_else(|| machine.time_limit());
-                let left = limit.saturating_sub(begun.elapsed());
-                if left.is_zero() {
-                    let message =
-                        format!("too many calls of {} were waiting: this one was not begun in time", H::NAME);
-                    return Err(Problem::new(RAFT_TIMEOUT, message));
-                }
-                let call = Call { timeout: Some(left), interrupted: Some(&is_freed), ..Call::default() };
-                request.send(&*machine, call, &mut answer)
-            });
-            // First, because the callback may free the handle.
-            drop(machine);
-            done.call(status, answer);
-        }))
-    })
-}
+        let command = unsafe { input::bytes(command, size, "the command") }?;
+        answer.give(value_of(handle.cluster()?.propose(command, input::call(timeout_ms))?));
+        Ok(())
+    }
 
-/// Proposes a command of `size` bytes to the cluster's state machine. Returns once the command is on the
-/// disks of a majority and applied. It is applied only once, even if the node has to send it several times.
-///
-/// `command` may be NULL if `size` is 0. `timeout_ms`: the longest time that the call may take; 0 for the
-/// node's default. `*answer` receives what `apply` wrote, as bytes, to be freed with raft_value_free(), or
-/// NULL on failure. Returns RAFT_OTHER_STATE_MACHINE if the node runs the key-value store.
-///
-/// Threads: any, at any time, but not from a callback of the node's own state machine.
-///
-/// # Safety
-/// `node` is NULL, or came from this library and was not freed; `command` is NULL or points at `size` bytes;
-/// `answer` is NULL or may be written to.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_node_propose(
-    node: *mut raft_node,
-    command: *const c_void,
-    size: usize,
-    timeout_ms: u32,
-    answer: *mut *mut raft_value,
-) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    unsafe { now(node, || Request::command(command, size), timeout_ms, answer) }
-}
-
-/// Asks the cluster's state machine a question of `size` bytes.
-///
-/// `question` may be NULL if `size` is 0. `consistency`: a raft_consistency. `timeout_ms`: the longest time
-/// that the call may take; 0 for the node's default. `*answer` receives what `query` wrote, as bytes, to be
-/// freed with raft_value_free(), or NULL on failure. Returns RAFT_OTHER_STATE_MACHINE if the node runs the
-/// key-value store.
-///
-/// Threads: any, at any time, but not from a callback of the node's own state machine.
-///
-/// # Safety
-/// `node` is NULL, or came from this library and was not freed; `question` is NULL or points at `size` bytes;
-/// `answer` is NULL or may be written to.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_node_query(
-    node: *mut raft_node,
-    question: *const c_void,
-    size: usize,
-    consistency: u32,
-    timeout_ms: u32,
-    answer: *mut *mut raft_value,
-) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    unsafe { now(node, || Request::question(question, size, consistency), timeout_ms, answer) }
-}
-
-/// Like raft_node_propose(), but returns at once. If it returns RAFT_OK, `callback` runs exactly once, with
-/// the result and `user_data`, even if the node is stopped or freed first. After an error, it never runs.
-///
-/// Calls that are in progress together may be applied in any order. Returns RAFT_OVERLOADED if 10,000 calls
-/// are waiting.
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `node` is NULL, or came from this library and was not freed; `command` is NULL or points at `size` bytes;
-/// `callback` is NULL, or may be called once from any thread with `user_data`.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_node_propose_async(
-    node: *mut raft_node,
-    command: *const c_void,
-    size: usize,
-    timeout_ms: u32,
-    callback: raft_done_callback,
-    user_data: *mut c_void,
-) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    unsafe { later(node, || Request::command(command, size), timeout_ms, callback, user_data) }
-}
-
-/// Like raft_node_query(), but returns at once. The callback runs as with raft_node_propose_async().
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `node` is NULL, or came from this library and was not freed; `question` is NULL or points at `size` bytes;
-/// `callback` is NULL, or may be called once from any thread with `user_data`.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_node_query_async(
-    node: *mut raft_node,
-    question: *const c_void,
-    size: usize,
-    consistency: u32,
-    timeout_ms: u32,
-    callback: raft_done_callback,
-    user_data: *mut c_void,
-) -> raft_status {
-    let read = || {
+    /// Asks the cluster's state machine a question of `size` bytes.
+    ///
+    /// `question` may be NULL if `size` is 0. `consistency`: a raft_consistency. `timeout_ms`: the longest
+    /// time that the call may take; 0 for the node's default. `*answer` receives what `query` wrote, as
+    /// bytes, to be freed with raft_value_free(), or NULL on failure. Returns RAFT_OTHER_STATE_MACHINE if the
+    /// cluster runs the key-value store.
+    ///
+    /// Client: Threads: any, at any time.
+    ///
+    /// Node: Threads: any, at any time, but not from a callback of the node's own state machine.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `question` is NULL or points at `size`
+    /// bytes; `answer` is NULL or may be written to.
+    fn query(
+        handle: &dyn Handle,
+        question: *const c_void,
+        size: usize,
+        consistency: u32,
+        timeout_ms: u32,
+        answer: Out<*mut raft_value>,
+    ) -> Outcome {
+        answer.require("the answer")?;
         // SAFETY: guaranteed by the caller.
-        unsafe { Request::question(question, size, consistency) }
-    };
-    // SAFETY: guaranteed by the caller.
-    unsafe { later(node, read, timeout_ms, callback, user_data) }
-}
+        let question = unsafe { input::bytes(question, size, "the question") }?;
+        let call = consistency::call(consistency, timeout_ms)?;
+        answer.give(value_of(handle.cluster()?.query(question, call)?));
+        Ok(())
+    }
 
-/// Proposes a command to a cluster that runs a state machine of its own. The client sends it again if an
-/// answer is lost, but it is applied only once. Otherwise like raft_node_propose().
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `client` is NULL, or came from this library and was not freed; `command` is NULL or points at `size`
-/// bytes; `answer` is NULL or may be written to.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_client_propose(
-    client: *mut raft_client,
-    command: *const c_void,
-    size: usize,
-    timeout_ms: u32,
-    answer: *mut *mut raft_value,
-) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    unsafe { now(client, || Request::command(command, size), timeout_ms, answer) }
-}
-
-/// Asks a cluster that runs a state machine of its own. Otherwise like raft_node_query().
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `client` is NULL, or came from this library and was not freed; `question` is NULL or points at `size`
-/// bytes; `answer` is NULL or may be written to.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_client_query(
-    client: *mut raft_client,
-    question: *const c_void,
-    size: usize,
-    consistency: u32,
-    timeout_ms: u32,
-    answer: *mut *mut raft_value,
-) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    unsafe { now(client, || Request::question(question, size, consistency), timeout_ms, answer) }
-}
-
-/// Like raft_client_propose(), but returns at once. If it returns RAFT_OK, `callback` runs exactly once, with
-/// the result and `user_data`, even if the client is freed first: then with RAFT_INTERRUPTED, or with
-/// RAFT_SHUTTING_DOWN if the command was not sent. After an error, it never runs.
-///
-/// Calls that are in progress together may be applied in any order. Returns RAFT_OVERLOADED if 10,000 calls
-/// are waiting.
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `client` is NULL, or came from this library and was not freed; `command` is NULL or points at `size`
-/// bytes; `callback` is NULL, or may be called once from any thread with `user_data`.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_client_propose_async(
-    client: *mut raft_client,
-    command: *const c_void,
-    size: usize,
-    timeout_ms: u32,
-    callback: raft_done_callback,
-    user_data: *mut c_void,
-) -> raft_status {
-    // SAFETY: guaranteed by the caller.
-    unsafe { later(client, || Request::command(command, size), timeout_ms, callback, user_data) }
-}
-
-/// Like raft_client_query(), but returns at once. The callback runs as with raft_client_propose_async().
-///
-/// Threads: any, at any time.
-///
-/// # Safety
-/// `client` is NULL, or came from this library and was not freed; `question` is NULL or points at `size`
-/// bytes; `callback` is NULL, or may be called once from any thread with `user_data`.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn raft_client_query_async(
-    client: *mut raft_client,
-    question: *const c_void,
-    size: usize,
-    consistency: u32,
-    timeout_ms: u32,
-    callback: raft_done_callback,
-    user_data: *mut c_void,
-) -> raft_status {
-    let read = || {
+    /// Like raft_node_propose(), but returns at once. If it returns RAFT_OK, `callback` runs exactly once,
+    /// with the result and `user_data`. After an error, it never runs.
+    ///
+    /// Node: The callback runs even if the node is stopped or freed first.
+    ///
+    /// Client: The callback runs even if the client is freed first: then with RAFT_INTERRUPTED, or with
+    /// RAFT_SHUTTING_DOWN if the command was not sent.
+    ///
+    /// Calls that are in progress together may be applied in any order. Returns RAFT_OVERLOADED if 10,000
+    /// calls are waiting.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `command` is NULL or points at `size`
+    /// bytes; `callback` is NULL, or may be called once from any thread with `user_data`.
+    fn propose_async(
+        handle: &dyn Handle,
+        command: *const c_void,
+        size: usize,
+        timeout_ms: u32,
+        callback: raft_done_callback,
+        user_data: *mut c_void,
+    ) -> Outcome {
         // SAFETY: guaranteed by the caller.
-        unsafe { Request::question(question, size, consistency) }
-    };
-    // SAFETY: guaranteed by the caller.
-    unsafe { later(client, read, timeout_ms, callback, user_data) }
-}
+        let done = unsafe { Done::new(callback, user_data) }?;
+        // SAFETY: guaranteed by the caller.
+        let command = unsafe { input::bytes(command, size, "the command") }?;
+        later(handle, timeout_ms, done, |cluster, call| cluster.propose(command, call))
+    }
+
+    /// Like raft_node_query(), but returns at once. The callback runs as with raft_node_propose_async().
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `question` is NULL or points at `size`
+    /// bytes; `callback` is NULL, or may be called once from any thread with `user_data`.
+    fn query_async(
+        handle: &dyn Handle,
+        question: *const c_void,
+        size: usize,
+        consistency: u32,
+        timeout_ms: u32,
+        callback: raft_done_callback,
+        user_data: *mut c_void,
+    ) -> Outcome {
+        // SAFETY: guaranteed by the caller.
+        let done = unsafe { Done::new(callback, user_data) }?;
+        // SAFETY: guaranteed by the caller.
+        let question = unsafe { input::bytes(question, size, "the question") }?;
+        let consistency = consistency::read(consistency)?;
+        later(handle, timeout_ms, done, move |cluster, call| {
+            cluster.query(question, Call { consistency, ..call })
+        })
+    }
+);

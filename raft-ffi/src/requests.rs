@@ -1,6 +1,6 @@
 //! Requests of the HTTP API in JSON: how they are sent, and what C needs of the answers.
 
-use raft_node::blocking::{Request, Requests};
+use raft_node::blocking::Request;
 use serde_json::Value;
 
 use crate::handle::Handle;
@@ -14,12 +14,8 @@ pub(crate) struct Answer(Value);
 
 impl Answer {
     /// Sends a request and waits for the answer.
-    pub(crate) fn to<H: Handle>(
-        handle: &H,
-        request: Request<'_>,
-        timeout_ms: u32,
-    ) -> Result<Answer, Problem> {
-        let text = handle.store()?.request(request, input::call(timeout_ms))?;
+    pub(crate) fn to(handle: &dyn Handle, request: Request<'_>, timeout_ms: u32) -> Result<Answer, Problem> {
+        let text = handle.cluster()?.request(request, input::call(timeout_ms))?;
         let no_json = |error| Problem::new(RAFT_PROTOCOL, format!("the answer is not JSON: {error}"));
         serde_json::from_str(&text).map(Answer).map_err(no_json)
     }

@@ -78,80 +78,45 @@ pub enum raft_status {
 
 use raft_status::*;
 
+/// Each status with its name. For failures, this is the word of [`FailureCode::as_str`].
+const NAMES: [(raft_status, &CStr); 30] = [
+    (RAFT_OK, c"ok"),
+    (RAFT_NOT_FOUND, c"not_found"),
+    (RAFT_NULL_ARGUMENT, c"null_argument"),
+    (RAFT_INVALID_UTF8, c"invalid_utf8"),
+    (RAFT_PANIC, c"panic"),
+    (RAFT_BAD_REQUEST, c"bad_request"),
+    (RAFT_CONFIG, c"config"),
+    (RAFT_LISTEN, c"listen"),
+    (RAFT_DATA_DIRECTORY, c"data_directory"),
+    (RAFT_DAMAGED, c"damaged"),
+    (RAFT_SYSTEM, c"system"),
+    (RAFT_NO_LEADER, c"no_leader"),
+    (RAFT_UNREACHABLE, c"unreachable"),
+    (RAFT_TIMEOUT, c"timeout"),
+    (RAFT_OUTCOME_UNKNOWN, c"outcome_unknown"),
+    (RAFT_OVERLOADED, c"overloaded"),
+    (RAFT_TOO_LARGE, c"too_large"),
+    (RAFT_CONFLICT, c"conflict"),
+    (RAFT_UNAUTHORIZED, c"unauthorized"),
+    (RAFT_FORBIDDEN, c"forbidden"),
+    (RAFT_SHUTTING_DOWN, c"shutting_down"),
+    (RAFT_FAILED, c"failed"),
+    (RAFT_INTERRUPTED, c"interrupted"),
+    (RAFT_PROTOCOL, c"protocol"),
+    (RAFT_FORKED, c"forked"),
+    (RAFT_DISK_FULL, c"disk_full"),
+    (RAFT_OTHER_STATE_MACHINE, c"other_state_machine"),
+    (RAFT_CONDITION_FAILED, c"condition_failed"),
+    (RAFT_LEASE_NOT_FOUND, c"lease_not_found"),
+    (RAFT_COMPACTED, c"compacted"),
+];
+
+fn find(code: i32) -> Option<(raft_status, &'static CStr)> {
+    NAMES.into_iter().find(|(status, _)| *status as i32 == code)
+}
+
 impl raft_status {
-    const ALL: [raft_status; 30] = [
-        RAFT_OK,
-        RAFT_NOT_FOUND,
-        RAFT_NULL_ARGUMENT,
-        RAFT_INVALID_UTF8,
-        RAFT_PANIC,
-        RAFT_BAD_REQUEST,
-        RAFT_CONFIG,
-        RAFT_LISTEN,
-        RAFT_DATA_DIRECTORY,
-        RAFT_DAMAGED,
-        RAFT_SYSTEM,
-        RAFT_NO_LEADER,
-        RAFT_UNREACHABLE,
-        RAFT_TIMEOUT,
-        RAFT_OUTCOME_UNKNOWN,
-        RAFT_OVERLOADED,
-        RAFT_TOO_LARGE,
-        RAFT_CONFLICT,
-        RAFT_UNAUTHORIZED,
-        RAFT_FORBIDDEN,
-        RAFT_SHUTTING_DOWN,
-        RAFT_FAILED,
-        RAFT_INTERRUPTED,
-        RAFT_PROTOCOL,
-        RAFT_FORKED,
-        RAFT_DISK_FULL,
-        RAFT_OTHER_STATE_MACHINE,
-        RAFT_CONDITION_FAILED,
-        RAFT_LEASE_NOT_FOUND,
-        RAFT_COMPACTED,
-    ];
-
-    fn of(code: i32) -> Option<raft_status> {
-        raft_status::ALL.into_iter().find(|status| *status as i32 == code)
-    }
-
-    /// The status as a word. For failures, this is the word of [`FailureCode::as_str`].
-    fn name(self) -> &'static CStr {
-        match self {
-            RAFT_OK => c"ok",
-            RAFT_NOT_FOUND => c"not_found",
-            RAFT_NULL_ARGUMENT => c"null_argument",
-            RAFT_INVALID_UTF8 => c"invalid_utf8",
-            RAFT_PANIC => c"panic",
-            RAFT_BAD_REQUEST => c"bad_request",
-            RAFT_CONFIG => c"config",
-            RAFT_LISTEN => c"listen",
-            RAFT_DATA_DIRECTORY => c"data_directory",
-            RAFT_DAMAGED => c"damaged",
-            RAFT_SYSTEM => c"system",
-            RAFT_NO_LEADER => c"no_leader",
-            RAFT_UNREACHABLE => c"unreachable",
-            RAFT_TIMEOUT => c"timeout",
-            RAFT_OUTCOME_UNKNOWN => c"outcome_unknown",
-            RAFT_OVERLOADED => c"overloaded",
-            RAFT_TOO_LARGE => c"too_large",
-            RAFT_CONFLICT => c"conflict",
-            RAFT_UNAUTHORIZED => c"unauthorized",
-            RAFT_FORBIDDEN => c"forbidden",
-            RAFT_SHUTTING_DOWN => c"shutting_down",
-            RAFT_FAILED => c"failed",
-            RAFT_INTERRUPTED => c"interrupted",
-            RAFT_PROTOCOL => c"protocol",
-            RAFT_FORKED => c"forked",
-            RAFT_DISK_FULL => c"disk_full",
-            RAFT_OTHER_STATE_MACHINE => c"other_state_machine",
-            RAFT_CONDITION_FAILED => c"condition_failed",
-            RAFT_LEASE_NOT_FOUND => c"lease_not_found",
-            RAFT_COMPACTED => c"compacted",
-        }
-    }
-
     fn maybe_happened(self) -> bool {
         let failure = FailureCode::ALL.into_iter().find(|code| raft_status::from(*code) == self);
         failure.map_or(self == RAFT_PANIC, FailureCode::maybe_happened)
@@ -160,33 +125,9 @@ impl raft_status {
 
 impl From<FailureCode> for raft_status {
     fn from(code: FailureCode) -> raft_status {
-        match code {
-            FailureCode::BadRequest => RAFT_BAD_REQUEST,
-            FailureCode::Config => RAFT_CONFIG,
-            FailureCode::Listen => RAFT_LISTEN,
-            FailureCode::DataDirectory => RAFT_DATA_DIRECTORY,
-            FailureCode::Damaged => RAFT_DAMAGED,
-            FailureCode::System => RAFT_SYSTEM,
-            FailureCode::NoLeader => RAFT_NO_LEADER,
-            FailureCode::Unreachable => RAFT_UNREACHABLE,
-            FailureCode::Timeout => RAFT_TIMEOUT,
-            FailureCode::OutcomeUnknown => RAFT_OUTCOME_UNKNOWN,
-            FailureCode::Overloaded => RAFT_OVERLOADED,
-            FailureCode::TooLarge => RAFT_TOO_LARGE,
-            FailureCode::Conflict => RAFT_CONFLICT,
-            FailureCode::Unauthorized => RAFT_UNAUTHORIZED,
-            FailureCode::Forbidden => RAFT_FORBIDDEN,
-            FailureCode::ShuttingDown => RAFT_SHUTTING_DOWN,
-            FailureCode::Failed => RAFT_FAILED,
-            FailureCode::Interrupted => RAFT_INTERRUPTED,
-            FailureCode::Protocol => RAFT_PROTOCOL,
-            FailureCode::Forked => RAFT_FORKED,
-            FailureCode::DiskFull => RAFT_DISK_FULL,
-            FailureCode::OtherStateMachine => RAFT_OTHER_STATE_MACHINE,
-            FailureCode::ConditionFailed => RAFT_CONDITION_FAILED,
-            FailureCode::LeaseNotFound => RAFT_LEASE_NOT_FOUND,
-            FailureCode::Compacted => RAFT_COMPACTED,
-        }
+        let named = NAMES.into_iter().find(|(_, name)| name.to_bytes() == code.as_str().as_bytes());
+        // A test checks that every failure has a status.
+        named.map_or(RAFT_PANIC, |(status, _)| status)
     }
 }
 
@@ -196,7 +137,7 @@ impl From<FailureCode> for raft_status {
 /// Threads: any, at any time.
 #[unsafe(no_mangle)]
 pub extern "C" fn raft_status_name(code: i32) -> *const c_char {
-    raft_status::of(code).map_or(c"unknown", raft_status::name).as_ptr()
+    find(code).map_or(c"unknown", |(_, name)| name).as_ptr()
 }
 
 /// Whether a write that returned this status may have been executed or may still be. With any other status,
@@ -205,7 +146,7 @@ pub extern "C" fn raft_status_name(code: i32) -> *const c_char {
 /// Threads: any, at any time.
 #[unsafe(no_mangle)]
 pub extern "C" fn raft_status_maybe_happened(code: i32) -> bool {
-    raft_status::of(code).is_none_or(raft_status::maybe_happened)
+    find(code).is_none_or(|(status, _)| status.maybe_happened())
 }
 
 #[cfg(test)]
@@ -221,15 +162,14 @@ mod tests {
         assert_eq!(numbers.len(), FailureCode::ALL.len());
         for code in FailureCode::ALL {
             let status = raft_status::from(code);
-            assert_eq!(raft_status::of(status as i32), Some(status));
-            assert_eq!(status.name().to_str(), Ok(code.as_str()));
+            assert_eq!(find(status as i32).unwrap().1.to_str(), Ok(code.as_str()));
             assert_eq!(raft_status_maybe_happened(status as i32), code.maybe_happened());
         }
     }
 
     #[test]
     fn numbers_are_for_ever() {
-        let numbers: Vec<i32> = raft_status::ALL.iter().map(|status| *status as i32).collect();
+        let numbers: Vec<i32> = NAMES.iter().map(|(status, _)| *status as i32).collect();
         let given: Vec<i32> = (0..=4).chain(10..=34).collect();
         assert_eq!(numbers, given);
         assert_eq!((RAFT_NO_LEADER as i32, RAFT_OUTCOME_UNKNOWN as i32, RAFT_FORKED as i32), (16, 19, 29));

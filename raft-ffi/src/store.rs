@@ -1,169 +1,161 @@
-//! The calls on the store. Each is written once, for nodes and for clients.
+//! Plain reads and writes of the store.
 
-use std::ffi::{c_char, c_void};
+use std::ffi::c_void;
 
-use bytes::Bytes;
-use raft_node::blocking::{Administration, Call, Failure, Store, Value};
+use raft_node::blocking::{Failure, Value};
 use raft_node::value::{from_json, string_to_json};
 
+use crate::both::both;
 use crate::consistency;
 use crate::handle::Handle;
-use crate::input::{self, JSON, KEY, PREFIX, TEXT};
+use crate::input::{self, JSON, KEY, PREFIX, TEXT, Text};
 use crate::keys::raft_keys;
-use crate::objects::{give, give_text};
-use crate::problem::{Problem, status_of};
-use crate::status::raft_status;
+use crate::output::Out;
+use crate::problem::{Outcome, Problem};
 use crate::status::raft_status::RAFT_NOT_FOUND;
 use crate::value::raft_value;
 
-/// A value to be stored, as C passes it.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Content {
-    Bytes(*const c_void, usize),
-    Text(*const c_char),
-    Json(*const c_char),
+/// Reads a value that C passes as a text.
+pub(crate) fn text_value(text: Text) -> Result<Value, Problem> {
+    Ok(Value::Json(string_to_json(text.read(TEXT)?).into()))
 }
 
-impl Content {
+/// Reads a value that C passes as JSON.
+pub(crate) fn json_value(json: Text) -> Result<Value, Problem> {
+    Ok(from_json(json.read(JSON)?).map_err(Failure::from)?)
+}
+
+fn set_value(handle: &dyn Handle, key: Text, value: Value, timeout_ms: u32, revision: Out<u64>) -> Outcome {
+    let key = key.read(KEY)?;
+    revision.set(handle.cluster()?.set(key, value, input::call(timeout_ms))?.revision.0);
+    Ok(())
+}
+
+both!(
+    /// Sets a key (1 byte to 4 KiB of UTF-8) to `size` bytes. Returns once the write is on the disks of a
+    /// majority and applied. The write is executed only once, even if it has to be sent several times or to
+    /// several nodes.
+    ///
+    /// `data` may be NULL if `size` is 0. `timeout_ms`: the longest time that the call may take; 0 for the
+    /// node's default. `revision` receives the key's new revision, or 0 on failure; may be NULL.
+    ///
+    /// Threads: any, at any time.
+    ///
     /// # Safety
-    /// Like [`input::bytes`] and [`input::text`].
-    pub(crate) unsafe fn read(self) -> Result<Value, Problem> {
-        // SAFETY: guaranteed by the caller. What is borrowed is copied at once.
-        unsafe {
-            Ok(match self {
-                Content::Bytes(data, size) => {
-                    Value::Bytes(Bytes::copy_from_slice(input::bytes(data, size, "the value")?))
-                }
-                Content::Text(text) => Value::Json(string_to_json(input::text(text, TEXT)?).into()),
-                Content::Json(text) => from_json(input::text(text, JSON)?).map_err(Failure::from)?,
-            })
-        }
+    /// `node` is NULL, or came from this library and was not freed; `key` is NULL or a NUL-terminated text;
+    /// `data` is NULL or points at `size` bytes; `revision` is NULL or may be written to.
+    fn set(
+        handle: &dyn Handle,
+        key: Text,
+        data: *const c_void,
+        size: usize,
+        timeout_ms: u32,
+        revision: Out<u64>,
+    ) -> Outcome {
+        // SAFETY: guaranteed by the caller.
+        let value = Value::Bytes(unsafe { input::bytes(data, size, "the value") }?);
+        set_value(handle, key, value, timeout_ms, revision)
     }
-}
 
-/// # Safety
-/// The pointers have to meet the requirements of `raft_node_set`.
-pub(crate) unsafe fn set<H: Handle>(
-    handle: *const H,
-    key: *const c_char,
-    content: Content,
-    timeout_ms: u32,
-    revision: *mut u64,
-) -> raft_status {
-    status_of(|| {
-        // SAFETY: the caller guarantees that the pointers are as documented during this call.
-        let (revision, handle, key, value) = unsafe {
-            let revision = input::maybe_out(revision, 0);
-            let (handle, key) = (input::borrow(handle, H::NAME)?, input::text(key, KEY)?);
-            (revision, handle, key, content.read()?)
-        };
-        let written = handle.store()?.set(key, value, input::call(timeout_ms))?;
-        if let Some(revision) = revision {
-            *revision = written.revision.0;
-        }
-        Ok(())
-    })
-}
+    /// Sets a key to a text in UTF-8. JSON, Python and the shell show it as a string. Otherwise like
+    /// raft_node_set().
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `key` and `text` are NULL or
+    /// NUL-terminated texts; `revision` is NULL or may be written to.
+    fn set_text(handle: &dyn Handle, key: Text, text: Text, timeout_ms: u32, revision: Out<u64>) -> Outcome {
+        set_value(handle, key, text_value(text)?, timeout_ms, revision)
+    }
 
-/// # Safety
-/// The pointers have to meet the requirements of `raft_node_get`.
-pub(crate) unsafe fn get<H: Handle>(
-    handle: *const H,
-    key: *const c_char,
-    consistency: u32,
-    timeout_ms: u32,
-    value: *mut *mut raft_value,
-) -> raft_status {
-    status_of(|| {
-        // SAFETY: the caller guarantees that the pointers are as documented during this call.
-        let (value, handle, key) = unsafe {
-            let value = input::out(value, std::ptr::null_mut(), "the place for the value")?;
-            (value, input::borrow(handle, H::NAME)?, input::text(key, KEY)?)
-        };
-        let call = Call { consistency: consistency::read(consistency)?, ..input::call(timeout_ms) };
-        let item = handle.store()?.get(key, call)?;
+    /// Sets a key to the JSON value in the text `json`, where {"$base64":"..."} stands for bytes. Returns
+    /// RAFT_BAD_REQUEST if the text is not valid JSON. Otherwise like raft_node_set().
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `key` and `json` are NULL or
+    /// NUL-terminated texts; `revision` is NULL or may be written to.
+    fn set_json(handle: &dyn Handle, key: Text, json: Text, timeout_ms: u32, revision: Out<u64>) -> Outcome {
+        set_value(handle, key, json_value(json)?, timeout_ms, revision)
+    }
+
+    /// Reads a key. Returns RAFT_NOT_FOUND if it is not set.
+    ///
+    /// `consistency`: a raft_consistency. `timeout_ms`: the longest time that the call may take; 0 for the
+    /// node's default. `*value` receives the value, to be freed with raft_value_free(), or NULL if there is
+    /// none.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `key` is NULL or a NUL-terminated text;
+    /// `value` is NULL or may be written to.
+    fn get(
+        handle: &dyn Handle,
+        key: Text,
+        consistency: u32,
+        timeout_ms: u32,
+        value: Out<*mut raft_value>,
+    ) -> Outcome {
+        value.require("the value")?;
+        let key = key.read(KEY)?;
+        let call = consistency::call(consistency, timeout_ms)?;
+        let item = handle.cluster()?.get(key, call)?;
         let item = item.ok_or_else(|| Problem::new(RAFT_NOT_FOUND, format!("the key {key:?} is not set")))?;
-        give(value, raft_value::from(item));
+        value.give(item.into());
         Ok(())
-    })
-}
+    }
 
-/// # Safety
-/// The pointers have to meet the requirements of `raft_node_delete`.
-pub(crate) unsafe fn delete<H: Handle>(
-    handle: *const H,
-    key: *const c_char,
-    timeout_ms: u32,
-    deleted: *mut bool,
-    revision: *mut u64,
-) -> raft_status {
-    status_of(|| {
-        // SAFETY: the caller guarantees that the pointers are as documented during this call.
-        let (deleted, revision, handle, key) = unsafe {
-            let (deleted, revision) = (input::maybe_out(deleted, false), input::maybe_out(revision, 0));
-            (deleted, revision, input::borrow(handle, H::NAME)?, input::text(key, KEY)?)
-        };
-        let done = handle.store()?.delete(key, input::call(timeout_ms))?;
-        if let Some(deleted) = deleted {
-            *deleted = done.deleted;
-        }
-        if let Some(revision) = revision {
-            *revision = done.revision.0;
-        }
+    /// Deletes a key. Returns once the deletion is on the disks of a majority and applied. It is executed
+    /// only once, even if it has to be sent several times. Returns RAFT_OK also if the key was not set.
+    ///
+    /// `timeout_ms`: the longest time that the call may take; 0 for the node's default. `deleted` receives
+    /// whether the key was set before; may be NULL. `revision` receives the revision of the deletion; may be
+    /// NULL.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `key` is NULL or a NUL-terminated text;
+    /// `deleted` and `revision` are NULL or may be written to.
+    fn delete(
+        handle: &dyn Handle,
+        key: Text,
+        timeout_ms: u32,
+        deleted: Out<bool>,
+        revision: Out<u64>,
+    ) -> Outcome {
+        let key = key.read(KEY)?;
+        let done = handle.cluster()?.delete(key, input::call(timeout_ms))?;
+        deleted.set(done.deleted);
+        revision.set(done.revision.0);
         Ok(())
-    })
-}
+    }
 
-/// # Safety
-/// The pointers have to meet the requirements of `raft_node_keys`.
-pub(crate) unsafe fn keys<H: Handle>(
-    handle: *const H,
-    prefix: *const c_char,
-    consistency: u32,
-    timeout_ms: u32,
-    keys: *mut *mut raft_keys,
-) -> raft_status {
-    status_of(|| {
-        // SAFETY: the caller guarantees that the pointers are as documented during this call.
-        let (keys, handle, prefix) = unsafe {
-            let keys = input::out(keys, std::ptr::null_mut(), "the place for the keys")?;
-            (keys, input::borrow(handle, H::NAME)?, input::text(prefix, PREFIX)?)
-        };
-        let call = Call { consistency: consistency::read(consistency)?, ..input::call(timeout_ms) };
-        let found = handle.store()?.keys(prefix, call)?;
-        give(keys, raft_keys::from(found));
+    /// Reads all keys that start with `prefix` ("" for all keys), in the order of their bytes. Long lists are
+    /// read in pages, and the store may change between two pages.
+    ///
+    /// `consistency`: a raft_consistency. `timeout_ms`: the longest time that the call may take; 0 for the
+    /// node's default. `*keys` receives the list, to be freed with raft_keys_free(), or NULL on failure.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `prefix` is NULL or a NUL-terminated
+    /// text; `keys` is NULL or may be written to.
+    fn keys(
+        handle: &dyn Handle,
+        prefix: Text,
+        consistency: u32,
+        timeout_ms: u32,
+        keys: Out<*mut raft_keys>,
+    ) -> Outcome {
+        keys.require("the keys")?;
+        let prefix = prefix.read(PREFIX)?;
+        let call = consistency::call(consistency, timeout_ms)?;
+        keys.give(handle.cluster()?.keys(prefix, call)?.into());
         Ok(())
-    })
-}
-
-/// The JSON documents that a node can return.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Document {
-    Status,
-    Explanation,
-    Members,
-}
-
-/// # Safety
-/// The pointers have to meet the requirements of `raft_node_status`.
-pub(crate) unsafe fn document<H: Handle>(
-    handle: *const H,
-    which: Document,
-    timeout_ms: u32,
-    json: *mut *mut c_char,
-) -> raft_status {
-    status_of(|| {
-        // SAFETY: the caller guarantees that the pointers are as documented during this call.
-        let (json, handle) = unsafe {
-            let json = input::out(json, std::ptr::null_mut(), "the place for the JSON text")?;
-            (json, input::borrow(handle, H::NAME)?)
-        };
-        let (store, call) = (handle.store()?, input::call(timeout_ms));
-        let text = match which {
-            Document::Status => store.status(call)?,
-            Document::Explanation => store.explain(call)?,
-            Document::Members => store.members(call)?,
-        };
-        give_text(json, text, "the node's answer")
-    })
-}
+    }
+);

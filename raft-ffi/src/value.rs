@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use raft_node::blocking::{Item, Value};
 use raft_node::value::{BytesAs, to_json};
 
-use crate::objects::free;
+use crate::output::free;
 use crate::problem::guard;
 
 /// A value that was read, with the revision at which it was set, or the answer of a state machine of your
@@ -170,7 +170,8 @@ mod tests {
         // SAFETY: the value lives, and its data and JSON with it.
         unsafe {
             assert_eq!(raft_value_revision(&raw const value), 7);
-            let (data, size) = (raft_value_data(&raw const value), raft_value_size(&raw const value));
+            let data = raft_value_data(&raw const value);
+            let size = raft_value_size(&raw const value);
             assert_eq!(*data.add(size), 0);
             let data = std::slice::from_raw_parts(data.cast::<u8>(), size).to_vec();
             let json = CStr::from_ptr(raft_value_json(&raw const value));

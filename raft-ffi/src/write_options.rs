@@ -6,7 +6,7 @@ use std::mem::offset_of;
 use raft_node::blocking::Failure;
 use raft_node::value::{BytesAs, from_json, to_json};
 
-use crate::input::{self, CONDITION};
+use crate::input::{self, CONDITION, Text};
 use crate::problem::Problem;
 use crate::status::raft_status::RAFT_BAD_REQUEST;
 
@@ -57,18 +57,20 @@ fn wrong(message: impl Into<String>) -> Problem {
     Problem::new(RAFT_BAD_REQUEST, message)
 }
 
-impl raft_write_options {
+/// A `const raft_write_options *` that is NULL, or points at a struct of the size that its first field says,
+/// whose value is NULL or a NUL-terminated text. Only C creates one, as an argument.
+#[repr(transparent)]
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Options(*const raft_write_options);
+
+impl Options {
     /// Returns the options as fields of a JSON object, each after a comma.
-    ///
-    /// # Safety
-    /// `options` is NULL, or points at a struct of the size that its first field says; its value is NULL or a
-    /// NUL-terminated text.
-    pub(crate) unsafe fn read(options: *const raft_write_options) -> Result<String, Problem> {
-        if options.is_null() {
+    pub(crate) fn fields(self) -> Result<String, Problem> {
+        if self.0.is_null() {
             return Ok(String::new());
         }
         // SAFETY: guaranteed by the caller. Every field may be zero.
-        let options = unsafe { input::versioned(options, LEAST, "the options")? };
+        let options = unsafe { input::versioned(self.0, LEAST, "the options")? };
         // SAFETY: guaranteed by the caller.
         let mut fields = unsafe { options.condition()? };
         for (name, number) in [("ttl_ms", options.ttl_ms), ("lease", options.lease)] {
@@ -78,7 +80,9 @@ impl raft_write_options {
         }
         Ok(fields)
     }
+}
 
+impl raft_write_options {
     /// # Safety
     /// The value is NULL or a NUL-terminated text.
     unsafe fn condition(&self) -> Result<String, Problem> {
@@ -97,8 +101,8 @@ impl raft_write_options {
             _ if is(RAFT_IF_REVISION) => format!("\"revision\":{}", self.revision),
             _ if is(RAFT_IF_VALUE) => {
                 // SAFETY: guaranteed by the caller.
-                let value =
-                    from_json(unsafe { input::text(self.value, CONDITION)? }).map_err(Failure::from)?;
+                let text = unsafe { Text::new(self.value) };
+                let value = from_json(text.read(CONDITION)?).map_err(Failure::from)?;
                 format!("\"value\":{{\"equal\":{}}}", to_json(&value, BytesAs::Base64))
             }
             other => {
@@ -123,9 +127,7 @@ mod tests {
     };
 
     fn read(options: raft_write_options) -> Result<String, String> {
-        // SAFETY: the options live, and have the size that they say.
-        unsafe { raft_write_options::read(&raw const options) }
-            .map_err(|problem| problem.message().to_owned())
+        Options(&raw const options).fields().map_err(|problem| problem.message().to_owned())
     }
 
     #[test]

@@ -1,6 +1,10 @@
 //! Checks that `include/raft.h` is what cbindgen generates from the source. `UPDATE_HEADER=1 cargo test -p
 //! raft-ffi --test header` writes it.
+//!
+//! cbindgen does not expand macros. So it reads a copy of the source, in which the functions of `exported!`
+//! and `both!` are written out.
 
+use std::fs;
 use std::path::Path;
 
 const PREAMBLE: &str = "\
@@ -59,13 +63,83 @@ const VERSION: &str = concat!(
     "    (RAFT_VERSION_MAJOR * 1000000 + RAFT_VERSION_MINOR * 1000 + RAFT_VERSION_PATCH)",
 );
 
+/// The types of arguments in Rust, and the pointers that they wrap.
+const POINTERS: [(&str, &str); 5] = [
+    ("Out<", "*mut "),
+    ("Object<", "*mut "),
+    (">", ""),
+    (": Text", ": *const c_char"),
+    (": Options", ": *const raft_write_options"),
+];
+
+/// Returns the comment and the signature of each function in the body of a macro.
+fn functions(body: &str) -> impl Iterator<Item = (String, &str)> {
+    body.split("\n    }\n").map(|function| {
+        let (comment, rest) = function.split_once("\n    fn ").expect("a comment, then a function");
+        let lines: Vec<&str> = comment.lines().filter_map(|line| line.strip_prefix("    ///")).collect();
+        (lines.join("\n"), rest.split_once("-> Outcome").expect("it returns Outcome").0)
+    })
+}
+
+/// Writes out a function for cbindgen.
+fn declaration(comment: &str, signature: &str) -> String {
+    let comment = comment.replace('\n', "\n///");
+    let signature = POINTERS.iter().fold(signature.to_owned(), |text, (rust, c)| text.replace(rust, c));
+    format!(
+        "///{comment}\n#[unsafe(no_mangle)]\npub unsafe extern \"C\" fn {signature} -> raft_status {{}}\n"
+    )
+}
+
+/// Writes out a function of `both!`. `handle` is `Node` or `Client`.
+fn declaration_for(handle: &str, comment: &str, signature: &str) -> String {
+    let paragraphs = comment.split("\n\n").filter_map(|paragraph| match paragraph.split_once(':') {
+        Some((only @ (" Node" | " Client"), text)) => (only.trim() == handle).then_some(text),
+        _ => Some(paragraph),
+    });
+    let name = handle.to_lowercase();
+    let comment = ["raft_node_", "`node`", "node's default", "node's\n default"]
+        .iter()
+        .fold(paragraphs.collect::<Vec<_>>().join("\n\n"), |text, words| {
+            text.replace(words, &words.replace("node", &name))
+        });
+    let signature = signature.replace("handle: &dyn Handle", &format!("{name}: *mut raft_{name}"));
+    declaration(&comment, &format!("raft_{name}_{signature}"))
+}
+
+/// Replaces each use of a macro by what `write` returns for its functions.
+fn written_out(source: &str, name: &str, write: impl Fn(&str, &str) -> String) -> String {
+    let start = format!("\n{name}!(\n");
+    let mut parts = source.split(&start);
+    let mut text = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let (body, rest) = part.split_once("\n);\n").expect("the end of the macro");
+        text.extend(functions(body).map(|(comment, signature)| write(&comment, signature)));
+        text.push_str(rest);
+    }
+    text
+}
+
+/// Copies the source files, without the macros.
+fn copy_source(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for file in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        let source = written_out(&fs::read_to_string(file.path()).unwrap(), "exported", declaration);
+        let source = written_out(&source, "both", |comment, signature| {
+            ["Node", "Client"].map(|handle| declaration_for(handle, comment, signature)).concat()
+        });
+        fs::write(to.join(file.file_name()), source).unwrap();
+    }
+}
+
 fn generated() -> String {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let copy = Path::new(env!("CARGO_TARGET_TMPDIR")).join("header");
+    copy_source(&package.join("src"), &copy);
     let mut config = cbindgen::Config::from_file(package.join("cbindgen.toml")).expect("a configuration");
     config.header = Some(PREAMBLE.to_owned());
     config.after_includes = Some(VERSION.to_owned());
     let bindings = cbindgen::Builder::new()
-        .with_crate(package)
+        .with_src(copy.join("lib.rs"))
         .with_config(config)
         .generate()
         .expect("the source parses");
@@ -80,10 +154,10 @@ fn the_header_is_current() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../include/raft.h");
     let wanted = generated();
     if std::env::var_os("UPDATE_HEADER").is_some() {
-        std::fs::write(&path, wanted).unwrap();
+        fs::write(&path, wanted).unwrap();
         return;
     }
-    let there = std::fs::read_to_string(&path).unwrap_or_default();
+    let there = fs::read_to_string(&path).unwrap_or_default();
     let line = wanted.lines().zip(there.lines()).position(|(wanted, there)| wanted != there);
     assert!(
         there == wanted,
