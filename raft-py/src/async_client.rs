@@ -9,23 +9,19 @@ use bytes::Bytes;
 use futures_util::future::{AbortHandle, Aborted, abortable};
 use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
-use pyo3::types::PyBytes;
-use raft_fork::Process;
-use raft_fork::sync::Mutex;
 use raft_node::blocking::{Failure, FailureCode, watch_request};
 use raft_node::changes_to_json;
-use raft_node::client::{Changed, Client, ClientError, NewToken};
+use raft_node::client::{Client, ClientError, NewToken};
 use raft_node::leases::{GOODBYE, Leases};
 use raft_node::threads;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::calls::{Options, closed, options};
-use crate::client::Settings;
-use crate::errors::{failure, raised};
+use crate::calls::{Options, options};
+use crate::cluster::{Joining, named};
+use crate::connection::{ClientSettings, Connection};
+use crate::errors::raised;
 use crate::leases::{self, Granted, Kept};
-use crate::node::{Joining, named};
 use crate::results::Results;
-use crate::settings::GivenTls;
 use crate::text::Text;
 use crate::values::{from_item, loads, read, to_value};
 use crate::watch::{AsyncWatcher, changes};
@@ -59,20 +55,17 @@ struct Running {
     leases: Leases,
     runtime: Runtime,
     waiting: Vec<Work>,
-    process: Process,
 }
 
 impl Running {
-    fn new(settings: &Settings) -> Result<Running, Failure> {
-        let Settings { config, credentials } = settings.clone();
+    fn new(ClientSettings { config, credentials }: ClientSettings) -> Result<Running, Failure> {
         let client = Client::with_credentials(config, credentials)?;
         let mut builder = Builder::new_multi_thread();
         builder.worker_threads(1).max_blocking_threads(4).thread_name("raft-py-async").enable_all();
         let runtime = threads::without_signals(|| builder.build()).map_err(|error| {
-            failure(FailureCode::System, format!("cannot start a thread for the call: {error}"))
+            Failure::new(FailureCode::System, format!("cannot start a thread for the call: {error}"))
         })?;
-        let leases = Leases::default();
-        Ok(Running { client, leases, runtime, waiting: Vec::new(), process: Process::here() })
+        Ok(Running { client, leases: Leases::default(), runtime, waiting: Vec::new() })
     }
 
     /// Starts the calls that wait. They start on the client's thread, so that their requests leave together.
@@ -93,27 +86,15 @@ impl Running {
 /// A client for asyncio.
 #[pyclass(frozen, module = "raft_py._native")]
 pub(crate) struct AsyncClient {
-    settings: Settings,
-    /// `None` after it was closed.
-    running: Mutex<Option<Running>>,
+    running: Connection<Running>,
+    #[pyo3(get)]
     endpoints: Vec<String>,
 }
 
 impl AsyncClient {
     /// Uses the thread of this process. A forked child gets one of its own.
     fn here<T>(&self, py: Python<'_>, work: impl FnOnce(&mut Running) -> T) -> PyResult<T> {
-        let mut running = self.running.lock();
-        let done = match &mut *running {
-            None => Err(closed("this client")),
-            Some(there) if there.process.is_here() => Ok(work(there)),
-            Some(there) => Running::new(&self.settings).map(|new| {
-                // Do not drop the parent's: threads that do not exist here may hold its locks.
-                std::mem::forget(std::mem::replace(there, new));
-                work(there)
-            }),
-        };
-        drop(running); // `raised` runs Python, and so maybe another thread that wants the lock.
-        done.map_err(|failure| raised(py, failure))
+        self.running.with(work).map_err(|failure| raised(py, failure))
     }
 
     /// Makes a call, which begins with the next `start`. `translate` converts its result to a Python object.
@@ -136,7 +117,8 @@ impl AsyncClient {
         if let Some(consistency) = options.consistency {
             client = client.with_consistency(consistency);
         }
-        let (work, (results, future)) = (work(client), done);
+        let work = work(client);
+        let (results, future) = done;
         let arrived = results.get().arrived();
         let (work, abort) = abortable(async move {
             let result = work.await.map_err(Failure::from);
@@ -160,57 +142,28 @@ impl AsyncClient {
         })?;
         Ok(Task { abort })
     }
-
-    fn let_go(&self) {
-        let Some(running) = self.running.lock().take() else { return };
-        if running.process.is_here() {
-            let Running { client, leases, runtime, waiting, .. } = running;
-            drop((client, leases, waiting));
-            runtime.shutdown_background();
-        } else {
-            // Do not drop it: threads that a forked child does not have may hold its locks.
-            std::mem::forget(running);
-        }
-    }
 }
 
 #[pymethods]
 impl AsyncClient {
     #[new]
-    #[pyo3(signature = (endpoints=None, timeout=None, consistency=None, tls=None, token=None))]
-    fn new(
-        py: Python<'_>,
-        endpoints: Option<Vec<String>>,
-        timeout: Option<f64>,
-        consistency: Option<&str>,
-        tls: Option<GivenTls>,
-        token: Option<String>,
-    ) -> PyResult<AsyncClient> {
-        let made = Settings::read(endpoints, timeout, consistency, tls, token)
-            .and_then(|settings| Ok((Running::new(&settings)?, settings)));
-        let (running, settings) = made.map_err(|failure| raised(py, failure))?;
-        let endpoints = running.client.endpoints().map(str::to_owned).collect();
-        Ok(AsyncClient { settings, running: Mutex::new(Some(running)), endpoints })
-    }
-
-    #[getter]
-    fn endpoints(&self) -> Vec<String> {
-        self.endpoints.clone()
+    fn new(py: Python<'_>, settings: &ClientSettings) -> PyResult<AsyncClient> {
+        let running = Connection::new(settings, Running::new).map_err(|failure| raised(py, failure))?;
+        let endpoints = running.if_open(|running| running.client.endpoints().map(str::to_owned).collect());
+        Ok(AsyncClient { running, endpoints: endpoints.unwrap_or_default() })
     }
 
     /// Starts the calls that were made since the last time.
     fn start(&self) {
-        // A forked child does not have the client's thread.
-        if let Some(running) = &mut *self.running.lock()
-            && running.process.is_here()
-        {
-            running.start();
-        }
+        self.running.if_open(Running::start);
     }
 
     /// Closes all connections and ends the thread. Calls under way never end.
     fn close(&self) {
-        self.let_go();
+        if let Some(Running { client, leases, runtime, waiting }) = self.running.close() {
+            drop((client, leases, waiting));
+            runtime.shutdown_background();
+        }
     }
 
     /// Keeps a lease until an event loop is closed.
@@ -233,8 +186,7 @@ impl AsyncClient {
     /// Whether it keeps any lease.
     #[getter]
     fn is_keeping(&self) -> bool {
-        let running = self.running.lock();
-        running.as_ref().is_some_and(|running| running.process.is_here() && running.leases.are_kept())
+        self.running.if_open(|running| running.leases.are_kept()).unwrap_or(false)
     }
 
     /// Ends the leases that it keeps. Waits for the cluster for a moment.
@@ -249,7 +201,8 @@ impl AsyncClient {
 
     /// Waits until nobody keeps a lease any more. The result is whether the program relied on it.
     fn lost(&self, py: Python<'_>, done: Done, kept: &Kept) -> PyResult<Task> {
-        let (lease, ended) = (Arc::clone(&kept.lease), Arc::clone(&kept.lease));
+        let lease = Arc::clone(&kept.lease);
+        let ended = Arc::clone(&lease);
         let work = |_| async move {
             ended.ended().await;
             Ok(())
@@ -257,14 +210,12 @@ impl AsyncClient {
         self.begin(py, Options::default(), done, work, move |py, ()| object(py, lease.lose()))
     }
 
-    #[pyo3(signature = (done, command, timeout=None))]
     fn propose(&self, py: Python<'_>, done: Done, command: &[u8], timeout: Option<f64>) -> PyResult<Task> {
         let command = Bytes::copy_from_slice(command);
         let work = |client: Client| async move { client.propose(command).await };
         self.begin(py, options(py, timeout, None)?, done, work, answer)
     }
 
-    #[pyo3(signature = (done, question, consistency=None, timeout=None))]
     fn query(
         &self,
         py: Python<'_>,
@@ -287,13 +238,13 @@ impl AsyncClient {
         value: &Bound<'_, PyAny>,
         timeout: Option<f64>,
     ) -> PyResult<Task> {
-        let (key, value) = (String::from(key), to_value(value)?);
+        let key = String::from(key);
+        let value = to_value(value)?;
         let options = options(py, timeout, None)?;
         let work = |client: Client| async move { client.set_value(&key, value).await };
         self.begin(py, options, done, work, |py, written| object(py, written.revision.0))
     }
 
-    #[pyo3(signature = (done, key, consistency=None, timeout=None))]
     fn get(
         &self,
         py: Python<'_>,
@@ -310,16 +261,12 @@ impl AsyncClient {
         })
     }
 
-    #[pyo3(signature = (done, key, timeout=None))]
     fn delete(&self, py: Python<'_>, done: Done, key: Text<'_>, timeout: Option<f64>) -> PyResult<Task> {
         let key = String::from(key);
         let work = |client: Client| async move { client.delete(&key).await };
-        self.begin(py, options(py, timeout, None)?, done, work, |py, done| {
-            object(py, (done.deleted, done.revision.0))
-        })
+        self.begin(py, options(py, timeout, None)?, done, work, |py, done| object(py, done.deleted))
     }
 
-    #[pyo3(signature = (done, prefix, consistency=None, timeout=None))]
     fn keys(
         &self,
         py: Python<'_>,
@@ -336,7 +283,6 @@ impl AsyncClient {
     }
 
     /// Sends a request of the HTTP API: its method, path and JSON.
-    #[pyo3(signature = (done, what, consistency=None, timeout=None))]
     fn request(
         &self,
         py: Python<'_>,
@@ -345,7 +291,9 @@ impl AsyncClient {
         consistency: Option<&str>,
         timeout: Option<f64>,
     ) -> PyResult<Task> {
-        let (method, path, json) = (what.0, String::from(what.1), String::from(what.2));
+        let (method, path, json) = what;
+        let path = String::from(path);
+        let json = String::from(json);
         let work = |client: Client| async move { client.request(named(&method, &path, &json)).await };
         self.begin(py, options(py, timeout, consistency)?, done, work, |py, text: String| {
             Ok(read(py, &text, || "the answer".to_owned())?.unbind())
@@ -353,7 +301,6 @@ impl AsyncClient {
     }
 
     /// Begins to watch what a path of the HTTP API selects. The result is an `AsyncWatcher`.
-    #[pyo3(signature = (done, path, timeout=None))]
     fn watch(&self, py: Python<'_>, done: Done, path: &str, timeout: Option<f64>) -> PyResult<Task> {
         let request = watch_request(path).map_err(|failure| raised(py, failure))?;
         let work = |client: Client| async move { client.watch(request).await };
@@ -363,7 +310,6 @@ impl AsyncClient {
     }
 
     /// Waits for the next changes of a watcher.
-    #[pyo3(signature = (done, watcher))]
     fn next_changes(&self, py: Python<'_>, done: Done, watcher: &AsyncWatcher) -> PyResult<Task> {
         let watcher = Arc::clone(&watcher.watcher);
         let work = |_| async move { watcher.lock().await.next().await };
@@ -372,18 +318,15 @@ impl AsyncClient {
         })
     }
 
-    #[pyo3(signature = (done, timeout=None))]
     fn status(&self, py: Python<'_>, done: Done, timeout: Option<f64>) -> PyResult<Task> {
         self.document(py, done, "/api/status", timeout)
     }
 
-    #[pyo3(signature = (done, timeout=None))]
     fn explain(&self, py: Python<'_>, done: Done, timeout: Option<f64>) -> PyResult<Task> {
         let work = |client: Client| async move { client.why_document().await };
         self.begin(py, options(py, timeout, None)?, done, work, |py, text| Ok(loads(py, &text)?.unbind()))
     }
 
-    #[pyo3(signature = (done, to=None, timeout=None))]
     fn transfer(
         &self,
         py: Python<'_>,
@@ -396,12 +339,10 @@ impl AsyncClient {
         self.begin(py, options(py, timeout, None)?, done, work, |py, done| object(py, done.leader_id))
     }
 
-    #[pyo3(signature = (done, timeout=None))]
     fn tokens(&self, py: Python<'_>, done: Done, timeout: Option<f64>) -> PyResult<Task> {
         self.document(py, done, "/api/tokens", timeout)
     }
 
-    #[pyo3(signature = (done, name, role, prefixes, timeout=None))]
     fn add_token(
         &self,
         py: Python<'_>,
@@ -416,7 +357,6 @@ impl AsyncClient {
         self.begin(py, options(py, timeout, None)?, done, work, |py, created| object(py, created.token))
     }
 
-    #[pyo3(signature = (done, name, timeout=None))]
     fn revoke_token(
         &self,
         py: Python<'_>,
@@ -429,12 +369,10 @@ impl AsyncClient {
         self.begin(py, options(py, timeout, None)?, done, work, |py, done| object(py, done.revoked))
     }
 
-    #[pyo3(signature = (done, timeout=None))]
     fn members(&self, py: Python<'_>, done: Done, timeout: Option<f64>) -> PyResult<Task> {
         self.document(py, done, "/api/members", timeout)
     }
 
-    #[pyo3(signature = (done, member, timeout=None))]
     fn add_member(
         &self,
         py: Python<'_>,
@@ -447,7 +385,6 @@ impl AsyncClient {
         self.begin(py, options(py, timeout, None)?, done, work, changed)
     }
 
-    #[pyo3(signature = (done, node_id, timeout=None))]
     fn promote_member(
         &self,
         py: Python<'_>,
@@ -460,7 +397,6 @@ impl AsyncClient {
         self.begin(py, options(py, timeout, None)?, done, work, changed)
     }
 
-    #[pyo3(signature = (done, node_id, priority, timeout=None))]
     fn set_priority(
         &self,
         py: Python<'_>,
@@ -474,7 +410,6 @@ impl AsyncClient {
         self.begin(py, options(py, timeout, None)?, done, work, changed)
     }
 
-    #[pyo3(signature = (done, timeout=None))]
     fn snapshot(&self, py: Python<'_>, done: Done, timeout: Option<f64>) -> PyResult<Task> {
         let work = |client: Client| async move { client.snapshot().await };
         self.begin(py, options(py, timeout, None)?, done, work, |py, taken| {
@@ -482,7 +417,6 @@ impl AsyncClient {
         })
     }
 
-    #[pyo3(signature = (done, node_id, force, timeout=None))]
     fn remove_member(
         &self,
         py: Python<'_>,
@@ -512,7 +446,7 @@ impl AsyncClient {
 
 impl Drop for AsyncClient {
     fn drop(&mut self) {
-        self.let_go();
+        self.close();
     }
 }
 
@@ -520,10 +454,10 @@ fn object<'py>(py: Python<'py>, found: impl IntoPyObject<'py>) -> PyResult<Py<Py
     found.into_py_any(py)
 }
 
-fn changed(py: Python<'_>, changed: Changed) -> PyResult<Py<PyAny>> {
+fn changed(py: Python<'_>, changed: raft_node::client::Changed) -> PyResult<Py<PyAny>> {
     object(py, changed.configuration_index)
 }
 
 fn answer(py: Python<'_>, answer: Bytes) -> PyResult<Py<PyAny>> {
-    Ok(PyBytes::new(py, &answer).into_any().unbind())
+    object(py, &answer[..])
 }

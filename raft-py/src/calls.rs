@@ -11,7 +11,7 @@ use raft_fork::sync::Mutex;
 use raft_node::blocking::{Call, Failure, FailureCode};
 use raft_node::client::Consistency;
 
-use crate::errors::{failure, raised};
+use crate::errors::raised;
 
 /// The thread in which the interpreter exits. Calls in all other threads, which must be daemons, end then.
 static LEAVING: OnceLock<ThreadId> = OnceLock::new();
@@ -41,23 +41,17 @@ pub(crate) struct Options {
     pub(crate) consistency: Option<Consistency>,
 }
 
-impl Options {
-    /// Parses the options.
-    pub(crate) fn read(timeout: Option<f64>, consistency: Option<&str>) -> Result<Options, Failure> {
-        Ok(Options {
-            timeout: timeout.map(|given| seconds("the timeout", given)).transpose()?,
-            consistency: consistency.map(read_consistency).transpose()?,
-        })
-    }
-}
-
 /// Parses the options of a call.
 pub(crate) fn options(py: Python<'_>, timeout: Option<f64>, consistency: Option<&str>) -> PyResult<Options> {
-    Options::read(timeout, consistency).map_err(|failure| raised(py, failure))
+    let raise = |failure| raised(py, failure);
+    Ok(Options {
+        timeout: timeout.map(read_timeout).transpose().map_err(raise)?,
+        consistency: consistency.map(read_consistency).transpose().map_err(raise)?,
+    })
 }
 
 /// Parses `linearizable` or `stale`.
-pub(crate) fn read_consistency(word: &str) -> Result<Consistency, Failure> {
+fn read_consistency(word: &str) -> Result<Consistency, Failure> {
     match word {
         "linearizable" => Ok(Consistency::Linearizable),
         "stale" => Ok(Consistency::Stale),
@@ -67,14 +61,14 @@ pub(crate) fn read_consistency(word: &str) -> Result<Consistency, Failure> {
     }
 }
 
-/// Parses a duration in seconds.
-pub(crate) fn seconds(what: &str, given: f64) -> Result<Duration, Failure> {
+/// Parses a time limit in seconds.
+fn read_timeout(given: f64) -> Result<Duration, Failure> {
     if given > LONGEST.as_secs_f64() {
         return Ok(LONGEST);
     }
     match Duration::try_from_secs_f64(given) {
         Ok(time) if !time.is_zero() => Ok(time),
-        _ => Err(Failure::bad_request(format!("{what} is {given} seconds: it must be more than 0"))),
+        _ => Err(Failure::bad_request(format!("the timeout is {given} seconds: it must be more than 0"))),
     }
 }
 
@@ -115,7 +109,7 @@ pub(crate) fn blocking_while<T: Send>(
 pub(crate) fn while_wanted(wanted: Option<&Py<PyAny>>) -> impl Sync + Fn(Python<'_>) -> PyResult<()> {
     move |py| match wanted {
         Some(wanted) if !wanted.call0(py)?.is_truthy(py)? => {
-            Err(raised(py, failure(FailureCode::Interrupted, "nobody wants the answer any more")))
+            Err(raised(py, Failure::new(FailureCode::Interrupted, "nobody wants the answer any more")))
         }
         _ => Ok(()),
     }
@@ -138,5 +132,5 @@ fn is_interrupted(error: &Mutex<Option<PyErr>>, check: impl Fn(Python<'_>) -> Py
 
 /// Creates the failure for a call on something that was closed.
 pub(crate) fn closed(what: &str) -> Failure {
-    failure(FailureCode::ShuttingDown, format!("{what} is closed"))
+    Failure::new(FailureCode::ShuttingDown, format!("{what} is closed"))
 }

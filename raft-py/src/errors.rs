@@ -29,11 +29,6 @@ fn exception<'py>(py: Python<'py>, failure: &Failure) -> PyResult<Bound<'py, PyA
     ))
 }
 
-/// Creates a failure that this module has found itself.
-pub(crate) fn failure(code: FailureCode, message: impl Into<String>) -> Failure {
-    Failure { code, message: message.into(), endpoints: Vec::new(), current: None }
-}
-
 /// Returns the codes of all failures.
 #[pyfunction]
 pub(crate) fn failure_codes() -> Vec<&'static str> {

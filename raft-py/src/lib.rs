@@ -4,7 +4,9 @@
 mod async_client;
 mod calls;
 mod client;
+mod cluster;
 mod command;
+mod connection;
 mod ending;
 mod errors;
 mod leases;
@@ -29,7 +31,11 @@ mod _native {
     #[pymodule_export]
     use super::client::Client;
     #[pymodule_export]
+    use super::cluster::Cluster;
+    #[pymodule_export]
     use super::command::main;
+    #[pymodule_export]
+    use super::connection::ClientSettings;
     #[pymodule_export]
     use super::ending::end;
     #[pymodule_export]

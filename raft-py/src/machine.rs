@@ -34,8 +34,10 @@ pub(crate) struct Machine {
 
 impl Machine {
     pub(crate) fn new(host: &Bound<'_, PyAny>) -> PyResult<Machine> {
-        let (name, version) = (host.getattr("name")?.extract()?, host.getattr("version")?.extract()?);
-        let (raised, complaint) = (Raised::default(), Complaint::default());
+        let name = host.getattr("name")?.extract()?;
+        let version = host.getattr("version")?.extract()?;
+        let raised = Raised::default();
+        let complaint = Complaint::default();
         Ok(Machine { raised, host: host.clone().unbind(), name, version, complaint })
     }
 

@@ -10,9 +10,9 @@ use pyo3::exceptions::PyException;
 use pyo3::intern;
 use pyo3::prelude::*;
 use raft_fork::sync::Mutex;
-use raft_node::blocking::FailureCode;
+use raft_node::blocking::{Failure, FailureCode};
 
-use crate::errors::{failure, raised};
+use crate::errors::raised;
 
 /// Creates the result of a call in Python.
 type Translate = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
@@ -60,7 +60,7 @@ impl Results {
             Ok((ringing, heard))
         });
         let bell = bell.map_err(|error: io::Error| {
-            raised(py, failure(FailureCode::System, format!("cannot create a socket pair: {error}")))
+            raised(py, Failure::new(FailureCode::System, format!("cannot create a socket pair: {error}")))
         })?;
         Ok(Results(Arc::new(Arrived { results: Mutex::default(), bell })))
     }

@@ -5,39 +5,17 @@ use std::time::Duration;
 
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
+use pyo3::types::PyDict;
 use raft_node::blocking::{Failure, FailureCode};
 use raft_node::client::ClientTls;
 use raft_node::config::{Config, ConfigError, Storage, Tls, check_peers};
 use raft_node::core::types::NodeId;
+use raft_node::settings::{Kind, SETTINGS, Setting};
 
-use crate::calls::seconds;
-use crate::errors::{failure, raised};
+use crate::errors::raised;
 
-/// The arguments from Python. `None` means the default.
-#[derive(FromPyObject)]
-#[pyo3(from_item_all)]
-pub(crate) struct Given {
-    node_id: String,
-    port: i64,
-    peers: Option<Vec<(String, String)>>,
-    join: Option<Vec<String>>,
-    host: Option<String>,
-    advertise: Option<String>,
-    data_dir: Option<PathBuf>,
-    ephemeral: bool,
-    election_timeout_min: Option<f64>,
-    election_timeout_max: Option<f64>,
-    heartbeat_interval: Option<f64>,
-    request_timeout: Option<f64>,
-    max_value_bytes: Option<u64>,
-    insecure: bool,
-    tls: Option<GivenTls>,
-    token_file: Option<PathBuf>,
-    token_mode: String,
-    io_threads: Option<u64>,
-    record_mib: Option<u64>,
-    snapshot_mib: Option<u64>,
-}
+/// The times that Python has in milliseconds. All others are in seconds.
+const IN_MILLISECONDS: [&str; 3] = ["election_timeout_min", "election_timeout_max", "heartbeat_interval"];
 
 /// An object of the Python class `Tls`.
 #[derive(FromPyObject)]
@@ -55,9 +33,9 @@ impl GivenTls {
         ClientTls { ca: self.ca, identity: self.cert.zip(self.key) }
     }
 
-    fn of_node(self) -> Result<Tls, Failure> {
+    fn of_node(self) -> Result<Tls, String> {
         Ok(Tls {
-            mode: self.mode.parse().map_err(|error: String| refused(format!("tls: {error}")))?,
+            mode: self.mode.parse()?,
             cert: self.cert.unwrap_or_default(),
             key: self.key.unwrap_or_default(),
             ca: self.ca,
@@ -76,10 +54,10 @@ pub(crate) struct Settings {
 
 #[pymethods]
 impl Settings {
+    /// `given` has the arguments of `RaftNode` by their names. `None` means the default.
     #[new]
-    fn new(py: Python<'_>, given: &Bound<'_, PyAny>) -> PyResult<Settings> {
-        let given = given.extract().map_err(|error| named(py, error))?;
-        let mut config = read(given).map_err(|failure| raised(py, failure))?;
+    fn new(given: Bound<'_, PyDict>) -> PyResult<Settings> {
+        let mut config = Arguments(given).config()?;
         let data_dir = directory(&config).cloned();
         config.fix_data_dir();
         Ok(Settings { config, data_dir })
@@ -107,15 +85,6 @@ impl Settings {
     }
 }
 
-/// Returns the error for an argument of the wrong type with the name of the argument.
-fn named(py: Python<'_>, error: PyErr) -> PyErr {
-    let text = error.value(py).to_string();
-    match (text.strip_prefix("failed to extract field Given."), error.cause(py)) {
-        (Some(name), Some(cause)) => PyTypeError::new_err(format!("{name}: {}", cause.value(py))),
-        _ => error,
-    }
-}
-
 fn directory(config: &Config) -> Option<&PathBuf> {
     match &config.storage {
         Storage::Directory(directory) => Some(directory),
@@ -123,57 +92,75 @@ fn directory(config: &Config) -> Option<&PathBuf> {
     }
 }
 
-fn refused(error: impl ToString) -> Failure {
-    failure(FailureCode::Config, error.to_string())
-}
+/// The arguments of `RaftNode`.
+struct Arguments<'py>(Bound<'py, PyDict>);
 
-fn read(given: Given) -> Result<Config, Failure> {
-    let node_id = NodeId::new(&given.node_id).map_err(refused)?;
-    let port = u16::try_from(given.port).ok().filter(|port| *port != 0);
-    let port =
-        port.ok_or_else(|| refused(format!("port {}: a port is a number from 1 to 65535", given.port)))?;
-    let mut config = Config::new(node_id, port);
-    if let Some(peers) = &given.peers {
-        let pairs = peers.iter().map(|(id, address)| (id.as_str(), address.as_str()));
-        config.peers = check_peers(pairs).map_err(refused)?;
+impl<'py> Arguments<'py> {
+    /// Returns an argument, unless it is `None`. The error for a wrong type has the argument's name.
+    fn get<T: FromPyObjectOwned<'py>>(&self, name: &str) -> PyResult<Option<T>> {
+        let given = self.0.get_item(name)?.filter(|given| !given.is_none());
+        let named = |error: PyErr| PyTypeError::new_err(format!("{name}: {}", error.value(self.0.py())));
+        given.map(|given| given.extract::<T>().map_err(|error| named(error.into()))).transpose()
     }
-    if let Some(join) = given.join {
-        config.join = join;
-        if given.peers.is_none() {
+
+    fn refused(&self, error: impl ToString) -> PyErr {
+        raised(self.0.py(), Failure::new(FailureCode::Config, error.to_string()))
+    }
+
+    fn config(&self) -> PyResult<Config> {
+        let node_id: String = self.get("node_id")?.unwrap_or_default();
+        let node_id = NodeId::new(&node_id).map_err(|error| self.refused(error))?;
+        let port: i64 = self.get("port")?.unwrap_or_default();
+        let Ok(port @ 1..) = u16::try_from(port) else {
+            return Err(self.refused(format!("port {port}: a port is a number from 1 to 65535")));
+        };
+        let mut config = Config::new(node_id, port);
+        for setting in SETTINGS.iter().filter(|setting| !["peers", "join"].contains(&setting.name)) {
+            self.set(setting, &mut config)?;
+        }
+        if let Some(join) = self.get("join")? {
+            config.join = join;
             config.peers.clear();
         }
-    }
-    config.storage = match (given.ephemeral, given.data_dir) {
-        (true, Some(_)) => {
-            return Err(refused("data_dir and ephemeral=True contradict each other: give one of them"));
+        if let Some(peers) = self.get::<Vec<(String, String)>>("peers")? {
+            let pairs = peers.iter().map(|(id, address)| (id.as_str(), address.as_str()));
+            config.peers = check_peers(pairs).map_err(|error| self.refused(error))?;
         }
-        (true, None) => Storage::Ephemeral,
-        (false, Some(directory)) => Storage::Directory(directory),
-        (false, None) => config.storage,
-    };
-    config.host = given.host.unwrap_or(config.host);
-    config.advertise = given.advertise;
-    let timing = &mut config.timing;
-    milliseconds(&mut timing.election_timeout_min, "election_timeout_min", given.election_timeout_min)?;
-    milliseconds(&mut timing.election_timeout_max, "election_timeout_max", given.election_timeout_max)?;
-    milliseconds(&mut timing.heartbeat_interval, "heartbeat_interval", given.heartbeat_interval)?;
-    if let Some(time) = given.request_timeout {
-        config.request_timeout =
-            seconds("request_timeout", time).map_err(|failure| refused(failure.message))?;
+        if config.storage == Storage::Ephemeral && self.get::<PathBuf>("data_dir")?.is_some() {
+            return Err(self.refused("data_dir and ephemeral=True contradict each other: give one of them"));
+        }
+        if let Some(tls) = self.get::<GivenTls>("tls")? {
+            config.tls = tls.of_node().map_err(|error| self.refused(format!("tls: {error}")))?;
+        }
+        config.validate().map_err(|error| self.refused(in_python(&error)))?;
+        Ok(config)
     }
-    config.insecure = given.insecure;
-    if let Some(tls) = given.tls {
-        config.tls = tls.of_node()?;
+
+    /// Applies the argument that has the name of a setting.
+    fn set(&self, setting: &Setting, config: &mut Config) -> PyResult<()> {
+        let name = setting.key();
+        match setting.kind {
+            Kind::Number(place) => *place(config) = self.get(&name)?.unwrap_or(*place(config)),
+            Kind::Time(place) => *place(config) = self.time(&name)?.unwrap_or(*place(config)),
+            Kind::Switch(set) => self.get(&name)?.into_iter().for_each(|on| set(config, on)),
+            Kind::Path(set) => self.get(&name)?.into_iter().for_each(|path| set(config, path)),
+            Kind::Text(set) => {
+                if let Some(text) = self.get::<String>(&name)? {
+                    set(config, &text).map_err(|reason| self.refused(format!("{name}: {reason}")))?;
+                }
+            }
+            Kind::Program => {}
+        }
+        Ok(())
     }
-    config.access.token_file = given.token_file;
-    config.access.mode =
-        given.token_mode.parse().map_err(|error: String| refused(format!("token_mode: {error}")))?;
-    config.max_value_bytes = given.max_value_bytes.map_or(config.max_value_bytes, size);
-    config.io_threads = given.io_threads.map_or(config.io_threads, size);
-    config.record_mib = given.record_mib.map_or(config.record_mib, size);
-    config.snapshot_mib = given.snapshot_mib.map_or(config.snapshot_mib, size);
-    config.validate().map_err(|error| refused(in_python(&error)))?;
-    Ok(config)
+
+    fn time(&self, name: &str) -> PyResult<Option<Duration>> {
+        let Some(given) = self.get::<f64>(name)? else { return Ok(None) };
+        let (seconds, unit) =
+            if IN_MILLISECONDS.contains(&name) { (given / 1000.0, "ms") } else { (given, "seconds") };
+        let time = Duration::try_from_secs_f64(seconds);
+        time.map(Some).map_err(|error| self.refused(format!("{name} is {given} {unit}: {error}")))
+    }
 }
 
 /// Replaces options of the command in a message with the parameters of the same meaning.
@@ -192,15 +179,4 @@ fn in_python(error: &ConfigError) -> String {
     ]
     .iter()
     .fold(text, |text, (flag, parameter)| text.replace(flag, parameter))
-}
-
-fn size(given: u64) -> usize {
-    usize::try_from(given).unwrap_or(usize::MAX)
-}
-
-fn milliseconds(place: &mut Duration, name: &str, given: Option<f64>) -> Result<(), Failure> {
-    let Some(given) = given else { return Ok(()) };
-    *place = Duration::try_from_secs_f64(given / 1000.0)
-        .map_err(|error| refused(format!("{name} is {given} ms: {error}")))?;
-    Ok(())
 }

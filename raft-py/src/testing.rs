@@ -62,10 +62,12 @@ pub(crate) fn simulate(
     if let Some(ask) = ask {
         trial = trial.with_queries(drawn_by(ask, raised.clone()));
     }
-    let (mut answered, mut trace) = (0, 0_u64);
+    let mut answered = 0;
+    let mut trace = 0_u64;
     for seed in seeds {
         let counts = result_of(trial.run(seed), &raised)?;
-        (answered, trace) = (answered + counts.answered, trace.wrapping_add(counts.trace));
+        answered += counts.answered;
+        trace = trace.wrapping_add(counts.trace);
         py.check_signals()?;
     }
     result_of(trial.repeat(), &raised)?;

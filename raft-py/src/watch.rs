@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use pyo3::prelude::*;
 use raft_fork::sync;
-use raft_node::blocking::{self, Failure, Store, watch_request};
+use raft_node::blocking::{self, Cluster, Failure, watch_request};
 use raft_node::client;
 use tokio::sync::Mutex;
 
@@ -71,7 +71,7 @@ impl Watcher {
 /// returns false.
 pub(crate) fn watch(
     py: Python<'_>,
-    store: &(impl Store + Sync),
+    store: &dyn Cluster,
     path: &str,
     options: Options,
     is_closed: Arc<AtomicBool>,

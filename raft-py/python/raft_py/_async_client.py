@@ -4,30 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from raft_py import _exit, _native, _requests
-from raft_py._client import listed_prefixes
+from raft_py._calls import Calls
 from raft_py._errors import NotRunningError
 from raft_py._items import AsyncItems
 from raft_py._lease import AsyncLease
 from raft_py._messages import Messages
-from raft_py._requests import AnyLease, Condition, Operation, Page, Request, Transacted
-from raft_py._store import OfProcess, addresses
-from raft_py._types import (
-    Consistency,
-    Explanation,
-    Item,
-    Members,
-    Role,
-    Snapshot,
-    Status,
-    Tls,
-    Tokens,
-    Value,
-)
+from raft_py._requests import AnyLease, Page, Request
+from raft_py._store import addresses
+from raft_py._types import Consistency, Tls, Value
 from raft_py._watch import AsyncWatch, call_in, path
 
 if TYPE_CHECKING:
@@ -63,7 +52,7 @@ def _fail(future: asyncio.Future[Any], error: BaseException) -> None:
         future.set_exception(error)
 
 
-class AsyncRaftClient(OfProcess):
+class AsyncRaftClient(Calls):
     """A `RaftClient` for asyncio. Thousands of calls can be under way at once, and all use one thread.
 
     Cancelling a call stops waiting for it, but a write may still happen.
@@ -106,7 +95,7 @@ class AsyncRaftClient(OfProcess):
         self._finishing: set[asyncio.Future[None]] = set()
         self._messages = Messages(state_machine)
         listed = addresses("endpoints", endpoints)
-        self._native = _native.AsyncClient(listed, timeout, consistency, tls, token)
+        self._native = _native.AsyncClient(_native.ClientSettings(listed, timeout, consistency, tls, token))
         self._timeout = timeout
         self._waiting: set[asyncio.Future[Any]] = set()
         self._is_closed = False
@@ -147,6 +136,12 @@ class AsyncRaftClient(OfProcess):
         answer = await self._wait(self._native.request, what, consistency, timeout)
         return request.read(answer)
 
+    def _ask(self, request: Request[T], timeout: float | None) -> Awaitable[T]:
+        return self._send(request, timeout)
+
+    def _call(self, name: str, *arguments: Any) -> Awaitable[Any]:
+        return self._wait(getattr(self._native, name), *arguments)
+
     async def propose(self, command: Any, *, timeout: float | None = None) -> Any:
         """As `RaftClient.propose`."""
         data = self._messages.codec.encode(command, "the command")
@@ -177,15 +172,7 @@ class AsyncRaftClient(OfProcess):
         if not if_absent and if_revision is None and if_value is ... and ttl is None and lease is None:
             revision: int = await self._wait(self._native.set, key, value, timeout)
             return revision
-        request = _requests.set_(
-            key,
-            value,
-            if_absent=if_absent,
-            if_revision=if_revision,
-            if_value=if_value,
-            ttl=ttl,
-            lease=lease,
-        )
+        request = _requests.set_(key, value, if_absent, if_revision, if_value, ttl, lease)
         return await self._send(request, timeout)
 
     async def get(
@@ -199,58 +186,6 @@ class AsyncRaftClient(OfProcess):
         """As `RaftClient.get`."""
         found = await self._wait(self._native.get, key, consistency, timeout)
         return default if found is None else found[0]
-
-    async def item(
-        self, key: str, *, consistency: Consistency | None = None, timeout: float | None = None
-    ) -> Item | None:
-        """As `RaftClient.item`."""
-        found = await self._wait(self._native.get, key, consistency, timeout)
-        return None if found is None else Item(*found)
-
-    @overload
-    async def delete(
-        self,
-        key: str,
-        *,
-        prefix: None = None,
-        if_revision: int | None = None,
-        if_value: Any = ...,
-        timeout: float | None = None,
-    ) -> bool: ...
-
-    @overload
-    async def delete(self, key: None = None, *, prefix: str, timeout: float | None = None) -> int: ...
-
-    async def delete(
-        self,
-        key: str | None = None,
-        *,
-        prefix: str | None = None,
-        if_revision: int | None = None,
-        if_value: Any = ...,
-        timeout: float | None = None,
-    ) -> int:
-        """As `RaftClient.delete`."""
-        if key is not None and prefix is None and if_revision is None and if_value is ...:
-            deleted: bool = (await self._wait(self._native.delete, key, timeout))[0]
-            return deleted
-        count = await self._send(_requests.delete(key, prefix, if_revision, if_value), timeout)
-        return count if key is None else count > 0
-
-    async def increment(self, key: str, by: int = 1, *, timeout: float | None = None) -> int:
-        """As `RaftClient.increment`."""
-        return await self._send(_requests.increment(key, by), timeout)
-
-    async def txn(
-        self,
-        conditions: Iterable[Condition],
-        then: Iterable[Operation],
-        otherwise: Iterable[Operation] = (),
-        *,
-        timeout: float | None = None,
-    ) -> Transacted:
-        """As `RaftClient.txn`."""
-        return await self._send(_requests.transact(conditions, then, otherwise), timeout)
 
     def items(
         self, prefix: str = "", *, consistency: Consistency | None = None, timeout: float | None = None
@@ -278,91 +213,6 @@ class AsyncRaftClient(OfProcess):
     def lease(self, ttl: float, *, on_lost: Callable[[], object] | None = None) -> AsyncLease:
         """As `RaftClient.lease`, for `async with`. `on_lost` is called in the event loop."""
         return AsyncLease(self, ttl, on_lost)
-
-    async def keys(
-        self, prefix: str = "", *, consistency: Consistency | None = None, timeout: float | None = None
-    ) -> list[str]:
-        """As `RaftClient.keys`."""
-        found: list[str] = await self._wait(self._native.keys, prefix, consistency, timeout)
-        return found
-
-    async def status(self, *, timeout: float | None = None) -> Status:
-        """As `RaftClient.status`."""
-        status: Status = await self._wait(self._native.status, timeout)
-        return status
-
-    async def transfer_leadership(self, to: str | None = None, *, timeout: float | None = None) -> str:
-        """As `RaftClient.transfer_leadership`."""
-        leader: str = await self._wait(self._native.transfer, to, timeout)
-        return leader
-
-    async def members(self, *, timeout: float | None = None) -> Members:
-        """As `RaftClient.members`."""
-        members: Members = await self._wait(self._native.members, timeout)
-        return members
-
-    async def add_member(
-        self,
-        node_id: str,
-        address: str,
-        *,
-        learner: bool = False,
-        priority: int | None = None,
-        replaces: str | None = None,
-        timeout: float | None = None,
-    ) -> int:
-        """As `RaftClient.add_member`."""
-        member = {
-            "node_id": node_id,
-            "address": address,
-            "learner": learner,
-            "priority": priority,
-            "replaces": replaces,
-        }
-        index: int = await self._wait(self._native.add_member, member, timeout)
-        return index
-
-    async def promote_member(self, node_id: str, *, timeout: float | None = None) -> int:
-        """As `RaftClient.promote_member`."""
-        index: int = await self._wait(self._native.promote_member, node_id, timeout)
-        return index
-
-    async def set_priority(self, node_id: str, priority: int, *, timeout: float | None = None) -> int:
-        """As `RaftClient.set_priority`."""
-        index: int = await self._wait(self._native.set_priority, node_id, priority, timeout)
-        return index
-
-    async def snapshot(self, *, timeout: float | None = None) -> Snapshot:
-        """As `RaftClient.snapshot`."""
-        return Snapshot(*await self._wait(self._native.snapshot, timeout))
-
-    async def remove_member(self, node_id: str, *, force: bool = False, timeout: float | None = None) -> int:
-        """As `RaftClient.remove_member`."""
-        index: int = await self._wait(self._native.remove_member, node_id, force, timeout)
-        return index
-
-    async def explain(self, *, timeout: float | None = None) -> Explanation:
-        """As `RaftClient.explain`."""
-        explanation: Explanation = await self._wait(self._native.explain, timeout)
-        return explanation
-
-    async def tokens(self, *, timeout: float | None = None) -> Tokens:
-        """As `RaftClient.tokens`."""
-        tokens: Tokens = await self._wait(self._native.tokens, timeout)
-        return tokens
-
-    async def add_token(
-        self, name: str, role: Role, prefixes: Iterable[str] = (), *, timeout: float | None = None
-    ) -> str:
-        """As `RaftClient.add_token`."""
-        listed = listed_prefixes(prefixes)
-        token: str = await self._wait(self._native.add_token, name, role, listed, timeout)
-        return token
-
-    async def revoke_token(self, name: str, *, timeout: float | None = None) -> bool:
-        """As `RaftClient.revoke_token`."""
-        revoked: bool = await self._wait(self._native.revoke_token, name, timeout)
-        return revoked
 
     @property
     def endpoints(self) -> list[str]:

@@ -7,9 +7,10 @@ from types import TracebackType
 from typing import TYPE_CHECKING
 
 from raft_py import _native
+from raft_py._calls import Calls, blocking
 from raft_py._messages import Messages
 from raft_py._store import Store, addresses
-from raft_py._types import Consistency, Role, Tls, Tokens
+from raft_py._types import Consistency, Tls
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -30,7 +31,7 @@ class RaftClient(Store):
     (True, False)
     """
 
-    __slots__ = ("__weakref__", "_is_closed", "_language", "_native", "_timeout")
+    __slots__ = ("__weakref__", "_is_closed", "_messages", "_native", "_timeout")
 
     def __init__(
         self,
@@ -60,8 +61,9 @@ class RaftClient(Store):
         Raises:
             BadRequestError: an argument is invalid.
         """
-        self._language = Messages(state_machine)
-        self._native = _native.Client(addresses("endpoints", endpoints), timeout, consistency, tls, token)
+        self._messages = Messages(state_machine)
+        listed = addresses("endpoints", endpoints)
+        self._native = _native.Client(_native.ClientSettings(listed, timeout, consistency, tls, token))
         self._timeout = timeout
         self._is_closed = False
 
@@ -72,34 +74,9 @@ class RaftClient(Store):
     def _calls(self) -> _native.Client:
         return self._native
 
-    def _messages(self) -> Messages:
-        return self._language
-
-    def tokens(self, *, timeout: float | None = None) -> Tokens:
-        """Returns the access tokens of the cluster, without their secrets. Like `add_token` and
-        `revoke_token`, this needs a token with the role `admin`."""
-        return self._native.tokens(timeout)
-
-    def add_token(
-        self, name: str, role: Role, prefixes: Iterable[str] = (), *, timeout: float | None = None
-    ) -> str:
-        """Creates an access token, and returns it. Nobody can read it again.
-
-        Args:
-            name: the name under which it is listed and revoked: 1 to 64 characters of `A-Za-z0-9_.-`.
-            role: what its owner may do.
-            prefixes: the beginnings of the keys that it is for; by default all keys.
-            timeout: the time limit in seconds.
-
-        Raises:
-            ConflictError: the name is taken.
-            OutcomeUnknownError: the token may exist. Revoke it, and create it again.
-        """
-        return self._native.add_token(name, role, listed_prefixes(prefixes), timeout)
-
-    def revoke_token(self, name: str, *, timeout: float | None = None) -> bool:
-        """Revokes an access token: the nodes refuse it from now on. Returns whether it existed."""
-        return self._native.revoke_token(name, timeout)
+    tokens = blocking(Calls.tokens)
+    add_token = blocking(Calls.add_token)
+    revoke_token = blocking(Calls.revoke_token)
 
     @property
     def endpoints(self) -> list[str]:
@@ -123,9 +100,3 @@ class RaftClient(Store):
 
     def __repr__(self) -> str:
         return f"<RaftClient of {', '.join(self.endpoints)}>"
-
-
-def listed_prefixes(prefixes: Iterable[str]) -> list[str]:
-    if isinstance(prefixes, str):
-        raise TypeError('prefixes must be a list, such as ["app/"], not a string')
-    return list(prefixes)

@@ -225,34 +225,10 @@ PAUSE = 0.05
 
 CLASSES: dict[str, type[RaftError]] = {
     kind.code: kind
-    for kind in (
-        BadRequestError,
-        CallInterruptedError,
-        CompactedError,
-        ConditionFailedError,
-        ConfigError,
-        ConflictError,
-        DamagedError,
-        DataDirectoryError,
-        DiskFullError,
-        FailedError,
-        ForbiddenError,
-        ForkedError,
-        LeaseNotFoundError,
-        ListenError,
-        NoLeaderError,
-        NotRunningError,
-        OtherStateMachineError,
-        OutcomeUnknownError,
-        OverloadedError,
-        ProtocolError,
-        RaftTimeoutError,
-        SystemResourceError,
-        TooLargeError,
-        UnauthorizedError,
-        UnreachableError,
-    )
+    for kind in list(globals().values())
+    if isinstance(kind, type) and issubclass(kind, RaftError) and "code" in vars(kind)
 }
+"""The class for each code. `FailedError` replaces `RaftError`, because it comes later."""
 
 
 def exception_of(

@@ -62,8 +62,8 @@ class RaftNode(Store):
         "__weakref__",
         "_host",
         "_is_wanted",
-        "_language",
         "_lock",
+        "_messages",
         "_node",
         "_node_id",
         "_port",
@@ -96,6 +96,17 @@ class RaftNode(Store):
         io_threads: int | None = None,
         record_mib: int | None = None,
         snapshot_mib: int | None = None,
+        allow_origin: Iterable[str] | None = None,
+        max_connections: int | None = None,
+        max_requests: int | None = None,
+        max_buffer_mib: int | None = None,
+        max_head_bytes: int | None = None,
+        head_timeout: float | None = None,
+        body_timeout: float | None = None,
+        max_watchers: int | None = None,
+        max_keys: int | None = None,
+        max_store_mib: int | None = None,
+        log_slow: float | None = None,
         state_machine: object | None = None,
     ) -> None:
         """Describes a node; `start` starts it. The parameters have the same meaning as the options of
@@ -129,6 +140,20 @@ class RaftNode(Store):
                 64 by default. 0 switches it off.
             snapshot_mib: how much the log grows before the next snapshot, which replaces the older part of
                 the log, in MiB; 64 by default. 0 switches automatic snapshots off.
+            allow_origin: web pages of other servers that may use the node, such as `http://localhost:5173`.
+                `*` allows all pages.
+            max_connections: the most open connections; 16384 by default.
+            max_requests: the most requests that wait for an answer at one time; 32768 by default.
+            max_buffer_mib: memory for the large requests under way, in MiB; 256 by default.
+            max_head_bytes: the largest request line and headers together; 32768 by default.
+            head_timeout: the time for the request line and headers to arrive, in **seconds**; 5 by default.
+            body_timeout: the time for the body of a request to arrive, in seconds; 60 by default.
+            max_watchers: the most watchers; 10000 by default.
+            max_keys: the most keys in the store, the same on every node; no limit by default.
+            max_store_mib: the largest size of all keys and values in MiB, the same on every node; no limit by
+                default.
+            log_slow: log requests, writes and disk syncs that take so many seconds; 1 by default. 0 logs
+                none.
             state_machine: an object that the cluster replicates instead of the key-value store. It has a
                 method `apply(self, command)`, or `@replicated` methods. A dictionary of objects with
                 `@replicated` methods replicates all of them. Each node needs an object of its own, with the
@@ -138,40 +163,24 @@ class RaftNode(Store):
             ConfigError: the configuration is invalid. The message says what to change.
             TypeError: the state of the state machine has a type that cannot be sent.
         """
+        given = dict(locals())  # The native module picks the settings by their names.
         if not (peers is None or isinstance(peers, Mapping)):
             raise TypeError('peers must be a dictionary, such as {"node_0": "127.0.0.1:12000"}')
-        self._settings = _native.Settings(
-            {
-                "node_id": node_id,
-                "port": port,
-                "peers": None if peers is None else list(peers.items()),
-                "join": addresses("join", join),
-                "host": host,
-                "advertise": advertise,
-                "data_dir": None if data_dir is None else os.fspath(data_dir),
-                "ephemeral": ephemeral,
-                "election_timeout_min": election_timeout_min,
-                "election_timeout_max": election_timeout_max,
-                "heartbeat_interval": heartbeat_interval,
-                "request_timeout": request_timeout,
-                "max_value_bytes": max_value_bytes,
-                "insecure": insecure,
-                "tls": tls,
-                "token_file": None if token_file is None else os.fspath(token_file),
-                "token_mode": token_mode,
-                "io_threads": io_threads,
-                "record_mib": record_mib,
-                "snapshot_mib": snapshot_mib,
-            }
-        )
+        if isinstance(allow_origin, str):
+            raise TypeError('allow_origin must be a list, such as ["http://localhost:5173"], not a string')
+        given["peers"] = None if peers is None else list(peers.items())
+        given["join"] = addresses("join", join)
+        given["allow_origin"] = ",".join(allow_origin or ())
+        self._settings = _native.Settings(given)
         self._timeout = 5.0 if request_timeout is None else request_timeout
         self._host = None if state_machine is None else Host(state_machine)
-        self._language = Messages(None) if self._host is None else self._host.messages
+        self._messages = Messages(None) if self._host is None else self._host.messages
         self._was_started = False
         if self._host is not None:
             self._host.comparison = Comparison(self._host.messages.owners)
             connect(self, self._host)
-        self._node_id, self._port = node_id, port
+        self._node_id = node_id
+        self._port = port
         self._node: _native.Node | None = None
         # Allows one start or stop at a time. Calls on the store do not need it. It is reentrant, because a
         # signal handler may stop the node that its own thread is starting or stopping.
@@ -307,9 +316,6 @@ class RaftNode(Store):
         if report is not None:
             with contextlib.suppress(RaftError):  # The caller's own command has succeeded.
                 self._calls().propose(report, min(_REPORT_SECONDS, timeout or _REPORT_SECONDS))
-
-    def _messages(self) -> Messages:
-        return self._language
 
     @property
     def node_id(self) -> str:

@@ -340,7 +340,6 @@ def _if(if_absent: bool, if_revision: int | None, if_value: Any) -> str | None:
 def set_(
     key: str,
     value: Any,
-    *,
     if_absent: bool = False,
     if_revision: int | None = None,
     if_value: Any = ...,

@@ -1,21 +1,23 @@
-"""The calls that nodes and clients have in common."""
+"""The base of `RaftNode` and `RaftClient`.
+
+It has the calls that `_calls` cannot share with asyncio: those that return other types there, those that must
+be quick, and those that raise the exceptions of a state machine.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, overload
+from typing import Any, TypeVar
 
 from raft_py import _native, _requests
+from raft_py._calls import BlockingCalls
 from raft_py._items import Items
 from raft_py._lease import Lease
 from raft_py._messages import Messages
 from raft_py._replicated import check_may_wait
-from raft_py._requests import AnyLease, Condition, Operation, Page, Request, Transacted
-from raft_py._types import Consistency, Explanation, Item, Members, Snapshot, Status, Value
+from raft_py._requests import AnyLease, Page, Request
+from raft_py._types import Consistency, Value
 from raft_py._watch import Watch, path
-
-if TYPE_CHECKING:
-    from typing_extensions import Self
 
 T = TypeVar("T")
 
@@ -27,19 +29,7 @@ def addresses(name: str, given: Iterable[str] | None) -> list[str] | None:
     return None if given is None else list(given)
 
 
-class OfProcess:
-    """What belongs to one process, with its connections and threads."""
-
-    __slots__ = ()
-
-    def __copy__(self) -> Self:
-        return self
-
-    def __reduce__(self) -> NoReturn:
-        raise TypeError(f"a {type(self).__name__} cannot be pickled: create one in each process")
-
-
-class Store(OfProcess):
+class Store(BlockingCalls):
     """Calls on the replicated store. Any number of threads can make them at the same time.
 
     Calls wait without the GIL, and Ctrl-C interrupts them. `timeout` is in seconds, up to a day. The default
@@ -51,11 +41,9 @@ class Store(OfProcess):
 
     # The time limit of calls that have none.
     _timeout: float
+    _messages: Messages
 
     def _calls(self) -> _native.Node | _native.Client:
-        raise NotImplementedError
-
-    def _messages(self) -> Messages:
         raise NotImplementedError
 
     @property
@@ -70,8 +58,14 @@ class Store(OfProcess):
         consistency: Consistency | None = None,
         is_wanted: Callable[[], bool] | None = None,
     ) -> T:
-        method, path, body = request.method, request.path, request.body
-        return request.read(self._calls().request(method, path, body, consistency, timeout, is_wanted))
+        what = (request.method, request.path, request.body)
+        return request.read(self._calls().request(*what, consistency, timeout, is_wanted))
+
+    async def _ask(self, request: Request[T], timeout: float | None) -> T:
+        return self._send(request, timeout)
+
+    async def _call(self, name: str, *arguments: Any) -> Any:
+        return getattr(self._calls(), name)(*arguments)
 
     def propose(self, command: Any, *, timeout: float | None = None) -> Any:
         """Sends a command to the cluster's state machine. Returns what its `apply` returns, or raises what
@@ -88,9 +82,8 @@ class Store(OfProcess):
             OutcomeUnknownError: the command may have been applied, or may still be applied.
         """
         check_may_wait("propose")
-        messages = self._messages()
-        answer = self._calls().propose(messages.codec.encode(command, "the command"), timeout)
-        return messages.read_answer(answer)
+        answer = self._calls().propose(self._messages.codec.encode(command, "the command"), timeout)
+        return self._messages.read_answer(answer)
 
     def query(
         self, question: Any, *, consistency: Consistency | None = None, timeout: float | None = None
@@ -103,9 +96,10 @@ class Store(OfProcess):
             NoLeaderError, UnreachableError, RaftTimeoutError: no node could answer in time.
         """
         check_may_wait("query")
-        messages = self._messages()
-        answer = self._calls().query(messages.codec.encode(question, "the question"), consistency, timeout)
-        return messages.read_answer(answer)
+        answer = self._calls().query(
+            self._messages.codec.encode(question, "the question"), consistency, timeout
+        )
+        return self._messages.read_answer(answer)
 
     def set(
         self,
@@ -141,15 +135,7 @@ class Store(OfProcess):
         """
         if not if_absent and if_revision is None and if_value is ... and ttl is None and lease is None:
             return self._calls().set(key, value, timeout)
-        request = _requests.set_(
-            key,
-            value,
-            if_absent=if_absent,
-            if_revision=if_revision,
-            if_value=if_value,
-            ttl=ttl,
-            lease=lease,
-        )
+        request = _requests.set_(key, value, if_absent, if_revision, if_value, ttl, lease)
         return self._send(request, timeout)
 
     def get(
@@ -167,70 +153,6 @@ class Store(OfProcess):
         """
         found = self._calls().get(key, consistency, timeout)
         return default if found is None else found[0]
-
-    def item(
-        self, key: str, *, consistency: Consistency | None = None, timeout: float | None = None
-    ) -> Item | None:
-        """Reads a key with its revision. Returns None if it is not set, unlike for a key whose value is
-        None."""
-        found = self._calls().get(key, consistency, timeout)
-        return None if found is None else Item(*found)
-
-    @overload
-    def delete(
-        self,
-        key: str,
-        *,
-        prefix: None = None,
-        if_revision: int | None = None,
-        if_value: Any = ...,
-        timeout: float | None = None,
-    ) -> bool: ...
-
-    @overload
-    def delete(self, key: None = None, *, prefix: str, timeout: float | None = None) -> int: ...
-
-    def delete(
-        self,
-        key: str | None = None,
-        *,
-        prefix: str | None = None,
-        if_revision: int | None = None,
-        if_value: Any = ...,
-        timeout: float | None = None,
-    ) -> int:
-        """Deletes a key, and returns whether it existed. With `prefix`, deletes all keys that start with it,
-        and returns their number. The conditions and errors are those of `set`."""
-        if key is not None and prefix is None and if_revision is None and if_value is ...:
-            return self._calls().delete(key, timeout)[0]
-        count = self._send(_requests.delete(key, prefix, if_revision, if_value), timeout)
-        return count if key is None else count > 0
-
-    def increment(self, key: str, by: int = 1, *, timeout: float | None = None) -> int:
-        """Adds to the whole number at a key, and returns the new number. A key that is not set counts as 0.
-
-        Raises:
-            ConflictError: the key holds something else, or the number would leave the range of 64 bits.
-        """
-        return self._send(_requests.increment(key, by), timeout)
-
-    def txn(
-        self,
-        conditions: Iterable[Condition],
-        then: Iterable[Operation],
-        otherwise: Iterable[Operation] = (),
-        *,
-        timeout: float | None = None,
-    ) -> Transacted:
-        """Runs the operations `then` if all conditions hold, and `otherwise` if not. All of this happens at
-        one revision. `Key` and `Prefix` make conditions and operations.
-
-        Raises:
-            ConflictError: an operation is not possible. Nothing was changed.
-            TooLargeError: a key or value is too large, and nothing was done. Or the transaction has read more
-                than 8 MiB: then `maybe_happened` is true if it also wrote.
-        """
-        return self._send(_requests.transact(conditions, then, otherwise), timeout)
 
     def items(
         self, prefix: str = "", *, consistency: Consistency | None = None, timeout: float | None = None
@@ -291,96 +213,3 @@ class Store(OfProcess):
             on_lost: called in another thread if the lease may have ended too early.
         """
         return Lease(self, ttl, on_lost)
-
-    def keys(
-        self, prefix: str = "", *, consistency: Consistency | None = None, timeout: float | None = None
-    ) -> list[str]:
-        """Returns all keys that start with `prefix`, ordered by their UTF-8 bytes. Long lists are read in
-        pages, and the store may change between two pages."""
-        return self._calls().keys(prefix, consistency, timeout)
-
-    def status(self, *, timeout: float | None = None) -> Status:
-        """Returns the node's view of itself and its cluster. For a client, this is the first node that
-        answers."""
-        return self._calls().status(timeout)
-
-    def transfer_leadership(self, to: str | None = None, *, timeout: float | None = None) -> str:
-        """Transfers leadership. Returns the id of the new leader.
-
-        Args:
-            to: the new leader; by default the voter with the most complete log.
-            timeout: the time limit in seconds.
-
-        Raises:
-            ConflictError: the leader keeps leading, or another server was elected. The message says why.
-            OutcomeUnknownError: it may have happened, or may still happen.
-        """
-        return self._calls().transfer(to, timeout)
-
-    def members(self, *, timeout: float | None = None) -> Members:
-        """Returns the members of the cluster, from the same node as `status`."""
-        return self._calls().members(timeout)
-
-    def add_member(
-        self,
-        node_id: str,
-        address: str,
-        *,
-        learner: bool = False,
-        priority: int | None = None,
-        replaces: str | None = None,
-        timeout: float | None = None,
-    ) -> int:
-        """Adds a server. Waits until it has caught up and can vote. Returns the log index of the
-        configuration.
-
-        Args:
-            node_id: the server's name. Start the server with `join`.
-            address: the `HOST:PORT` at which the members reach it.
-            learner: add it without a vote. Then this waits only until it is a member.
-            priority: members with a higher priority are preferred as leader.
-            replaces: a voter that it replaces.
-            timeout: the time limit in seconds.
-
-        Raises:
-            ConflictError: the leader refuses the change. The message says why.
-            OutcomeUnknownError, RaftTimeoutError: the change may go on. Call this again to wait for it.
-        """
-        member = {
-            "node_id": node_id,
-            "address": address,
-            "learner": learner,
-            "priority": priority,
-            "replaces": replaces,
-        }
-        return self._calls().add_member(member, timeout)
-
-    def promote_member(self, node_id: str, *, timeout: float | None = None) -> int:
-        """Makes a learner a voter once it has caught up. Returns and raises the same as `add_member`."""
-        return self._calls().promote_member(node_id, timeout)
-
-    def set_priority(self, node_id: str, priority: int, *, timeout: float | None = None) -> int:
-        """Sets a member's priority, 0 to 255. The cluster prefers the leader with the highest priority.
-        Returns and raises the same as `add_member`."""
-        return self._calls().set_priority(node_id, priority, timeout)
-
-    def snapshot(self, *, timeout: float | None = None) -> Snapshot:
-        """Makes all nodes take a snapshot that contains at least everything acknowledged before this call.
-        Waits until the leader has its snapshot on disk.
-
-        Raises:
-            ConflictError: the leader cannot write a snapshot. The message says why.
-            OutcomeUnknownError, RaftTimeoutError: a snapshot may have been taken, or may still be taken.
-        """
-        return Snapshot(*self._calls().snapshot(timeout))
-
-    def remove_member(self, node_id: str, *, force: bool = False, timeout: float | None = None) -> int:
-        """Removes a member. With `force`, does so even if a majority of the remaining members cannot be
-        reached. Then nothing can be written until enough of them are back. Returns and raises the same as
-        `add_member`."""
-        return self._calls().remove_member(node_id, force, timeout)
-
-    def explain(self, *, timeout: float | None = None) -> Explanation:
-        """Explains why there is no leader or why writes are slow, and what would help. A client asks
-        all nodes that it knows, a node only itself."""
-        return self._calls().explain(timeout)

@@ -456,10 +456,31 @@ class ReplSet(_Container):
         return iter(list(self._data))
 
 
-class ReplQueue(_Container):
-    """A queue: first in, first out. With `maxsize`, it is full at that length."""
+class _Queue(_Container):
+    """What both kinds of queue have in common."""
 
     errors = _ERRORS
+    _maxsize: int
+
+    def snapshot(self) -> list[Any]:
+        """Returns the items in their order."""
+        return [_copied(item) for item in list(self._data)]
+
+    def qsize(self) -> int:
+        """Returns the number of items."""
+        return len(self._data)
+
+    def empty(self) -> bool:
+        """Whether the queue has no items."""
+        return not self._data
+
+    def full(self) -> bool:
+        """Whether the queue takes no more items."""
+        return 0 < self._maxsize <= len(self._data)
+
+
+class ReplQueue(_Queue):
+    """A queue: first in, first out. With `maxsize`, it is full at that length."""
 
     def __init__(self, maxsize: int = 0) -> None:
         self._maxsize = maxsize
@@ -478,34 +499,16 @@ class ReplQueue(_Container):
         """Removes the oldest item and returns it, or `default` if the queue is empty."""
         return self._data.popleft() if self._data else default
 
-    def snapshot(self) -> list[Any]:
-        """Returns the items in their order."""
-        return [_copied(item) for item in list(self._data)]
-
     def restore(self, state: list[Any]) -> None:
         """Replaces the items."""
         self._data = deque(state)
-
-    def qsize(self) -> int:
-        """Returns the number of items."""
-        return len(self._data)
-
-    def empty(self) -> bool:
-        """Whether the queue has no items."""
-        return not self._data
-
-    def full(self) -> bool:
-        """Whether the queue takes no more items."""
-        return 0 < self._maxsize <= len(self._data)
 
     def _plain(self) -> list[Any]:
         return list(_copied(self._data))
 
 
-class ReplPriorityQueue(_Container):
+class ReplPriorityQueue(_Queue):
     """A queue that returns the smallest item first, and the older of two equal ones."""
-
-    errors = _ERRORS
 
     def __init__(self, maxsize: int = 0) -> None:
         self._maxsize = maxsize
@@ -528,22 +531,6 @@ class ReplPriorityQueue(_Container):
         """Removes the smallest item and returns it, or `default` if the queue is empty."""
         return self._data.pop(0) if self._data else default
 
-    def snapshot(self) -> list[Any]:
-        """Returns the items in their order."""
-        return [_copied(item) for item in list(self._data)]
-
     def restore(self, state: list[Any]) -> None:
         """Replaces the items."""
         self._data = state
-
-    def qsize(self) -> int:
-        """Returns the number of items."""
-        return len(self._data)
-
-    def empty(self) -> bool:
-        """Whether the queue has no items."""
-        return not self._data
-
-    def full(self) -> bool:
-        """Whether the queue takes no more items."""
-        return 0 < self._maxsize <= len(self._data)

@@ -1,0 +1,299 @@
+"""The calls that are written once for `RaftNode`, `RaftClient` and `AsyncRaftClient`.
+
+To add one, write it in `Calls`, and give it a line in `BlockingCalls`.
+"""
+
+from __future__ import annotations
+
+import functools
+import inspect
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast, overload
+
+from raft_py import _requests
+from raft_py._requests import Condition, Operation, Request, Transacted
+from raft_py._types import Consistency, Explanation, Item, Members, Role, Snapshot, Status, Tokens
+
+if TYPE_CHECKING:
+    from typing_extensions import Concatenate, ParamSpec, Self
+
+    P = ParamSpec("P")
+
+T = TypeVar("T")
+
+
+class OfProcess:
+    """What belongs to one process, with its connections and threads."""
+
+    __slots__ = ()
+
+    def __copy__(self) -> Self:
+        return self
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(f"a {type(self).__name__} cannot be pickled: create one in each process")
+
+
+class Calls(OfProcess):
+    """The calls as coroutines. `AsyncRaftClient` inherits them."""
+
+    __slots__ = ()
+
+    def _ask(self, request: Request[T], timeout: float | None) -> Awaitable[T]:
+        """Sends a request of the HTTP API."""
+        raise NotImplementedError
+
+    def _call(self, name: str, *arguments: Any) -> Awaitable[Any]:
+        """Calls a method of the native node or client."""
+        raise NotImplementedError
+
+    async def item(
+        self, key: str, *, consistency: Consistency | None = None, timeout: float | None = None
+    ) -> Item | None:
+        """Reads a key with its revision. Returns None if it is not set, unlike for a key whose value is
+        None."""
+        found = await self._call("get", key, consistency, timeout)
+        return None if found is None else Item(*found)
+
+    @overload
+    async def delete(
+        self,
+        key: str,
+        *,
+        prefix: None = None,
+        if_revision: int | None = None,
+        if_value: Any = ...,
+        timeout: float | None = None,
+    ) -> bool: ...
+
+    @overload
+    async def delete(self, key: None = None, *, prefix: str, timeout: float | None = None) -> int: ...
+
+    async def delete(
+        self,
+        key: str | None = None,
+        *,
+        prefix: str | None = None,
+        if_revision: int | None = None,
+        if_value: Any = ...,
+        timeout: float | None = None,
+    ) -> int:
+        """Deletes a key, and returns whether it existed. With `prefix`, deletes all keys that start with it,
+        and returns their number. The conditions and errors are those of `set`."""
+        if key is not None and prefix is None and if_revision is None and if_value is ...:
+            return bool(await self._call("delete", key, timeout))
+        count = await self._ask(_requests.delete(key, prefix, if_revision, if_value), timeout)
+        return count if key is None else count > 0
+
+    async def increment(self, key: str, by: int = 1, *, timeout: float | None = None) -> int:
+        """Adds to the whole number at a key, and returns the new number. A key that is not set counts as 0.
+
+        Raises:
+            ConflictError: the key holds something else, or the number would leave the range of 64 bits.
+        """
+        return await self._ask(_requests.increment(key, by), timeout)
+
+    async def txn(
+        self,
+        conditions: Iterable[Condition],
+        then: Iterable[Operation],
+        otherwise: Iterable[Operation] = (),
+        *,
+        timeout: float | None = None,
+    ) -> Transacted:
+        """Runs the operations `then` if all conditions hold, and `otherwise` if not. All of this happens at
+        one revision. `Key` and `Prefix` make conditions and operations.
+
+        Raises:
+            ConflictError: an operation is not possible. Nothing was changed.
+            TooLargeError: a key or value is too large, and nothing was done. Or the transaction has read more
+                than 8 MiB: then `maybe_happened` is true if it also wrote.
+        """
+        return await self._ask(_requests.transact(conditions, then, otherwise), timeout)
+
+    async def keys(
+        self, prefix: str = "", *, consistency: Consistency | None = None, timeout: float | None = None
+    ) -> list[str]:
+        """Returns all keys that start with `prefix`, ordered by their UTF-8 bytes. Long lists are read in
+        pages, and the store may change between two pages."""
+        return cast("list[str]", await self._call("keys", prefix, consistency, timeout))
+
+    async def status(self, *, timeout: float | None = None) -> Status:
+        """Returns the node's view of itself and its cluster. For a client, this is the first node that
+        answers."""
+        return cast(Status, await self._call("status", timeout))
+
+    async def explain(self, *, timeout: float | None = None) -> Explanation:
+        """Explains why there is no leader or why writes are slow, and what would help. A client asks
+        all nodes that it knows, a node only itself."""
+        return cast(Explanation, await self._call("explain", timeout))
+
+    async def transfer_leadership(self, to: str | None = None, *, timeout: float | None = None) -> str:
+        """Transfers leadership. Returns the id of the new leader.
+
+        Args:
+            to: the new leader; by default the voter with the most complete log.
+            timeout: the time limit in seconds.
+
+        Raises:
+            ConflictError: the leader keeps leading, or another server was elected. The message says why.
+            OutcomeUnknownError: it may have happened, or may still happen.
+        """
+        return str(await self._call("transfer", to, timeout))
+
+    async def members(self, *, timeout: float | None = None) -> Members:
+        """Returns the members of the cluster, from the same node as `status`."""
+        return cast(Members, await self._call("members", timeout))
+
+    async def add_member(
+        self,
+        node_id: str,
+        address: str,
+        *,
+        learner: bool = False,
+        priority: int | None = None,
+        replaces: str | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        """Adds a server. Waits until it has caught up and can vote. Returns the log index of the
+        configuration.
+
+        Args:
+            node_id: the server's name. Start the server with `join`.
+            address: the `HOST:PORT` at which the members reach it.
+            learner: add it without a vote. Then this waits only until it is a member.
+            priority: members with a higher priority are preferred as leader.
+            replaces: a voter that it replaces.
+            timeout: the time limit in seconds.
+
+        Raises:
+            ConflictError: the leader refuses the change. The message says why.
+            OutcomeUnknownError, RaftTimeoutError: the change may go on. Call this again to wait for it.
+        """
+        member = {
+            "node_id": node_id,
+            "address": address,
+            "learner": learner,
+            "priority": priority,
+            "replaces": replaces,
+        }
+        return int(await self._call("add_member", member, timeout))
+
+    async def promote_member(self, node_id: str, *, timeout: float | None = None) -> int:
+        """Makes a learner a voter once it has caught up. Returns and raises the same as `add_member`."""
+        return int(await self._call("promote_member", node_id, timeout))
+
+    async def set_priority(self, node_id: str, priority: int, *, timeout: float | None = None) -> int:
+        """Sets a member's priority, 0 to 255. The cluster prefers the leader with the highest priority.
+        Returns and raises the same as `add_member`."""
+        return int(await self._call("set_priority", node_id, priority, timeout))
+
+    async def remove_member(self, node_id: str, *, force: bool = False, timeout: float | None = None) -> int:
+        """Removes a member. With `force`, does so even if a majority of the remaining members cannot be
+        reached. Then nothing can be written until enough of them are back. Returns and raises the same as
+        `add_member`."""
+        return int(await self._call("remove_member", node_id, force, timeout))
+
+    async def snapshot(self, *, timeout: float | None = None) -> Snapshot:
+        """Makes all nodes take a snapshot that contains at least everything acknowledged before this call.
+        Waits until the leader has its snapshot on disk.
+
+        Raises:
+            ConflictError: the leader cannot write a snapshot. The message says why.
+            OutcomeUnknownError, RaftTimeoutError: a snapshot may have been taken, or may still be taken.
+        """
+        return Snapshot(*await self._call("snapshot", timeout))
+
+    async def tokens(self, *, timeout: float | None = None) -> Tokens:
+        """Returns the access tokens of the cluster, without their secrets. Like `add_token` and
+        `revoke_token`, this needs a token with the role `admin`."""
+        return cast(Tokens, await self._call("tokens", timeout))
+
+    async def add_token(
+        self, name: str, role: Role, prefixes: Iterable[str] = (), *, timeout: float | None = None
+    ) -> str:
+        """Creates an access token, and returns it. Nobody can read it again.
+
+        Args:
+            name: the name under which it is listed and revoked: 1 to 64 characters of `A-Za-z0-9_.-`.
+            role: what its owner may do.
+            prefixes: the beginnings of the keys that it is for; by default all keys.
+            timeout: the time limit in seconds.
+
+        Raises:
+            ConflictError: the name is taken.
+            OutcomeUnknownError: the token may exist. Revoke it, and create it again.
+        """
+        if isinstance(prefixes, str):
+            raise TypeError('prefixes must be a list, such as ["app/"], not a string')
+        return str(await self._call("add_token", name, role, list(prefixes), timeout))
+
+    async def revoke_token(self, name: str, *, timeout: float | None = None) -> bool:
+        """Revokes an access token: the nodes refuse it from now on. Returns whether it existed."""
+        return bool(await self._call("revoke_token", name, timeout))
+
+
+def finish(work: Coroutine[Any, Any, T]) -> T:
+    """Runs a coroutine that blocks whenever it waits, and so never yields."""
+    try:
+        work.send(None)
+    except StopIteration as done:
+        return cast(T, done.value)
+    work.close()
+    raise RuntimeError("a blocking call has tried to wait in an event loop")
+
+
+def blocking(
+    call: Callable[Concatenate[Calls, P], Coroutine[Any, Any, T]],
+) -> Callable[Concatenate[Any, P], T]:
+    """Makes a blocking method of one of `Calls`, with the same parameters and documentation."""
+
+    @functools.wraps(call)
+    def method(self: Any, /, *arguments: P.args, **named: P.kwargs) -> T:
+        return finish(call(self, *arguments, **named))
+
+    # Tools such as `unittest.mock` would follow `__wrapped__`, and take the method for a coroutine.
+    del method.__wrapped__
+    vars(method)["__signature__"] = inspect.signature(call)
+    return method
+
+
+class BlockingCalls(OfProcess):
+    """The same calls for `RaftNode` and `RaftClient`. Their `_ask` and `_call` block."""
+
+    __slots__ = ()
+
+    item = blocking(Calls.item)
+    increment = blocking(Calls.increment)
+    txn = blocking(Calls.txn)
+    keys = blocking(Calls.keys)
+    status = blocking(Calls.status)
+    explain = blocking(Calls.explain)
+    transfer_leadership = blocking(Calls.transfer_leadership)
+    members = blocking(Calls.members)
+    add_member = blocking(Calls.add_member)
+    promote_member = blocking(Calls.promote_member)
+    set_priority = blocking(Calls.set_priority)
+    remove_member = blocking(Calls.remove_member)
+    snapshot = blocking(Calls.snapshot)
+
+    if TYPE_CHECKING:  # Type checkers cannot follow overloads through `blocking`.
+
+        @overload
+        def delete(
+            self,
+            key: str,
+            *,
+            prefix: None = None,
+            if_revision: int | None = None,
+            if_value: Any = ...,
+            timeout: float | None = None,
+        ) -> bool: ...
+
+        @overload
+        def delete(self, key: None = None, *, prefix: str, timeout: float | None = None) -> int: ...
+
+        def delete(self, *arguments: Any, **named: Any) -> Any: ...
+
+    else:
+        delete = blocking(Calls.delete)

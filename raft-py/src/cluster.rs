@@ -1,0 +1,206 @@
+//! The blocking calls that nodes and clients have in common.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use bytes::Bytes;
+use pyo3::prelude::*;
+use raft_node::blocking::{self, Call, Failure, NewMember, Request};
+
+use crate::calls::{blocking, blocking_while, options, while_wanted};
+use crate::errors::raised;
+use crate::text::Text;
+use crate::values::{from_item, loads, read, to_value};
+use crate::watch::{Watcher, watch};
+
+type Reached = Result<Arc<dyn blocking::Cluster>, Failure>;
+
+/// The base class of `Node` and `Client`.
+#[pyclass(frozen, subclass, module = "raft_py._native")]
+pub(crate) struct Cluster {
+    /// Returns the node, or the client of this process.
+    reach: Box<dyn Fn() -> Reached + Send + Sync>,
+    /// Ends the watches of a client, which have connections of their own.
+    pub(crate) is_closed: Arc<AtomicBool>,
+}
+
+impl Cluster {
+    pub(crate) fn base(reach: impl Fn() -> Reached + Send + Sync + 'static) -> PyClassInitializer<Cluster> {
+        Cluster { reach: Box::new(reach), is_closed: Arc::default() }.into()
+    }
+
+    fn open(&self, py: Python<'_>) -> PyResult<Arc<dyn blocking::Cluster>> {
+        (self.reach)().map_err(|failure| raised(py, failure))
+    }
+
+    /// Makes a call without the GIL.
+    fn call<T: Send>(
+        &self,
+        py: Python<'_>,
+        consistency: Option<&str>,
+        timeout: Option<f64>,
+        work: impl Send + FnOnce(&dyn blocking::Cluster, Call<'_>) -> Result<T, Failure>,
+    ) -> PyResult<T> {
+        let cluster = self.open(py)?;
+        blocking(py, options(py, timeout, consistency)?, |call| work(&*cluster, call))
+    }
+}
+
+#[pymethods]
+impl Cluster {
+    fn propose(&self, py: Python<'_>, command: &[u8], timeout: Option<f64>) -> PyResult<Vec<u8>> {
+        let command = Bytes::copy_from_slice(command);
+        Ok(self.call(py, None, timeout, |cluster, call| cluster.propose(command, call))?.into())
+    }
+
+    fn query(
+        &self,
+        py: Python<'_>,
+        question: &[u8],
+        consistency: Option<&str>,
+        timeout: Option<f64>,
+    ) -> PyResult<Vec<u8>> {
+        let question = Bytes::copy_from_slice(question);
+        Ok(self.call(py, consistency, timeout, |cluster, call| cluster.query(question, call))?.into())
+    }
+
+    fn set(&self, key: Text<'_>, value: &Bound<'_, PyAny>, timeout: Option<f64>) -> PyResult<u64> {
+        let stored = to_value(value)?;
+        Ok(self.call(value.py(), None, timeout, |cluster, call| cluster.set(&key, stored, call))?.revision.0)
+    }
+
+    fn get(
+        &self,
+        py: Python<'_>,
+        key: Text<'_>,
+        consistency: Option<&str>,
+        timeout: Option<f64>,
+    ) -> PyResult<Option<(Py<PyAny>, u64)>> {
+        let found = self.call(py, consistency, timeout, |cluster, call| cluster.get(&key, call))?;
+        found.map(|item| from_item(py, &key, &item)).transpose()
+    }
+
+    fn delete(&self, py: Python<'_>, key: Text<'_>, timeout: Option<f64>) -> PyResult<bool> {
+        Ok(self.call(py, None, timeout, |cluster, call| cluster.delete(&key, call))?.deleted)
+    }
+
+    fn keys(
+        &self,
+        py: Python<'_>,
+        prefix: Text<'_>,
+        consistency: Option<&str>,
+        timeout: Option<f64>,
+    ) -> PyResult<Vec<String>> {
+        self.call(py, consistency, timeout, |cluster, call| cluster.keys(&prefix, call))
+    }
+
+    /// Sends a request of the HTTP API, and converts the answer to Python objects. The call ends once
+    /// `wanted` returns false.
+    #[pyo3(signature = (method, path, json, consistency=None, timeout=None, wanted=None))]
+    #[expect(clippy::too_many_arguments, reason = "Python gives them by position")]
+    fn request(
+        &self,
+        py: Python<'_>,
+        method: &str,
+        path: Text<'_>,
+        json: Text<'_>,
+        consistency: Option<&str>,
+        timeout: Option<f64>,
+        wanted: Option<Py<PyAny>>,
+    ) -> PyResult<Py<PyAny>> {
+        let options = options(py, timeout, consistency)?;
+        let cluster = self.open(py)?;
+        let request = named(method, &path, &json);
+        let check = while_wanted(wanted.as_ref());
+        let text = blocking_while(py, options, check, |call| cluster.request(request, call))?;
+        Ok(read(py, &text, || "the answer".to_owned())?.unbind())
+    }
+
+    #[pyo3(signature = (path, timeout=None, wanted=None))]
+    fn watch(
+        &self,
+        py: Python<'_>,
+        path: Text<'_>,
+        timeout: Option<f64>,
+        wanted: Option<Py<PyAny>>,
+    ) -> PyResult<Watcher> {
+        let cluster = self.open(py)?;
+        watch(py, &*cluster, &path, options(py, timeout, None)?, Arc::clone(&self.is_closed), wanted)
+    }
+
+    fn status<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Bound<'py, PyAny>> {
+        loads(py, &self.call(py, None, timeout, |cluster, call| cluster.status(call))?)
+    }
+
+    fn explain<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Bound<'py, PyAny>> {
+        loads(py, &self.call(py, None, timeout, |cluster, call| cluster.explain(call))?)
+    }
+
+    fn members<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Bound<'py, PyAny>> {
+        loads(py, &self.call(py, None, timeout, |cluster, call| cluster.members(call))?)
+    }
+
+    fn transfer(&self, py: Python<'_>, to: Option<Text<'_>>, timeout: Option<f64>) -> PyResult<String> {
+        self.call(py, None, timeout, |cluster, call| cluster.transfer(to.as_deref(), call))
+    }
+
+    fn add_member(&self, py: Python<'_>, member: Joining, timeout: Option<f64>) -> PyResult<u64> {
+        self.call(py, None, timeout, |cluster, call| cluster.add_member(&member.into(), call))
+    }
+
+    fn promote_member(&self, py: Python<'_>, node_id: Text<'_>, timeout: Option<f64>) -> PyResult<u64> {
+        self.call(py, None, timeout, |cluster, call| cluster.promote_member(&node_id, call))
+    }
+
+    fn set_priority(
+        &self,
+        py: Python<'_>,
+        node_id: Text<'_>,
+        priority: u8,
+        timeout: Option<f64>,
+    ) -> PyResult<u64> {
+        self.call(py, None, timeout, |cluster, call| cluster.set_priority(&node_id, priority, call))
+    }
+
+    fn snapshot(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<(u64, u64, u64)> {
+        let taken = self.call(py, None, timeout, |cluster, call| cluster.snapshot(call))?;
+        Ok((taken.index, taken.bytes, taken.took_ms))
+    }
+
+    fn remove_member(
+        &self,
+        py: Python<'_>,
+        node_id: Text<'_>,
+        force: bool,
+        timeout: Option<f64>,
+    ) -> PyResult<u64> {
+        self.call(py, None, timeout, |cluster, call| cluster.remove_member(&node_id, force, call))
+    }
+}
+
+/// A server that becomes a member.
+#[derive(FromPyObject)]
+#[pyo3(from_item_all)]
+pub(crate) struct Joining {
+    node_id: String,
+    address: String,
+    learner: bool,
+    priority: Option<u8>,
+    replaces: Option<String>,
+}
+
+impl From<Joining> for NewMember {
+    fn from(joining: Joining) -> NewMember {
+        let Joining { node_id, address, learner, priority, replaces } = joining;
+        NewMember { node_id, address, learner, priority, replaces }
+    }
+}
+
+/// Returns the request with a method of HTTP.
+pub(crate) fn named<'a>(method: &str, path: &'a str, json: &'a str) -> Request<'a> {
+    match method {
+        "GET" => Request::Get { path },
+        "DELETE" => Request::Delete { path },
+        _ => Request::Post { path, json },
+    }
+}
