@@ -17,95 +17,52 @@ use crate::record::RecordingError;
 /// The media type of a problem.
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
 
-/// The kinds of problem. Clients rely on their codes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Code {
-    BadRequest,
-    Unauthorized,
-    Forbidden,
-    NotFound,
-    LeaseNotFound,
-    MethodNotAllowed,
-    RequestTimeout,
-    Conflict,
-    OtherStateMachine,
-    Compacted,
-    LengthRequired,
-    ConditionFailed,
-    TooLarge,
-    UnsupportedMediaType,
-    Overloaded,
-    NoLeader,
-    DiskFull,
-    ShuttingDown,
-    Failed,
-    SeparateCluster,
-    Timeout,
+/// Defines [`Code`] from a list of its variants, each with its status, code and title.
+macro_rules! codes {
+    ($($variant:ident = $parts:expr,)*) => {
+        /// The kinds of problem. Clients rely on their codes.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(crate) enum Code {
+            $($variant,)*
+        }
+
+        const CODES: &[(Code, (u16, &str, &str))] = &[$((Code::$variant, $parts)),*];
+    };
+}
+
+codes! {
+    BadRequest = (400, "bad_request", "The request is not valid"),
+    Unauthorized = (401, "unauthorized", "The request needs an access token"),
+    Forbidden = (403, "forbidden", "The request is not allowed"),
+    NotFound = (404, "not_found", "Not found"),
+    LeaseNotFound = (404, "lease_not_found", "There is no such lease"),
+    MethodNotAllowed = (405, "method_not_allowed", "The method is not allowed here"),
+    RequestTimeout = (408, "request_timeout", "The request came too slowly"),
+    Conflict = (409, "conflict", "The request conflicts with an earlier one or the current state"),
+    OtherStateMachine = (409, "other_state_machine", "The cluster runs another state machine"),
+    Compacted = (410, "compacted", "The node has forgotten this revision"),
+    LengthRequired = (411, "length_required", "The request does not give the length of its body"),
+    ConditionFailed = (412, "condition_failed", "The condition does not hold"),
+    TooLarge = (413, "too_large", "The request is too large"),
+    UnsupportedMediaType = (415, "unsupported_media_type", "The content type is not supported"),
+    Overloaded = (429, "overloaded", "The node is overloaded"),
+    NoLeader = (503, "no_leader", "The cluster has no leader"),
+    DiskFull = (503, "disk_full", "The leader's disk is full"),
+    ShuttingDown = (503, "shutting_down", "The node is shutting down"),
+    Failed = (503, "failed", "The node has stopped working"),
+    SeparateCluster = (503, "separate_cluster", "The node is in a cluster of its own by mistake"),
+    Timeout = (504, "timeout", "No answer in time"),
 }
 
 impl Code {
-    const ALL: [Code; 21] = [
-        Code::BadRequest,
-        Code::Unauthorized,
-        Code::Forbidden,
-        Code::NotFound,
-        Code::LeaseNotFound,
-        Code::MethodNotAllowed,
-        Code::RequestTimeout,
-        Code::Conflict,
-        Code::OtherStateMachine,
-        Code::Compacted,
-        Code::LengthRequired,
-        Code::ConditionFailed,
-        Code::TooLarge,
-        Code::UnsupportedMediaType,
-        Code::Overloaded,
-        Code::NoLeader,
-        Code::DiskFull,
-        Code::ShuttingDown,
-        Code::Failed,
-        Code::SeparateCluster,
-        Code::Timeout,
-    ];
-
     /// Returns the status, code and title.
     fn parts(self) -> (u16, &'static str, &'static str) {
-        match self {
-            Code::BadRequest => (400, "bad_request", "The request is not valid"),
-            Code::Unauthorized => (401, "unauthorized", "The request needs an access token"),
-            Code::Forbidden => (403, "forbidden", "The request is not allowed"),
-            Code::NotFound => (404, "not_found", "Not found"),
-            Code::LeaseNotFound => (404, "lease_not_found", "There is no such lease"),
-            Code::MethodNotAllowed => (405, "method_not_allowed", "The method is not allowed here"),
-            Code::RequestTimeout => (408, "request_timeout", "The request came too slowly"),
-            Code::Conflict => {
-                (409, "conflict", "The request conflicts with an earlier one or the current state")
-            }
-            Code::OtherStateMachine => (409, "other_state_machine", "The cluster runs another state machine"),
-            Code::Compacted => (410, "compacted", "The node has forgotten this revision"),
-            Code::LengthRequired => {
-                (411, "length_required", "The request does not give the length of its body")
-            }
-            Code::ConditionFailed => (412, "condition_failed", "The condition does not hold"),
-            Code::TooLarge => (413, "too_large", "The request is too large"),
-            Code::UnsupportedMediaType => {
-                (415, "unsupported_media_type", "The content type is not supported")
-            }
-            Code::Overloaded => (429, "overloaded", "The node is overloaded"),
-            Code::NoLeader => (503, "no_leader", "The cluster has no leader"),
-            Code::DiskFull => (503, "disk_full", "The leader's disk is full"),
-            Code::ShuttingDown => (503, "shutting_down", "The node is shutting down"),
-            Code::Failed => (503, "failed", "The node has stopped working"),
-            Code::SeparateCluster => {
-                (503, "separate_cluster", "The node is in a cluster of its own by mistake")
-            }
-            Code::Timeout => (504, "timeout", "No answer in time"),
-        }
+        CODES[self as usize].1
     }
 
     /// Returns the kind with this code.
     pub(crate) fn named(text: &str) -> Option<Code> {
-        Code::ALL.into_iter().find(|code| code.as_str() == text)
+        CODES.iter().map(|(code, _)| *code).find(|code| code.as_str() == text)
     }
 
     /// Returns the code.
@@ -266,7 +223,7 @@ impl From<RequestError> for Problem {
 }
 
 /// Returns the kind of problem for a change that the store refused.
-pub(crate) fn of_refusal(refusal: &Refusal) -> Code {
+fn of_refusal(refusal: &Refusal) -> Code {
     match refusal {
         Refusal::NoSuchLease(_) => Code::LeaseNotFound,
         Refusal::LeaseOfOthers(_) => Code::Forbidden,
