@@ -17,7 +17,7 @@ from raft_py._types import Consistency, Explanation, Item, Members, Role, Snapsh
 if TYPE_CHECKING:
     from typing_extensions import Concatenate, ParamSpec, Self
 
-    P = ParamSpec("P")
+    _P = ParamSpec("_P")
 
 T = TypeVar("T")
 
@@ -244,12 +244,12 @@ def finish(work: Coroutine[Any, Any, T]) -> T:
 
 
 def blocking(
-    call: Callable[Concatenate[Calls, P], Coroutine[Any, Any, T]],
-) -> Callable[Concatenate[Any, P], T]:
+    call: Callable[Concatenate[Calls, _P], Coroutine[Any, Any, T]],
+) -> Callable[Concatenate[Any, _P], T]:
     """Makes a blocking method of one of `Calls`, with the same parameters and documentation."""
 
     @functools.wraps(call)
-    def method(self: Any, /, *arguments: P.args, **named: P.kwargs) -> T:
+    def method(self: Any, /, *arguments: _P.args, **named: _P.kwargs) -> T:
         return finish(call(self, *arguments, **named))
 
     # Tools such as `unittest.mock` would follow `__wrapped__`, and take the method for a coroutine.
