@@ -2,16 +2,18 @@
 
 import doctest
 import importlib
+import inspect
 import os
 import pkgutil
 import subprocess
 import sys
 from pathlib import Path
+from unittest import mock
 
 import pytest
 import raft_py
 from raft_harness.documented import on_free_ports
-from raft_py import Barrier, Counter, Key, Prefix, Queue, RaftClient
+from raft_py import AsyncRaftClient, Barrier, Counter, Key, Prefix, Queue, RaftClient
 from raft_py.testing import RaftCluster
 
 MODULES = ["raft_py", *(f"raft_py.{module.name}" for module in pkgutil.iter_modules(raft_py.__path__))]
@@ -69,6 +71,19 @@ def test_an_interactive_session_shows_what_things_are() -> None:
         assert repr(Key("a").version) == '<Property version of {"key":"a"}>'
 
 
+def test_blocking_and_async_calls_have_the_same_parameters() -> None:
+    calls = [name for name, _ in inspect.getmembers(RaftClient, inspect.isfunction) if name[0] != "_"]
+    assert len(calls) > 20
+    for name in calls:
+        blocking = getattr(RaftClient, name)
+        awaited = getattr(AsyncRaftClient, name)
+        assert inspect.signature(blocking).parameters == inspect.signature(awaited).parameters, name
+        assert blocking.__doc__, name
+        assert not inspect.iscoroutinefunction(inspect.unwrap(blocking)), name
+    with pytest.raises(TypeError, match="key"):
+        mock.create_autospec(RaftClient, instance=True).increment()
+
+
 def test_stubtest(tmp_path: Path) -> None:
     """It does not see through `functools.cache`."""
     spaces = {name: vars(importlib.import_module(name)) for name in MODULES if name != "raft_py.__main__"}
@@ -98,7 +113,7 @@ def use(node: RaftNode, client: RaftClient) -> int:
         status: Status = node.status() if running.set("limits", limits) else open_client.status()
         names: list[str] = [member["node_id"] for member in status["members"]] + client.keys()
         was_there: bool = node.delete("k")
-        return revision + len(names) + was_there
+        return revision + len(names) + was_there + client.increment("n", by=2) + node.delete(prefix="a")
 
 async def use_async(client: AsyncRaftClient) -> list[str]:
     async with client as open_client:
@@ -111,6 +126,7 @@ def test_mypy_strict_as_a_user_runs_it(tmp_path: Path) -> None:
     done = _mypy("mypy", "--strict", "--cache-dir=cache", "good.py", directory=tmp_path)
     assert done.returncode == 0, done.stdout + done.stderr
     wrong = PROGRAM.replace('b"x"', "object()").replace("-> list[str]", "-> list[int]")
+    wrong = wrong.replace("by=2", "by=[]")
     (tmp_path / "wrong.py").write_text(wrong)
     done = _mypy("mypy", "--strict", "--cache-dir=cache", "wrong.py", directory=tmp_path)
-    assert done.stdout.count("error:") == 2, done.stdout
+    assert done.stdout.count("error:") == 3, done.stdout

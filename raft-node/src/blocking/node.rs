@@ -128,8 +128,8 @@ impl Node {
     }
 
     fn of(node: node::Node, waiter: Waiter) -> Node {
-        let (id, address) = (&node.config().node_id, node.listens_on());
-        threads::inside(id, || tracing::info!(%address, "started"));
+        let address = node.listens_on();
+        threads::inside(&node.config().node_id, || tracing::info!(%address, "started"));
         let waiter = Arc::new(waiter);
         Node { node: AtHome::new(node), sessions: AtHome::new(Sessions::default()), waiter }
     }
@@ -309,7 +309,8 @@ impl Store for Node {
     fn keys(&self, prefix: &str, call: Call<'_>) -> Result<Vec<String>, Failure> {
         let deadline = self.deadline(call)?;
         self.waiter.wait(call, async {
-            let (mut keys, mut after) = (Vec::new(), None);
+            let mut keys = Vec::new();
+            let mut after = None;
             loop {
                 let request = ListRequest { prefix: prefix.to_owned(), after, limit: PAGE, values: false };
                 let list = self.node.list(request, Self::read_options(call, deadline));
