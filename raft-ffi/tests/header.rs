@@ -121,13 +121,13 @@ fn written_out(source: &str, name: &str, write: impl Fn(&str, &str) -> String) -
 
 /// Copies the source files, without the macros.
 fn copy_source(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for file in fs::read_dir(from).unwrap().map(Result::unwrap) {
-        let source = written_out(&fs::read_to_string(file.path()).unwrap(), "exported", declaration);
+    fs::create_dir_all(to).expect("a folder for the copy");
+    for file in fs::read_dir(from).expect("the source").flatten() {
+        let source = written_out(&fs::read_to_string(file.path()).expect("a file"), "exported", declaration);
         let source = written_out(&source, "both", |comment, signature| {
             ["Node", "Client"].map(|handle| declaration_for(handle, comment, signature)).concat()
         });
-        fs::write(to.join(file.file_name()), source).unwrap();
+        fs::write(to.join(file.file_name()), source).expect("a copy");
     }
 }
 
