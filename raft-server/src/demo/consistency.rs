@@ -297,12 +297,11 @@ mod tests {
 
     #[test]
     fn only_the_two_statuses_acknowledge_nothing() {
-        let answer = |status| Ok(Answer { status, body: json!({ "code": "x" }) });
+        let answer = |status| Answer { status, body: json!({ "code": "x" }) };
         assert_eq!(refused(answer(503)).unwrap().brief(), "503 x");
         assert!(refused(answer(504)).is_ok());
         for status in [200, 400, 429, 500] {
             assert!(refused(answer(status)).is_err(), "{status}");
         }
-        assert!(refused(Err("gone".to_owned())).is_err());
     }
 }
