@@ -460,9 +460,7 @@ impl Config {
             mib => SnapshotEvery { bytes: mib << 20, ..SnapshotEvery::default() },
         }
     }
-}
 
-impl Config {
     /// Checks that the peer list contains this node, with the right port.
     fn validate_listing(&self) -> Result<(), ConfigError> {
         let node_id = self.node_id.clone();
