@@ -73,10 +73,10 @@ assert left.get("name") == "Raft Cluster"
 
 
 def _the_readme_runs_with(python: Path) -> None:
-    """The Python of README and docs/python.md, verbatim, where it can have a network of its own."""
+    """The Python of README and of its own pages, verbatim, where it can have a network of its own."""
     if why_not():
         return
-    shown = "README.md or docs/python.md"
+    shown = "README.md or /python.md or watch.md"
     command = [sys.executable, "-m", "pytest", "-q", "python-tests/test_readme_python.py", "-k", shown]
     env = {"RAFT_README_PYTHON": str(python), "RAFT_SERVER_BIN": str(server_binary())}
     done = run(command, REPOSITORY, env, timeout=100)
