@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use hyper::Method;
 use raft_core::replica::{SnapshotPart, SnapshotProgress};
 use raft_core::types::{ClusterId, Level, LogIndex, NodeId, StateHash, Term};
 use serde::Serialize;
@@ -131,13 +132,6 @@ pub struct Snapshot {
     pub took: Duration,
 }
 
-impl Snapshot {
-    /// Returns the duration in milliseconds.
-    pub(crate) fn took_ms(&self) -> u64 {
-        u64::try_from(self.took.as_millis()).unwrap_or(u64::MAX)
-    }
-}
-
 /// Selects the keys to list.
 #[derive(Clone, Debug)]
 pub struct ListRequest {
@@ -151,7 +145,9 @@ pub struct ListRequest {
     pub values: bool,
 }
 
-/// A request about the store, with the path and the JSON body that the HTTP API has for it.
+/// A request with the path and the JSON body that the HTTP API has for it. Besides those about the store, there
+/// are the operators' requests: `/api/status`, `/api/why`, `/api/members`, `/api/transfer`, `/api/snapshot`
+/// and `/api/tokens`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Request<'a> {
     /// A write: `/api/txn`, an operation such as `/api/set` or `/api/increment`, `/api/leases` or
@@ -173,6 +169,17 @@ pub enum Request<'a> {
         /// The path and the query.
         path: &'a str,
     },
+}
+
+impl<'a> Request<'a> {
+    /// Returns the method, the path and the body.
+    pub(crate) fn parts(self) -> (Method, &'a str, &'a str) {
+        match self {
+            Request::Post { path, json } => (Method::POST, path, json),
+            Request::Delete { path } => (Method::DELETE, path, ""),
+            Request::Get { path } => (Method::GET, path, ""),
+        }
+    }
 }
 
 /// A node's view of itself and its cluster: `GET /api/status`.

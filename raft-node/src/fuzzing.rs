@@ -2,7 +2,6 @@
 //! of the public API.
 
 use std::borrow::Cow;
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -14,7 +13,7 @@ use raft_core::types::{Incarnation, NodeId};
 
 use crate::client_protocol::percent::{self, Plus};
 use crate::config::Config;
-use crate::endpoints::router::{Found, Router};
+use crate::endpoints::router::{self, Found};
 use crate::endpoints::{accept, rpc};
 use crate::http::input::{self, Media};
 use crate::http::origins::Origins;
@@ -174,7 +173,8 @@ pub fn query(text: Option<&str>) -> Result<Asked, Refusal> {
     ];
     let Query { key, consistency, timeout, prefix, limit, after, values, bytes_as, .. } =
         Query::parse(text, &ALL)?;
-    let (stale, base64) = (consistency == Consistency::Stale, bytes_as == BytesAs::Base64);
+    let stale = consistency == Consistency::Stale;
+    let base64 = bytes_as == BytesAs::Base64;
     Ok(Asked { key, stale, timeout, prefix, limit, after, values, base64 })
 }
 
@@ -195,18 +195,13 @@ pub struct Head {
     pub is_json: Result<bool, Refusal>,
 }
 
-static ROUTER: LazyLock<Router> = LazyLock::new(|| Router::new().expect("the table of routes is sound"));
-
 /// Parses the headers of a request as the server does.
-///
-/// # Panics
-/// When the table of routes contains a contradiction.
 #[must_use]
 pub fn head(request: Request<()>, config: &Config) -> Head {
     let origins = Origins::of_node(config);
     let (parts, ()) = request.into_parts();
     Head {
-        is_preflight: origins.preflight(&parts, |method| ROUTER.pages(method, parts.uri.path())).is_some(),
+        is_preflight: origins.preflight(&parts, |method| router::pages(method, parts.uri.path())).is_some(),
         route: route(&parts.method, parts.uri.path()).map_err(Refusal::from),
         name: origins.check_name(&parts).map_err(Refusal::from),
         query: query(parts.uri.query()),
@@ -218,7 +213,7 @@ pub fn head(request: Request<()>, config: &Config) -> Head {
 }
 
 fn route(method: &Method, path: &str) -> Result<(usize, Option<Key>), Problem> {
-    let Found { route, named: key } = ROUTER.find(method, path)?;
+    let Found { route, named: key } = router::find(method, path)?;
     // Handlers cut the path in the same way.
     let key = &path[path.len() - key.len()..];
     if key.is_empty() {

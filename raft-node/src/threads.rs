@@ -1,5 +1,6 @@
 //! Starts threads that do not disturb the host program.
 
+use std::any::Any;
 use std::cell::RefCell;
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -30,6 +31,12 @@ thread_local! {
 pub fn node() -> Option<NodeId> {
     // A thread that ends may still log.
     NODE.try_with(|node| node.borrow().clone()).ok().flatten()
+}
+
+/// Returns the message of a panic.
+pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> &str {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message")
 }
 
 /// Runs `work` for a node. Log lines name the node, also those of threads that [`spawn_inside`] starts.

@@ -6,10 +6,7 @@ use bytes::Bytes;
 
 use super::wait::{AtHome, Waiter};
 use super::watch::Source;
-use super::{
-    Administration, Call, Deleted, Failure, Item, NewMember, Snapshot, Store, Value, WatchRequest, Watcher,
-    Written,
-};
+use super::{Call, Deleted, Failure, Item, Store, Value, WatchRequest, Watcher, Written};
 use crate::client::{self, ClientConfig, ClientTls, CreatedToken, Credentials, NewToken, RevokedToken};
 
 /// A blocking [`client::Client`].
@@ -151,35 +148,5 @@ impl Store for Client {
 
     fn explain(&self, call: Call<'_>) -> Result<String, Failure> {
         self.wait(call, async |client| client.why_document().await)
-    }
-}
-
-impl Administration for Client {
-    fn transfer(&self, to: Option<&str>, call: Call<'_>) -> Result<String, Failure> {
-        self.wait(call, async |client| Ok(client.transfer(to).await?.leader_id))
-    }
-
-    fn members(&self, call: Call<'_>) -> Result<String, Failure> {
-        self.wait(call, async |client| client.document("/api/members").await)
-    }
-
-    fn add_member(&self, member: &NewMember, call: Call<'_>) -> Result<u64, Failure> {
-        self.wait(call, async |client| Ok(client.add_member(member).await?.configuration_index))
-    }
-
-    fn promote_member(&self, node_id: &str, call: Call<'_>) -> Result<u64, Failure> {
-        self.wait(call, async |client| Ok(client.promote_member(node_id).await?.configuration_index))
-    }
-
-    fn set_priority(&self, node_id: &str, priority: u8, call: Call<'_>) -> Result<u64, Failure> {
-        self.wait(call, async |client| Ok(client.set_priority(node_id, priority).await?.configuration_index))
-    }
-
-    fn snapshot(&self, call: Call<'_>) -> Result<Snapshot, Failure> {
-        self.wait(call, async |client| client.snapshot().await)
-    }
-
-    fn remove_member(&self, node_id: &str, force: bool, call: Call<'_>) -> Result<u64, Failure> {
-        self.wait(call, async |client| Ok(client.remove_member(node_id, force).await?.configuration_index))
     }
 }

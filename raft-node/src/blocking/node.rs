@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_core::types::NodeId;
 use serde::Serialize;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -14,14 +13,13 @@ use tokio::time::{Instant, timeout_at};
 use super::wait::{self, AtHome, Waiter};
 use super::watch::Source;
 use super::{
-    Administration, Call, Deleted, Failure, FailureCode, Item, LONGEST, NewMember, Snapshot, Store, Value,
-    WatchRequest, Watcher, Written,
+    Call, Deleted, Failure, FailureCode, Item, LONGEST, Store, Value, WatchRequest, Watcher, Written,
 };
-use crate::config::{Config, split_address};
+use crate::config::Config;
 use crate::error::{RequestError, StartError};
 use crate::machine::{Hosted, Machine};
 use crate::node::{
-    self, Change, ClientId, Key, Leadership, ListRequest, ReadOptions, Sequence, SessionStep, WriteOptions,
+    self, ClientId, Key, Leadership, ListRequest, ReadOptions, Sequence, SessionStep, WriteOptions,
 };
 use crate::session::{Sessions, Ticket};
 use crate::threads;
@@ -96,9 +94,7 @@ impl Node {
     /// # Errors
     /// As [`Node::propose`].
     pub fn query(&self, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
-        let deadline = self.deadline(call)?;
-        let query = self.node.query(question, Self::read_options(call, deadline));
-        self.waiter.wait(call, Self::by(deadline, FailureCode::Timeout, query))
+        self.ask_with(call, FailureCode::Timeout, |options| self.node.query(question, options))
     }
 
     /// As [`Node::start_by`], but calls `start` to start the node.
@@ -210,10 +206,11 @@ impl Node {
         self.waiter.wait(call, self.write(call, attempt))
     }
 
-    /// Runs a read, and waits for it.
-    pub(super) fn read_with<T, F>(
+    /// Runs a request that needs no session, and waits for it. If the node does not answer, it fails with `late`.
+    pub(super) fn ask_with<T, F>(
         &self,
         call: Call<'_>,
+        late: FailureCode,
         read: impl FnOnce(ReadOptions) -> F,
     ) -> Result<T, Failure>
     where
@@ -221,7 +218,7 @@ impl Node {
     {
         let deadline = self.deadline(call)?;
         let work = read(Self::read_options(call, deadline));
-        self.waiter.wait(call, Self::by(deadline, FailureCode::Timeout, work))
+        self.waiter.wait(call, Self::by(deadline, late, work))
     }
 
     async fn ticket(&self, deadline: Instant) -> Result<Ticket, Failure> {
@@ -277,10 +274,6 @@ fn key(text: &str) -> Result<Key, Failure> {
     Key::new(text).map_err(|error| Failure::bad_request(error.to_string()))
 }
 
-fn node_id(text: &str) -> Result<NodeId, Failure> {
-    NodeId::new(text).map_err(|error| Failure::bad_request(error.to_string()))
-}
-
 fn document(report: &impl Serialize) -> Result<String, Failure> {
     serde_json::to_string(report).map_err(|error| Failure::new(FailureCode::Failed, error.to_string()))
 }
@@ -294,9 +287,8 @@ impl Store for Node {
     }
 
     fn get(&self, text: &str, call: Call<'_>) -> Result<Option<Item>, Failure> {
-        let (key, deadline) = (key(text)?, self.deadline(call)?);
-        let get = self.node.get(key, Self::read_options(call, deadline));
-        self.waiter.wait(call, Self::by(deadline, FailureCode::Timeout, get))
+        let key = key(text)?;
+        self.ask_with(call, FailureCode::Timeout, |options| self.node.get(key, options))
     }
 
     fn delete(&self, text: &str, call: Call<'_>) -> Result<Deleted, Failure> {
@@ -325,74 +317,16 @@ impl Store for Node {
     }
 
     fn watch(&self, request: WatchRequest, call: Call<'_>) -> Result<Watcher, Failure> {
-        let deadline = self.deadline(call)?;
-        let watch = Self::by(deadline, FailureCode::Timeout, self.node.watch(request));
-        let watcher = self.waiter.wait(call, watch)?;
+        let watcher = self.ask_with(call, FailureCode::Timeout, |_| self.node.watch(request))?;
         Ok(Watcher::new(Source::Node(watcher), Arc::clone(&self.waiter)))
     }
 
     fn status(&self, call: Call<'_>) -> Result<String, Failure> {
-        let deadline = self.deadline(call)?;
-        let status = async { Ok(self.node.status().await) };
-        document(&self.waiter.wait(call, Self::by(deadline, FailureCode::Timeout, status))?)
+        document(&self.ask_with(call, FailureCode::Timeout, |_| async { Ok(self.node.status().await) })?)
     }
 
     fn explain(&self, call: Call<'_>) -> Result<String, Failure> {
-        let deadline = self.deadline(call)?;
-        let explain = async { Ok(self.node.explain().await) };
-        document(&self.waiter.wait(call, Self::by(deadline, FailureCode::Timeout, explain))?)
-    }
-}
-
-impl Node {
-    fn change_members(&self, change: Change, call: Call<'_>) -> Result<u64, Failure> {
-        let deadline = self.deadline(call)?;
-        let changed = self.node.change_members(change, Some(left(deadline)));
-        let index = self.waiter.wait(call, Self::by(deadline, FailureCode::OutcomeUnknown, changed))?;
-        Ok(index.0)
-    }
-}
-
-impl Administration for Node {
-    fn transfer(&self, to: Option<&str>, call: Call<'_>) -> Result<String, Failure> {
-        let (to, deadline) = (to.map(node_id).transpose()?, self.deadline(call)?);
-        let transfer = self.node.transfer(to, Some(left(deadline)));
-        let done = self.waiter.wait(call, Self::by(deadline, FailureCode::OutcomeUnknown, transfer))?;
-        Ok(done.leader_id.to_string())
-    }
-
-    fn members(&self, _: Call<'_>) -> Result<String, Failure> {
-        document(&self.node.members())
-    }
-
-    fn add_member(&self, member: &NewMember, call: Call<'_>) -> Result<u64, Failure> {
-        let (id, address) = (node_id(&member.node_id)?, member.address.clone());
-        split_address(&address).map_err(|error| Failure::bad_request(format!("field `address`: {error}")))?;
-        let (learner_only, priority) = (member.learner, member.priority.unwrap_or_default());
-        let change = match &member.replaces {
-            None => Change::Add { id, address, learner_only, priority },
-            Some(old) => Change::Replace { old: node_id(old)?, new: id, address },
-        };
-        self.change_members(change, call)
-    }
-
-    fn set_priority(&self, id: &str, priority: u8, call: Call<'_>) -> Result<u64, Failure> {
-        self.change_members(Change::SetPriority { id: node_id(id)?, priority }, call)
-    }
-
-    fn snapshot(&self, call: Call<'_>) -> Result<Snapshot, Failure> {
-        let deadline = self.deadline(call)?;
-        let snapshot = self.node.snapshot(Some(left(deadline)));
-        let taken = self.waiter.wait(call, Self::by(deadline, FailureCode::OutcomeUnknown, snapshot))?;
-        Ok(Snapshot { index: taken.index.0, bytes: taken.bytes, took_ms: taken.took_ms() })
-    }
-
-    fn promote_member(&self, id: &str, call: Call<'_>) -> Result<u64, Failure> {
-        self.change_members(Change::Promote { id: node_id(id)? }, call)
-    }
-
-    fn remove_member(&self, id: &str, force: bool, call: Call<'_>) -> Result<u64, Failure> {
-        self.change_members(Change::Remove { id: node_id(id)?, force }, call)
+        document(&self.ask_with(call, FailureCode::Timeout, |_| async { Ok(self.node.explain().await) })?)
     }
 }
 

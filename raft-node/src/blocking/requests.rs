@@ -1,11 +1,13 @@
 //! Requests of the HTTP API in JSON, to a node in this process or through a client. Other languages use
-//! them for everything that the store can do beyond setting, reading and deleting a key.
+//! them for everything that the store can do beyond setting, reading and deleting a key, and [`Administration`] consists of them.
 
-use bytes::Bytes;
-use hyper::Method;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 
-use super::{Call, Client, Failure, FailureCode, Node, WatchRequest};
-use crate::api::Request;
+use super::{Administration, Call, Client, Failure, FailureCode, NewMember, Node, Snapshot, WatchRequest};
+use crate::api::{Consistency, Request};
+use crate::client::{Changed, Transferred, removal};
+use crate::endpoints::local::Local;
 use crate::store_json;
 
 /// Reads a watch as the HTTP API has it: `/api/watch`, with its query parameters.
@@ -26,31 +28,71 @@ pub trait Requests {
     fn request(&self, request: Request<'_>, call: Call<'_>) -> Result<String, Failure>;
 }
 
-fn text(answer: Vec<u8>) -> Result<String, Failure> {
-    String::from_utf8(answer).map_err(|error| Failure::new(FailureCode::Failed, error.to_string()))
-}
-
 impl Requests for Node {
     fn request(&self, request: Request<'_>, call: Call<'_>) -> Result<String, Failure> {
-        let (node, body) = (self.inner(), Bytes::new());
-        node.check_store()?;
-        text(match request {
-            Request::Post { path, json } => {
-                let body = Bytes::copy_from_slice(json.as_bytes());
-                self.write_with(call, |options| {
-                    store_json::change(node, &Method::POST, path, &body, options)
-                })?
-            }
-            Request::Delete { path } => self.write_with(call, |options| {
-                store_json::change(node, &Method::DELETE, path, &body, options)
-            })?,
-            Request::Get { path } => self.read_with(call, |options| store_json::look(node, path, options))?,
-        })
+        let node = self.inner();
+        let local = Local::new(request)?;
+        let answer = if local.is_numbered() {
+            node.check_store()?;
+            self.write_with(call, |write| {
+                local.answer(node, Consistency::default(), write.timeout, write.session)
+            })
+        } else {
+            let is_read = matches!(request, Request::Get { .. });
+            let late = if is_read { FailureCode::Timeout } else { FailureCode::OutcomeUnknown };
+            self.ask_with(call, late, |read| local.answer(node, read.consistency, read.timeout, None))
+        };
+        String::from_utf8(answer?).map_err(|error| Failure::new(FailureCode::Failed, error.to_string()))
     }
 }
 
 impl Requests for Client {
     fn request(&self, request: Request<'_>, call: Call<'_>) -> Result<String, Failure> {
         self.wait(call, async |client| client.request(request).await)
+    }
+}
+
+fn parsed<T: DeserializeOwned>(answer: &str) -> Result<T, Failure> {
+    let unreadable =
+        |error| Failure::new(FailureCode::Protocol, format!("the answer cannot be read: {error}"));
+    serde_json::from_str(answer).map_err(unreadable)
+}
+
+fn post(to: &dyn Requests, path: &str, body: Value, call: Call<'_>) -> Result<String, Failure> {
+    to.request(Request::Post { path, json: &body.to_string() }, call)
+}
+
+/// Returns the log index of the configuration in the answer to a change of the members.
+fn index(answer: &str) -> Result<u64, Failure> {
+    Ok(parsed::<Changed>(answer)?.configuration_index)
+}
+
+impl<T: Requests> Administration for T {
+    fn transfer(&self, to: Option<&str>, call: Call<'_>) -> Result<String, Failure> {
+        Ok(parsed::<Transferred>(&post(self, "/api/transfer", json!({ "node_id": to }), call)?)?.leader_id)
+    }
+
+    fn members(&self, call: Call<'_>) -> Result<String, Failure> {
+        self.request(Request::Get { path: "/api/members" }, call)
+    }
+
+    fn add_member(&self, member: &NewMember, call: Call<'_>) -> Result<u64, Failure> {
+        index(&post(self, "/api/members", json!(member), call)?)
+    }
+
+    fn promote_member(&self, node_id: &str, call: Call<'_>) -> Result<u64, Failure> {
+        index(&post(self, "/api/members", json!({ "node_id": node_id, "promote": true }), call)?)
+    }
+
+    fn set_priority(&self, node_id: &str, priority: u8, call: Call<'_>) -> Result<u64, Failure> {
+        index(&post(self, "/api/members", json!({ "node_id": node_id, "priority": priority }), call)?)
+    }
+
+    fn snapshot(&self, call: Call<'_>) -> Result<Snapshot, Failure> {
+        parsed(&post(self, "/api/snapshot", json!({}), call)?)
+    }
+
+    fn remove_member(&self, node_id: &str, force: bool, call: Call<'_>) -> Result<u64, Failure> {
+        index(&self.request(Request::Delete { path: &removal(node_id, force) }, call)?)
     }
 }

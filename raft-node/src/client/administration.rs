@@ -1,14 +1,13 @@
 //! The client's calls for operators: leadership, members and snapshots.
 
+use bytes::Bytes;
 use hyper::Method;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::ask::{Ask, Once, Timed};
-use super::error::ClientError;
-use super::journey::Journey;
-use super::{Client, JSON, Member, answer_of, wire};
-use crate::client_protocol::percent;
+use super::{Client, ClientError, JSON, Member, encoded, wire};
 
 /// The result of a leadership transfer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -76,11 +75,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]; `Problem` with `conflict` and the reason if the old leader continues.
     pub async fn transfer(&self, to: Option<&str>) -> Result<Transferred, ClientError> {
-        let (body, once) = match to {
-            Some(node_id) => (json!({ "node_id": node_id }), Once::Harmless),
-            None => (json!({}), Once::Alone),
-        };
-        self.order(Method::POST, "/api/transfer", &body, once).await
+        self.order(Method::POST, "/api/transfer", json!({ "node_id": to })).await
     }
 
     /// Returns the cluster's members, as seen by the first node that answers.
@@ -88,7 +83,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn members(&self) -> Result<Members, ClientError> {
-        wire::report(&self.read("/api/members".to_owned(), Timed::Not).await?)
+        self.report("/api/members").await
     }
 
     /// Adds a server, and waits until it has caught up and votes. A learner need only become a member. If the
@@ -97,8 +92,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]; `Problem` with `conflict` and the reason if the leader refuses.
     pub async fn add_member(&self, member: &NewMember) -> Result<Changed, ClientError> {
-        let body = json!(member);
-        self.order(Method::POST, "/api/members", &body, Once::Harmless).await
+        self.order(Method::POST, "/api/members", json!(member)).await
     }
 
     /// Makes a learner a voter, once it has caught up.
@@ -106,8 +100,7 @@ impl Client {
     /// # Errors
     /// As [`Client::add_member`].
     pub async fn promote_member(&self, node_id: &str) -> Result<Changed, ClientError> {
-        let body = json!({ "node_id": node_id, "promote": true });
-        self.order(Method::POST, "/api/members", &body, Once::Harmless).await
+        self.order(Method::POST, "/api/members", json!({ "node_id": node_id, "promote": true })).await
     }
 
     /// Sets a member's priority. Of the members that could lead, the one with the highest priority does.
@@ -115,8 +108,7 @@ impl Client {
     /// # Errors
     /// As [`Client::add_member`].
     pub async fn set_priority(&self, node_id: &str, priority: u8) -> Result<Changed, ClientError> {
-        let body = json!({ "node_id": node_id, "priority": priority });
-        self.order(Method::POST, "/api/members", &body, Once::Harmless).await
+        self.order(Method::POST, "/api/members", json!({ "node_id": node_id, "priority": priority })).await
     }
 
     /// Removes a member. With `force`, this works even if a majority of the remaining voters cannot be
@@ -125,12 +117,7 @@ impl Client {
     /// # Errors
     /// As [`Client::add_member`].
     pub async fn remove_member(&self, node_id: &str, force: bool) -> Result<Changed, ClientError> {
-        let mut target = String::from("/api/members/");
-        percent::encode_into(&mut target, node_id);
-        if force {
-            target.push_str("?force=true");
-        }
-        self.order(Method::DELETE, &target, &json!({}), Once::Harmless).await
+        self.order(Method::DELETE, &removal(node_id, force), json!({})).await
     }
 
     /// Takes a snapshot on all nodes. It covers at least everything acknowledged before this call.
@@ -138,41 +125,42 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]; `Problem` with `conflict` and the reason if the leader cannot write a snapshot.
     pub async fn snapshot(&self) -> Result<Snapshot, ClientError> {
-        let (target, timed) = ("/api/snapshot".to_owned(), Timed::Hour);
-        self.order_within(timed, Method::POST, target, &json!({}), Once::Harmless).await
+        self.order(Method::POST, "/api/snapshot", json!({})).await
     }
 
     /// Sends a request that changes the cluster.
-    pub(super) async fn order<T: for<'a> Deserialize<'a>>(
+    pub(super) async fn order<T: DeserializeOwned>(
         &self,
         method: Method,
         target: &str,
-        body: &serde_json::Value,
-        once: Once<'_>,
+        body: Value,
     ) -> Result<T, ClientError> {
-        self.order_within(Timed::Minute, method, target.to_owned(), body, once).await
+        wire::report(&self.send(&order(method, target.to_owned(), body.to_string().into())).await?)
     }
+}
 
-    async fn order_within<T: for<'a> Deserialize<'a>>(
-        &self,
-        timed: Timed,
-        method: Method,
-        target: String,
-        body: &serde_json::Value,
-        once: Once<'_>,
-    ) -> Result<T, ClientError> {
-        let endpoints = &self.shared.endpoints;
-        let journey = Journey::new(endpoints, self.timeout);
-        let ask = Ask {
-            method,
-            target,
-            content_type: Some(JSON),
-            body: body.to_string().into(),
-            timed,
-            once: Some(once),
-        };
-        let answer = answer_of(endpoints.call(&ask, &journey).await?)?;
-        self.look_for_leader();
-        wire::report(&answer)
-    }
+/// The path and query of a request to remove a member.
+pub(crate) fn removal(node_id: &str, force: bool) -> String {
+    format!("/api/members/{}{}", encoded(node_id), if force { "?force=true" } else { "" })
+}
+
+/// Whether a request is about the cluster, and not about the store. Such reads have no consistency, and such
+/// writes have no number in a session. A test compares this with the table of routes.
+pub(crate) fn is_for_operators(target: &str) -> bool {
+    let name = target.split(['/', '?']).nth(2);
+    matches!(name, Some("status" | "why" | "members" | "transfer" | "snapshot" | "tokens"))
+}
+
+/// Decides how long an operator's change may take, and whether the client may repeat it.
+pub(super) fn order(method: Method, target: String, body: Bytes) -> Ask<'static> {
+    let names_voter = || serde_json::from_slice(&body).is_ok_and(|body: Value| body["node_id"].is_string());
+    let (timed, once) = match target.split('?').next() {
+        Some("/api/snapshot") => (Timed::Hour, Once::Harmless),
+        // Leadership could move a second time.
+        Some("/api/transfer") if !names_voter() => (Timed::Minute, Once::Alone),
+        // Only the first answer has the secret.
+        Some("/api/tokens") => (Timed::Minute, Once::Alone),
+        _ => (Timed::Minute, Once::Harmless),
+    };
+    Ask { timed, once: Some(once), ..Ask::new(method, target, Some(JSON), body) }
 }

@@ -94,15 +94,18 @@ impl Ask<'_> {
     }
 
     /// A request for one of a node's reports.
-    pub(super) fn report(target: &str) -> Ask<'static> {
-        Ask {
-            method: Method::GET,
-            target: target.to_owned(),
-            content_type: None,
-            body: Bytes::new(),
-            timed: Timed::Not,
-            once: None,
-        }
+    pub(super) fn report(target: impl Into<String>) -> Ask<'static> {
+        Ask { timed: Timed::Not, ..Ask::new(Method::GET, target.into(), None, Bytes::new()) }
+    }
+
+    /// A request that can simply be repeated, and that may take up to a minute.
+    pub(super) fn new(
+        method: Method,
+        target: String,
+        content_type: Option<&'static str>,
+        body: Bytes,
+    ) -> Ask<'static> {
+        Ask { method, target, content_type, body, timed: Timed::Minute, once: None }
     }
 
     /// Encodes it for a connection that calls share, if it may share one.

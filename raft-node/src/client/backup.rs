@@ -22,7 +22,7 @@ impl Client {
     /// See [`ClientError`]; `Problem` with `conflict` and the reason if no snapshot can be written.
     pub async fn backup(&self) -> Result<BackupDownload, ClientError> {
         let target = format!("/api/backup?consistency={}", wire::consistency(self.consistency));
-        let download = self.download(&Ask { timed: Timed::Hour, ..Ask::report(&target) }).await?;
+        let download = self.download(&Ask { timed: Timed::Hour, ..Ask::report(target) }).await?;
         let reader = Reader::new(format!("what {} sends", download.endpoint()));
         Ok(BackupDownload { download, reader })
     }

@@ -117,7 +117,6 @@ impl Download {
     }
 
     fn lost(&self, error: String) -> ClientError {
-        let failures = vec![super::EndpointFailure { endpoint: self.endpoint.clone(), error }];
-        ClientError::Timeout { maybe_happened: false, failures }
+        ClientError::lost(&self.endpoint, error)
     }
 }

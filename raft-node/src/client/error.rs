@@ -69,6 +69,14 @@ pub enum ClientError {
     System(String),
 }
 
+impl ClientError {
+    /// The error of a read whose answer did not arrive, or not all of it.
+    pub(super) fn lost(endpoint: &str, error: String) -> ClientError {
+        let failures = vec![EndpointFailure { endpoint: endpoint.to_owned(), error }];
+        ClientError::Timeout { maybe_happened: false, failures }
+    }
+}
+
 impl From<NoRandomNumbers> for ClientError {
     fn from(error: NoRandomNumbers) -> ClientError {
         ClientError::System(error.to_string())

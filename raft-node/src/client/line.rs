@@ -120,7 +120,7 @@ impl Line {
     }
 }
 
-/// A call that was written. If the connection ends, nobody knows whether it arrived.
+/// A call that was written. If the connection ends, it may or may not have arrived.
 struct Waiting(Option<oneshot::Sender<Answered>>);
 
 impl Waiting {
@@ -270,7 +270,7 @@ impl Traffic {
         let endpoint = self.endpoint.clone();
         let content_type = media_type(content_type);
         let body_length = body.len();
-        // A short body is copied, so that whoever keeps it does not keep all that was read with it.
+        // Copy a short body. Otherwise it would keep the whole read buffer alive.
         let short = (body_length < ENOUGH).then(|| Bytes::copy_from_slice(body));
         let body = match short {
             Some(body) => {

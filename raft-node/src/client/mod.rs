@@ -32,6 +32,7 @@ pub use crate::client_protocol::percent::encoded;
 pub use crate::tls::ClientTls;
 pub use crate::token::{Token, TokenError};
 pub use administration::{Changed, Members, NewMember, Snapshot, Transferred};
+pub(crate) use administration::{is_for_operators, removal};
 pub use backup::BackupDownload;
 pub(crate) use connection::Answer;
 pub use download::Download;
@@ -51,7 +52,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::Method;
 use raft_fork::sync::Mutex;
-use serde_json::value::RawValue;
+use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -60,7 +61,8 @@ use crate::config::documented_cluster;
 use crate::session::Sessions;
 use crate::text::{meant, variable};
 use crate::tls::Connector;
-use ask::{Ask, Timed};
+use administration::order;
+use ask::Ask;
 use call::{Arrival, Endpoints};
 use connection::{BYTES, Endpoint, JSON};
 use journey::Journey;
@@ -327,7 +329,7 @@ impl Client {
     pub async fn get(&self, key: &str) -> Result<Option<Item>, ClientError> {
         let target = wire::key_path("/api/raw/", key)?;
         let target = format!("{target}?consistency={}", wire::consistency(self.consistency));
-        match self.read(target, Timed::Minute).await {
+        match self.read(target).await {
             Ok(answer) => wire::item(answer).map(Some),
             Err(ClientError::Problem { status: 404, detail, .. }) if detail == NOT_SET => Ok(None),
             Err(error) => Err(error),
@@ -349,40 +351,27 @@ impl Client {
     /// See [`ClientError`].
     pub async fn query(&self, question: Bytes) -> Result<Bytes, ClientError> {
         let target = format!("/api/query?consistency={}", wire::consistency(self.consistency));
-        let journey = Journey::new(&self.shared.endpoints, self.timeout);
-        let ask = Ask {
-            method: Method::POST,
-            target,
-            content_type: Some(BYTES),
-            body: question,
-            timed: Timed::Minute,
-            once: None,
-        };
-        let arrival = self.shared.endpoints.call(&ask, &journey).await?;
-        self.look_for_leader();
-        answer_of(arrival).map(|answer| answer.body)
+        Ok(self.send(&Ask::new(Method::POST, target, Some(BYTES), question)).await?.body)
     }
 
     /// Sends a request of the HTTP API in JSON, and returns the answer. A write happens once, even if it
-    /// has to be sent again.
+    /// has to be sent again. The client does not repeat an operator's request if that could do harm.
     ///
     /// # Errors
     /// As [`Client::set`]; `ConditionFailed` if a write is conditional.
     pub async fn request(&self, request: Request<'_>) -> Result<String, ClientError> {
-        let answer = match request {
-            Request::Post { path, json } => {
-                let body = Bytes::copy_from_slice(json.as_bytes());
-                self.write(Method::POST, wire::target(path)?, JSON, body).await?
-            }
-            Request::Delete { path } => {
-                self.write(Method::DELETE, wire::target(path)?, JSON, Bytes::new()).await?
-            }
-            Request::Get { path } => {
+        let (method, path, json) = request.parts();
+        let target = wire::target(path)?;
+        let body = Bytes::copy_from_slice(json.as_bytes());
+        let answer = match (&method, is_for_operators(path)) {
+            (&Method::GET, true) => self.send(&Ask::report(target)).await?,
+            (&Method::GET, false) => {
                 let separator = if path.contains('?') { '&' } else { '?' };
-                let (target, consistency) = (wire::target(path)?, wire::consistency(self.consistency));
-                let target = format!("{target}{separator}consistency={consistency}");
-                self.read(target, Timed::Minute).await?
+                self.read(format!("{target}{separator}consistency={}", wire::consistency(self.consistency)))
+                    .await?
             }
+            (_, true) => self.send(&order(method, target, body)).await?,
+            (_, false) => self.write(method, target, JSON, body).await?,
         };
         wire::text(answer)
     }
@@ -403,7 +392,7 @@ impl Client {
     /// See [`ClientError`].
     pub async fn list(&self, options: &ListOptions) -> Result<Page, ClientError> {
         let target = wire::list_target(options, self.consistency)?;
-        wire::page(&self.read(target, Timed::Minute).await?)
+        wire::page(&self.read(target).await?)
     }
 
     /// Returns all keys that start with `prefix`, in order. The client reads them in pages. Each page is as
@@ -430,7 +419,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn status(&self) -> Result<Status, ClientError> {
-        wire::report(&self.read("/api/status".to_owned(), Timed::Not).await?)
+        self.report("/api/status").await
     }
 
     /// Returns the text of a JSON document such as `/api/status`, from the first node that answers.
@@ -438,8 +427,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn document(&self, target: &str) -> Result<String, ClientError> {
-        let answer = self.read(target.to_owned(), Timed::Not).await?;
-        wire::report::<&RawValue>(&answer).map(|document| document.get().to_owned())
+        wire::text(self.send(&Ask::report(target)).await?)
     }
 
     /// Returns the status of the node at one of the endpoints.
@@ -454,7 +442,8 @@ impl Client {
     pub async fn status_of_all(&self) -> Vec<NodeView> {
         let mut asking = JoinSet::new();
         for (position, endpoint) in self.endpoints().enumerate() {
-            let (client, endpoint) = (self.clone(), endpoint.to_owned());
+            let client = self.clone();
+            let endpoint = endpoint.to_owned();
             asking.spawn(async move {
                 let status = client.status_of(&endpoint).await;
                 (position, NodeView { endpoint, status })
@@ -479,12 +468,26 @@ impl Client {
         call::ask_once(&endpoint, &Ask::report(target), self.timeout).await
     }
 
-    async fn read(&self, target: String, timed: Timed) -> Result<Answer, ClientError> {
-        let journey = Journey::new(&self.shared.endpoints, self.timeout);
-        let ask = Ask { timed, ..Ask::report(&target) };
-        let arrival = self.shared.endpoints.call(&ask, &journey).await?;
+    async fn read(&self, target: String) -> Result<Answer, ClientError> {
+        self.send(&Ask::new(Method::GET, target, None, Bytes::new())).await
+    }
+
+    /// Returns a report of the first node that answers.
+    async fn report<T: DeserializeOwned>(&self, target: &str) -> Result<T, ClientError> {
+        wire::report(&self.send(&Ask::report(target)).await?)
+    }
+
+    /// Sends a request that needs no session to one node after another, until one answers.
+    async fn send(&self, ask: &Ask<'_>) -> Result<Answer, ClientError> {
+        let endpoints = &self.shared.endpoints;
+        let arrival = endpoints.call(ask, &Journey::new(endpoints, self.timeout)).await?;
         self.look_for_leader();
-        answer_of(arrival)
+        match arrival {
+            Arrival::Answer(answer) => Ok(answer),
+            Arrival::SessionExpired => {
+                Err(ClientError::Unknown { detail: "no session was part of it".to_owned() })
+            }
+        }
     }
 
     /// Returns a client for the current runtime that shares no connections with this one. Each of the two
@@ -515,9 +518,9 @@ impl Client {
         tokio::spawn(async move {
             let endpoints = &client.shared.endpoints;
             let journey = Journey::new(endpoints, client.timeout);
-            let Ok(arrival) = endpoints.call(&Ask::report("/api/status"), &journey).await else { return };
-            let status = answer_of(arrival).and_then(|answer| wire::report::<Status>(&answer));
-            let Ok(status) = status else { return };
+            let arrival = endpoints.call(&Ask::report("/api/status"), &journey).await;
+            let Ok(Arrival::Answer(answer)) = arrival else { return };
+            let Ok(status) = wire::report::<Status>(&answer) else { return };
             if status.leader_id.is_some() && !status.members.is_empty() {
                 endpoints.learn(status.members.iter().map(|member| member.address.as_str()));
             }
@@ -537,16 +540,6 @@ impl Shared {
             sessions: Sessions::default(),
             is_opening: AtomicBool::new(false),
             look_at: Mutex::new(Instant::now()),
-        }
-    }
-}
-
-/// Returns the answer of a call without a session, which cannot expire.
-fn answer_of(arrival: Arrival) -> Result<Answer, ClientError> {
-    match arrival {
-        Arrival::Answer(answer) => Ok(answer),
-        Arrival::SessionExpired => {
-            Err(ClientError::Unknown { detail: "no session was part of it".to_owned() })
         }
     }
 }

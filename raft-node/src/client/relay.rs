@@ -6,10 +6,8 @@ use bytes::Bytes;
 use hyper::Method;
 use hyper::header::HeaderMap;
 
-use super::ask::{Ask, Once, Timed};
-use super::call::Arrival;
+use super::ask::{Ask, Once};
 use super::connection::Answer;
-use super::journey::Journey;
 use super::{Client, ClientError};
 
 /// A request to forward.
@@ -33,24 +31,8 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub(crate) async fn relay(&self, relay: Relay) -> Result<Answer, ClientError> {
-        let endpoints = &self.shared.endpoints;
-        let journey = Journey::new(endpoints, relay.timeout.unwrap_or(self.timeout));
-        let ask = Ask {
-            method: relay.method,
-            target: relay.target,
-            content_type: relay.content_type,
-            body: relay.body,
-            timed: Timed::Minute,
-            once: relay.write.as_ref().map(Once::Headers),
-        };
-        match endpoints.call(&ask, &journey).await? {
-            Arrival::Answer(answer) => {
-                self.look_for_leader();
-                Ok(answer)
-            }
-            Arrival::SessionExpired => {
-                Err(ClientError::Unknown { detail: "the write has no session that could end".to_owned() })
-            }
-        }
+        let ask = Ask::new(relay.method, relay.target, relay.content_type, relay.body);
+        let ask = Ask { once: relay.write.as_ref().map(Once::Headers), ..ask };
+        self.with_timeout(relay.timeout.unwrap_or(self.timeout)).send(&ask).await
     }
 }

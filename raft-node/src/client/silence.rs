@@ -57,7 +57,7 @@ impl Endpoint {
         }
     }
 
-    /// Checks whether the node answers within this time. All who wait for it share one check.
+    /// Checks whether the node answers within this time. All waiting calls share one check.
     async fn is_alive(&self, peer: SocketAddr, limit: Duration) -> bool {
         let now = Instant::now();
         let mut pulse = self.connections.silence.pulse.lock().await;

@@ -47,13 +47,17 @@ impl Scripted {
         script: impl Fn(usize, &Seen) -> React + Send + Sync + 'static,
     ) -> Scripted {
         let address = listener.local_addr().unwrap().to_string();
-        let (seen, beside) = (Arc::default(), Arc::default());
+        let seen = Arc::default();
+        let beside = Arc::default();
         let script: Arc<Script> = Arc::new(script);
-        let (all, others) = (Arc::clone(&seen), Arc::clone(&beside));
+        let all = Arc::clone(&seen);
+        let others = Arc::clone(&beside);
         let running = tokio::spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
-                let (script, all, others) = (Arc::clone(&script), Arc::clone(&all), Arc::clone(&others));
+                let script = Arc::clone(&script);
+                let all = Arc::clone(&all);
+                let others = Arc::clone(&others);
                 connections.spawn(follow(stream, script, all, others));
             }
         });
@@ -310,7 +314,8 @@ async fn a_failed_condition_after_a_lost_attempt_is_the_outcome() {
     let server = Scripted::start(script).await;
     let request = Request::Post { path: "/api/set", json: r#"{"key":"k","value":1,"if_revision":1}"# };
     let error = client(&[&server.address], 5000).request(request).await.unwrap_err();
-    let (detail, current) = ("other".to_owned(), r#"{"value":2}"#.to_owned());
+    let detail = "other".to_owned();
+    let current = r#"{"value":2}"#.to_owned();
     assert_eq!(error, ClientError::ConditionFailed { detail, current });
 }
 
@@ -318,7 +323,8 @@ async fn a_failed_condition_after_a_lost_attempt_is_the_outcome() {
 async fn a_write_does_not_wait_longer_because_another_one_opens_the_session() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = client(&[&silent.local_addr().unwrap().to_string()], 60_000);
-    let (patient, quick) = (client.clone(), client.with_timeout(Duration::from_millis(200)));
+    let patient = client.clone();
+    let quick = client.with_timeout(Duration::from_millis(200));
     let patient = tokio::spawn(async move { patient.set("k", "1").await });
     tokio::time::sleep(Duration::from_millis(50)).await;
     let error = tokio::time::timeout(Duration::from_secs(5), quick.set("k", "2")).await.unwrap().unwrap_err();
@@ -335,7 +341,8 @@ async fn a_session_that_never_lasts_is_given_up() {
 
 #[tokio::test]
 async fn all_endpoints_down_lists_each_and_keeps_the_deadline() {
-    let (one, two) = (nobody().await, nobody().await);
+    let one = nobody().await;
+    let two = nobody().await;
     let start = Instant::now();
     let error = client(&[&one, &two], 300).set("k", "1").await.unwrap_err();
     let took = start.elapsed();
@@ -478,7 +485,8 @@ async fn reads_find_values_and_their_absence() {
 
 #[tokio::test]
 async fn each_endpoints_status_is_its_own() {
-    let (good, down) = (Scripted::start(|_, _| React::Hang).await, nobody().await);
+    let good = Scripted::start(|_, _| React::Hang).await;
+    let down = nobody().await;
     let all = client(&[&down, &good.address], 1000).status_of_all().await;
     assert_eq!(all[0].endpoint, down);
     assert!(matches!(all[0].status, Err(ClientError::Unreachable { .. })), "{:?}", all[0]);
@@ -545,7 +553,10 @@ async fn why_names_what_any_node_knows() {
     );
     let [a, b, same] =
         [well, slow, slow].map(|answer| Scripted::start(move |_, _| React::Answer(200, "", answer)));
-    let (a, b, same, down) = (a.await, b.await, same.await, nobody().await);
+    let a = a.await;
+    let b = b.await;
+    let same = same.await;
+    let down = nobody().await;
     for endpoints in
         [[&a.address, &b.address, &same.address, &down], [&down, &same.address, &b.address, &a.address]]
     {

@@ -6,9 +6,7 @@ use hyper::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::ask::{Once, Timed};
-use super::{Client, ClientError, wire};
-use crate::client_protocol::percent;
+use super::{Client, ClientError, encoded};
 
 /// A token to create.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -91,7 +89,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]; `Problem` with `conflict` if the name is taken.
     pub async fn add_token(&self, token: &NewToken) -> Result<CreatedToken, ClientError> {
-        self.order(Method::POST, "/api/tokens", &json!(token), Once::Alone).await
+        self.order(Method::POST, "/api/tokens", json!(token)).await
     }
 
     /// Returns all tokens, without their secrets.
@@ -99,7 +97,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn tokens(&self) -> Result<Tokens, ClientError> {
-        wire::report(&self.read("/api/tokens".to_owned(), Timed::Not).await?)
+        self.report("/api/tokens").await
     }
 
     /// Revokes a token: the nodes refuse it from now on.
@@ -107,8 +105,6 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn revoke_token(&self, name: &str) -> Result<RevokedToken, ClientError> {
-        let mut target = String::from("/api/tokens/");
-        percent::encode_into(&mut target, name);
-        self.order(Method::DELETE, &target, &json!({}), Once::Harmless).await
+        self.order(Method::DELETE, &format!("/api/tokens/{}", encoded(name)), json!({})).await
     }
 }

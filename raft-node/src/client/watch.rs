@@ -13,7 +13,7 @@ use super::connection::Endpoint;
 use super::download::{self, Download};
 use super::events::{Event, Events};
 use super::journey::Pause;
-use super::{Client, ClientError, EndpointFailure, wire};
+use super::{Client, ClientError, wire};
 use crate::api::{Changes, Keys, WatchRequest};
 use crate::client_protocol::WATCH_BEAT;
 
@@ -227,7 +227,7 @@ impl Watcher {
     /// Opens a watch at an endpoint, and waits for its first event.
     async fn begin(&mut self, endpoint: &Endpoint, limit: Duration) -> Result<(), ClientError> {
         let end = Instant::now() + limit;
-        let ask = Ask::report(&wire::watch_target(&self.request)?);
+        let ask = Ask::report(wire::watch_target(&self.request)?);
         let mut download = download::open(endpoint, &ask, limit).await?;
         download.timeout = Duration::MAX; // the stream notices silence itself
         let heard = Instant::now();
@@ -237,11 +237,11 @@ impl Watcher {
         let first = timeout_at(end, stream.next()).await;
         match first {
             Ok(Ok(event)) => match self.take(event) {
-                Some(reason) => Err(lost(&endpoint.address, reason)),
+                Some(reason) => Err(ClientError::lost(&endpoint.address, reason)),
                 None => Ok(()),
             },
             Ok(Err(error)) => Err(error),
-            Err(_) => Err(lost(&endpoint.address, "no event came in time".to_owned())),
+            Err(_) => Err(ClientError::lost(&endpoint.address, "no event came in time".to_owned())),
         }
     }
 
@@ -300,11 +300,6 @@ impl Stream {
     }
 
     fn lost(&self, error: &str) -> ClientError {
-        lost(self.download.endpoint(), error.to_owned())
+        ClientError::lost(self.download.endpoint(), error.to_owned())
     }
-}
-
-fn lost(endpoint: &str, error: String) -> ClientError {
-    let failures = vec![EndpointFailure { endpoint: endpoint.to_owned(), error }];
-    ClientError::Timeout { maybe_happened: false, failures }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::ask::Timed;
 use super::{Client, ClientError, Explanation, wire};
 
 /// How long the other nodes may take once one has answered.
@@ -26,7 +25,7 @@ impl Client {
             let client = self.clone();
             asking.spawn(async move { client.ask_one(&endpoint, WHY).await });
         }
-        let mut known: Explanation = wire::report(&self.read(WHY.to_owned(), Timed::Not).await?)?;
+        let mut known: Explanation = self.report(WHY).await?;
         let rest = async {
             while let Some(answer) = asking.join_next().await {
                 if let Ok(Ok(answer)) = answer

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use raft_core::kv;
 use raft_core::types::LogIndex;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::connection::Answer;
@@ -66,11 +66,6 @@ struct PageAnswer<'a> {
     revision: u64,
     #[serde(default)]
     more: bool,
-}
-
-#[derive(Serialize)]
-struct SessionBody<'a> {
-    client: &'a str,
 }
 
 /// The path and query of a watch.
@@ -186,11 +181,6 @@ pub(super) fn delete_body(key: &str) -> Result<Bytes, ClientError> {
     Ok(body.into())
 }
 
-/// The body of a request to open a session.
-pub(super) fn session_body(client: &str) -> Bytes {
-    serde_json::to_vec(&SessionBody { client }).expect("encoding a string into memory").into()
-}
-
 /// Returns an answer that is a JSON document, as text.
 pub(super) fn text(answer: Answer) -> Result<String, ClientError> {
     let document: &RawValue = report(&answer)?;
@@ -251,8 +241,7 @@ pub(super) fn item(answer: Answer) -> Result<Item, ClientError> {
 
 /// Parses a listing.
 pub(super) fn page(answer: &Answer) -> Result<Page, ClientError> {
-    let page: PageAnswer<'_> =
-        serde_json::from_slice(&answer.body).map_err(|error| unreadable(answer, &error.to_string()))?;
+    let page: PageAnswer<'_> = report(answer)?;
     let entries = match (page.state_machine, page.keys) {
         (Some(values), _) => values
             .into_iter()

@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::Method;
+use serde_json::json;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
 
-use super::ask::{Ask, Once, Timed};
+use super::ask::{Ask, Once};
 use super::call::Arrival;
 use super::connection::{Answer, JSON};
 use super::journey::Journey;
-use super::{Client, ClientError, wire};
+use super::{Client, ClientError};
 use crate::session::random_name;
 
 /// How often a write starts again with a new session, because the cluster does not know the old one.
@@ -49,14 +50,8 @@ impl Client {
                 return Err(journey.expired(true));
             };
             let ticket = ticket?;
-            let ask = Ask {
-                method: method.clone(),
-                target: target.clone(),
-                content_type: Some(content_type),
-                body: body.clone(),
-                timed: Timed::Minute,
-                once: Some(Once::Ticket(&ticket)),
-            };
+            let ask = Ask::new(method.clone(), target.clone(), Some(content_type), body.clone());
+            let ask = Ask { once: Some(Once::Ticket(&ticket)), ..ask };
             match endpoints.call(&ask, &journey).await? {
                 Arrival::Answer(answer) => {
                     self.look_for_leader();
@@ -73,7 +68,8 @@ impl Client {
     }
 
     async fn open_session(&self, name: String, journey: Journey) -> Result<(), ClientError> {
-        let (runtime, began) = (Handle::current(), Instant::now());
+        let runtime = Handle::current();
+        let began = Instant::now();
         let mut opening = Opening { client: self, runtime, began, is_answered: false };
         let opened = self.shared.endpoints.call(&session(&name), &journey).await;
         opening.is_answered = !matches!(
@@ -108,12 +104,6 @@ impl Drop for Opening<'_> {
 
 /// The request that opens a session.
 fn session(name: &str) -> Ask<'static> {
-    Ask {
-        method: Method::POST,
-        target: "/api/session".to_owned(),
-        content_type: Some(JSON),
-        body: wire::session_body(name),
-        timed: Timed::Minute,
-        once: None,
-    }
+    let body = json!({ "client": name }).to_string();
+    Ask::new(Method::POST, "/api/session".to_owned(), Some(JSON), body.into())
 }

@@ -151,7 +151,9 @@ mod tests {
     #[test]
     fn the_format_stays() {
         let step = Some(Step { client: "c", number: 2, answered_below: 1 });
-        let (method, target, content_type) = ("PUT", "/k", Some("t"));
+        let method = "PUT";
+        let target = "/k";
+        let content_type = Some("t");
         let call = CallHead { method, target, timeout_ms: Some(300), content_type, step };
         let mut out = Vec::new();
         encode(&call, &mut out);

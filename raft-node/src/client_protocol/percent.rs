@@ -33,7 +33,8 @@ pub(crate) fn decode(text: &str, plus: Plus) -> Result<Cow<'_, str>, BadEncoding
     while let Some(&byte) = rest.next() {
         out.push(match byte {
             b'%' => {
-                let (high, low) = (hex(rest.next())?, hex(rest.next())?);
+                let high = hex(rest.next())?;
+                let low = hex(rest.next())?;
                 high << 4 | low
             }
             b'+' if plus == Plus::Space => b' ',

@@ -80,7 +80,8 @@ impl Feed {
     }
 
     async fn poll(self: Arc<Feed>) {
-        let (mut views, mut told) = (Vec::new(), Vec::new());
+        let mut views = Vec::new();
+        let mut told = Vec::new();
         loop {
             let members = self.source.members();
             let targets = Arc::new(self.source.targets(&told));

@@ -20,7 +20,7 @@ pub enum DashboardError {
     /// An endpoint is invalid.
     #[error(transparent)]
     Endpoints(#[from] ClientError),
-    /// A defect in this program.
+    /// Never returned. The variant exists for programs that name it.
     #[error("the table of routes contradicts itself: {0}")]
     Routes(#[from] InsertError),
 }

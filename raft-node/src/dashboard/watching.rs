@@ -97,7 +97,8 @@ impl Source {
 
 /// Returns all members of a node's cluster.
 fn of_node(node: &Node) -> Targets {
-    let (config, members) = (node.config(), node.members());
+    let config = node.config();
+    let members = node.members();
     // Before the node knows its log, these are the members that it was started with. Such an address may be a
     // stranger's, who gets no token in clear text.
     let may_get_token = members.configuration_index.0 > 0 || node.connector().has_tls();

@@ -11,9 +11,9 @@ use raft_core::disk::{AsideError, AsideErrorKind, AsideOp, AsideOutcome, AsideSe
 use raft_core::log::read_aside;
 use raft_fork::File;
 
-use super::Completion;
 use super::data_dir::{DataDir, is_full};
 use super::rights::create_with;
+use super::{Completion, files};
 use crate::threads::JobThread;
 
 /// The thread `raft-aside`. Dropping it finishes all submitted operations.
@@ -116,10 +116,7 @@ impl Worker {
 
     fn remove(&mut self, name: &FileName) -> io::Result<()> {
         self.open = None;
-        match fs::remove_file(self.dir.file(name)) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-            _ => self.dir.flush_names(),
-        }
+        files::remove(&self.dir, name)
     }
 
     fn opened(&mut self, name: &FileName) -> io::Result<&mut Open> {

@@ -11,12 +11,13 @@ use raft_core::log::IDENTITY_FILE;
 use raft_fork::File;
 use rustix::io::Errno;
 
+use super::exchange::{self, names};
 use super::files::Files;
 use super::names::{
     LOCK_FILE, RECORDING, RESERVE_FILE, UNFINISHED, is_log_file, is_saved_recording, is_unfinished,
 };
 use super::prepare::prepare;
-use super::{DiskFailure, exchange, rights};
+use super::{DiskFailure, rights};
 
 /// A server's data directory. It is locked against other processes until this value is dropped.
 #[derive(Debug)]
@@ -252,11 +253,6 @@ fn read_start(directory: &Path, file: &str, length: usize) -> Result<Bytes, Read
 
 fn unreadable(path: &Path, error: &io::Error) -> ReadError {
     ReadError { file: path.display().to_string(), reason: error.to_string() }
-}
-
-/// Returns the names of all files. Invalid UTF-8 is replaced.
-fn names(path: &Path) -> io::Result<Vec<String>> {
-    fs::read_dir(path)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
 }
 
 /// Creates the directory and its missing parents, and syncs their names.

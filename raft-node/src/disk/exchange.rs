@@ -139,6 +139,7 @@ fn install(dir: &Path, installing: &Path, moves: &mut dyn Moves) -> io::Result<(
     moves.remove_dir(installing)
 }
 
-fn names(dir: &Path) -> io::Result<Vec<String>> {
+/// Returns the names of all files. Invalid UTF-8 is replaced.
+pub(super) fn names(dir: &Path) -> io::Result<Vec<String>> {
     fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
 }

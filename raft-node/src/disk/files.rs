@@ -146,7 +146,8 @@ fn replace(dir: &DataDir, name: &str, content: &[u8]) -> io::Result<()> {
     dir.flush_names()
 }
 
-fn remove(dir: &DataDir, name: &str) -> io::Result<()> {
+/// Removes a file durably, if it exists.
+pub(super) fn remove(dir: &DataDir, name: &str) -> io::Result<()> {
     match fs::remove_file(dir.file(name)) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => dir.flush_names(),

@@ -56,7 +56,9 @@ pub(crate) async fn accept(request: Request<RequestBody>, node: &Node) -> Result
         return Err(error.into());
     }
     let machine_of_this_node = node.links().machine();
-    let (process, inbox, node) = (node.process(), node.inbox(), node.clone());
+    let process = node.process();
+    let inbox = node.inbox();
+    let node = node.clone();
     tokio::spawn(async move {
         match timeout(UPGRADE_TIMEOUT, hyper::upgrade::on(request)).await {
             Ok(Ok(upgraded)) => {
@@ -86,7 +88,7 @@ pub(crate) async fn accept(request: Request<RequestBody>, node: &Node) -> Result
     Ok(response)
 }
 
-/// Refuses a caller that acts as a member, and is another one or none.
+/// Refuses a caller that claims to be the member `from`, and is not.
 pub(super) fn check_member(
     node: &Node,
     headers: &HeaderMap,
@@ -123,7 +125,7 @@ fn copied(from: &NodeId, address: &str) -> String {
     )
 }
 
-/// Returns who calls. Checks that the caller wants to reach this node, and that both use the same format.
+/// Returns the caller. Checks that the caller wants to reach this node, and that both use the same format.
 pub(crate) fn check(headers: &HeaderMap, config: &Config) -> Result<(NodeId, Incarnation), Problem> {
     let bad = |reason: String| Problem::bad_request(reason);
     let text = |name: &str| text(headers, name);

@@ -90,12 +90,8 @@ pub(super) async fn transfer(asked: Asked<'_>) -> Answer {
 pub(super) async fn snapshot(asked: Asked<'_>) -> Answer {
     asked.parse::<SnapshotRequest>()?;
     let done = asked.node.snapshot(asked.query.timeout).await?;
-    document(&SnapshotAnswer {
-        success: true,
-        index: done.index.0,
-        bytes: done.bytes,
-        took_ms: done.took_ms(),
-    })
+    let took_ms = u64::try_from(done.took.as_millis()).unwrap_or(u64::MAX);
+    document(&SnapshotAnswer { success: true, index: done.index.0, bytes: done.bytes, took_ms })
 }
 
 impl MemberRequest {

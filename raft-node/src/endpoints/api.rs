@@ -7,7 +7,6 @@ use bytes::Bytes;
 use hyper::header::{AUTHORIZATION, CONNECTION, HeaderValue, UPGRADE};
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Request, StatusCode};
-use matchit::InsertError;
 use raft_core::access::TokenRole;
 use raft_core::types::NodeId;
 use tokio::sync::watch::Receiver;
@@ -16,7 +15,7 @@ use super::asked::{Asked, in_path_or_query};
 use super::quick::{self, Quick};
 use super::requests::{self, Requests};
 use super::route::{JsonHandler, Mark, Need, Route, Run};
-use super::router::{Found, Router};
+use super::router::{self, Found};
 use super::routes::ROUTES;
 use super::{accept, store};
 use crate::access::{Caller, Visitor, no_token, unknown_token};
@@ -39,14 +38,13 @@ use crate::{features, text};
 /// Everything that handlers need.
 pub(super) struct Api {
     pub(super) node: Node,
-    requests: Budget,
+    pub(super) requests: Budget,
     pub(super) answers: Budget,
     /// Memory for long values that the node copies from its store.
     pub(super) copies: Budget,
     pub(super) answered: Requests,
     pub(super) connections: Arc<Connections>,
     pub(super) max_value: usize,
-    router: Router,
     /// The paths of the rows with [`Mark::Stream`].
     streams: Vec<&'static str>,
     origins: Origins,
@@ -68,30 +66,20 @@ pub(crate) struct Call<'a> {
 
 impl Api {
     /// Event streams end when `shutdown` becomes true.
-    pub(super) fn new(
-        node: Node,
-        connections: Arc<Connections>,
-        shutdown: Receiver<bool>,
-    ) -> Result<Api, InsertError> {
+    pub(super) fn new(node: Node, connections: Arc<Connections>, shutdown: Receiver<bool>) -> Api {
         let budget = || Budget::new(node.config().limits.buffer_mib << 20);
-        Ok(Api {
+        Api {
             requests: budget(),
             answers: budget(),
             copies: budget(),
             answered: Requests::new(),
             connections,
             max_value: node.config().max_value_bytes,
-            router: Router::new()?,
             streams: ROUTES.iter().filter(|route| route.is(Mark::Stream)).map(|route| route.path).collect(),
             origins: Origins::of_node(node.config()).following(node.members_seen()),
             dashboard: Dashboard::of_node(&node, shutdown),
             node,
-        })
-    }
-
-    /// Returns the budgets with the names of their limits.
-    pub(super) fn budgets(&self) -> [(&'static str, &Budget); 3] {
-        [("request_bytes", &self.requests), ("answer_bytes", &self.answers), ("read_bytes", &self.copies)]
+        }
     }
 
     /// Calls the handler.
@@ -200,13 +188,13 @@ impl Handler for Api {
 
     async fn handle(&self, parts: &Parts, body: &mut RequestBody, activity: &Activity) -> Response {
         if parts.method == Method::OPTIONS {
-            let allowed = self.origins.preflight(parts, |method| self.router.pages(method, parts.uri.path()));
-            let answer = allowed.map_or_else(|| self.router.options(parts.uri.path()), Ok);
+            let allowed = self.origins.preflight(parts, |method| router::pages(method, parts.uri.path()));
+            let answer = allowed.map_or_else(|| router::options(parts.uri.path()), Ok);
             let answer = answer.unwrap_or_else(|problem| problem.response());
             self.count(None, answer.status(), activity.taken());
             return answer;
         }
-        let Found { route, named } = match self.router.find(&parts.method, parts.uri.path()) {
+        let Found { route, named } = match router::find(&parts.method, parts.uri.path()) {
             Ok(found) => found,
             Err(problem) => return self.finish(None, parts, Err(problem), activity),
         };
@@ -272,7 +260,7 @@ impl Call<'_> {
         self.parts.method != Method::HEAD
     }
 
-    /// Refuses a caller who acts as a member, and is another one or none.
+    /// Refuses a caller that claims to be this member, and is not.
     pub(super) fn check_member(&self, node: &NodeId) -> Result<(), Problem> {
         accept::check_member(self.node, &self.parts.headers, &self.parts.extensions, node)
     }

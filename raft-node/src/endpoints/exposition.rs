@@ -20,7 +20,8 @@ pub(super) enum Format {
 impl Format {
     /// Returns the format that the request prefers (RFC 9110 §12.5.1), or plain text if it has no preference.
     pub(super) fn accepted(headers: &HeaderMap) -> Format {
-        let (mut open, mut plain) = (0.0, 0.0);
+        let mut open = 0.0;
+        let mut plain = 0.0;
         let lines = headers.get_all(ACCEPT).iter().filter_map(|line| line.to_str().ok());
         for range in lines.flat_map(|line| line.split(',')) {
             let mut parts = range.split(';').map(str::trim);

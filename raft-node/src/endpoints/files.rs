@@ -1,46 +1,19 @@
 //! Endpoints that return a file in chunks.
 
-use std::fmt::Display;
-use std::future::Future;
-
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use super::api::Call;
-use crate::error::RequestError;
 use crate::http::problem::Problem;
 use crate::http::query::Query;
 use crate::http::reply::{self, BrokenOff, Response};
 use crate::node::{Backup, Node};
-use crate::record::{Recording, RecordingError};
+use crate::record::Recording;
 
-/// A source of chunks.
-trait Chunks: Send + 'static {
-    /// The name for log messages.
-    const NAME: &'static str;
-    /// Why the source failed.
-    type Error: Display + Send;
-
-    /// Returns the next chunk, or `None` at the end.
-    fn next(&mut self) -> impl Future<Output = Result<Option<Bytes>, Self::Error>> + Send;
-}
-
-impl Chunks for Recording {
-    const NAME: &'static str = "recording";
-    type Error = RecordingError;
-
-    fn next(&mut self) -> impl Future<Output = Result<Option<Bytes>, RecordingError>> + Send {
-        Recording::next(self)
-    }
-}
-
-impl Chunks for Backup {
-    const NAME: &'static str = "backup";
-    type Error = RequestError;
-
-    fn next(&mut self) -> impl Future<Output = Result<Option<Bytes>, RequestError>> + Send {
-        Backup::next(self)
-    }
+/// A file that is read in chunks.
+enum File {
+    Recording(Recording),
+    Backup(Backup),
 }
 
 /// `GET /api/recording`.
@@ -48,7 +21,7 @@ pub(super) async fn recording(call: &Call<'_>) -> Result<Response, Problem> {
     call.query()?;
     let recording = call.node.recording().await?;
     let name = format!("{}.raftrec", call.node.config().node_id);
-    Ok(send(call, &name, Some(recording).filter(|_| call.wants_body())))
+    Ok(send(call, &name, call.wants_body().then_some(File::Recording(recording))))
 }
 
 /// `GET /api/backup`.
@@ -56,40 +29,43 @@ pub(super) async fn backup(call: &Call<'_>) -> Result<Response, Problem> {
     let Query { consistency, timeout, .. } = call.query()?;
     // A HEAD request gets no body, so do not take a snapshot for it.
     if !call.wants_body() {
-        return Ok(send::<Backup>(call, "snapshot", None));
+        return Ok(send(call, "snapshot", None));
     }
     let backup = call.node.backup(consistency, timeout).await?;
-    Ok(send(call, &backup.file_name(), Some(backup)))
+    Ok(send(call, &backup.file_name(), Some(File::Backup(backup))))
 }
 
-/// Returns a response that sends the chunks while it reads them. Without chunks it has only headers.
-fn send<C: Chunks>(call: &Call<'_>, name: &str, chunks: Option<C>) -> Response {
+/// Returns a response that sends the file while it reads it. Without a file it has only headers.
+fn send(call: &Call<'_>, name: &str, file: Option<File>) -> Response {
     let (to, response) = mpsc::channel(1);
-    if let Some(chunks) = chunks {
-        tokio::spawn(pass_on(call.node.clone(), chunks, to));
+    if let Some(file) = file {
+        let node = call.node.clone();
+        let what = if matches!(file, File::Backup(_)) { "backup" } else { "recording" };
+        tokio::spawn(async move {
+            if let Err(why) = pass_on(&node, file, &to).await {
+                tracing::warn!("a download of the {what} was {why}");
+                drop(to.send(Err(BrokenOff)).await);
+            }
+        });
     }
     reply::file(name, response)
 }
 
-/// Sends the chunks, as long as the caller of `node` may have them.
-async fn pass_on<C: Chunks>(node: Node, mut chunks: C, to: mpsc::Sender<Result<Bytes, BrokenOff>>) {
+/// Sends the chunks, as long as the client is there and the caller of `node` may have them.
+async fn pass_on(
+    node: &Node,
+    mut file: File,
+    to: &mpsc::Sender<Result<Bytes, BrokenOff>>,
+) -> Result<(), String> {
     loop {
-        if let Err(error) = node.check_admitted() {
-            tracing::warn!("a download of the {} was ended: {error}", C::NAME);
-            return drop(to.send(Err(BrokenOff)).await);
-        }
-        match chunks.next().await {
-            Ok(None) => return,
-            Ok(Some(bytes)) => {
-                // Stop if the client has gone.
-                if to.send(Ok(bytes)).await.is_err() {
-                    return;
-                }
-            }
-            Err(error) => {
-                tracing::warn!("a download of the {} was interrupted: {error}", C::NAME);
-                return drop(to.send(Err(BrokenOff)).await);
-            }
+        node.check_admitted().map_err(|error| format!("ended: {error}"))?;
+        let chunk = match &mut file {
+            File::Recording(recording) => recording.next().await.map_err(|error| error.to_string()),
+            File::Backup(backup) => backup.next().await.map_err(|error| error.to_string()),
+        };
+        let Some(chunk) = chunk.map_err(|error| format!("interrupted: {error}"))? else { return Ok(()) };
+        if to.send(Ok(chunk)).await.is_err() {
+            return Ok(());
         }
     }
 }

@@ -8,7 +8,7 @@ use hyper::{Method, StatusCode};
 use tokio::sync::watch::Receiver;
 
 use super::route::{Mark, Route, Run};
-use super::router::{Found, Router};
+use super::router::{self, Found};
 use crate::client::{Answer, Client, ClientError, Relay};
 use crate::client_protocol::{
     IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE, RAFT_REVISION,
@@ -39,7 +39,6 @@ impl Alone {
         let relay = Gateway {
             dashboard: Dashboard::of_client(self.client.clone(), shutdown.clone()),
             origins: Origins::local(),
-            router: Router::new()?,
             requests: Budget::new(TOTAL),
             answers: Budget::new(TOTAL),
             client: self.client,
@@ -55,7 +54,6 @@ impl Alone {
 struct Gateway {
     dashboard: Dashboard,
     origins: Origins,
-    router: Router,
     requests: Budget,
     answers: Budget,
     client: Client,
@@ -81,9 +79,9 @@ impl Gateway {
     ) -> Result<Response, Problem> {
         self.origins.check_name(parts)?;
         if parts.method == Method::OPTIONS {
-            return self.router.options(parts.uri.path());
+            return router::options(parts.uri.path());
         }
-        let Found { route, named } = self.router.find(&parts.method, parts.uri.path())?;
+        let Found { route, named } = router::find(&parts.method, parts.uri.path())?;
         if let Run::Page(part) = route.run {
             return self.dashboard.serve(part, named, None);
         }

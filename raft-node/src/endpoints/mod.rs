@@ -3,7 +3,8 @@
 //! `routes` is the table of all endpoints, and `route` explains its columns. `router` finds the row of a
 //! request. `api` checks the access and calls the row's handler, which reads the request, calls the [`Node`]
 //! and writes the answer. `quick` answers frequent calls without a request. `accept` opens connections of
-//! peers. `openapi` describes the table. `gateway` serves the standalone dashboard from it.
+//! peers. `openapi` describes the table. `gateway` serves the standalone dashboard from it, and `local`
+//! the program in which the node runs.
 
 pub(crate) mod accept;
 mod administration;
@@ -15,6 +16,7 @@ mod exposition;
 mod files;
 mod gateway;
 mod limits;
+pub(crate) mod local;
 mod metrics;
 mod openapi;
 mod own_machine;
@@ -24,6 +26,7 @@ mod route;
 pub(crate) mod router;
 mod routes;
 pub(crate) mod rpc;
+mod scrape;
 mod store;
 mod tokens;
 mod transact;
@@ -45,9 +48,6 @@ use crate::node::Node;
 pub(crate) async fn serve(listener: TcpListener, node: Node, shutdown: Receiver<bool>) {
     let connections = Connections::of_node(node.config());
     let door = Arc::clone(node.door());
-    match api::Api::new(node, Arc::clone(&connections), shutdown.clone()) {
-        Ok(api) => server::run(listener, door, Arc::new(api), connections, shutdown).await,
-        // Cannot happen: the routes are fixed, and a test builds the same table.
-        Err(error) => tracing::error!(%error, "the table of routes contradicts itself"),
-    }
+    let api = api::Api::new(node, Arc::clone(&connections), shutdown.clone());
+    server::run(listener, door, Arc::new(api), connections, shutdown).await;
 }

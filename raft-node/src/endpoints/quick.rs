@@ -82,7 +82,7 @@ fn session_step(step: &Step<'_>) -> Option<SessionStep> {
     is_sound.then_some(SessionStep { client, sequence: Sequence::Number { number, answered_below } })
 }
 
-/// Answers a call of somebody with this header `Authorization`.
+/// Answers a call. `authorization` is the header of the call's connection.
 ///
 /// The state of an `async fn` would have room for its arguments twice.
 pub(super) fn answer<'a>(

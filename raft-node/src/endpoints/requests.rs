@@ -1,43 +1,21 @@
 //! Counts and times the answered requests, by route.
 
-use std::fmt;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use hyper::StatusCode;
-use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::MetricType;
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
-use prometheus_client::registry::Registry;
 
 use super::route::Route;
 use super::routes::ROUTES;
-use crate::figures::{Seen, Timings};
+use super::scrape::{Labelled, Scrape};
+use crate::figures::Timings;
 
-const CLASSES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
+/// The classes of status, 1xx to 5xx.
+const CLASSES: usize = 5;
 /// The codes of a class that are counted one by one. No higher one is in use.
 const CODES: usize = 32;
-
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct ClassLabels {
-    method: &'static str,
-    route: &'static str,
-    status: &'static str,
-}
-
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct CodeLabels {
-    method: &'static str,
-    route: &'static str,
-    code: u64,
-}
-
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct RouteLabels {
-    method: &'static str,
-    route: &'static str,
-}
 
 /// Returns the method and path of a route.
 pub(super) fn named(route: Option<&Route>) -> (&'static str, &'static str) {
@@ -48,7 +26,7 @@ pub(super) fn named(route: Option<&Route>) -> (&'static str, &'static str) {
 #[derive(Debug, Default)]
 struct Row {
     /// By class and by the last two digits of the status.
-    codes: [[AtomicU64; CODES]; CLASSES.len()],
+    codes: [[AtomicU64; CODES]; CLASSES],
     times: Timings,
 }
 
@@ -64,54 +42,35 @@ impl Requests {
     /// Counts a request.
     pub(super) fn count(&self, route: Option<&Route>, status: StatusCode, took: Duration) {
         let status = usize::from(status.as_u16());
-        let class = (status / 100).clamp(1, CLASSES.len()) - 1;
+        let class = (status / 100).clamp(1, CLASSES) - 1;
         if let Some(row) = self.0.get(route.map_or(ROUTES.len(), |route| route.position)) {
             row.codes[class][(status % 100).min(CODES - 1)].fetch_add(1, Ordering::Relaxed);
             row.times.add(took);
         }
     }
 
-    pub(super) fn register(&self, registry: &mut Registry) {
-        let classes = Family::<ClassLabels, Counter>::default();
-        let codes = Family::<CodeLabels, Counter>::default();
-        let mut times = Vec::new();
+    pub(super) fn add_to(&self, scrape: &mut Scrape) {
+        let mut classes = Vec::new();
+        let mut codes = Vec::new();
+        let mut times = BTreeMap::new();
         for (at, row) in self.0.iter().enumerate() {
             let (method, route) = named(ROUTES.get(at));
-            for (class, row) in row.codes.iter().enumerate() {
-                let mut total = 0;
-                for (last, count) in row.iter().enumerate() {
-                    let count = count.load(Ordering::Relaxed);
-                    total += count;
-                    if count > 0 {
-                        let labels =
-                            CodeLabels { method, route, code: (class as u64 + 1) * 100 + last as u64 };
-                        codes.get_or_create_owned(&labels).inc_by(count);
-                    }
-                }
-                classes.get_or_create(&ClassLabels { method, route, status: CLASSES[class] }).inc_by(total);
+            let labels = vec![("method", method.to_owned()), ("route", route.to_owned())];
+            let with = |label, value: String| [&labels[..], &[(label, value)]].concat();
+            for (class, counts) in (1..).zip(&row.codes) {
+                let counts = counts.each_ref().map(|count| count.load(Ordering::Relaxed));
+                classes.push((with("status", format!("{class}xx")), counts.iter().sum()));
+                let used = (class * 100_u16..).zip(counts).filter(|(_, count)| *count > 0);
+                codes.extend(used.map(|(code, count)| (with("code", code.to_string()), count)));
             }
             let seen = row.times.seen();
             if seen.count() > 0 {
-                times.push((RouteLabels { method, route }, seen));
+                times.insert(labels, seen);
             }
         }
-        registry.register("http_requests", "Requests answered, by route and class of status", classes);
-        registry.register("http_responses", "Requests answered, by route and status", codes);
+        scrape.counters("http_requests", "Requests answered, by route and class of status", classes);
+        scrape.counters("http_responses", "Requests answered, by route and status", codes);
         let help = "From the first byte of a request until its answer was ready, for routes that were used";
-        registry.register("http_request_duration_seconds", help, Times(times));
-    }
-}
-
-/// A histogram for each route.
-#[derive(Debug)]
-struct Times(Vec<(RouteLabels, Seen)>);
-
-impl EncodeMetric for Times {
-    fn encode(&self, mut encoder: MetricEncoder<'_>) -> Result<(), fmt::Error> {
-        self.0.iter().try_for_each(|(labels, seen)| seen.encode(encoder.encode_family(labels)?))
-    }
-
-    fn metric_type(&self) -> MetricType {
-        MetricType::Histogram
+        scrape.add("http_request_duration_seconds", help, Labelled(MetricType::Histogram, times));
     }
 }

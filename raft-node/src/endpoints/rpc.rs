@@ -226,7 +226,8 @@ mod tests {
         let body = r#"{"term":5,"candidate_id":"node_1","last_log_index":9,"last_log_term":4}"#;
         let (from, vote) = parse_vote(&Bytes::from_static(body.as_bytes())).unwrap();
         assert_eq!(from.as_str(), "node_1");
-        let (last_log_index, last_log_term) = (LogIndex(9), Term(4));
+        let last_log_index = LogIndex(9);
+        let last_log_term = Term(4);
         let expected =
             RequestVote { term: Term(5), last_log_index, last_log_term, pre_vote: false, transfer: false };
         assert_eq!(vote, expected);

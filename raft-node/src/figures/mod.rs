@@ -12,7 +12,7 @@ use raft_core::replica::{Notice, Refused, Reply, Role};
 
 use recent::Recent;
 pub(crate) use slow::SlowLog;
-pub(crate) use timings::{Seen, Timings};
+pub(crate) use timings::Timings;
 
 /// A number that any thread may change and read.
 #[derive(Debug, Default)]
@@ -40,7 +40,7 @@ impl Figure {
 }
 
 /// The figures of one node since its start.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Figures {
     /// From when the event loop gets a client's write until the write is committed and applied.
     pub(crate) commits: Timings,
@@ -85,29 +85,7 @@ pub(crate) struct Figures {
 impl Figures {
     /// Logs operations that take longer than `slow`; none if it is zero.
     pub(crate) fn new(slow: Duration) -> Figures {
-        Figures {
-            commits: Timings::default(),
-            refused: Figure::default(),
-            unknown: Figure::default(),
-            syncs: Timings::default(),
-            last_commits: Recent::default(),
-            last_syncs: Recent::default(),
-            elections: Figure::default(),
-            elections_won: Figure::default(),
-            leader_changes: Figure::default(),
-            open_requests: Figure::default(),
-            submitted: Figure::default(),
-            persisted: Figure::default(),
-            disk_full: Figure::default(),
-            disk_hangs: Figure::default(),
-            crowded: Figure::default(),
-            too_many_keys: Figure::default(),
-            store_too_large: Figure::default(),
-            store_bytes: Figure::default(),
-            sessions: Figure::default(),
-            session_expired: Figure::default(),
-            slow: SlowLog::new(slow),
-        }
+        Figures { slow: SlowLog::new(slow), ..Figures::default() }
     }
 
     /// Records the answer to a client's write.

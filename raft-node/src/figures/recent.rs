@@ -58,7 +58,9 @@ mod tests {
 
     #[test]
     fn what_is_usual_is_neither_rare_nor_old() {
-        let (recent, seconds, millis) = (Recent::default(), Duration::from_secs, Duration::from_millis);
+        let recent = Recent::default();
+        let seconds = Duration::from_secs;
+        let millis = Duration::from_millis;
         for took in [3, 400, 5] {
             recent.add_at(seconds(1), millis(took));
         }

@@ -19,6 +19,12 @@ pub(crate) struct SlowLog {
     unlogged: AtomicU64,
 }
 
+impl Default for SlowLog {
+    fn default() -> SlowLog {
+        SlowLog::new(Duration::ZERO)
+    }
+}
+
 impl SlowLog {
     /// The target of the lines, by which a log filter selects them.
     pub(crate) const TARGET: &str = "raft_node::slow";

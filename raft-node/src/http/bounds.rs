@@ -64,7 +64,8 @@ impl Bound {
     /// Returns the most that a request used in the last minute, or since the last call if that was earlier.
     pub(crate) fn peak(&self) -> u64 {
         let mut since = self.since.lock();
-        let (highest, before) = (self.highest.get(), self.before.get());
+        let highest = self.highest.get();
+        let before = self.before.get();
         if since.elapsed() >= PEAK {
             *since = Instant::now();
             self.before.set(highest);

@@ -33,7 +33,8 @@ impl Grant {
     /// # Errors
     /// 429 if others hold too much.
     pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), Problem> {
-        let (held, wanted) = (self.permit.num_permits(), bytes.div_ceil(UNIT));
+        let held = self.permit.num_permits();
+        let wanted = bytes.div_ceil(UNIT);
         if wanted <= held {
             drop(self.permit.split(held - wanted));
             return Ok(());

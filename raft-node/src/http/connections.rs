@@ -193,7 +193,9 @@ mod tests {
     fn an_idle_connection_makes_room_and_a_busy_one_does_not() {
         let all = Connections::new(2, Bounds::default());
         let activity = || Activity::new(Arc::default());
-        let (busy, idle, third) = (activity(), activity(), activity());
+        let busy = activity();
+        let idle = activity();
+        let third = activity();
         let first = all.admit(Arc::clone(&busy)).unwrap();
         let second = all.admit(Arc::clone(&idle)).unwrap();
         busy.working();

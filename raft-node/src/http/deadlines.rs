@@ -336,7 +336,7 @@ pub(crate) struct Socket {
     refusal: Vec<u8>,
     /// Whether nothing has been written.
     silent: bool,
-    /// Whether what is written next begins an answer. Otherwise it can be a part of somebody's text.
+    /// Whether the next write begins an answer. Otherwise it may be a part of a user's value.
     begins: bool,
     /// Shared with each answer until hyper has taken all of it.
     answering: Arc<()>,
@@ -452,8 +452,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_answer_that_is_read_a_little_at_a_time_is_given_up_in_the_end() {
-        let (activity, start, step) =
-            (Activity::new(Arc::default()), Instant::now(), Duration::from_secs(20));
+        let activity = Activity::new(Arc::default());
+        let start = Instant::now();
+        let step = Duration::from_secs(20);
         activity.answered(100 * SLOWEST);
         loop {
             activity.on_write(false);

@@ -521,7 +521,9 @@ mod tests {
             }
             session_step(&headers)
         };
-        let (k, s, a) = (&IDEMPOTENCY_KEY, &IDEMPOTENCY_SEQUENCE, &IDEMPOTENCY_ANSWERED_BELOW);
+        let k = &IDEMPOTENCY_KEY;
+        let s = &IDEMPOTENCY_SEQUENCE;
+        let a = &IDEMPOTENCY_ANSWERED_BELOW;
         let client = ClientId::new(b"c 1").unwrap();
         assert_eq!(step(&[]), Ok(None));
         let only = SessionStep { client: client.clone(), sequence: Sequence::Only };

@@ -80,7 +80,7 @@ fn explain<'a>(text: &'a [u8], seed: impl DeserializeSeed<'a>, error: &serde_jso
 /// Describes an error with JSON's names of types: serde gives those of Rust.
 pub(crate) fn in_json_words(error: &serde_json::Error) -> String {
     let text = error.to_string();
-    // What was found may quote the caller, so only the last "expected" is serde's.
+    // The input may contain ", expected" too, so split at the last one.
     let Some((found, expected)) = text.rsplit_once(", expected ") else { return text };
     let found = match found {
         "invalid type: map" => "invalid type: object",

@@ -153,7 +153,7 @@ impl Origins {
         self.origins.contains(origin) || self.any_member(is_one_of)
     }
 
-    /// Refuses a request for a host name that belongs to somebody else.
+    /// Refuses a request for a host name that does not belong to this server.
     ///
     /// # Errors
     /// 403.
@@ -334,7 +334,8 @@ mod tests {
     #[test]
     fn the_pages_of_the_setting_may_use_what_clients_use() {
         let allowing = |given: &str| origins(|config| config.allow_origin = given.parse().unwrap());
-        let (some, all) = (allowing("http://localhost:5173,https://app.example"), allowing("*"));
+        let some = allowing("http://localhost:5173,https://app.example");
+        let all = allowing("*");
         let may = |origins: &Origins, pages, origin| {
             let request = request("GET", "/", &[("origin", origin)]);
             origins.permitted(pages, request.headers()).is_some_and(|found| found == origin)

@@ -79,10 +79,6 @@ impl Param {
             Param::Previous => "previous",
         }
     }
-
-    fn named(self, name: &str) -> bool {
-        self.name() == name
-    }
 }
 
 /// The parameters of listings.
@@ -191,7 +187,7 @@ impl Query {
         for part in text.split('&').filter(|part| !part.is_empty()) {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
             let (name, value) = (decode(name, name)?, decode(value, name)?);
-            let Some(param) = known.iter().copied().find(|param| param.named(&name)) else {
+            let Some(param) = known.iter().copied().find(|param| param.name() == name) else {
                 return Err(unknown(&name, known));
             };
             if seen.contains(&param) {
@@ -210,11 +206,8 @@ impl Query {
             Param::Key => self.key = Some(value.into_owned()),
             Param::NodeId => self.node_id = Some(value.into_owned()),
             Param::Consistency => {
-                self.consistency = match &*value {
-                    "linearizable" => Consistency::Linearizable,
-                    "stale" => Consistency::Stale,
-                    _ => return Err(bad(param, &value, "linearizable or stale")),
-                };
+                let is_stale = is_second(param, &value, ["linearizable", "stale"])?;
+                self.consistency = if is_stale { Consistency::Stale } else { Consistency::Linearizable };
             }
             Param::TimeoutMs => self.timeout = Some(timeout(param, &value, MAX_TIMEOUT_MS)?),
             Param::LongTimeoutMs => self.timeout = Some(timeout(param, &value, MAX_LONG_TIMEOUT_MS)?),
@@ -237,13 +230,7 @@ impl Query {
             Param::KeyBase64 => self.key_base64 = Some(value.into_owned()),
             Param::From => self.from = Some(value.into_owned()),
             Param::To => self.to = Some(value.into_owned()),
-            Param::Order => {
-                self.descending = match &*value {
-                    "ascending" => false,
-                    "descending" => true,
-                    _ => return Err(bad(param, &value, "ascending or descending")),
-                };
-            }
+            Param::Order => self.descending = is_second(param, &value, ["ascending", "descending"])?,
             Param::Count => self.count = switch(param, &value)?,
             Param::Revision | Param::Since => {
                 let revision = number(&value).ok_or_else(|| bad(param, &value, "a whole number"))?;
@@ -252,11 +239,8 @@ impl Query {
             }
             Param::Previous => self.previous = switch(param, &value)?,
             Param::BytesAs => {
-                self.bytes_as = match &*value {
-                    "text" => BytesAs::Text,
-                    "base64" => BytesAs::Base64,
-                    _ => return Err(bad(param, &value, "text or base64")),
-                };
+                let is_base64 = is_second(param, &value, ["text", "base64"])?;
+                self.bytes_as = if is_base64 { BytesAs::Base64 } else { BytesAs::Text };
             }
         }
         Ok(())
@@ -270,11 +254,12 @@ fn timeout(param: Param, value: &str, most: u64) -> Result<Duration, Problem> {
 }
 
 fn switch(param: Param, value: &str) -> Result<bool, Problem> {
-    match value {
-        "true" => Ok(true),
-        "false" => Ok(false),
-        _ => Err(bad(param, value, "true or false")),
-    }
+    is_second(param, value, ["true", "false"]).map(|is_false| !is_false)
+}
+
+/// Reads a parameter that is one of two words.
+fn is_second(param: Param, value: &str, words: [&str; 2]) -> Result<bool, Problem> {
+    if words.contains(&value) { Ok(value == words[1]) } else { Err(bad(param, value, &words.join(" or "))) }
 }
 
 fn number(text: &str) -> Option<u64> {

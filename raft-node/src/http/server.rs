@@ -119,7 +119,8 @@ fn admit<H: Handler>(
     let Some(place) = connections.admit(Arc::clone(&activity)) else {
         return turn_away(stream, activity, (door, handler, connections));
     };
-    let (door, handler) = (Arc::clone(door), Arc::clone(handler));
+    let door = Arc::clone(door);
+    let handler = Arc::clone(handler);
     tokio::spawn(slices.run(async move {
         let _place = place;
         match timeout(FRESH, door.open(stream)).await {
@@ -143,7 +144,9 @@ fn turn_away<H: Handler>(
     (door, handler, connections): (&Arc<Door>, &Arc<H>, &Arc<Connections>),
 ) {
     let Some(turn) = connections.turn_away() else { return connections.count_refusal() };
-    let (door, handler, connections) = (Arc::clone(door), Arc::clone(handler), Arc::clone(connections));
+    let door = Arc::clone(door);
+    let handler = Arc::clone(handler);
+    let connections = Arc::clone(connections);
     tokio::spawn(async move {
         let _turn = turn;
         let Ok(Ok(opened)) = timeout(CLOSING, door.open(stream)).await else {
@@ -209,7 +212,7 @@ async fn serve_connection<H: Handler>(
             let answer = refusal::too_slow(slow, activity.bounds());
             return Socket::new(stream, Bytes::new(), activity).say_last(answer).await;
         }
-        End::Another(stream, read) => Socket::new(stream, read, Arc::clone(&activity)),
+        End::ContinueWithHyper(stream, read) => Socket::new(stream, read, Arc::clone(&activity)),
     };
     serve_with_hyper(socket, caller, (activity, watchdog), handler, true).await;
 }
@@ -224,7 +227,9 @@ async fn serve_with_hyper<H: Handler>(
 ) {
     let answering = socket.answering();
     let service = service_fn(|request: Request<Incoming>| {
-        let (handler, activity, caller) = (Arc::clone(&handler), Arc::clone(&activity), caller.clone());
+        let handler = Arc::clone(&handler);
+        let activity = Arc::clone(&activity);
+        let caller = caller.clone();
         let answering = answering.clone();
         async move {
             activity.bounds().head.saw(head_bytes(&request));

@@ -48,7 +48,7 @@ pub(super) enum End {
     /// The connection is over.
     Closed,
     /// hyper has to continue, with the bytes that were read.
-    Another(Stream, Bytes),
+    ContinueWithHyper(Stream, Bytes),
     /// The client was too slow.
     TooSlow(Stream, Slow),
 }
@@ -71,7 +71,8 @@ pub(super) async fn serve<H: Handler>(
     (activity, watchdog): (&Activity, &mut Watchdog),
     handler: &H,
 ) -> End {
-    let (read, out) = (BytesMut::new(), Vec::new());
+    let read = BytesMut::new();
+    let out = Vec::new();
     let date = Date::default();
     let mut connection = Connection { stream, read, out, date, activity, watchdog, is_closing: false };
     while !connection.is_closing {
@@ -79,7 +80,9 @@ pub(super) async fn serve<H: Handler>(
             Ok(request) => request,
             Err(Stop::Over) => return End::Closed,
             Err(Stop::Ended) => break,
-            Err(Stop::Another) => return End::Another(connection.stream, connection.read.freeze()),
+            Err(Stop::ContinueWithHyper) => {
+                return End::ContinueWithHyper(connection.stream, connection.read.freeze());
+            }
             Err(Stop::Calls(request)) => {
                 calls::serve(&mut connection, caller, handler, *request).await;
                 break;
@@ -102,7 +105,7 @@ enum Stop {
     Over,
     /// The client sends nothing more.
     Ended,
-    Another,
+    ContinueWithHyper,
     Calls(Box<Request<RequestBody>>),
     TooSlow(Slow),
 }
@@ -149,7 +152,7 @@ impl Connection<'_> {
         loop {
             match self.take(handler) {
                 Ok(request) => return Ok(request),
-                Err(Missing::Other) => return Err(Stop::Another),
+                Err(Missing::Other) => return Err(Stop::ContinueWithHyper),
                 Err(Missing::Calls(request)) => return Err(Stop::Calls(request)),
                 Err(Missing::Head) => self.make_room(),
                 Err(Missing::Body(length)) => {
@@ -173,7 +176,7 @@ impl Connection<'_> {
             },
         });
         match read.await? {
-            Ok(0) if !self.read.is_empty() => Err(Stop::Another),
+            Ok(0) if !self.read.is_empty() => Err(Stop::ContinueWithHyper),
             Ok(0) => Err(Stop::Ended),
             Err(_) => Err(Stop::Over),
             Ok(_) => {
@@ -409,7 +412,8 @@ fn method(name: &str) -> Option<Method> {
 
 /// Returns the headers, or `None` if one of them asks for more than a plain answer.
 fn read_headers(given: &[httparse::Header<'_>]) -> Option<HeaderMap> {
-    let (mut headers, mut has_host) = (HeaderMap::with_capacity(given.len()), false);
+    let mut headers = HeaderMap::with_capacity(given.len());
+    let mut has_host = false;
     for header in given {
         let is = |name: &str| header.name.eq_ignore_ascii_case(name);
         if is("connection") && header.value.eq_ignore_ascii_case(b"keep-alive") || IGNORED.into_iter().any(is)

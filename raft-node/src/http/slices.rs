@@ -25,17 +25,17 @@ struct State {
     /// Whether a connection is going to begin the next slice.
     has_first: bool,
     /// The connections that wait for later slices.
-    line: VecDeque<Waker>,
-    /// How many connections have left the line since the start.
+    queue: VecDeque<Waker>,
+    /// How many connections have left the queue since the start.
     served: u64,
 }
 
 /// What a connection does when it is polled.
 #[derive(Clone, Copy, Debug)]
 enum Next {
-    /// It runs if the slice has room, and joins the line otherwise.
+    /// It runs if the slice has room, and joins the queue otherwise.
     Ask,
-    /// It has this number in the line, and runs once its slice has begun.
+    /// Its place in the queue. It runs once its slice has begun.
     Wait(u64),
     /// It begins a slice.
     Begin,
@@ -52,7 +52,9 @@ impl Slices {
         connection: F,
     ) -> impl Future<Output = F::Output> + use<F> {
         // Without the box, the future would have room for the connection twice.
-        let (slices, mut connection, mut next) = (Arc::clone(self), Box::pin(connection), Next::Ask);
+        let slices = Arc::clone(self);
+        let mut connection = Box::pin(connection);
+        let mut next = Next::Ask;
         poll_fn(move |cx| {
             if let Some(later) = slices.wait(next, cx.waker()) {
                 next = later;
@@ -69,13 +71,13 @@ impl Slices {
         match next {
             Next::Ask if state.room > 0 => state.room -= 1,
             Next::Ask if state.has_first => {
-                let number = state.served + state.line.len() as u64;
-                state.line.push_back(waker.clone());
+                let number = state.served + state.queue.len() as u64;
+                state.queue.push_back(waker.clone());
                 return Some(Next::Wait(number));
             }
             // Something else has woken it.
             Next::Wait(number) if number >= state.served => return Some(next),
-            Next::Wait(_) if state.has_first || state.line.is_empty() => {}
+            Next::Wait(_) if state.has_first || state.queue.is_empty() => {}
             Next::Ask | Next::Wait(_) => {
                 state.has_first = true;
                 // The runtime polls this connection again after everything that is ready now.
@@ -83,11 +85,11 @@ impl Slices {
                 return Some(Next::Begin);
             }
             Next::Begin => {
-                let others = state.line.len().min(MOST - 1);
+                let others = state.queue.len().min(MOST - 1);
                 state.room = MOST - 1 - others;
                 state.has_first = false;
                 state.served += others as u64;
-                let woken: Vec<Waker> = state.line.drain(..others).collect();
+                let woken: Vec<Waker> = state.queue.drain(..others).collect();
                 drop(state);
                 woken.into_iter().for_each(Waker::wake);
             }
@@ -106,7 +108,8 @@ mod tests {
 
     #[tokio::test]
     async fn others_run_after_each_slice_and_all_connections_finish() {
-        let (slices, runs) = (Slices::new(), Arc::new(AtomicUsize::new(0)));
+        let slices = Slices::new();
+        let runs = Arc::new(AtomicUsize::new(0));
         let mut connections = JoinSet::new();
         for _ in 0..10 * MOST {
             let runs = Arc::clone(&runs);
@@ -118,7 +121,8 @@ mod tests {
             }));
         }
         let other = tokio::spawn(async move {
-            let (mut seen, mut most) = (0, 0);
+            let mut seen = 0;
+            let mut most = 0;
             while seen < 50 * MOST {
                 yield_now().await;
                 let now = runs.load(Ordering::Relaxed);
@@ -134,7 +138,8 @@ mod tests {
 
     #[test]
     fn a_connection_that_something_else_wakes_stays_in_line() {
-        let (slices, waker) = (Slices::new(), Waker::noop());
+        let slices = Slices::new();
+        let waker = Waker::noop();
         let wait = |next| slices.wait(next, waker);
         for _ in 0..MOST {
             assert!(wait(Next::Ask).is_none());
@@ -143,7 +148,8 @@ mod tests {
         for number in 0..2 * MOST as u64 {
             assert!(matches!(wait(Next::Ask), Some(Next::Wait(given)) if given == number));
         }
-        let (soon, late) = (Next::Wait(1), Next::Wait(MOST as u64));
+        let soon = Next::Wait(1);
+        let late = Next::Wait(MOST as u64);
         assert!(matches!(wait(soon), Some(Next::Wait(1))));
         assert!(wait(Next::Begin).is_none());
         assert!(matches!(wait(Next::Wait(0)), Some(Next::Begin)), "somebody begins the next slice");

@@ -10,9 +10,9 @@ use raft_core::state_machine::{Committed, RestoreError, StateMachine};
 use raft_core::types::{Level, LogIndex, Time};
 use raft_fork::sync::Mutex;
 
-use super::envelope::{Stop, panic_text};
+use super::envelope::Stop;
 use super::{Questions, Said};
-use crate::threads::JobThread;
+use crate::threads::{JobThread, panic_text};
 
 /// Work for the state machine's thread.
 enum Job {

@@ -16,6 +16,7 @@ use raft_core::types::{Level, LogIndex, Time};
 use super::calls::{Lookout, Work};
 use super::questions::failed;
 use super::running::Running;
+use crate::threads::panic_text;
 
 /// The first byte of each command, and of a snapshot's first piece.
 const OWN: u8 = 0xff;
@@ -295,10 +296,4 @@ impl StateMachine for Envelope {
         self.restoring = None;
         self.machine.abandon_restore();
     }
-}
-
-/// Returns the message of a panic.
-pub(super) fn panic_text(panic: &(dyn Any + Send)) -> &str {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message")
 }

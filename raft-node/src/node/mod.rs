@@ -560,7 +560,7 @@ fn session_answer(outcome: &Outcome) -> Result<&Bytes, RequestError> {
 }
 
 fn misfit(answer: impl std::fmt::Debug) -> RequestError {
-    RequestError::Failed { reason: format!("the store gave an answer of another kind: {answer:?}") }
+    RequestError::Failed { reason: format!("internal error: unexpected answer {answer:?}") }
 }
 
 fn refusal(answer: Answer) -> RequestError {

@@ -335,9 +335,7 @@ fn describe_panic(panic: &(dyn std::any::Any + Send)) -> String {
     if let Some(Stop(reason)) = panic.downcast_ref() {
         return reason.clone();
     }
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
-    format!("a defect: {text}. Please report it; the data directory is as it was")
+    format!("a defect: {}. Please report it; the data directory is as it was", threads::panic_text(panic))
 }
 
 /// Returns a random number from the operating system, for a seed or an incarnation.

@@ -1,6 +1,5 @@
 //! Replays a recording from a file, or from the data directory of a stopped node.
 
-use std::any::Any;
 use std::fs;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,6 +16,7 @@ pub use raft_core::record::{Summary, Told};
 
 use super::log::stored;
 use crate::recorder::{Which, read_pieces};
+use crate::threads::panic_text;
 
 /// Why a replay failed.
 #[derive(Debug, thiserror::Error)]
@@ -108,13 +108,8 @@ pub(crate) fn replay_on(
         Ok(Ok(summary)) => Ok(summary),
         Ok(Err(error @ record::ReplayError::Differs { .. })) => Err(ReplayError::Differs(error)),
         Ok(Err(error)) => Err(ReplayError::Unusable { path: path.to_owned(), error }),
-        Err(panic) => Err(ReplayError::BrokeDown { as_recorded, at, reason: words_of(&*panic) }),
+        Err(panic) => Err(ReplayError::BrokeDown { as_recorded, at, reason: panic_text(&*panic).to_owned() }),
     }
-}
-
-fn words_of(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message").to_owned()
 }
 
 /// Returns the bytes of a recording. For a data directory, also returns the log.

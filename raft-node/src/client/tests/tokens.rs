@@ -38,7 +38,8 @@ async fn every_request_has_the_token_even_after_a_fault() {
         }
         _ => done(),
     };
-    let (first, second) = (Scripted::start(script).await, Scripted::start(|_, _| done()).await);
+    let first = Scripted::start(script).await;
+    let second = Scripted::start(|_, _| done()).await;
     let client = with_token(vec![first.address.clone(), second.address.clone()]);
     client.set("k", "1").await.unwrap();
     client.status_of_all().await;
@@ -124,7 +125,8 @@ async fn a_refused_token_is_followed_by_the_next() {
 
 #[tokio::test]
 async fn an_endpoint_can_have_the_token() {
-    let (one, two) = (Scripted::start(|_, _| done()).await, Scripted::start(|_, _| done()).await);
+    let one = Scripted::start(|_, _| done()).await;
+    let two = Scripted::start(|_, _| done()).await;
     for before in ["http://s3cret@", "http://:s3cret@", "http://:s3%63ret@", "s3cret@"] {
         let client = client(&[&format!("{before}{}", one.address), &two.address], 5000);
         assert!(client.endpoints().eq([&one.address, &two.address]));
@@ -166,7 +168,8 @@ fn no_message_shows_the_token_of_an_endpoint() {
 
 #[tokio::test]
 async fn nodes_that_only_others_know_get_no_token_in_clear_text() {
-    let (given, other) = (Scripted::start(|_, _| done()).await, Scripted::start(|_, _| done()).await);
+    let given = Scripted::start(|_, _| done()).await;
+    let other = Scripted::start(|_, _| done()).await;
     let reported = [other.address.as_str(), "http://h:1", "x@h:2"];
     let client = with_token(vec![given.address.clone()]);
     let endpoints = &client.shared.endpoints;

@@ -4,7 +4,7 @@
 // only if the key is still as it was read, so the page knows what it replaced, and offers to put that back. A key keeps
 // its lease.
 //
-// What came of it is an outcome: `level` (done, missing, ask, unsure, error), a `title`, `lines` of text or elements,
+// Each change returns an outcome: `level` (done, missing, ask, unsure, error), a `title`, `lines` of text or elements,
 // and `actions`, each a label and a function that leads to the next outcome. `entry` is what the key has now, as far
 // as that is known.
 
@@ -18,7 +18,7 @@ const SHOWN = 300;
 const AGAIN = "Try again";
 const OVERWRITE = "Overwrite it";
 const DELETE = "Delete it all the same";
-/** Where somebody else changes the key again and again. */
+/** Offered if another client keeps changing the key. */
 const WHATEVER = "Do it, whatever the key has by then";
 /** How often a write that needs no question is tried while others change the key. */
 const TRIES = 10;
@@ -124,7 +124,7 @@ function outcome(level, title, lines, more) {
   return { level, title, lines, actions: [], entry: null, ...more };
 }
 
-/** What an error means. `isWrite`: it may have happened although no answer came. */
+/** Turns an error into an outcome. `isWrite`: the request may have happened although no answer came. */
 function failed(error, isWrite, actions) {
   const unsure = "The write may or may not have happened. Trying again sends the same write, which happens once.";
   if (error instanceof Unreachable) {

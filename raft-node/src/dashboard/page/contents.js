@@ -1,4 +1,4 @@
-// What the store holds, a page at a time.
+// Lists the store, a page at a time.
 
 import { Refused, Unreachable } from "./api.js";
 import { attribute, byId, hidden, text } from "./dom.js";
@@ -114,7 +114,7 @@ export class Contents {
   }
 
   #soon(pause) {
-    // Nobody looks: it is read again once somebody does.
+    // A hidden page reads again when it becomes visible.
     if (document.hidden) return;
     const wait = this.#isOther ? pause : Math.max(0, this.#readAt + pause - Date.now());
     clearTimeout(this.#timer);
@@ -152,7 +152,7 @@ export class Contents {
     try {
       return [await this.#api.list({ ...ask, stale: false }), false];
     } catch (error) {
-      // Without a majority nobody knows what is current: better old than nothing, and said to be so.
+      // Without a majority, show a stale read, and mark it as old.
       if (!(error instanceof Refused) || ![503, 504].includes(error.status)) throw error;
       return [await this.#api.list({ ...ask, stale: true }), true];
     }
@@ -177,7 +177,7 @@ export class Contents {
     attribute(byId("contents"), "data-old", String(old));
     const which = items.length === 0 ? "" : `${first}–${first + items.length - 1} · `;
     text(byId("as-of"), which + (old ? "May be old: no majority confirms it" : `As of revision ${revision}`));
-    // Not disabled: whoever uses the keyboard would lose his place at the last page.
+    // A disabled button would lose the keyboard focus on the last page.
     attribute(byId("next"), "aria-disabled", String(this.#next === null));
     attribute(byId("previous"), "aria-disabled", String(this.#turned.length === 0));
     hidden(byId("pager"), this.#next === null && this.#turned.length === 0);

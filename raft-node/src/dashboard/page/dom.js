@@ -31,7 +31,7 @@ export function shape(name) {
   return svg;
 }
 
-/** Sets a text where it differs, so that nobody is told of what did not change. */
+/** Sets a text only if it differs, so that screen readers announce only changes. */
 export function text(element, value) {
   if (element.textContent !== value) element.textContent = value;
 }

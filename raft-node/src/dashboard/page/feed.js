@@ -13,7 +13,7 @@ import { HERE, isFrom, pageOf } from "./place.js";
 const PATH = "api/dashboard/events";
 /** A stream that says nothing for this long is given up: events come at least every 200 ms. */
 const SILENCE_MS = 1200;
-/** Pauses between rounds in which nobody answered. */
+/** The pauses after rounds in which no node answered. */
 const PAUSES_MS = [200, 400, 800, 1000];
 /** How often a hidden page looks. */
 const GLANCE_MS = 30_000;
@@ -22,7 +22,7 @@ const LEADERLESS_MS = 1500;
 
 export class Feed {
   #listener;
-  /** What can end the present stream. */
+  /** The handle that ends the present stream. */
   #source = null;
   /** Whether the nodes refuse this page until it has another token. */
   #refused = false;
@@ -52,7 +52,7 @@ export class Feed {
     this.#connect(this.base);
   }
 
-  /** Where a request may go, the best first. */
+  /** The servers for a request, the best first. */
   candidates() {
     const others = [...this.pages].filter(([id]) => this.#up.get(id) !== false).map(([, page]) => page);
     return [...new Set([this.base, ...others])];
@@ -64,7 +64,7 @@ export class Feed {
     this.#connect(this.base);
   }
 
-  /** Asks nobody any more: a node has refused the token with this answer, and the others would, too. */
+  /** Stops asking: a node has refused the token with this answer, and the others would, too. */
   refuse(reason) {
     this.#close();
     if (this.#refused) return;

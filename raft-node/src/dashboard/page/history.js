@@ -1,13 +1,13 @@
-// What has happened since the page was opened: the differences between one model and the next.
+// Lists the events since the page was opened: the differences between one model and the next.
 
 import { byId, h, hidden, shape } from "./dom.js";
 import { AILMENTS, OUT_OF_REACH } from "./model.js";
 
 const MOST = 50;
-/** Events come several times a second. After a longer silence nobody knows when things happened in it. */
+/** Events come several times a second. Changes during a longer silence have no known time. */
 const GAP_MS = 5000;
 
-/** What became of a member: null for nothing that is worth an event, or where it was not known what it was. */
+/** Describes a member's new role; null if the change is minor, or if the old role is unknown. */
 function changeOfRole(id, before, after) {
   if (before === null || after === null || before === after) return null;
   if (after === "none") return ["unknown", `${id} is no member any more`];
@@ -26,12 +26,12 @@ function changeOfReach({ state: before }, { id, state }) {
   return OUT_OF_REACH.includes(before) ? ["follower", `${id} is back`] : null;
 }
 
-/** What is wrong with a member whose disk was emptied, or has an earlier state. */
+/** The problems of a member whose disk was emptied, or has an earlier state. */
 const LOSSES = ["wiped", "went_back", "not_admitted"];
 /** The leader takes such a member back as a learner. */
 const hasLost = (member) => LOSSES.includes(member.ailment) || member.role === "learner";
 
-/** What is wrong with a member now, or is not any more; null if that is nothing new, or told otherwise. */
+/** Describes a member's problem that began or ended; null if there is none, or if another event reports it. */
 function changeOfHealth(before, after) {
   if (OUT_OF_REACH.includes(after.ailment)) return null;
   if (before.role === "voter" && hasLost(after) && !hasLost(before)) {

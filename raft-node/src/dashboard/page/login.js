@@ -3,7 +3,7 @@
 import { attribute, byId, hidden, text } from "./dom.js";
 
 const PLACE = "raft-token";
-/** What a header can carry, and a node accepts. */
+/** The tokens that a header can carry and a node accepts. */
 const TOKEN = /^[!-~]{1,512}$/;
 
 let token = read();
@@ -22,11 +22,11 @@ function keep(value) {
     if (value === null) sessionStorage.removeItem(PLACE);
     else sessionStorage.setItem(PLACE, value);
   } catch {
-    // Where nothing can be kept, the token lasts as long as the page.
+    // If the browser stores nothing, the token lasts as long as the page.
   }
 }
 
-/** The headers that show a node who asks. */
+/** The headers with the user's token. */
 export const credentials = () => (token === null ? {} : { Authorization: `Bearer ${token}` });
 
 export class Login {

@@ -12,7 +12,7 @@ import { read, without } from "./model.js";
 import { Operations } from "./operations.js";
 import { Summary } from "./summary.js";
 
-/** What was heard longer ago than this is called old. */
+/** After this time, the page calls its data old. */
 const OLD_MS = 1500;
 /** How often ages are brought up to date while nothing comes. */
 const TICK_MS = 500;
@@ -82,10 +82,10 @@ function show() {
   hidden(byId("use"), model.machine !== null);
 }
 
-/** Where what is shown comes from, and how old it is. */
+/** Shows the source and the age of the data. */
 function link(old, silent) {
   const element = byId("link");
-  // Apart from the rest, so that nobody is told of every second that passes.
+  // The age has its own element, so that screen readers do not announce every second.
   text(byId("link-age"), old && model !== null ? `: what is shown is ${age(silent)} old` : "");
   if (!cut) {
     attribute(element, "data-state", "live");

@@ -3,18 +3,18 @@
 import { age, attribute, byId, duration, h, hidden, number, plural, shape, text } from "./dom.js";
 import { followersOf, lagOf, STATES } from "./model.js";
 
-/** What was heard longer ago than this is called old. */
+/** After this time, the page calls a member's report old. */
 const OLD_MS = 1000;
 /** A follower that the leader has not heard for longer than this is late: heartbeats come far more often. */
 const LATE_MS = 500;
 
-/** What is to be known of a member that is not simply a voter; of a learner its state says it. */
+/** Notes for members that are not plain voters. A learner needs none: its state shows it. */
 const ROLE_NOTES = {
   leaving: "It leaves the cluster: it votes until the change is done.",
   none: "It is no member of the cluster.",
 };
 
-/** What a state means where its name does not say it. */
+/** Notes for states whose names are not enough. */
 const STATE_NOTES = {
   pre_candidate: "It asks whether it could win. Only then does it begin a new term.",
 };
@@ -79,7 +79,7 @@ class Card {
     // A leader that has not heard of a member does not know how far its log is.
     if (lag.contact === null) return { behind: true, says: "The leader has not heard from it" };
     if (lag.gets === "snapshot") return { behind: true, says: "Gets a snapshot from the leader" };
-    // What a member has by now that was last heard long ago, nobody knows.
+    // The member was last heard long ago, so its progress is out of date.
     if (lag.behind === 0 && lag.contact > LATE_MS) return { behind: false, says: `Last heard by the leader ${duration(lag.contact)} ago` };
     const says = lag.behind === 0 ? "In step with the leader" : `${plural(lag.behind, "entry", "entries")} behind the leader`;
     const late = lag.contact > LATE_MS ? `, last heard ${duration(lag.contact)} ago` : "";
@@ -100,7 +100,7 @@ class Card {
   }
 }
 
-/** What a member says of itself that is wrong with it. */
+/** The problem that a member reports about itself. */
 function ownReason(member) {
   return member.why.reasons.find(({ code, node_id }) => code === member.ailment && node_id === member.id).detail;
 }

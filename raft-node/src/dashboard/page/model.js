@@ -1,6 +1,6 @@
-// What an event of the stream means: who leads, who takes part, and how the cluster does, in one sentence.
+// Interprets an event of the stream: finds the leader and the working members, and sums up the cluster.
 
-/** What a member's card shows: its role while it answers, else what is wrong with it. */
+/** The state on a member's card: its role while it answers, otherwise its problem. */
 function stateOf(member) {
   if (member.reach !== "up") return member.reach;
   if (member.status === null) return "unknown";
@@ -20,7 +20,7 @@ export const STATES = {
   unknown: "Unknown",
 };
 
-/** What can be wrong with a member, the worst first: said of one, and of several. */
+/** The problems of members, the worst first, in the singular and the plural. */
 export const AILMENTS = {
   down: ["is down", "are down"],
   silent: ["does not answer", "do not answer"],
@@ -41,7 +41,7 @@ export const AILMENTS = {
 const BEARABLE = ["disk_full", "machine_hung", "snapshot_failed", "duplicate"];
 export const OUT_OF_REACH = ["down", "silent", "refused", "failed"];
 
-/** A new leader is not known everywhere at once: whoever does not follow for longer than this is cut off. */
+/** Members need time to learn of a new leader. A member that takes longer than this is cut off. */
 const ASTRAY_MS = 1000;
 /** With the usual election timeouts, an election takes less than this. */
 const ELECTION_MS = 3000;
@@ -97,13 +97,13 @@ function complete({ servedBy, members: seen, now, isFirst, leaderlessSince }) {
       const listed = known.find(({ node_id, address }) => node_id === member.id || address === member.address);
       const role = areRolesKnown ? (listed?.role ?? "none") : null;
       const isAstray = leader !== null && role !== "none" && isUp(member) && !follows(member, leader);
-      // What a page sees first may have been so for long.
+      // In the first event, the member may have been cut off for a long time.
       const astraySince = isAstray ? (member.astraySince ?? (isFirst ? now - ASTRAY_MS : now)) : null;
       const complete = { ...member, id: member.node_id ?? listed?.node_id ?? member.id, role, astraySince };
       const ailments = ailmentsOf(complete, now);
       return { ...complete, ailments, ailment: ailments[0] ?? null };
     })
-    // Where a member was, nobody need be.
+    // Hide former members that do not answer.
     .filter((member) => member.role !== "none" || member.reach === "up");
   const belong = members.filter((member) => member.role !== "none");
   const voters = areRolesKnown ? known.filter(({ role }) => role === "voter").length : members.length;
@@ -130,14 +130,14 @@ function complete({ servedBy, members: seen, now, isFirst, leaderlessSince }) {
   return { ...told, ...judge(told) };
 }
 
-/** What the members say is in the way: each with its reasons, and none that another one has said already. */
+/** The members' explanations, without the reasons that an earlier member gave. */
 function answersOf({ members, leader }) {
   const asked = members.filter((member) => member.role !== "none" && member.reach === "up" && member.why !== null);
   const ofLeader = leader?.why?.reasons ?? [];
   const isSaid = ({ code, node_id }, by) => {
     const about = members.find((member) => member.id === node_id);
     const isSame = (other) => other.code === code && other.node_id === node_id;
-    // What is about no member in particular is said once.
+    // A reason that names no member appears once.
     const first = node_id === null ? asked.find(({ why }) => why.reasons.some(isSame)) : undefined;
     return OUT_OF_REACH.includes(about?.ailment) || ofLeader.some(isSame) || (first !== undefined && first.id !== by);
   };
@@ -156,7 +156,7 @@ function names(members) {
   return all.length < 3 ? all.join(" and ") : `${all.slice(0, -1).join(", ")} and ${all.at(-1)}`;
 }
 
-/** What is wrong with whom, a sentence each. */
+/** One sentence for each problem, with the members that have it. */
 function ailing(members) {
   return Object.entries(AILMENTS)
     .map(([ailment, [one, several]]) => [members.filter((member) => member.ailment === ailment), one, several])
@@ -223,7 +223,7 @@ export function followersOf(model, leader) {
   return Object.entries(leader.status.peers).filter(([id, peer]) => peer.reachable && !isGone(id)).length;
 }
 
-/** How a member follows, as the leader sees it; null where nobody can say. */
+/** How a member follows, as the leader sees it; null if that is unknown. */
 export function lagOf(model, member) {
   const leader = model.leader;
   const peer = leader === null ? undefined : leader.status.peers[member.id];

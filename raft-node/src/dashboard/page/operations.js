@@ -16,9 +16,9 @@ export class Operations {
   #outcomes = new Outcomes((outcome) => this.#show(outcome));
   /** The key that was brought for editing. Its field shows it, but cannot hold line breaks. */
   #exactKey = null;
-  /** What the user has seen of a key: its name and revision, which is null where it was not set. */
+  /** The name and revision of the key that the user saw last. The revision is null if the key was not set. */
   #seen = null;
-  /** What was put into the value field last. If it holds something else, the user has typed that. */
+  /** The text that the page last put into the value field. Any other text there is the user's. */
   #filled = "";
 
   constructor(changes) {
@@ -138,7 +138,7 @@ export class Operations {
     const buttons = this.#outcomes.buttons(outcome);
     const next = buttons.length === 0 ? [] : [h("div", { class: "next" }, ...buttons)];
     element.replaceChildren(h("p", { class: "title" }, visible(outcome.title)), ...(value ?? []), ...paragraphs(outcome), ...next);
-    // Whoever pressed a button that is gone goes on from the next one.
+    // Keep the keyboard focus.
     if (hadFocus) (buttons[0] ?? element).focus({ preventScroll: true });
     if (outcome.level !== "busy") element.scrollIntoView({ block: "nearest" });
   }

@@ -3,7 +3,7 @@
 import { h } from "./dom.js";
 import { visible } from "./values.js";
 
-/** Whoever waits for longer than this is told what for. */
+/** After this time, the page says what it is waiting for. */
 const SLOW_MS = 150;
 /** The second click of a double click comes sooner than this. */
 const DOUBLE_MS = 400;

@@ -1,4 +1,4 @@
-// Where the page comes from, and whom else it may ask.
+// The page's own server, and the others that it may ask.
 
 /** The address of the page. The API of its server is below it, also where a proxy serves both below a path. */
 export const HERE = new URL(".", location.href).href;

@@ -23,7 +23,7 @@ export class Row {
   #said = h("span", { class: "said", tabindex: "-1" });
   #shown = "";
 
-  /** Whether the key was deleted here, and nobody has set it again. */
+  /** Whether the key was deleted here, and was not set again. */
   isDeleted = false;
   #deletedAt = 0;
 

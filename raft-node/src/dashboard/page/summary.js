@@ -5,7 +5,7 @@ import { attribute, byId, h, hidden, number, text } from "./dom.js";
 /** An election is over before anybody could read why there is one: reasons are shown after this time. */
 const PATIENCE_MS = 1000;
 
-/** What can be said of a cluster of which nothing is heard. */
+/** The summary while no node answers. */
 const OUT_OF_SIGHT = {
   level: "lost",
   sentence: "The cluster is out of sight",
@@ -45,7 +45,7 @@ export class Summary {
   }
 }
 
-/** What one member says. */
+/** Shows one member's explanation. */
 function answer({ id, reasons, summary }) {
   const items = reasons.map(({ detail, advice }) =>
     h("li", {}, h("p", { class: "detail" }, detail), advice === "" ? null : h("p", { class: "advice" }, advice)));

@@ -16,7 +16,7 @@ byId("theme").addEventListener("click", () => {
   try {
     localStorage.setItem("raft-theme", root.dataset.theme);
   } catch {
-    // Where nothing can be remembered, the choice lasts as long as the page.
+    // If the browser stores nothing, the choice lasts as long as the page.
   }
   show();
 });

@@ -3,7 +3,7 @@
 
 const BYTES = /^\{\s*"\$base64"\s*:\s*"([A-Za-z0-9+/]*={0,2})"\s*\}$/;
 
-/** What kind of value a JSON text is, and bytes as base64. */
+/** Returns the kind of a JSON value, and bytes as base64. */
 export function kindOf(json) {
   const bytes = json.startsWith("{") && json.length < 16_000_000 ? BYTES.exec(json) : null;
   if (bytes !== null) return { kind: "bytes", base64: bytes[1] };
@@ -60,8 +60,7 @@ export function beginning(text, most) {
 const shorten = (text, most) => (text.length > most ? `${beginning(text, most)}…` : text);
 
 /**
- * What is typed in the form, as it will be stored: its JSON text and what that is called, or what is wrong
- * with it.
+ * Converts the form's input into a value. Returns its JSON text and the name of its kind, or an error.
  */
 export function typed(kind, text) {
   if (kind === "text") {

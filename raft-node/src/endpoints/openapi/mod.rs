@@ -180,7 +180,8 @@ mod tests {
     fn fits(document: &Value, schema: &str) {
         let api = parsed();
         let schema = &api["components"]["schemas"][schema];
-        let (there, known) = (names(document), names(&schema["properties"]));
+        let there = names(document);
+        let known = names(&schema["properties"]);
         assert!(there.is_subset(&known), "not described: {:?}", there.difference(&known));
         for required in schema["required"].as_array().unwrap() {
             assert!(there.contains(required.as_str().unwrap()), "not there: {required}");
@@ -283,7 +284,8 @@ mod tests {
 
     #[test]
     fn metrics_follow_the_status() {
-        let (requests, figures) = (Requests::new(), Figures::new(Duration::ZERO));
+        let requests = Requests::new();
+        let figures = Figures::new(Duration::ZERO);
         requests.count(
             ROUTES.iter().find(|route| route.id == "set"),
             hyper::StatusCode::OK,

@@ -100,8 +100,11 @@ async fn start_with(limit: usize, bounds: Bounds) -> Server {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (shutdown, told) = watch::channel(false);
-    let (release, waiting, answers) = (Notify::new(), Notify::new(), Budget::new(TOTAL));
-    let (echo, connections) = (Arc::new(Echo { release, waiting, answers }), Connections::new(limit, bounds));
+    let release = Notify::new();
+    let waiting = Notify::new();
+    let answers = Budget::new(TOTAL);
+    let echo = Arc::new(Echo { release, waiting, answers });
+    let connections = Connections::new(limit, bounds);
     let running =
         tokio::spawn(run(listener, Arc::default(), Arc::clone(&echo), Arc::clone(&connections), told));
     Server { address, echo, shutdown, running, connections }
@@ -498,7 +501,8 @@ async fn the_head_may_be_as_large_as_the_limit_says() {
 
 #[tokio::test(start_paused = true)]
 async fn the_time_for_head_and_body_can_be_set() {
-    let (head_timeout, body_timeout) = (Duration::from_secs(20), Duration::from_secs(3));
+    let head_timeout = Duration::from_secs(20);
+    let body_timeout = Duration::from_secs(3);
     let limits = Limits { head_timeout, body_timeout, ..Limits::default() };
     let server = start_with(10, Bounds::new(&limits, 1000)).await;
     let bounds = server.connections.bounds();

@@ -115,7 +115,7 @@ async fn serve_all<H: Handler>(connection: &mut Connection<'_>, callee: &Callee<
     Ok(())
 }
 
-/// Who answers the calls of a connection, and for whom.
+/// The handler of a connection's calls, and their caller.
 struct Callee<'a, H> {
     handler: &'a H,
     caller: &'a Caller,
@@ -146,7 +146,8 @@ impl<H: Handler> Callee<'_, H> {
             }
             None => self.request(&call, body, activity.of_a_call())?,
         };
-        let (number, length) = (frame.number, frame.length());
+        let number = frame.number;
+        let length = frame.length();
         Ok(answering.map(move |answer| Answered { number, length, answer }))
     }
 
