@@ -171,11 +171,12 @@ pub fn query(text: Option<&str>) -> Result<Asked, Refusal> {
         Param::BytesAs,
         Param::Force,
     ];
-    let Query { key, consistency, timeout, prefix, limit, after, values, bytes_as, .. } =
+    let Query { key, consistency, timeout, prefix, limit, after, keys_only, bytes_as, .. } =
         Query::parse(text, &ALL)?;
     let stale = consistency == Consistency::Stale;
     let base64 = bytes_as == BytesAs::Base64;
-    Ok(Asked { key, stale, timeout, prefix, limit, after, values, base64 })
+    let limit = limit.unwrap_or(u32::MAX);
+    Ok(Asked { key, stale, timeout, prefix, limit, after, values: !keys_only, base64 })
 }
 
 /// The results of parsing a request's headers.

@@ -123,6 +123,32 @@ fn answers_queries(requests: &dyn Requests) {
     requests.request(delete, Call::default()).unwrap();
 }
 
+/// The cluster has one member, `n0`.
+fn serves_operators(cluster: &impl Requests) {
+    let call = Call::default();
+    assert_eq!(cluster.transfer(Some("n0"), call).unwrap(), "n0");
+    assert_eq!(cluster.transfer(None, call).unwrap_err().code, FailureCode::Conflict);
+    let index = cluster.set_priority("n0", 3, call).unwrap();
+    let members: crate::client::Members = serde_json::from_str(&cluster.members(call).unwrap()).unwrap();
+    assert_eq!((members.configuration_index, members.members[0].priority), (index, 3));
+    assert!(cluster.snapshot(call).unwrap().index >= index);
+    assert_eq!(cluster.remove_member("n0", true, call).unwrap_err().code, FailureCode::Conflict);
+    let status = cluster.request(Request::Get { path: "/api/status" }, call).unwrap();
+    assert!(status.starts_with(r#"{"node_id":"n0","#), "{status}");
+    let nowhere = NewMember { node_id: "n1".into(), address: "nowhere".into(), ..NewMember::default() };
+    for refused in [
+        cluster.add_member(&nowhere, call).map(drop),
+        cluster.promote_member("a b", call).map(drop),
+        cluster.remove_member("a/b", false, call).map(drop),
+        cluster.remove_member("", false, call).map(drop),
+        cluster.request(Request::Get { path: "/api/nothing" }, call).map(drop),
+        cluster.request(Request::Post { path: "/api/status", json: "{}" }, call).map(drop),
+    ] {
+        let refused = refused.unwrap_err();
+        assert_eq!(refused.code, FailureCode::BadRequest, "{refused}");
+    }
+}
+
 #[test]
 fn a_node_and_a_client_do_the_same() {
     let config = config(1);
@@ -137,6 +163,10 @@ fn a_node_and_a_client_do_the_same() {
     }
     answers_queries(&node);
     answers_queries(&client);
+    serves_operators(&node);
+    serves_operators(&client);
+    let needs_http = node.request(Request::Get { path: "/api/watch" }, Call::default()).unwrap_err();
+    assert_eq!(needs_http.message, "there is no read /api/watch");
     node.stop(Call::default()).unwrap();
     node.stop(Call::default()).unwrap();
     let after = node.set("k", bytes("x"), Call::default()).unwrap_err();

@@ -141,7 +141,10 @@ impl Client {
 
 /// The path and query of a request to remove a member.
 pub(crate) fn removal(node_id: &str, force: bool) -> String {
-    format!("/api/members/{}{}", encoded(node_id), if force { "?force=true" } else { "" })
+    let force = if force { "?force=true" } else { "" };
+    // Without an id, the path would match no route, and the error would not name the id.
+    let slash = if node_id.is_empty() { "" } else { "/" };
+    format!("/api/members{slash}{}{force}", encoded(node_id))
 }
 
 /// Whether a request is about the cluster, and not about the store. Such reads have no consistency, and such
@@ -163,4 +166,23 @@ pub(super) fn order(method: Method, target: String, body: Bytes) -> Ask<'static>
         _ => (Timed::Minute, Once::Harmless),
     };
     Ask { timed, once: Some(once), ..Ask::new(method, target, Some(JSON), body) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_order_is_repeated_only_if_that_does_no_harm() {
+        for (method, target, body, is_alone) in [
+            (Method::POST, "/api/transfer", r#"{"node_id":"a"}"#, false),
+            (Method::POST, "/api/transfer", r#"{"node_id":null}"#, true),
+            (Method::POST, "/api/transfer?", "{}", true),
+            (Method::POST, "/api/tokens", "{}", true),
+            (Method::DELETE, "/api/tokens/app", "", false),
+            (Method::POST, "/api/members", "{}", false),
+        ] {
+            assert_eq!(order(method, target.to_owned(), body.into()).is_alone(), is_alone, "{target} {body}");
+        }
+    }
 }

@@ -61,7 +61,7 @@ pub(crate) async fn contents(node: &Node, query: Query) -> Result<Response, Prob
         let request = ListRequest { prefix, after: after.clone(), limit, values: true };
         node.excerpts(request, EXCERPT, options).await
     };
-    let limit = limit.min(MOST);
+    let limit = limit.unwrap_or(MOST).min(MOST);
     let mut page = list(prefixes.next().unwrap_or_default(), limit).await?;
     for prefix in prefixes {
         let left = limit.saturating_sub(u32::try_from(page.entries.len()).unwrap_or(limit));

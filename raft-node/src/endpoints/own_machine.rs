@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::header::HeaderValue;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -81,16 +81,9 @@ fn checked(body: Bytes, media: Media) -> Result<Bytes, Problem> {
 }
 
 fn respond(call: &Call<'_>, answer: Bytes, media: Media, revision: Option<u64>) -> Result<Response, Problem> {
-    if media == Media::OctetStream {
-        let grant = call.api.answers.take(answer.len())?;
-        let mut response = Response::new(Body::from(answer).holding(grant));
-        let bytes = HeaderValue::from_static("application/octet-stream");
-        response.headers_mut().insert(CONTENT_TYPE, bytes);
-        return Ok(response);
-    }
-    let body = Body::from(render(answer, revision));
+    let body = if media == Media::Json { Body::from(render(answer, revision)) } else { Body::from(answer) };
     let grant = call.api.answers.take(body.len())?;
-    Ok(reply::json(body.holding(grant)))
+    Ok(reply::ok(media.name(), body.holding(grant)))
 }
 
 /// Renders an answer as JSON. If the state machine answered something else, it appears as bytes.

@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use raft_core::kv::LeaseId;
 use raft_core::types::LogIndex;
 
 use super::problem::Problem;
@@ -123,19 +122,20 @@ pub(crate) const WATCH: &[Param] = &[
 /// The parameters of a list of leases.
 pub(crate) const LEASES: &[Param] = &[Param::AfterLease, Param::Consistency, Param::TimeoutMs];
 
-/// All parameters, with defaults for those that are missing.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The values of all parameters.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Query {
     pub(crate) key: Option<String>,
     pub(crate) node_id: Option<String>,
     pub(crate) consistency: Consistency,
     pub(crate) timeout: Option<Duration>,
     pub(crate) prefix: String,
-    pub(crate) limit: u32,
+    pub(crate) limit: Option<u32>,
     pub(crate) after: Option<String>,
     pub(crate) after_base64: Option<String>,
-    pub(crate) after_lease: LeaseId,
-    pub(crate) values: bool,
+    pub(crate) after_lease: u64,
+    /// `values=false`.
+    pub(crate) keys_only: bool,
     pub(crate) bytes_as: BytesAs,
     pub(crate) force: bool,
     pub(crate) key_base64: Option<String>,
@@ -146,33 +146,6 @@ pub(crate) struct Query {
     pub(crate) revision: Option<LogIndex>,
     pub(crate) since: Option<LogIndex>,
     pub(crate) previous: bool,
-}
-
-impl Default for Query {
-    fn default() -> Query {
-        Query {
-            key: None,
-            node_id: None,
-            consistency: Consistency::Linearizable,
-            timeout: None,
-            prefix: String::new(),
-            limit: u32::MAX,
-            after: None,
-            after_base64: None,
-            after_lease: LeaseId(0),
-            values: true,
-            bytes_as: BytesAs::Text,
-            force: false,
-            key_base64: None,
-            from: None,
-            to: None,
-            descending: false,
-            count: false,
-            revision: None,
-            since: None,
-            previous: false,
-        }
-    }
 }
 
 impl Query {
@@ -186,13 +159,14 @@ impl Query {
         let mut seen = Vec::new();
         for part in text.split('&').filter(|part| !part.is_empty()) {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
-            let (name, value) = (decode(name, name)?, decode(value, name)?);
-            let Some(param) = known.iter().copied().find(|param| param.name() == name) else {
-                return Err(unknown(&name, known));
+            let given = decode(name, name)?;
+            let value = decode(value, name)?;
+            let Some(param) = known.iter().copied().find(|param| param.name() == given) else {
+                return Err(unknown(&given, known));
             };
             if seen.contains(&param) {
                 return Err(Problem::bad_request(format!(
-                    "the request has the query parameter {name} more than once"
+                    "the request has the query parameter {given} more than once"
                 )));
             }
             seen.push(param);
@@ -214,18 +188,17 @@ impl Query {
             Param::Limit => {
                 let limit = number(&value).and_then(|n| u32::try_from(n).ok()).filter(|n| *n > 0);
                 self.limit =
-                    limit.ok_or_else(|| bad(param, &value, "a whole number from 1 to 4294967295"))?;
+                    Some(limit.ok_or_else(|| bad(param, &value, "a whole number from 1 to 4294967295"))?);
             }
             Param::Prefix => self.prefix = value.into_owned(),
             Param::After => self.after = Some(value.into_owned()),
             Param::AfterBase64 => self.after_base64 = Some(value.into_owned()),
             Param::AfterLease => {
                 let lease = number(&value).filter(|id| *id <= MAX_LEASE);
-                let lease =
+                self.after_lease =
                     lease.ok_or_else(|| bad(param, &value, "the id of a lease, or 0 for the first"))?;
-                self.after_lease = LeaseId(lease);
             }
-            Param::Values => self.values = switch(param, &value)?,
+            Param::Values => self.keys_only = !switch(param, &value)?,
             Param::Force => self.force = switch(param, &value)?,
             Param::KeyBase64 => self.key_base64 = Some(value.into_owned()),
             Param::From => self.from = Some(value.into_owned()),
@@ -325,9 +298,9 @@ mod tests {
             consistency: Consistency::Stale,
             timeout: Some(Duration::from_secs(60)),
             prefix: "a/b c".into(),
-            limit: 10,
+            limit: Some(10),
             after: Some("é".into()),
-            values: false,
+            keys_only: true,
             bytes_as: BytesAs::Base64,
             force: true,
             since: Some(LogIndex(7)),
@@ -362,7 +335,7 @@ mod tests {
             assert!(problem.detail.contains(name), "{text}: {}", problem.detail);
         }
         for (text, lease) in [("after=0", 0), ("after=9223372036854775807", MAX_LEASE)] {
-            assert_eq!(Query::parse(Some(text), LEASES).unwrap().after_lease, LeaseId(lease));
+            assert_eq!(Query::parse(Some(text), LEASES).unwrap().after_lease, lease);
         }
         for text in ["after=", "after=a", "after=-1", "after=9223372036854775808"] {
             let problem = Query::parse(Some(text), LEASES).unwrap_err();

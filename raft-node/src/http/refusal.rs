@@ -57,10 +57,10 @@ pub(super) fn too_slow(what: Slow, bounds: &Bounds) -> Vec<u8> {
         }
         Slow::Body => {
             bounds.body_time.refuse();
-            let idle = BODY_IDLE;
             let all = bounds.body_timeout();
             format!(
-                "the body of the request stood still for {idle:?}, or took longer than {all:?} (body-timeout)"
+                "the body of the request stood still for {BODY_IDLE:?}, or took longer than {all:?} \
+                 (body-timeout)"
             )
         }
     };
