@@ -12,8 +12,9 @@ use super::router::{self, Found};
 use crate::api::Request;
 use crate::error::RequestError;
 use crate::http::query::{Param, Query};
-use crate::node::{Consistency, Node, SessionStep, WriteOptions};
-use crate::store_json;
+use crate::node::{Consistency, Node, SessionStep};
+use crate::store_json::operations::Described;
+use crate::store_json::{Conditional, write_if, wrong};
 
 /// A request whose row is known, and whose query is parsed.
 pub(crate) struct Local<'a> {
@@ -29,20 +30,19 @@ impl<'a> Local<'a> {
     pub(crate) fn new(request: Request<'a>) -> Result<Local<'a>, RequestError> {
         let (method, target, json) = request.parts();
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let is_local = |found: &Found<'_>| {
-            matches!(found.route.run, Run::Json(_))
-                || found.route.is(Mark::Conditional) && method == Method::POST
-        };
-        let Some(Found { route, named }) = router::find(&method, path).ok().filter(is_local) else {
+        let is_local =
+            |route: &Route| matches!(route.run, Run::Json(_)) || Described::at(route.path).is_some();
+        let Some(Found { route, named }) =
+            router::find(&method, path).ok().filter(|found| is_local(found.route))
+        else {
             let what = if method == Method::GET { "read".to_owned() } else { format!("write {method}") };
-            return Err(RequestError::Invalid(format!("there is no {what} {path}")));
+            return Err(wrong(format!("there is no {what} {path}")));
         };
         // The options of the call have these.
         let in_call = [Param::Consistency, Param::TimeoutMs, Param::LongTimeoutMs];
         let known: Vec<Param> =
             route.params.iter().copied().filter(|param| !in_call.contains(param)).collect();
-        let query = Query::parse(Some(query), &known)
-            .map_err(|problem| RequestError::Invalid(problem.detail.into()))?;
+        let query = Query::parse(Some(query), &known).map_err(|problem| wrong(problem.detail))?;
         Ok(Local { route, named, query, body: Bytes::copy_from_slice(json.as_bytes()) })
     }
 
@@ -58,17 +58,13 @@ impl<'a> Local<'a> {
         timeout: Option<Duration>,
         session: Option<SessionStep>,
     ) -> Answer {
-        let Run::Json(handler) = self.route.run else {
-            return store_json::change(
-                node,
-                &Method::POST,
-                self.route.path,
-                &self.body,
-                WriteOptions { session, timeout },
-            )
-            .await;
-        };
         let query = Query { consistency, timeout, ..self.query.clone() };
-        handler(Asked { node, named: self.named, query, body: self.body.clone(), session }).await
+        let asked = Asked { node, named: self.named, query, body: self.body.clone(), session };
+        if let Run::Json(handler) = self.route.run {
+            return handler(asked).await;
+        }
+        // Over HTTP, the operations of the store also read conditions from headers.
+        let operation = Described::at(self.route.path).expect("`new` accepts no other rows");
+        write_if(node, Conditional::read(&asked.body, operation)?, asked.write_options()).await
     }
 }

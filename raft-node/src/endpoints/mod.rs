@@ -15,6 +15,7 @@ mod duplicate;
 mod exposition;
 mod files;
 mod gateway;
+mod leases;
 mod limits;
 pub(crate) mod local;
 mod metrics;

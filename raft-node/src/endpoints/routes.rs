@@ -18,14 +18,13 @@ use super::route::Mark::{AlsoByQuery, Conditional, Listing, Relayed, Stream, Urg
 use super::route::{
     BYTES, JSON, Need, Route, Run, any, change, events, json, order, read, report, row, write,
 };
-use super::{calls, files, own_machine, rpc, store, tokens, transact, watch};
+use super::{calls, files, leases, own_machine, rpc, store, tokens, transact, watch};
 use crate::dashboard::{Contents, Frame, Part};
 use crate::http::input::SessionRequest;
 use crate::http::origins::Pages;
 use crate::http::problem::Code;
-use crate::http::query::{self, Param};
+use crate::http::query::{self, Param::*};
 use crate::node::{AppendOutcome, Explanation, Members, Status};
-use crate::store_json::leases;
 use crate::store_json::operations::{Described, Gives, OPERATIONS};
 
 /// All endpoints.
@@ -68,7 +67,7 @@ fn writes() -> Vec<Route> {
                 "The value is bytes, or with `application/json` the JSON value in the body. An empty value \
                  needs `Content-Length: 0`.",
             )
-            .params(&[Param::Key, Param::TimeoutMs])
+            .params(&[Key, TimeoutMs])
             .bodies(&[BYTES, JSON], &[json::<schemas::SetAnswer>()])
             .problems(&[Code::LengthRequired])
             .marks(&[AlsoByQuery, Conditional, Relayed])
@@ -118,11 +117,10 @@ fn updates() -> Vec<Route> {
 }
 
 fn reads() -> Vec<Route> {
-    let one_key = &[Param::Key, Param::Consistency, Param::TimeoutMs];
     vec![
         read("GET /api/get/{key}", "get", "Reads a key")
             .details("If the key is not set, `found` is false.")
-            .params(one_key)
+            .params(&[Key, Consistency, TimeoutMs])
             .gives(&[json::<schemas::GetAnswer>()])
             .pages(Pages::Both)
             .marks(&[AlsoByQuery, Conditional, Relayed])
@@ -131,7 +129,7 @@ fn reads() -> Vec<Route> {
             .details(
                 "The media type is `application/octet-stream` or `application/json`, as the value was set.",
             )
-            .params(one_key)
+            .params(&[Key, Consistency, TimeoutMs])
             .gives(&[BYTES, JSON])
             .problems(&[Code::NotFound])
             .pages(Pages::Both)
@@ -142,7 +140,7 @@ fn reads() -> Vec<Route> {
                 "A page has up to about 8 MiB of keys and values. If more follows, the answer has \
                  `\"more\": true` and `after`: ask again with that `after`.",
             )
-            .params(query::LIST)
+            .params(&[Prefix, Limit, After, Values, BytesAs, Consistency, TimeoutMs])
             .gives(&[json::<schemas::Page>()])
             .pages(Pages::Both)
             .marks(&[Listing, Relayed])
@@ -182,23 +180,23 @@ fn leases() -> Vec<Route> {
     vec![
         read("GET /api/leases", "leases", "Lists leases, without their keys")
             .details("If `more` is true, ask again with the last lease as `after`.")
-            .params(query::LEASES)
+            .params(&[AfterLease, Consistency, TimeoutMs])
             .gives(&[json::<leases::Leases>()])
-            .json(|asked| Box::pin(transact::leases(asked))),
+            .json(|asked| Box::pin(leases::list(asked))),
         write("POST /api/leases", "grant_lease", "Creates a lease")
             .details("Its keys are deleted when it has not been kept for `ttl_ms`.")
             .bodies(&[json::<leases::LeaseRequest>()], &[json::<leases::LeaseAnswer>()])
-            .json(|asked| Box::pin(transact::grant_lease(asked))),
+            .json(|asked| Box::pin(leases::grant(asked))),
         read("GET /api/leases/{id}", "show_lease", "Shows a lease with its keys")
             .gives(&[json::<leases::Lease>()])
             .problems(&[Code::LeaseNotFound])
-            .json(|asked| Box::pin(transact::lease(asked))),
+            .json(|asked| Box::pin(leases::show(asked))),
         change("POST /api/leases/{id}/keep", "keep_lease", "Lets a lease last its full time again")
             .gives(&[json::<leases::LeaseAnswer>()])
-            .json(|asked| Box::pin(transact::keep_lease(asked))),
+            .json(|asked| Box::pin(leases::keep(asked))),
         change("DELETE /api/leases/{id}", "revoke_lease", "Ends a lease and deletes its keys")
             .gives(&[json::<leases::RevokeAnswer>()])
-            .json(|asked| Box::pin(transact::revoke_lease(asked))),
+            .json(|asked| Box::pin(leases::revoke(asked))),
     ]
 }
 
@@ -318,7 +316,7 @@ fn page() -> Vec<Route> {
             "A part of the store, with the beginning of each value",
         )
         .details("In the order of the keys' bytes.")
-        .params(&[Param::Prefix, Param::Limit, Param::After, Param::Consistency, Param::TimeoutMs])
+        .params(&[Prefix, Limit, After, Consistency, TimeoutMs])
         .gives(&[json::<Contents<'_>>()])
         .pages(Pages::Members)
         .marks(&[Relayed])
@@ -357,7 +355,7 @@ fn members() -> Vec<Route> {
                  majority of the remaining voters cannot be reached. `force` removes the member anyway; the \
                  cluster then accepts no writes until enough of them are back.",
             )
-            .params(&[Param::NodeId, Param::Force, Param::TimeoutMs])
+            .params(&[NodeId, Force, TimeoutMs])
             .gives(&[json::<MemberAnswer>()])
             .marks(&[AlsoByQuery])
             .json(|asked| Box::pin(administration::remove_member(asked))),
@@ -375,7 +373,7 @@ fn saves() -> Vec<Route> {
                  `reason`: `snapshot_failed` if the leader cannot write it, or `no_snapshots` if the state \
                  machine supports none.",
             )
-            .params(&[Param::LongTimeoutMs])
+            .params(&[LongTimeoutMs])
             .bodies(&[json::<SnapshotRequest>()], &[json::<SnapshotAnswer>()])
             .json(|asked| Box::pin(administration::snapshot(asked))),
         row("GET /api/backup", "backup", "Returns a snapshot of the whole state")
@@ -385,7 +383,7 @@ fn saves() -> Vec<Route> {
                  `consistency=stale`, the node returns its newest snapshot at once, without a leader, or 404 \
                  if it has none. If the connection breaks before the end, the file is incomplete.",
             )
-            .params(&[Param::Consistency, Param::LongTimeoutMs])
+            .params(&[Consistency, LongTimeoutMs])
             .gives(&[BYTES])
             .problems(&[Code::Conflict, Code::NoLeader, Code::Timeout])
             .problems(file_problems)

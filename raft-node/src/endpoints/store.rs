@@ -212,11 +212,11 @@ pub(super) async fn state_machine(call: &Call<'_>) -> Result<Response, Problem> 
     let query = call.query()?;
     let mut grant = call.api.answers.wait(LISTING).await?;
     let options = query.read_options();
-    let Query { prefix, after, limit, values, bytes_as, .. } = query;
-    let request = ListRequest { prefix, after, limit, values };
+    let Query { prefix, after, limit, keys_only, bytes_as, .. } = query;
+    let request = ListRequest { prefix, after, limit: limit.unwrap_or(u32::MAX), values: !keys_only };
     let add = |rows: &mut Rows, key, item: Option<Item>| rows.add(key, item.as_ref(), bytes_as);
     let (rows, more, revision) = call.node.list_into(request, options, add).await?;
-    let body = Body::from(rows.finish(values, more, revision));
+    let body = Body::from(rows.finish(!keys_only, more, revision));
     grant.resize(body.len())?;
     Ok(reply::json(body.holding(Some(grant))))
 }

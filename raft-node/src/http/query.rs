@@ -80,17 +80,6 @@ impl Param {
     }
 }
 
-/// The parameters of listings.
-pub(crate) const LIST: &[Param] = &[
-    Param::Prefix,
-    Param::Limit,
-    Param::After,
-    Param::Values,
-    Param::BytesAs,
-    Param::Consistency,
-    Param::TimeoutMs,
-];
-
 /// The parameters of listings with all properties.
 pub(crate) const KEYS: &[Param] = &[
     Param::Key,
@@ -119,8 +108,6 @@ pub(crate) const WATCH: &[Param] = &[
     Param::Previous,
     Param::BytesAs,
 ];
-/// The parameters of a list of leases.
-pub(crate) const LEASES: &[Param] = &[Param::AfterLease, Param::Consistency, Param::TimeoutMs];
 
 /// The values of all parameters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -335,10 +322,10 @@ mod tests {
             assert!(problem.detail.contains(name), "{text}: {}", problem.detail);
         }
         for (text, lease) in [("after=0", 0), ("after=9223372036854775807", MAX_LEASE)] {
-            assert_eq!(Query::parse(Some(text), LEASES).unwrap().after_lease, lease);
+            assert_eq!(Query::parse(Some(text), &[Param::AfterLease]).unwrap().after_lease, lease);
         }
         for text in ["after=", "after=a", "after=-1", "after=9223372036854775808"] {
-            let problem = Query::parse(Some(text), LEASES).unwrap_err();
+            let problem = Query::parse(Some(text), &[Param::AfterLease]).unwrap_err();
             assert!(problem.detail.starts_with("the query parameter after is "), "{}", problem.detail);
         }
         let long = Query::parse(Some("timeout_ms=3600000"), &[Param::LongTimeoutMs]).unwrap();

@@ -72,7 +72,7 @@ impl<'a> Given<'a> {
     }
 }
 
-pub(super) fn wrong(detail: impl Into<String>) -> RequestError {
+pub(crate) fn wrong(detail: impl Into<String>) -> RequestError {
     RequestError::Invalid(detail.into())
 }
 
@@ -109,7 +109,7 @@ pub(super) fn select(
 }
 
 /// Checks the id of a lease.
-pub(super) fn lease_id(id: u64) -> Result<LeaseId, RequestError> {
+pub(crate) fn lease_id(id: u64) -> Result<LeaseId, RequestError> {
     match id {
         1..=MAX_LEASE => Ok(LeaseId(id)),
         _ => Err(wrong(format!("{id} cannot be a lease: it must be from 1 to {MAX_LEASE}"))),

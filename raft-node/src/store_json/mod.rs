@@ -3,7 +3,6 @@
 mod answer;
 pub(crate) mod fields;
 mod given;
-pub(crate) mod leases;
 pub mod operations;
 mod request;
 mod shape;
@@ -12,15 +11,13 @@ mod watching;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use hyper::Method;
 use raft_core::kv::{Keys, Listing, Operation, OperationResult, Show, Transaction};
 
 use crate::error::RequestError;
-use crate::http::query::{KEYS, LEASES, Param, Query};
+use crate::http::query::Query;
 use crate::node::{Node, ReadOptions, WriteOptions};
 
-use given::wrong;
-use operations::Described;
+pub(crate) use given::{lease_id, wrong};
 pub(crate) use request::{Conditional, OPERATION, TRANSACTION};
 pub use watching::changes_to_json;
 pub(crate) use watching::{push_changes, watch_request};
@@ -54,49 +51,6 @@ pub(crate) async fn write_if(
     }
 }
 
-/// Answers a write that comes without HTTP.
-pub(crate) async fn change(
-    node: &Node,
-    method: &Method,
-    path: &str,
-    body: &Bytes,
-    options: WriteOptions,
-) -> Result<Vec<u8>, RequestError> {
-    let lease = path.strip_prefix("/api/leases/");
-    match (method, path, lease) {
-        (&Method::POST, "/api/txn", _) => transact(node, body, options).await,
-        (&Method::POST, _, _) if let Some(described) = Described::at(path) => {
-            write_if(node, Conditional::read(body, described)?, options).await
-        }
-        (&Method::POST, "/api/leases", _) => leases::grant(node, body, options).await,
-        (&Method::POST, _, Some(rest)) if let Some(id) = rest.strip_suffix("/keep") => {
-            leases::keep(node, id, options).await
-        }
-        (&Method::DELETE, _, Some(id)) => leases::revoke(node, id, options).await,
-        _ => Err(wrong(format!("there is no write {method} {path}"))),
-    }
-}
-
-/// Answers a read that comes without HTTP.
-pub(crate) async fn look(node: &Node, target: &str, options: ReadOptions) -> Result<Vec<u8>, RequestError> {
-    let (path, query) = target.split_once('?').map_or((target, None), |(path, query)| (path, Some(query)));
-    let parse = |known: &[Param]| {
-        // They are in the options.
-        let known =
-            known.iter().copied().filter(|param| !matches!(param, Param::Consistency | Param::TimeoutMs));
-        let known: Vec<Param> = known.collect();
-        Query::parse(query, &known).map_err(|problem| wrong(problem.detail))
-    };
-    match path {
-        "/api/keys" => range(node, &parse(KEYS)?, options).await,
-        "/api/leases" => leases::list(node, &parse(LEASES)?, options).await,
-        _ => match path.strip_prefix("/api/leases/") {
-            Some(id) => leases::show(node, id, options).await,
-            None => Err(wrong(format!("there is no read {path}"))),
-        },
-    }
-}
-
 /// The keys that a query selects, after those that the client has.
 fn listing(query: &Query) -> Result<Listing, RequestError> {
     let keys = selected(query)?;
@@ -104,13 +58,8 @@ fn listing(query: &Query) -> Result<Listing, RequestError> {
         Some(after) => keys.split_after(&after, query.descending).1,
         None => keys,
     };
-    let limit = query.limit;
-    Ok(Listing {
-        keys,
-        descending: query.descending,
-        limit,
-        show: operations::show(query.values, query.count),
-    })
+    let show = operations::show(!query.keys_only, query.count);
+    Ok(Listing { keys, descending: query.descending, limit: query.limit.unwrap_or(u32::MAX), show })
 }
 
 /// The key after which a listing begins.

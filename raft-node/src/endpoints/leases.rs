@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::given::{lease_id, wrong};
+use super::asked::{Answer, Asked, document};
 use crate::error::RequestError;
-use crate::http::json::{self, maybe_whole, whole};
-use crate::http::query::Query;
-use crate::node::{Node, ReadOptions, Value, WriteOptions};
+use crate::http::json::{maybe_whole, whole};
+use crate::node::Value;
+use crate::store_json::{lease_id, wrong};
 use crate::value::{BytesAs, to_json};
 
 /// The most leases in one answer.
@@ -21,7 +21,7 @@ const MOST_LEASES: u32 = 10_000;
 /// Creates a lease.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct LeaseRequest {
+pub(super) struct LeaseRequest {
     /// How long the lease lasts unless it is kept.
     #[serde(deserialize_with = "whole")]
     #[schema(minimum = 1, maximum = 316224000000_u64)]
@@ -34,14 +34,14 @@ pub(crate) struct LeaseRequest {
 
 /// The lease lasts this long from now on.
 #[derive(Serialize, ToSchema)]
-pub(crate) struct LeaseAnswer {
+pub(super) struct LeaseAnswer {
     lease: u64,
     ttl_ms: u64,
 }
 
 /// The lease has ended.
 #[derive(Serialize, ToSchema)]
-pub(crate) struct RevokeAnswer {
+pub(super) struct RevokeAnswer {
     success: bool,
     lease: u64,
     /// The number of deleted keys.
@@ -50,7 +50,7 @@ pub(crate) struct RevokeAnswer {
 
 /// A lease.
 #[derive(Serialize, ToSchema)]
-pub(crate) struct Lease {
+pub(super) struct Lease {
     lease: u64,
     ttl_ms: u64,
     /// How long it still lasts, by the clock of the node that answers.
@@ -69,13 +69,9 @@ impl From<&LeaseInfo> for Lease {
 
 /// Leases, in the order of their ids.
 #[derive(Serialize, ToSchema)]
-pub(crate) struct Leases {
+pub(super) struct Leases {
     leases: Vec<Lease>,
     more: bool,
-}
-
-fn document(answer: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(answer).expect("writing into memory")
 }
 
 /// Reads the lease in a path.
@@ -85,40 +81,42 @@ fn named(text: &str) -> Result<LeaseId, RequestError> {
 }
 
 /// `POST /api/leases`.
-pub(crate) async fn grant(node: &Node, body: &Bytes, options: WriteOptions) -> Result<Vec<u8>, RequestError> {
-    let LeaseRequest { ttl_ms, lease } = json::read(body).map_err(wrong)?;
+pub(super) async fn grant(asked: Asked<'_>) -> Answer {
+    let LeaseRequest { ttl_ms, lease } = asked.parse()?;
     let lease = lease.map(lease_id).transpose()?;
-    let LeaseId(lease) = node.grant_lease(lease, Duration::from_millis(ttl_ms), options).await?;
-    Ok(document(&LeaseAnswer { lease, ttl_ms }))
+    let LeaseId(lease) =
+        asked.node.grant_lease(lease, Duration::from_millis(ttl_ms), asked.write_options()).await?;
+    document(&LeaseAnswer { lease, ttl_ms })
 }
 
 /// `POST /api/leases/{id}/keep`.
-pub(crate) async fn keep(node: &Node, id: &str, options: WriteOptions) -> Result<Vec<u8>, RequestError> {
-    let lease = named(id)?;
-    let ttl_ms = node.keep_lease(lease, options).await?.as_millis().try_into().unwrap_or(u64::MAX);
-    Ok(document(&LeaseAnswer { lease: lease.0, ttl_ms }))
+pub(super) async fn keep(asked: Asked<'_>) -> Answer {
+    let lease = named(asked.named)?;
+    let ttl = asked.node.keep_lease(lease, asked.write_options()).await?;
+    document(&LeaseAnswer { lease: lease.0, ttl_ms: ttl.as_millis().try_into().unwrap_or(u64::MAX) })
 }
 
 /// `DELETE /api/leases/{id}`.
-pub(crate) async fn revoke(node: &Node, id: &str, options: WriteOptions) -> Result<Vec<u8>, RequestError> {
-    let lease = named(id)?;
-    let count = node.revoke_lease(lease, options).await?;
-    Ok(document(&RevokeAnswer { success: true, lease: lease.0, count }))
+pub(super) async fn revoke(asked: Asked<'_>) -> Answer {
+    let lease = named(asked.named)?;
+    let count = asked.node.revoke_lease(lease, asked.write_options()).await?;
+    document(&RevokeAnswer { success: true, lease: lease.0, count })
 }
 
 /// `GET /api/leases/{id}`.
-pub(crate) async fn show(node: &Node, id: &str, options: ReadOptions) -> Result<Vec<u8>, RequestError> {
-    let id = named(id)?;
-    let found = node.leases(LeaseId(id.0 - 1), 1, true, options).await?;
+pub(super) async fn show(asked: Asked<'_>) -> Answer {
+    let id = named(asked.named)?;
+    let found = asked.node.leases(LeaseId(id.0 - 1), 1, true, asked.query.read_options()).await?;
     let info = found.first().filter(|info| info.lease == id).ok_or(Refusal::NoSuchLease(id))?;
     // A key is a string, or `{"$base64":"…"}`.
     let name = |key: &Bytes| RawValue::from_string(to_json(&Value::Bytes(key.clone()), BytesAs::Text)).ok();
-    Ok(document(&Lease { keys: info.keys.iter().map(name).collect(), ..info.into() }))
+    document(&Lease { keys: info.keys.iter().map(name).collect(), ..info.into() })
 }
 
 /// `GET /api/leases`.
-pub(crate) async fn list(node: &Node, query: &Query, options: ReadOptions) -> Result<Vec<u8>, RequestError> {
-    let found = node.leases(query.after_lease, MOST_LEASES, false, options).await?;
+pub(super) async fn list(asked: Asked<'_>) -> Answer {
+    let after = LeaseId(asked.query.after_lease);
+    let found = asked.node.leases(after, MOST_LEASES, false, asked.query.read_options()).await?;
     let more = found.len() == MOST_LEASES as usize;
-    Ok(document(&Leases { leases: found.iter().map(Lease::from).collect(), more }))
+    document(&Leases { leases: found.iter().map(Lease::from).collect(), more })
 }
