@@ -145,9 +145,9 @@ pub struct ListRequest {
     pub values: bool,
 }
 
-/// A request with the path and the JSON body that the HTTP API has for it. Besides those about the store, there
-/// are the operators' requests: `/api/status`, `/api/why`, `/api/members`, `/api/transfer`, `/api/snapshot`
-/// and `/api/tokens`.
+/// A request with the path and the JSON body that the HTTP API has for it. Besides the requests about the
+/// store, there are those of operators: `/api/status`, `/api/why`, `/api/members`, `/api/transfer`,
+/// `/api/snapshot` and `/api/tokens`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Request<'a> {
     /// A write: `/api/txn`, an operation such as `/api/set` or `/api/increment`, `/api/leases` or

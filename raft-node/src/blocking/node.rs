@@ -206,7 +206,7 @@ impl Node {
         self.waiter.wait(call, self.write(call, attempt))
     }
 
-    /// Runs a request that needs no session, and waits for it. If the node does not answer, it fails with `late`.
+    /// Runs a request that needs no session, and waits for it. Without an answer, it fails with `late`.
     pub(super) fn ask_with<T, F>(
         &self,
         call: Call<'_>,

@@ -1,5 +1,6 @@
 //! Requests of the HTTP API in JSON, to a node in this process or through a client. Other languages use
-//! them for everything that the store can do beyond setting, reading and deleting a key, and [`Administration`] consists of them.
+//! them for everything that the store can do beyond setting, reading and deleting a key.
+//! [`Administration`] consists of such requests too.
 
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};

@@ -99,8 +99,8 @@ impl Api {
         }
     }
 
-    /// Checks that a caller with this header `Authorization` has what the endpoint needs. Returns the node with
-    /// the caller's rights.
+    /// Checks that a caller with this header `Authorization` has what the endpoint needs. Returns the node
+    /// with the caller's rights.
     pub(super) async fn admit(
         &self,
         authorization: Option<&HeaderValue>,

@@ -1,8 +1,8 @@
 //! The table of all endpoints.
 //!
-//! To add one, write its handler, add a row here, and describe it in `docs/http.md`. A row begins with `read`,
-//! `report`, `write`, `change` or `order`, which fill in what such endpoints share, or with a bare `row`. It
-//! goes on with what is special about this endpoint, and ends with the handler.
+//! To add one, write its handler, add a row here, and describe it in `docs/http.md`. A row begins with
+//! `read`, `report`, `write`, `change` or `order`, which fill in what such endpoints share, or with a bare
+//! `row`. It goes on with what is special about this endpoint, and ends with the handler.
 
 use std::sync::LazyLock;
 
