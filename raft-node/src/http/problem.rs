@@ -150,7 +150,8 @@ impl Problem {
         let (_, code, title) = self.code.parts();
         let kind = format!("{PROBLEM_TYPE}{code}");
         let current = self.current.as_deref().and_then(|current| serde_json::from_str(current).ok());
-        let (detail, reason) = (&*self.detail, self.reason);
+        let detail = &*self.detail;
+        let reason = self.reason;
         let document = Document { kind: &kind, title, status, detail, code, reason, current };
         serde_json::to_vec(&document).expect("encoding strings into memory")
     }
