@@ -16,10 +16,8 @@ from typing import NamedTuple
 
 from bench_tools import machine_notes, scratch_directory
 from raft_harness import Cluster
-from raft_py import Lock, RaftClient
+from raft_py import Barrier, Lock, RaftClient
 
-# The seconds in which processes start and threads queue. They are not measured.
-WARM_UP = 1.5
 WRITES = 100
 
 
@@ -31,37 +29,33 @@ class Turn(NamedTuple):
     released: float
 
 
-def take_turns(endpoints: list[str], threads: int, hold: float, end: float) -> list[Turn]:
+def take_turns(endpoints: list[str], options: argparse.Namespace) -> list[Turn]:
     """Lets the threads of one process take the lock again and again."""
     turns = []
 
     def work(lock: Lock) -> None:
-        while time.monotonic() < end:
+        for _ in range(options.turns + 2):
             with lock:
                 acquired = time.monotonic()
-                time.sleep(hold)
+                time.sleep(options.hold_ms / 1000)
                 turns.append(Turn(lock.token, acquired, time.monotonic()))
 
-    with RaftClient(endpoints) as client, ThreadPoolExecutor(threads) as pool:
-        list(pool.map(work, [Lock(client, "lock") for _ in range(threads)]))
+    with RaftClient(endpoints) as client, ThreadPoolExecutor(options.threads) as pool:
+        Barrier(client, "start", options.processes).wait(60)
+        list(pool.map(work, [Lock(client, "lock") for _ in range(options.threads)]))
     return turns
 
 
 def hand_overs(endpoints: list[str], options: argparse.Namespace) -> list[float]:
     """Returns the seconds that each hand-over took while all threads were queueing."""
-    begin = time.monotonic() + WARM_UP
-    end = begin + options.seconds
     with ProcessPoolExecutor(options.processes, get_context("spawn")) as pool:
-        arguments = endpoints, options.threads, options.hold_ms / 1000, end
-        running = [pool.submit(take_turns, *arguments) for _ in range(options.processes)]
+        running = [pool.submit(take_turns, endpoints, options) for _ in range(options.processes)]
         turns = sorted(turn for process in running for turn in process.result())
     if any(later.acquired < earlier.released for earlier, later in pairwise(turns)):
         raise SystemExit("two threads held the lock at the same time")
-    return [
-        later.acquired - earlier.released
-        for earlier, later in pairwise(turns)
-        if begin < earlier.released < end
-    ]
+    # The queue grows in the first round, and shrinks in the last one.
+    threads = options.processes * options.threads
+    return [later.acquired - earlier.released for earlier, later in pairwise(turns)][threads - 1 : -threads]
 
 
 def writes(endpoints: list[str], pause: float) -> list[float]:
@@ -80,7 +74,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--seconds", type=float, default=3, help="length of each measurement")
+    parser.add_argument("--turns", type=int, default=6, help="turns of each thread in a measurement")
     parser.add_argument("--rounds", type=int, default=3, help="measurements for each choice of endpoints")
     parser.add_argument("--processes", type=int, default=3)
     parser.add_argument("--threads", type=int, default=20, help="threads in each process")
