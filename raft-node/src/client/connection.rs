@@ -272,13 +272,16 @@ impl Endpoint {
     }
 
     /// Sends a request and returns the response once its headers have arrived. The connection is not used
-    /// again.
+    /// again, so it is a new one: the next call would miss a kept one.
     pub(super) async fn open(
         &self,
         request: Request<Bytes>,
         deadline: Instant,
     ) -> Result<Response<Incoming>, Lost> {
-        let mut sender = self.connect(deadline).await?;
+        let stream = self.stream(deadline).await.map_err(Lost::NotSent)?;
+        // End it with a reset. Otherwise its port stays in use for a minute, and each turn of a lock takes two.
+        let _ = stream.socket().set_zero_linger();
+        let mut sender = self.speak(stream).await?;
         self.send(&mut sender, request, self.tokens.first(), deadline).await
     }
 

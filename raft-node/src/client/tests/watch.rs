@@ -1,6 +1,8 @@
 //! Watches through scripted servers.
 
 use raft_core::types::LogIndex;
+use tokio::io::Interest;
+use tokio::time::timeout;
 
 use super::*;
 
@@ -94,6 +96,33 @@ async fn the_wait_for_one_key_begins_where_the_client_writes() {
     for _ in 0..20 {
         assert_eq!(client.watch(request.clone()).await.unwrap().endpoint(), Some(second.address.as_str()));
     }
+}
+
+#[tokio::test]
+async fn a_watch_leaves_the_kept_connection_to_the_next_call() {
+    let server =
+        Scripted::start(|n, _| if n == 0 { done() } else { React::Answer(200, "", change!(5)) }).await;
+    let client = client(&[&server.address], 5000);
+    client.set("a", "1").await.unwrap();
+    let request = WatchRequest { keys: Keys::One("a".into()), since: None, previous: false };
+    let _watcher = client.watch(request).await.unwrap();
+    assert!(client.shared.endpoints.given[0].is_connected());
+}
+
+#[tokio::test]
+async fn the_end_of_a_watch_frees_its_port_at_once() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let client = client(&[&listener.local_addr().unwrap().to_string()], 5000);
+    let serve = async {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        read_request(&mut stream).await.unwrap();
+        stream.write_all(concat!("HTTP/1.1 200 OK\r\n\r\n", change!(5)).as_bytes()).await.unwrap();
+        stream
+    };
+    let request = WatchRequest { keys: Keys::One("a".into()), since: None, previous: false };
+    let (watcher, stream) = tokio::join!(client.watch(request), serve);
+    drop(watcher.unwrap());
+    timeout(Duration::from_secs(20), stream.ready(Interest::ERROR)).await.expect("a reset").unwrap();
 }
 
 #[test]
