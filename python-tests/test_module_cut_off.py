@@ -1,4 +1,4 @@
-"""Locks and watches of a client whose nodes hang, or whose endpoints are gone."""
+"""Locks and watches when nodes hang, endpoints are gone, or connections end."""
 
 import time
 from collections.abc import Iterator
@@ -58,3 +58,14 @@ def test_a_watch_reports_that_all_nodes_hang(make_cluster: MakeCluster) -> None:
         eventually(cluster.leader, "the cluster is back")
         cluster[0].set_eventually("k", 1)
         assert next(watch).value == 1
+
+
+def test_a_node_forgets_a_closed_watch_at_once(make_cluster: MakeCluster) -> None:
+    """Each turn of a lock closes two watches. They must not use up the node's connections."""
+    node = make_cluster(1).start()[0]
+    with RaftClient([node.address]) as client:
+        watch = client.watch("k")
+        assert node.metrics()["raft_watchers"] == 1
+        watch.close()
+        client.get("k")  # a blocking client attends to its connections only during a call
+        eventually(lambda: node.metrics()["raft_watchers"] == 0, "it is gone before its next event", 2)

@@ -58,6 +58,15 @@ pub(super) struct Sender {
     pub(super) peer: Option<SocketAddr>,
 }
 
+/// How the client ends a connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    Close,
+    /// The node stops its answer at once. After a close, it would keep a watch for seconds, because a client
+    /// may close its sending side and still listen.
+    Reset,
+}
+
 /// A connection for a call.
 pub(super) enum Way {
     Alone(Sender),
@@ -279,9 +288,7 @@ impl Endpoint {
         deadline: Instant,
     ) -> Result<Response<Incoming>, Lost> {
         let stream = self.stream(deadline).await.map_err(Lost::NotSent)?;
-        // End it with a reset. Otherwise its port stays in use for a minute, and each turn of a lock takes two.
-        let _ = stream.socket().set_zero_linger();
-        let mut sender = self.speak(stream).await?;
+        let mut sender = self.speak(stream, Ending::Reset).await?;
         self.send(&mut sender, request, self.tokens.first(), deadline).await
     }
 
@@ -428,7 +435,7 @@ impl Endpoint {
     /// Opens a connection. This resolves the host name each time, because the node may have moved.
     async fn dial(&self, deadline: Instant) -> Result<Sender, Lost> {
         let stream = self.stream(deadline).await.map_err(Lost::NotSent)?;
-        self.speak(stream).await
+        self.speak(stream, Ending::Close).await
     }
 
     /// Connects to the first address of the host that answers.
@@ -452,10 +459,13 @@ impl Endpoint {
     /// Opens a connection to one address of the host.
     pub(super) async fn dial_to(&self, peer: SocketAddr, end: Instant) -> Result<Sender, Lost> {
         let stream = self.stream_to(&[peer], end).await.map_err(Lost::NotSent)?;
-        self.speak(stream).await
+        self.speak(stream, Ending::Close).await
     }
 
-    async fn speak(&self, stream: Stream) -> Result<Sender, Lost> {
+    async fn speak(&self, stream: Stream, ending: Ending) -> Result<Sender, Lost> {
+        if ending == Ending::Reset {
+            let _ = stream.socket().set_zero_linger();
+        }
         let peer = stream.socket().peer_addr().ok();
         // Writes are not vectored. http/deadlines.rs gives the reason.
         let (http, connection) = http1::Builder::new()
@@ -465,7 +475,11 @@ impl Endpoint {
             .map_err(|error| Lost::NotSent(describe(&error)))?;
         let refusal = Arc::clone(&self.connections.refusal);
         tokio::spawn(async move {
-            if let Err(error) = connection.await {
+            let ended = match ending {
+                Ending::Close => connection.await,
+                Ending::Reset => connection.without_shutdown().await.map(drop),
+            };
+            if let Err(error) = ended {
                 tracing::trace!(%error, "a connection of the client ended");
                 *refusal.lock() = of_refusal(&error);
             }

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::rt::TokioIo;
 use raft_fork::sync::Mutex;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
 use super::bounds::{Bounds, Slow};
@@ -431,6 +431,14 @@ impl Write for Socket {
         ready!(Pin::new(&mut self.io).poll_flush(cx))?;
         // Hyper flushes only when its buffer is empty.
         self.begins = Arc::strong_count(&self.answering) == 1;
+        // Hyper does not read during a long answer, such as a watch. It would notice a reset only when it
+        // writes the next event.
+        if !self.begins
+            && let Poll::Ready(Err(reset)) =
+                self.io.inner().socket().poll_peek(cx, &mut ReadBuf::new(&mut [0]))
+        {
+            return Poll::Ready(Err(reset));
+        }
         Poll::Ready(Ok(()))
     }
 

@@ -1,8 +1,6 @@
 //! Watches through scripted servers.
 
 use raft_core::types::LogIndex;
-use tokio::io::Interest;
-use tokio::time::timeout;
 
 use super::*;
 
@@ -110,7 +108,7 @@ async fn a_watch_leaves_the_kept_connection_to_the_next_call() {
 }
 
 #[tokio::test]
-async fn the_end_of_a_watch_frees_its_port_at_once() {
+async fn a_watch_ends_with_a_reset() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = client(&[&listener.local_addr().unwrap().to_string()], 5000);
     let serve = async {
@@ -120,9 +118,9 @@ async fn the_end_of_a_watch_frees_its_port_at_once() {
         stream
     };
     let request = WatchRequest { keys: Keys::One("a".into()), since: None, previous: false };
-    let (watcher, stream) = tokio::join!(client.watch(request), serve);
+    let (watcher, mut stream) = tokio::join!(client.watch(request), serve);
     drop(watcher.unwrap());
-    timeout(Duration::from_secs(20), stream.ready(Interest::ERROR)).await.expect("a reset").unwrap();
+    assert_eq!(stream.read_u8().await.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
 }
 
 #[test]
