@@ -95,8 +95,8 @@ impl Watcher {
     /// `Problem` with the code `compacted` if all nodes have forgotten changes that the watcher has not seen:
     /// read the keys, and watch them since the revision of that answer. The other errors mean that no
     /// endpoint could serve the watch within the client's timeout. The next call tries again, and misses
-    /// nothing. If all nodes hang, the error takes up to 3 seconds longer, because a quiet watch hears from its
-    /// node only that often.
+    /// nothing. If all nodes hang, the error takes up to 3 seconds longer, because a quiet watch hears from
+    /// its node only that often.
     pub async fn next(&mut self) -> Result<Changes, ClientError> {
         let mut limit = self.client.timeout;
         loop {
@@ -287,9 +287,10 @@ impl Stream {
             };
             let part = tokio::select! {
                 biased;
-                part = self.download.next() => part?.ok_or_else(|| self.lost("the node has ended the watch"))?,
+                part = self.download.next() => part?,
                 () = silence => return Err(self.lost("the node is silent")),
             };
+            let part = part.ok_or_else(|| self.lost("the node has ended the watch"))?;
             self.heard = Instant::now();
             self.events.feed(&part).map_err(|detail| self.odd(detail))?;
         }
