@@ -21,8 +21,8 @@ pub(crate) const TRANSACTION: Content =
 const TEST: Shape = Shape {
     name: "test",
     summary: "What must hold for a key. Each of `revision`, `created`, `version`, `lease` and `value` is \
-        compared with the given value, or with the one in `{\"less\": …}`, `{\"greater\": …}`, `{\"not\": …}` \
-        or `{\"equal\": …}`. A key that is not set has zeros, and no value",
+        compared with the given value, or with the one in `{\"less\": …}`, `{\"greater\": …}`, \
+        `{\"not\": …}` or `{\"equal\": …}`. A key that is not set has zeros, and no value",
     fields: CONDITION.fields.split_at(SELECTION.len()).1,
 };
 
@@ -70,9 +70,12 @@ pub(super) fn schema(Shape { summary, fields, .. }: &Shape) -> Value {
     schema
 }
 
+fn whole(least: i64, most: u64) -> Value {
+    json!({ "type": ["integer", "null"], "format": "int64", "minimum": least, "maximum": most })
+}
+
 fn property(field: &Field) -> Value {
     let refer = |shape| json!({ "$ref": format!("#/components/schemas/{}", name_of(shape)) });
-    let whole = |least: i64, most: u64| json!({ "type": ["integer", "null"], "format": "int64", "minimum": least, "maximum": most });
     let mut schema = match field.kind {
         Kind::Text => json!({ "type": ["string", "null"] }),
         Kind::Key => json!({ "type": ["string", "null"], "minLength": 1, "maxLength": Key::MAX_LEN }),
