@@ -11,13 +11,13 @@ use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
 use raft_node::blocking::{Failure, FailureCode, watch_request};
 use raft_node::changes_to_json;
-use raft_node::client::{Client, ClientError, NewToken};
+use raft_node::client::{Client, ClientError};
 use raft_node::leases::{GOODBYE, Leases};
 use raft_node::threads;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::calls::{Options, options};
-use crate::cluster::{Joining, named};
+use crate::cluster::named;
 use crate::connection::{ClientSettings, Connection};
 use crate::errors::raised;
 use crate::leases::{self, Granted, Kept};
@@ -319,128 +319,13 @@ impl AsyncClient {
     }
 
     fn status(&self, py: Python<'_>, done: Done, timeout: Option<f64>) -> PyResult<Task> {
-        self.document(py, done, "/api/status", timeout)
+        let work = |client: Client| async move { client.document("/api/status").await };
+        self.begin(py, options(py, timeout, None)?, done, work, document)
     }
 
     fn explain(&self, py: Python<'_>, done: Done, timeout: Option<f64>) -> PyResult<Task> {
         let work = |client: Client| async move { client.why_document().await };
-        self.begin(py, options(py, timeout, None)?, done, work, |py, text| Ok(loads(py, &text)?.unbind()))
-    }
-
-    fn transfer(
-        &self,
-        py: Python<'_>,
-        done: Done,
-        to: Option<Text<'_>>,
-        timeout: Option<f64>,
-    ) -> PyResult<Task> {
-        let to = to.map(String::from);
-        let work = |client: Client| async move { client.transfer(to.as_deref()).await };
-        self.begin(py, options(py, timeout, None)?, done, work, |py, done| object(py, done.leader_id))
-    }
-
-    fn tokens(&self, py: Python<'_>, done: Done, timeout: Option<f64>) -> PyResult<Task> {
-        self.document(py, done, "/api/tokens", timeout)
-    }
-
-    fn add_token(
-        &self,
-        py: Python<'_>,
-        done: Done,
-        name: String,
-        role: String,
-        prefixes: Vec<String>,
-        timeout: Option<f64>,
-    ) -> PyResult<Task> {
-        let token = NewToken { name, role, prefixes };
-        let work = |client: Client| async move { client.add_token(&token).await };
-        self.begin(py, options(py, timeout, None)?, done, work, |py, created| object(py, created.token))
-    }
-
-    fn revoke_token(
-        &self,
-        py: Python<'_>,
-        done: Done,
-        name: Text<'_>,
-        timeout: Option<f64>,
-    ) -> PyResult<Task> {
-        let name = String::from(name);
-        let work = |client: Client| async move { client.revoke_token(&name).await };
-        self.begin(py, options(py, timeout, None)?, done, work, |py, done| object(py, done.revoked))
-    }
-
-    fn members(&self, py: Python<'_>, done: Done, timeout: Option<f64>) -> PyResult<Task> {
-        self.document(py, done, "/api/members", timeout)
-    }
-
-    fn add_member(
-        &self,
-        py: Python<'_>,
-        done: Done,
-        member: Joining,
-        timeout: Option<f64>,
-    ) -> PyResult<Task> {
-        let member = member.into();
-        let work = |client: Client| async move { client.add_member(&member).await };
-        self.begin(py, options(py, timeout, None)?, done, work, changed)
-    }
-
-    fn promote_member(
-        &self,
-        py: Python<'_>,
-        done: Done,
-        node_id: Text<'_>,
-        timeout: Option<f64>,
-    ) -> PyResult<Task> {
-        let node_id = String::from(node_id);
-        let work = |client: Client| async move { client.promote_member(&node_id).await };
-        self.begin(py, options(py, timeout, None)?, done, work, changed)
-    }
-
-    fn set_priority(
-        &self,
-        py: Python<'_>,
-        done: Done,
-        node_id: Text<'_>,
-        priority: u8,
-        timeout: Option<f64>,
-    ) -> PyResult<Task> {
-        let node_id = String::from(node_id);
-        let work = |client: Client| async move { client.set_priority(&node_id, priority).await };
-        self.begin(py, options(py, timeout, None)?, done, work, changed)
-    }
-
-    fn snapshot(&self, py: Python<'_>, done: Done, timeout: Option<f64>) -> PyResult<Task> {
-        let work = |client: Client| async move { client.snapshot().await };
-        self.begin(py, options(py, timeout, None)?, done, work, |py, taken| {
-            object(py, (taken.index, taken.bytes, taken.took_ms))
-        })
-    }
-
-    fn remove_member(
-        &self,
-        py: Python<'_>,
-        done: Done,
-        node_id: Text<'_>,
-        force: bool,
-        timeout: Option<f64>,
-    ) -> PyResult<Task> {
-        let node_id = String::from(node_id);
-        let work = |client: Client| async move { client.remove_member(&node_id, force).await };
-        self.begin(py, options(py, timeout, None)?, done, work, changed)
-    }
-}
-
-impl AsyncClient {
-    fn document(
-        &self,
-        py: Python<'_>,
-        done: Done,
-        target: &'static str,
-        timeout: Option<f64>,
-    ) -> PyResult<Task> {
-        let work = |client: Client| async move { client.document(target).await };
-        self.begin(py, options(py, timeout, None)?, done, work, |py, text| Ok(loads(py, &text)?.unbind()))
+        self.begin(py, options(py, timeout, None)?, done, work, document)
     }
 }
 
@@ -454,8 +339,8 @@ fn object<'py>(py: Python<'py>, found: impl IntoPyObject<'py>) -> PyResult<Py<Py
     found.into_py_any(py)
 }
 
-fn changed(py: Python<'_>, changed: raft_node::client::Changed) -> PyResult<Py<PyAny>> {
-    object(py, changed.configuration_index)
+fn document(py: Python<'_>, text: String) -> PyResult<Py<PyAny>> {
+    Ok(loads(py, &text)?.unbind())
 }
 
 fn answer(py: Python<'_>, answer: Bytes) -> PyResult<Py<PyAny>> {

@@ -5,16 +5,13 @@ use std::sync::atomic::Ordering;
 
 use pyo3::prelude::*;
 use raft_node::blocking::{self, Failure};
-use raft_node::client::{self, NewToken};
+use raft_node::client;
 use raft_node::leases::GOODBYE;
 
-use crate::calls::{blocking, options};
 use crate::cluster::Cluster;
 use crate::connection::{ClientSettings, Connection};
 use crate::errors::raised;
 use crate::leases::{Granted, Keeping, Kept};
-use crate::text::Text;
-use crate::values::loads;
 
 /// A client of other nodes.
 #[pyclass(frozen, extends = Cluster, module = "raft_py._native")]
@@ -34,12 +31,6 @@ struct Connected {
 fn connect(ClientSettings { config, credentials }: ClientSettings) -> Result<Connected, Failure> {
     let client = Arc::new(blocking::Client::with_credentials(config, credentials)?);
     Ok(Connected { client, keeping: Arc::default() })
-}
-
-impl Client {
-    fn here(&self, py: Python<'_>) -> PyResult<Connected> {
-        self.connection.with(|here| here.clone()).map_err(|failure| raised(py, failure))
-    }
 }
 
 #[pymethods]
@@ -67,30 +58,8 @@ impl Client {
 
     /// Keeps a lease. Calls `lost` if it is lost while the program relies on it.
     fn keep(&self, py: Python<'_>, lease: Granted, lost: Py<PyAny>) -> PyResult<Kept> {
-        let Connected { client, keeping } = self.here(py)?;
+        let here = self.connection.with(|here| here.clone());
+        let Connected { client, keeping } = here.map_err(|failure| raised(py, failure))?;
         keeping.keep(py, lease, lost, |keeper| keeper.client_like(client.inner()))
-    }
-
-    fn tokens<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Bound<'py, PyAny>> {
-        let client = self.here(py)?.client;
-        loads(py, &blocking(py, options(py, timeout, None)?, |call| client.tokens(call))?)
-    }
-
-    fn add_token(
-        &self,
-        py: Python<'_>,
-        name: String,
-        role: String,
-        prefixes: Vec<String>,
-        timeout: Option<f64>,
-    ) -> PyResult<String> {
-        let client = self.here(py)?.client;
-        let token = NewToken { name, role, prefixes };
-        Ok(blocking(py, options(py, timeout, None)?, |call| client.add_token(&token, call))?.token)
-    }
-
-    fn revoke_token(&self, py: Python<'_>, name: Text<'_>, timeout: Option<f64>) -> PyResult<bool> {
-        let client = self.here(py)?.client;
-        Ok(blocking(py, options(py, timeout, None)?, |call| client.revoke_token(&name, call))?.revoked)
     }
 }

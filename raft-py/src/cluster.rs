@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use pyo3::prelude::*;
-use raft_node::blocking::{self, Call, Failure, NewMember, Request};
+use raft_node::blocking::{self, Call, Failure, Request};
 
 use crate::calls::{blocking, blocking_while, options, while_wanted};
 use crate::errors::raised;
@@ -134,65 +134,6 @@ impl Cluster {
 
     fn explain<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Bound<'py, PyAny>> {
         loads(py, &self.call(py, None, timeout, |cluster, call| cluster.explain(call))?)
-    }
-
-    fn members<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Bound<'py, PyAny>> {
-        loads(py, &self.call(py, None, timeout, |cluster, call| cluster.members(call))?)
-    }
-
-    fn transfer(&self, py: Python<'_>, to: Option<Text<'_>>, timeout: Option<f64>) -> PyResult<String> {
-        self.call(py, None, timeout, |cluster, call| cluster.transfer(to.as_deref(), call))
-    }
-
-    fn add_member(&self, py: Python<'_>, member: Joining, timeout: Option<f64>) -> PyResult<u64> {
-        self.call(py, None, timeout, |cluster, call| cluster.add_member(&member.into(), call))
-    }
-
-    fn promote_member(&self, py: Python<'_>, node_id: Text<'_>, timeout: Option<f64>) -> PyResult<u64> {
-        self.call(py, None, timeout, |cluster, call| cluster.promote_member(&node_id, call))
-    }
-
-    fn set_priority(
-        &self,
-        py: Python<'_>,
-        node_id: Text<'_>,
-        priority: u8,
-        timeout: Option<f64>,
-    ) -> PyResult<u64> {
-        self.call(py, None, timeout, |cluster, call| cluster.set_priority(&node_id, priority, call))
-    }
-
-    fn snapshot(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<(u64, u64, u64)> {
-        let taken = self.call(py, None, timeout, |cluster, call| cluster.snapshot(call))?;
-        Ok((taken.index, taken.bytes, taken.took_ms))
-    }
-
-    fn remove_member(
-        &self,
-        py: Python<'_>,
-        node_id: Text<'_>,
-        force: bool,
-        timeout: Option<f64>,
-    ) -> PyResult<u64> {
-        self.call(py, None, timeout, |cluster, call| cluster.remove_member(&node_id, force, call))
-    }
-}
-
-/// A server that becomes a member.
-#[derive(FromPyObject)]
-#[pyo3(from_item_all)]
-pub(crate) struct Joining {
-    node_id: String,
-    address: String,
-    learner: bool,
-    priority: Option<u8>,
-    replaces: Option<String>,
-}
-
-impl From<Joining> for NewMember {
-    fn from(joining: Joining) -> NewMember {
-        let Joining { node_id, address, learner, priority, replaces } = joining;
-        NewMember { node_id, address, learner, priority, replaces }
     }
 }
 

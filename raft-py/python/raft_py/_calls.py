@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import functools
 import inspect
+import operator
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast, overload
 
@@ -139,11 +140,13 @@ class Calls(OfProcess):
             ConflictError: the leader keeps leading, or another server was elected. The message says why.
             OutcomeUnknownError: it may have happened, or may still happen.
         """
-        return str(await self._call("transfer", to, timeout))
+        to = None if to is None else _requests.text("id", to)
+        request = _requests.order("/api/transfer", lambda answer: str(answer["leader_id"]), node_id=to)
+        return await self._ask(request, timeout)
 
     async def members(self, *, timeout: float | None = None) -> Members:
         """Returns the members of the cluster, from the same node as `status`."""
-        return cast(Members, await self._call("members", timeout))
+        return cast(Members, await self._ask(_requests.report("/api/members"), timeout))
 
     async def add_member(
         self,
@@ -170,29 +173,26 @@ class Calls(OfProcess):
             ConflictError: the leader refuses the change. The message says why.
             OutcomeUnknownError, RaftTimeoutError: the change may go on. Call this again to wait for it.
         """
-        member = {
-            "node_id": node_id,
-            "address": address,
-            "learner": learner,
-            "priority": priority,
-            "replaces": replaces,
-        }
-        return int(await self._call("add_member", member, timeout))
+        priority = None if priority is None else operator.index(priority)
+        request = _requests.change_member(
+            node_id, address=address, learner=learner or None, priority=priority, replaces=replaces
+        )
+        return await self._ask(request, timeout)
 
     async def promote_member(self, node_id: str, *, timeout: float | None = None) -> int:
         """Makes a learner a voter once it has caught up. Returns and raises the same as `add_member`."""
-        return int(await self._call("promote_member", node_id, timeout))
+        return await self._ask(_requests.change_member(node_id, promote=True), timeout)
 
     async def set_priority(self, node_id: str, priority: int, *, timeout: float | None = None) -> int:
         """Sets a member's priority, 0 to 255. The cluster prefers the leader with the highest priority.
         Returns and raises the same as `add_member`."""
-        return int(await self._call("set_priority", node_id, priority, timeout))
+        return await self._ask(_requests.change_member(node_id, priority=operator.index(priority)), timeout)
 
     async def remove_member(self, node_id: str, *, force: bool = False, timeout: float | None = None) -> int:
         """Removes a member. With `force`, does so even if a majority of the remaining members cannot be
         reached. Then nothing can be written until enough of them are back. Returns and raises the same as
         `add_member`."""
-        return int(await self._call("remove_member", node_id, force, timeout))
+        return await self._ask(_requests.remove_member(node_id, force), timeout)
 
     async def snapshot(self, *, timeout: float | None = None) -> Snapshot:
         """Makes all nodes take a snapshot that contains at least everything acknowledged before this call.
@@ -202,12 +202,13 @@ class Calls(OfProcess):
             ConflictError: the leader cannot write a snapshot. The message says why.
             OutcomeUnknownError, RaftTimeoutError: a snapshot may have been taken, or may still be taken.
         """
-        return Snapshot(*await self._call("snapshot", timeout))
+        taken = await self._ask(_requests.order("/api/snapshot", dict), timeout)
+        return Snapshot(taken["index"], taken["bytes"], taken["took_ms"])
 
     async def tokens(self, *, timeout: float | None = None) -> Tokens:
         """Returns the access tokens of the cluster, without their secrets. Like `add_token` and
         `revoke_token`, this needs a token with the role `admin`."""
-        return cast(Tokens, await self._call("tokens", timeout))
+        return cast(Tokens, await self._ask(_requests.report("/api/tokens"), timeout))
 
     async def add_token(
         self, name: str, role: Role, prefixes: Iterable[str] = (), *, timeout: float | None = None
@@ -226,14 +227,15 @@ class Calls(OfProcess):
         """
         if isinstance(prefixes, str):
             raise TypeError('prefixes must be a list, such as ["app/"], not a string')
-        return str(await self._call("add_token", name, role, list(prefixes), timeout))
+        request = _requests.order("/api/tokens", dict, name=name, role=role, prefixes=list(prefixes) or None)
+        return str((await self._ask(request, timeout))["token"])
 
     async def revoke_token(self, name: str, *, timeout: float | None = None) -> bool:
         """Revokes an access token: the nodes refuse it from now on. Returns whether it existed."""
-        return bool(await self._call("revoke_token", name, timeout))
+        return await self._ask(_requests.revoke_token(name), timeout)
 
 
-def finish(work: Coroutine[Any, Any, T]) -> T:
+def run(work: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine that blocks whenever it waits, and so never yields."""
     try:
         work.send(None)
@@ -250,7 +252,7 @@ def blocking(
 
     @functools.wraps(call)
     def method(self: Any, /, *arguments: _P.args, **named: _P.kwargs) -> T:
-        return finish(call(self, *arguments, **named))
+        return run(call(self, *arguments, **named))
 
     # Tools such as `unittest.mock` would follow `__wrapped__`, and take the method for a coroutine.
     del method.__wrapped__

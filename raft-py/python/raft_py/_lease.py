@@ -16,6 +16,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from raft_py import _native, _requests
+from raft_py._calls import run
 from raft_py._errors import (
     AWAY,
     PAUSE,
@@ -266,17 +267,6 @@ async def _attend(client: AsyncRaftClient, kept: _native.Kept, on_lost: Callable
             on_lost()
     finally:
         kept.end()  # if the loop cancels all its tasks
-
-
-def run(work: Coroutine[Any, Any, T]) -> T:
-    """Runs a coroutine that waits only through `Blocking`, and so never yields."""
-    try:
-        work.send(None)
-    except StopIteration as done:
-        result: T = done.value
-        return result
-    work.close()
-    raise RuntimeError("a blocking call has tried to wait in an event loop")
 
 
 class _Lease:

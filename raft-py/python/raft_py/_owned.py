@@ -8,6 +8,7 @@ from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from raft_py import _native, _turns
+from raft_py._calls import run
 from raft_py._errors import (
     AWAY,
     BadRequestError,
@@ -16,7 +17,7 @@ from raft_py._errors import (
     QueueEmptyError,
     RaftError,
 )
-from raft_py._lease import GOODBYE, Asynchronous, AsyncLease, Blocking, Clock, Io, Lease, _Lease, now, run
+from raft_py._lease import GOODBYE, Asynchronous, AsyncLease, Blocking, Clock, Io, Lease, _Lease, now
 from raft_py._requests import Condition, Key
 
 if TYPE_CHECKING:

@@ -1,4 +1,4 @@
-"""Requests about the store in JSON. Blocking and async calls share them.
+"""Requests of the HTTP API in JSON. Blocking and async calls share them.
 
 A request consists of pieces of text, so that values are encoded by the native module alone.
 """
@@ -86,7 +86,7 @@ def _checked(what: str, given: str) -> str:
 
 
 def text(what: str, given: str) -> str:
-    """Checks that a prefix is text."""
+    """Checks that a prefix or a name is text."""
     try:
         _checked(what, given).encode()
     except UnicodeEncodeError:
@@ -161,7 +161,8 @@ class Operation:
     __slots__ = ("_read", "_text")
 
     def __init__(self, text: str, read: Callable[[Any], Any]) -> None:
-        self._text, self._read = text, read
+        self._text = text
+        self._read = read
 
     def __repr__(self) -> str:
         return f"<Operation {self._text}>"
@@ -174,7 +175,8 @@ class Property:
     __hash__ = None  # type: ignore[assignment]
 
     def __init__(self, where: dict[str, str], name: str) -> None:
-        self._where, self._name = where, name
+        self._where = where
+        self._name = name
 
     def _compared(self, how: str, other: Any) -> Condition:
         text = value_text(other) if self._name == "value" else json.dumps(other)
@@ -470,3 +472,36 @@ def keep(lease: int) -> Request[None]:
 def revoke(lease: int) -> Request[None]:
     """Ends a lease, and deletes its keys."""
     return Request("DELETE", f"/api/leases/{lease}", "", lambda _: None)
+
+
+def report(path: str) -> Request[Any]:
+    """Reads a document about the cluster."""
+    return Request("GET", path, "", lambda answer: answer)
+
+
+def order(path: str, read: Callable[[Any], T], **fields: Any) -> Request[T]:
+    """Changes the cluster. The body has the fields that are not None."""
+    given = {name: field for name, field in fields.items() if field is not None}
+    return Request("POST", path, json.dumps(given), read)
+
+
+def change_member(node_id: str, **fields: Any) -> Request[int]:
+    """Adds or changes a member. Returns the log index of the configuration."""
+    return order("/api/members", _configuration, node_id=text("id", node_id), **fields)
+
+
+def remove_member(node_id: str, force: bool) -> Request[int]:
+    """Removes a member. Returns the log index of the configuration."""
+    # Without an id, the path would match no route, and the error would not name the id.
+    path = f"/api/members/{quote(text('id', node_id), safe='')}".removesuffix("/")
+    return Request("DELETE", f"{path}?force=true" if force else path, "{}", _configuration)
+
+
+def _configuration(answer: Any) -> int:
+    return int(answer["configuration_index"])
+
+
+def revoke_token(name: str) -> Request[bool]:
+    """Revokes an access token. Returns whether it existed."""
+    path = f"/api/tokens/{quote(text('name', name), safe='')}"
+    return Request("DELETE", path, "{}", lambda answer: bool(answer["revoked"]))

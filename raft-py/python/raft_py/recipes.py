@@ -12,8 +12,9 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from raft_py import _turns
+from raft_py._calls import run
 from raft_py._errors import RaftError
-from raft_py._lease import GOODBYE, Asynchronous, AsyncLease, Blocking, Clock, Io, Lease, _Lease, now, run
+from raft_py._lease import GOODBYE, Asynchronous, AsyncLease, Blocking, Clock, Io, Lease, _Lease, now
 from raft_py._owned import _AsyncTurn, _BlockingTurn
 
 if TYPE_CHECKING:
