@@ -91,7 +91,7 @@ NONE = [pytest.param("", marks=pytest.mark.skip("there is no other CPython from 
 @pytest.mark.parametrize("version", OTHERS or NONE)
 def test_the_wheel_on_another_version_without_rust(version: str, tmp_path: Path) -> None:
     wheels = list((REPOSITORY / "target/wheels").glob("raft_py-*-abi3-*.whl"))
-    assert len(wheels) == 1, "run .ci/wheel first"
+    assert len(wheels) == 1, "run .ci/build first"
     _run(OTHERS[version], "-m", "venv", "venv", directory=tmp_path)
     python = tmp_path / "venv/bin/python"
     _run(python, "-m", "pip", "install", "--quiet", "--no-index", wheels[0], directory=tmp_path)

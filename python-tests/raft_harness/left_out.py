@@ -4,11 +4,6 @@ from collections.abc import Iterable, Iterator
 
 import pytest
 
-from raft_harness.process import REPOSITORY
-
-# Read by ./test, whose last words it is.
-SUMMARY = REPOSITORY / "target/left-out"
-
 NOT_INSTALLED = "not installed: "
 
 # Debian's packages of the tools that tests need, where they have other names.
@@ -37,7 +32,7 @@ def packages(reason: str) -> set[str]:
     return {PACKAGES.get(tool, tool) for tool in reason.removeprefix(NOT_INSTALLED).split(", ")}
 
 
-def told(left_out: dict[str, list[str]], names: bool) -> Iterator[str]:
+def told(left_out: dict[str, list[str]]) -> Iterator[str]:
     """Lines about tests by the reason why they did not run, the most frequent first."""
     if not left_out:
         return
@@ -45,14 +40,13 @@ def told(left_out: dict[str, list[str]], names: bool) -> Iterator[str]:
     yield f"{count} test{'s' if count > 1 else ''} did not run:"
     for reason, tests in sorted(left_out.items(), key=lambda item: -len(item[1])):
         yield f"  {len(tests)}: {reason}"
-        if names:
-            yield from (f"       {test}" for test in sorted(tests))
+        yield from (f"       {test}" for test in sorted(tests))
     if wanted := set[str]().union(*map(packages, left_out)):
         yield f"To run more of them: apt-get install {' '.join(sorted(wanted))}"
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Names them behind the results, and leaves the short form for ./test."""
+    """Names them behind the results."""
     left_out: dict[str, list[str]] = {}
     for report in terminalreporter.stats.get("skipped", []):
         if isinstance(report.longrepr, tuple):
@@ -60,7 +54,5 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
             left_out.setdefault(reason, []).append(report.nodeid)
     if left_out:
         terminalreporter.section("left out")
-    for line in told(left_out, names=True):
+    for line in told(left_out):
         terminalreporter.write_line(line)
-    SUMMARY.parent.mkdir(exist_ok=True)
-    SUMMARY.write_text("".join(f"{line}\n" for line in told(left_out, names=False)))

@@ -1,4 +1,4 @@
-//! Runs seeds that must pass: the first ones, and all that have ever failed. `./test` runs them with the
+//! Runs seeds that must pass: the first ones, and all that have ever failed. `./prove` runs them with the
 //! proofs.
 
 use raft_sim::{Counts, Fault, Options, run};
