@@ -5,6 +5,7 @@ import re
 import socket
 import subprocess
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -277,3 +278,23 @@ def test_an_interrupted_one_leaves_nothing(calm_cluster: Cluster, tmp_path: Path
         assert (backup.wait(10), list(backups.iterdir())) == (130, [])
     for node in calm_cluster:
         node.resume()
+
+
+def test_downloads_do_not_wait_for_a_useless_endpoint(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    cluster = make_cluster(3).start()
+    first = cluster.followers()[0]
+    others = cluster.others(first)
+    endpoints = ("--endpoints", ",".join(node.address for node in [first, *others]))
+    assert raft_server("client", "members", "remove", first.node_id, *endpoints).code == 0
+
+    def assert_quick(*command: str | Path) -> None:
+        began = time.monotonic()
+        done = raft_server(*command, *endpoints, "--timeout", "15000")
+        assert done.code == 0, done
+        assert time.monotonic() - began < 10
+
+    assert_quick("backup", "--output", tmp_path / "removed")
+    first.pause()
+    assert_quick("backup", "--output", tmp_path / "paused")
+    assert_quick("backup", "--output", tmp_path / "stale", "--stale")
+    assert_quick("client", "record", tmp_path / "recording")

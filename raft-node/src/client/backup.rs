@@ -5,7 +5,7 @@ use raft_core::snapshot::{Header, Reader, SnapshotError};
 
 use super::ask::{Ask, Timed};
 use super::download::Download;
-use super::{Client, ClientError, wire};
+use super::{Client, ClientError, Consistency, wire};
 
 /// A backup that is being downloaded.
 pub struct BackupDownload {
@@ -22,7 +22,8 @@ impl Client {
     /// See [`ClientError`]; `Problem` with `conflict` and the reason if no snapshot can be written.
     pub async fn backup(&self) -> Result<BackupDownload, ClientError> {
         let target = format!("/api/backup?consistency={}", wire::consistency(self.consistency));
-        let download = self.download(&Ask { timed: Timed::Hour, ..Ask::report(target) }).await?;
+        let check = if self.consistency == Consistency::Stale { "/livez" } else { "/readyz" };
+        let download = self.download(&Ask { timed: Timed::Hour, ..Ask::report(target) }, check).await?;
         let reader = Reader::new(format!("what {} sends", download.endpoint()));
         Ok(BackupDownload { download, reader })
     }

@@ -3,17 +3,23 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use http_body_util::BodyExt as _;
 use hyper::Response;
 use hyper::body::Incoming;
 use hyper::header::CONTENT_DISPOSITION;
 use raft_core::types::NodeId;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::ask::Ask;
-use super::call::refusal;
+use super::call::{ask_once, refusal};
 use super::connection::{Endpoint, Lost, read};
 use super::{Client, ClientError};
+
+/// How often to check a node whose download has not begun, and how long it may take to answer.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_LIMIT: Duration = Duration::from_secs(1);
 
 /// An answer that arrives in parts.
 #[derive(Debug)]
@@ -32,15 +38,28 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]; `Problem` with status 404 if the nodes do not record.
     pub async fn recording(&self) -> Result<Download, ClientError> {
-        self.download(&Ask::report("/api/recording")).await
+        self.download(&Ask::report("/api/recording"), "/livez").await
     }
 
-    /// Starts a download from the first endpoint that accepts the request.
-    pub(super) async fn download(&self, ask: &Ask<'_>) -> Result<Download, ClientError> {
+    /// Starts a download from the first endpoint that accepts the request. A node may take long to prepare
+    /// its answer, so the next one is asked too only once a request for `check` fails there.
+    pub(super) async fn download(&self, ask: &Ask<'_>, check: &str) -> Result<Download, ClientError> {
         let mut failures = Vec::new();
         let mut refused = None;
-        for endpoint in self.shared.endpoints.all() {
-            match open(&endpoint, ask, self.timeout).await {
+        let endpoints = self.shared.endpoints.all();
+        let mut unasked = endpoints.iter();
+        let mut opening = FuturesUnordered::new();
+        while !opening.is_empty() || unasked.len() > 0 {
+            let newest = unasked.next();
+            opening.extend(newest.map(|endpoint| open(endpoint, ask, self.timeout)));
+            let opened = match newest.filter(|_| unasked.len() > 0) {
+                Some(endpoint) => tokio::select! {
+                    opened = opening.select_next_some() => opened,
+                    () = fails(endpoint, check) => continue,
+                },
+                None => opening.select_next_some().await,
+            };
+            match opened {
                 Ok(download) => return Ok(download),
                 Err(
                     ClientError::Unreachable { failures: more } | ClientError::Timeout { failures: more, .. },
@@ -51,6 +70,14 @@ impl Client {
             }
         }
         Err(refused.unwrap_or(ClientError::Unreachable { failures }))
+    }
+}
+
+/// Returns once a request for `check` fails at the endpoint.
+async fn fails(endpoint: &Endpoint, check: &str) {
+    sleep(CHECK_EVERY).await;
+    while ask_once(endpoint, &Ask::report(check), CHECK_LIMIT).await.is_ok() {
+        sleep(CHECK_EVERY).await;
     }
 }
 
