@@ -237,3 +237,19 @@ def test_what_is_refused(make_cluster: MakeCluster, tmp_path: Path) -> None:
     assert segment.name in refused
     assert "leave its directory out" in refused
     assert files(one[0].data) == before
+
+
+def test_without_a_majority_why_points_to_recover(make_cluster: MakeCluster) -> None:
+    """`members replace` needs a leader."""
+    cluster = make_cluster(3).start()
+    left = cluster.wait_for_leader()
+
+    def advice() -> str:
+        return " ".join(reason["advice"] for reason in left.why()["reasons"])
+
+    first, second = cluster.others(left)
+    first.kill()
+    eventually(lambda: "members replace" in advice(), "it advises to replace the member")
+    second.kill()
+    eventually(lambda: "raft-server recover" in advice(), "it advises to recover")
+    assert "members replace" not in advice()

@@ -6,6 +6,7 @@ use raft_core::consensus::{Consensus, MemberRole};
 use raft_core::replica::Role;
 use raft_core::types::{NodeId, Time};
 
+use super::lost_majority::RECOVER;
 use super::{Reason, members};
 use crate::config::Config;
 use crate::transport::{LinkStates, Obstacle};
@@ -45,6 +46,9 @@ pub(super) fn unreachable(
     let state = states.of(peer);
     let error = state.error?;
     let address = members::address_of(config, consensus.configuration(), peer);
+    let is_there = |id: &NodeId| id == consensus.id() || consensus.connected().contains(id);
+    // Only a majority can replace a member.
+    let can_replace = consensus.configuration().has_majority(is_there) || consensus.leader().is_some();
     let advice = match state.obstacle {
         Obstacle::Duplicate => {
             return Some(Reason {
@@ -72,6 +76,10 @@ pub(super) fn unreachable(
         ),
         Obstacle::Name => format!(
             "Check that the name in {address} is right, and that this machine's name servers know it and answer."
+        ),
+        Obstacle::Network if consensus.cluster_id().is_some() && !can_replace => format!(
+            "Check that {peer} runs, and that no firewall is in between. If no majority is left because disks \
+             are gone for good, {RECOVER}."
         ),
         Obstacle::Network if consensus.cluster_id().is_some() => format!(
             "Check that {peer} runs, and that no firewall is in between. If its machine is lost, replace it \

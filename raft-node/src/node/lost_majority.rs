@@ -6,8 +6,8 @@ use raft_core::types::{LogIndex, NodeId};
 use super::Reason;
 
 /// Advice for a cluster whose majority cannot come back.
-const RECOVER: &str = "stop the nodes, and make a new cluster from the data that is left with raft-server \
-    recover: it says what may be lost";
+pub(super) const RECOVER: &str = "stop the nodes, and make a new cluster from the data that is left with \
+    raft-server recover: it says what may be lost";
 
 /// Whether a peer's log contains a configuration, so that the peer takes part with its present disk.
 pub(super) fn has_a_log(consensus: &Consensus, peer: &NodeId) -> bool {
