@@ -372,7 +372,8 @@ pub struct Reason {
     /// `not_admitted`, `not_added`, `removed`, `failed`, `stopping`, `disk_hung`, `disk_full`, `diverged`,
     /// `peer_diverged`, `unwelcome`, `lagging`, `majority_lost`, `went_back`, `peer_went_back`, `duplicate`,
     /// `mixed_releases`, `catching_up`, `disk_slow`, `writes_slow`, `snapshot_failed`, `near_limit`,
-    /// `separate_cluster`, `certificate`, `certificate_expires`, `copies_differ`, `machine_hung` …
+    /// `separate_cluster`, `certificate`, `certificate_expires`, `copies_differ`, `machine_hung`,
+    /// `data_gone` …
     pub code: &'static str,
     /// What is wrong.
     pub detail: String,

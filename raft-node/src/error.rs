@@ -50,7 +50,10 @@ pub enum RequestError {
     )]
     CommandDiffers,
     /// The leader's disk is full, and no other node can lead. The request had no effect.
-    #[error("the leader's disk is full, and no other node can lead: {reason}")]
+    #[error(
+        "the leader's {}, and no other node can lead: {reason}",
+        if crate::disk::is_gone(reason) { "data is gone from its disk" } else { "disk is full" }
+    )]
     DiskFull {
         /// The reason, as far as this node knows it.
         reason: String,

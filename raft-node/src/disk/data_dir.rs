@@ -2,7 +2,7 @@
 
 use std::fs::{self, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -24,7 +24,7 @@ use super::{DiskFailure, rights};
 pub struct DataDir {
     path: PathBuf,
     /// The open directory, for syncing the names in it.
-    directory: File,
+    pub(super) directory: File,
     lock: File,
 }
 
@@ -370,6 +370,15 @@ fn tolerate_full(result: io::Result<()>) -> io::Result<()> {
 pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge)
         || lacks_descriptors(error)
+}
+
+/// Whether the path no longer leads to this open file. An error that leaves this open is no proof.
+pub(super) fn has_left(file: &File, path: &Path) -> bool {
+    match (file.metadata(), fs::metadata(path)) {
+        (Ok(open), Ok(found)) => (open.dev(), open.ino()) != (found.dev(), found.ino()),
+        (_, Err(error)) => matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),
+        (Err(_), Ok(_)) => false,
+    }
 }
 
 /// Whether this process or the machine has too many open files.

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use raft_core::disk::{DiskOp, FileName};
 use raft_fork::File;
 
-use super::data_dir::{DataDir, is_full, lacks_descriptors};
+use super::data_dir::{DataDir, has_left, is_full, lacks_descriptors};
 use super::rights::create;
-use super::{DiskFailure, NO_DESCRIPTORS, OVER_LIMIT, Operation};
+use super::{DiskFailure, GONE, NO_DESCRIPTORS, OVER_LIMIT, Operation};
 
 /// How many synced files stay open. Most writes go to the last segment, and some to the one after it.
 const KEPT_OPEN: usize = 4;
@@ -60,6 +60,16 @@ impl Files {
     /// Closes all files without writes to sync.
     pub(super) fn close_unused(&mut self) {
         self.open.retain(|open| !open.unflushed.is_empty());
+    }
+
+    /// Returns a failure if the directory or the current segment is no longer at its path. Older segments may
+    /// be open although a snapshot has replaced them.
+    pub(super) fn gone(&self, dir: &DataDir) -> Option<DiskFailure> {
+        let current = self.open.last().map(|open| (&open.file, dir.file(&open.name)));
+        let mut used = [(&dir.directory, dir.path().to_owned())].into_iter().chain(current);
+        let (_, path) = used.find(|(file, path)| has_left(file, path))?;
+        let file = path.display().to_string();
+        Some(DiskFailure { file, operation: Operation::Write, error: GONE.to_owned(), disk_full: false })
     }
 
     /// Syncs all writes. After a failure because of a full disk, it can be called again, and then writes the

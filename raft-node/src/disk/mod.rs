@@ -8,6 +8,11 @@
 //! syncs the same file again: after a failed sync, the kernel may drop the unwritten data and report success
 //! for the next sync. So the thread writes the data to a new file instead. Any other failure stops the disk
 //! for good.
+//!
+//! Writes to an open file succeed even after somebody has deleted or moved it. So the thread checks twice a
+//! second that the next start would find the log. If not, the node's memory may have the last copy of the
+//! data. The node therefore goes on as with a full disk: it accepts no commands as a leader, but serves reads
+//! and backups.
 
 use std::fmt;
 
@@ -56,8 +61,9 @@ pub enum Completion {
     },
     /// The disk is full. Usually a new segment cannot be prepared. No data is lost: writes to prepared
     /// segments continue as long as the file system allows them, and the rest follows when there is room.
+    /// Also reported if the log is no longer at its path.
     Full(DiskFailure),
-    /// There is enough room again.
+    /// There is enough room again, or the log is back at its path.
     HasRoom,
     /// An operation of a batch failed. The disk does and reports nothing more.
     Failed(DiskFailure),
@@ -81,6 +87,13 @@ pub struct DiskFailure {
 const OVER_LIMIT: &str = "the file would be larger than this process may make files (ulimit -f)";
 /// Replaces "Too many open files".
 const NO_DESCRIPTORS: &str = "this process may not open more files (ulimit -n)";
+/// The error of a directory or segment that is open, but no longer at its path.
+const GONE: &str = "it was deleted, moved or replaced while the node ran";
+
+/// Whether this message about a full disk really says that the log is no longer at its path.
+pub(crate) fn is_gone(message: &str) -> bool {
+    message.contains(GONE)
+}
 
 impl DiskFailure {
     /// Whether a limit of this process is the cause. More room on the disk would not help.

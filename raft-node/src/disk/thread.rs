@@ -18,7 +18,7 @@ use super::{Completion, Disk, DiskFailure, Operation};
 use crate::figures::Figures;
 use crate::threads;
 
-/// How often to look for room when the disk is full.
+/// How often to look for room when the disk is full, and whether the log is still at its path.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
 /// Starts the thread `raft-disk`, which writes to a data directory.
@@ -119,15 +119,9 @@ impl Drop for DiskHandle {
 impl Queue {
     /// Waits for batches, but not longer than `until`, and returns all of them. Returns `None` once the queue
     /// is closed and empty.
-    fn take(&self, until: Option<Instant>) -> Option<VecDeque<DiskBatch>> {
+    fn take(&self, until: Instant) -> Option<VecDeque<DiskBatch>> {
         let mut state = self.state.lock();
-        while state.batches.is_empty() && !state.closed {
-            match until {
-                None => self.changed.wait(&mut state),
-                Some(until) if self.changed.wait_until(&mut state, until) => break,
-                Some(_) => {}
-            }
-        }
+        while state.batches.is_empty() && !state.closed && !self.changed.wait_until(&mut state, until) {}
         let is_over = state.batches.is_empty() && state.closed;
         (!is_over).then(|| std::mem::take(&mut state.batches))
     }
@@ -154,7 +148,9 @@ struct Writer {
     has_reserve: bool,
     /// Whether the full disk was reported.
     is_full: bool,
-    /// When to look for room again.
+    /// Whether it was reported that the log is no longer at its path.
+    is_gone: bool,
+    /// When to look for the log and for room again.
     look_at: Instant,
 }
 
@@ -162,14 +158,21 @@ impl Writer {
     fn new(dir: Arc<DataDir>, preparer: Preparer, figures: Arc<Figures>) -> Writer {
         let has_reserve = dir.has_reserve();
         let (files, look_at) = (Files::default(), Instant::now());
-        Writer { dir, preparer, files, figures, has_reserve, is_full: false, look_at }
+        Writer { dir, preparer, files, figures, has_reserve, is_full: false, is_gone: false, look_at }
     }
 
     fn run(&mut self, queue: &Queue, completions: &impl Fn(Completion)) -> Result<(), DiskFailure> {
         loop {
-            self.look_for_room(completions);
-            let is_content = self.has_reserve && !self.is_full;
-            let Some(batches) = queue.take((!is_content).then_some(self.look_at)) else { return Ok(()) };
+            let now = Instant::now();
+            let is_due = self.look_at <= now;
+            if is_due {
+                self.look_at = now + LOOK_AGAIN;
+                self.look_for_log(completions);
+            }
+            if !self.is_gone {
+                self.look_for_room(is_due, completions);
+            }
+            let Some(batches) = queue.take(self.look_at) else { return Ok(()) };
             let Some(last) = batches.back() else { continue };
             let last = last.seq;
             for op in batches.iter().flat_map(|batch| &batch.ops) {
@@ -246,9 +249,20 @@ impl Writer {
         if has_more_room || queue.pause(LOOK_AGAIN) { Ok(()) } else { Err(failure) }
     }
 
+    /// Reports that the log has left its path, or is back.
+    fn look_for_log(&mut self, completions: &impl Fn(Completion)) {
+        let gone = self.files.gone(&self.dir);
+        if self.is_gone != gone.is_some() {
+            self.is_gone = gone.is_some();
+            // This report replaces that of a full disk.
+            self.is_full = false;
+            completions(gone.map_or(Completion::HasRoom, Completion::Full));
+        }
+    }
+
     /// Reports a full disk, and looks for room from time to time. Reports room once all files and the reserve
     /// exist. Does not report a disk on which only the reserve is missing.
-    fn look_for_room(&mut self, completions: &impl Fn(Completion)) {
+    fn look_for_room(&mut self, is_due: bool, completions: &impl Fn(Completion)) {
         let lacking = self.preparer.lacking();
         if let Some(failure) = lacking.clone() {
             self.report_full(failure, completions);
@@ -260,18 +274,18 @@ impl Writer {
             if std::mem::take(&mut self.is_full) {
                 completions(Completion::HasRoom);
             }
-        } else if self.look_at <= Instant::now() {
+        } else if is_due {
             match lacking {
                 Some(_) => self.preparer.again(),
                 None => self.preparer.request_reserve(),
             }
         }
-        if self.look_at <= Instant::now() {
-            self.look_at = Instant::now() + LOOK_AGAIN;
-        }
     }
 
     fn report_full(&mut self, failure: DiskFailure, completions: &impl Fn(Completion)) {
+        if self.is_gone {
+            return;
+        }
         if !failure.is_limit() {
             // Segments that were removed since take their room until they are closed.
             self.files.close_unused();

@@ -51,6 +51,7 @@ pub(super) async fn readyz(call: &Call<'_>) -> Result<Response, Problem> {
     call.node.ready(READY).await.map_err(|unready| match unready {
         Unready::Request(error) => error.into(),
         Unready::WithoutVote(reason) | Unready::Stuck(reason) => Problem::new(Code::Timeout, reason),
+        Unready::DataGone(reason) => Problem::new(Code::Failed, reason),
         Unready::Apart(reason) => Problem::new(Code::SeparateCluster, reason),
     })?;
     health(call).await

@@ -3,6 +3,7 @@
 use raft_core::replica::Notice;
 
 use super::{Explanation, explain};
+use crate::disk::is_gone;
 
 /// Logs what is wrong, and what the operator can do.
 pub(super) fn complain(explanation: &Explanation) {
@@ -24,6 +25,9 @@ pub(super) fn tell_of_the_disk(notice: &Notice) {
         }
         Notice::DiskAnswers { waited } => {
             tracing::warn!("this node's disk has answered after {waited:?}: the node works normally again");
+        }
+        Notice::DiskFull { reason } if is_gone(reason) => {
+            tracing::error!("this node would lose its data in a restart: {reason}. {}", explain::GONE_ADVICE);
         }
         Notice::DiskFull { reason } => {
             tracing::error!("this node's disk is full. Writes go on only if another node can lead. {reason}");

@@ -17,6 +17,8 @@ pub(crate) enum Unready {
     Stuck(String),
     /// It is alone in a cluster of its own, although it was started to be in one with others.
     Apart(String),
+    /// Its log is no longer at its path.
+    DataGone(String),
 }
 
 impl Node {
@@ -30,6 +32,11 @@ impl Node {
         let began = Instant::now();
         if self.shared.own.as_ref().is_some_and(|own| own.running.calls.hung().is_some()) {
             return Err(Unready::Stuck(self.explain().await.summary));
+        }
+        if self.shared.figures.disk_full.get() > 0
+            && let Some(gone) = self.explain().await.reasons.iter().find(|reason| reason.code == "data_gone")
+        {
+            return Err(Unready::DataGone(format!("{}. {}", gone.detail, gone.advice)));
         }
         let options = ReadOptions { timeout: Some(timeout), ..ReadOptions::default() };
         self.catch_up(options).await.map_err(Unready::Request)?;

@@ -26,6 +26,7 @@ export const AILMENTS = {
   silent: ["does not answer", "do not answer"],
   refused: ["refuses the access token of this dashboard", "refuse the access token of this dashboard"],
   failed: ["has stopped working", "have stopped working"],
+  data_gone: ["has lost its files", "have lost their files"],
   // Before the next one: a full disk does not answer any more once nothing fits.
   disk_full: ["has a full disk", "have full disks"],
   machine_hung: ["has a state machine that does not answer", "have state machines that do not answer"],
@@ -38,7 +39,7 @@ export const AILMENTS = {
   duplicate: ["runs twice", "run twice"],
 };
 /** With these a member follows and votes all the same. */
-const BEARABLE = ["disk_full", "machine_hung", "snapshot_failed", "duplicate"];
+const BEARABLE = ["data_gone", "disk_full", "machine_hung", "snapshot_failed", "duplicate"];
 export const OUT_OF_REACH = ["down", "silent", "refused", "failed"];
 
 /** Members need time to learn of a new leader. A member that takes longer than this is cut off. */
@@ -198,6 +199,9 @@ function judge(model) {
       ? "The leader does not answer: the others wait for their election timeout"
       : "No leader yet: an election is under way";
     return { level: "electing", sentence, note: wrong };
+  }
+  if (leader.ailments.includes("data_gone")) {
+    return { level: "down", sentence: `Nothing can be written: the leader, ${leader.id}, has lost its files`, note: `${wrong} Make a backup before you stop a node.` };
   }
   if (leader.ailments.includes("disk_full")) {
     return { level: "down", sentence: `Nothing can be written: the disk of the leader, ${leader.id}, is full`, note: `${wrong} What is stored can be read.` };

@@ -1,15 +1,37 @@
-//! Explains a disk that is full or does not answer.
+//! Explains a disk that is full or does not answer, and a log that is no longer at its path.
 
 use raft_core::replica::{DiskHealth, Replica};
 use raft_core::types::{NodeId, Time};
 
 use super::Reason;
+use crate::disk::is_gone;
 
 /// Advice for a node whose disk hangs.
 pub(in crate::node) const HUNG_ADVICE: &str = "\
     No acknowledged write is lost, and the node recovers by itself once the disk answers. If the \
     disk does not answer, look for the cause (the kernel's log, a full or throttled volume, a \
     storage network that is down), or stop this machine: the others continue without it";
+
+/// Advice for a node whose log is no longer at its path.
+pub(in crate::node) const GONE_ADVICE: &str = "\
+    If it was moved, move it back: the node notices within a second. Otherwise do not stop the node yet, \
+    because its memory may have the last copy of the data. Create the missing data directories again, empty, \
+    and run raft-server backup. If most members still have their data, then stop this node, move its \
+    directory away, and start it. If not, restore the backup";
+
+/// Returns what has happened to the log, if it is no longer at its path.
+fn gone(health: &DiskHealth) -> Option<&String> {
+    health.full.as_ref().filter(|reason| is_gone(reason))
+}
+
+pub(super) fn data_gone(node_id: &NodeId, health: &DiskHealth) -> Option<Reason> {
+    Some(Reason {
+        code: "data_gone",
+        detail: format!("This node would lose its data in a restart: {}", gone(health)?),
+        node_id: Some(node_id.clone()),
+        advice: format!("{GONE_ADVICE}."),
+    })
+}
 
 pub(super) fn hung_disk(node_id: &NodeId, health: &DiskHealth, now: Time) -> Option<Reason> {
     let waited = now.since(health.hung_since?).as_millis();
@@ -39,6 +61,9 @@ pub(super) fn full_disk(node_id: &NodeId, health: &DiskHealth) -> Option<Reason>
 /// Returns what has to be done before a cluster whose leader's disk is full accepts writes. Only the leader
 /// knows which limit was reached.
 pub(in crate::node) fn room_needed(replica: &Replica) -> String {
+    if let Some(reason) = gone(replica.disk_health()) {
+        return format!("{reason}. Do not stop the nodes: raft-server client why says how to save the data");
+    }
     let consensus = replica.consensus();
     match (consensus.leader(), &replica.disk_health().full) {
         (Some(leader), Some(reason)) if leader == consensus.id() => reason.clone(),

@@ -28,7 +28,7 @@ use crate::machine::Running;
 use crate::tls::Door;
 use crate::transport::LinkStates;
 
-pub(super) use disks::{HUNG_ADVICE, room_needed};
+pub(super) use disks::{GONE_ADVICE, HUNG_ADVICE, room_needed};
 pub(super) use failures::diverged_advice;
 pub(super) use lost_data::{WENT_BACK_ADVICE, WIPED_ADVICE};
 pub(super) use snapshots::SNAPSHOT_ADVICE;
@@ -63,8 +63,13 @@ pub(super) fn of(seen: Seen<'_>) -> Explanation {
     let answers = hung_machine.is_none();
     reasons.extend(hung_machine);
     reasons.extend(disks::hung_disk(&config.node_id, replica.disk_health(), now));
-    reasons.extend(disks::full_disk(&config.node_id, replica.disk_health()));
-    reasons.extend(snapshots::no_snapshot(&config.node_id, replica));
+    let data_gone = disks::data_gone(&config.node_id, replica.disk_health());
+    let has_data = data_gone.is_none();
+    reasons.extend(data_gone);
+    if has_data {
+        reasons.extend(disks::full_disk(&config.node_id, replica.disk_health()));
+        reasons.extend(snapshots::no_snapshot(&config.node_id, replica));
+    }
     reasons.extend(certificates::refused(&config.node_id, door));
     reasons.extend(membership::removed(config, replica).or_else(|| lost_data::standing(config, replica)));
     reasons.extend(lost_majority::majority(consensus));
@@ -108,7 +113,7 @@ pub(super) fn of(seen: Seen<'_>) -> Explanation {
     reasons.extend(certificates::expires(&config.node_id, door));
     reasons.extend(releases::mixed_levels(consensus));
     let takes_part = consensus.leader().is_some() && !consensus.awaits_its_vote();
-    let ok = replica.failed().is_none() && takes_part && answers;
+    let ok = replica.failed().is_none() && takes_part && answers && has_data;
     let summary = match (consensus.leader(), reasons.first()) {
         (Some(leader), None) => format!("{} is well: {leader} leads", config.node_id),
         (Some(leader), Some(first)) => format!("{leader} leads, but {}", named(&config.node_id, first)),
