@@ -78,8 +78,8 @@ pub(super) fn unreachable(
             "Check that the name in {address} is right, and that this machine's name servers know it and answer."
         ),
         Obstacle::Network if consensus.cluster_id().is_some() && !can_replace => format!(
-            "Check that {peer} runs, and that no firewall is in between. If no majority is left because disks \
-             are gone for good, {RECOVER}."
+            "Check that {peer} runs, and that no firewall is in between. If no majority is left because \
+             disks are gone for good, {RECOVER}."
         ),
         Obstacle::Network if consensus.cluster_id().is_some() => format!(
             "Check that {peer} runs, and that no firewall is in between. If its machine is lost, replace it \

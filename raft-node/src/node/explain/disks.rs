@@ -20,7 +20,7 @@ pub(in crate::node) const GONE_ADVICE: &str = "\
     directory away, and start it. If not, restore the backup";
 
 /// Returns what has happened to the log, if it is no longer at its path.
-fn gone(health: &DiskHealth) -> Option<&String> {
+pub(super) fn gone(health: &DiskHealth) -> Option<&String> {
     health.full.as_ref().filter(|reason| is_gone(reason))
 }
 

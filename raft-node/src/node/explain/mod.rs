@@ -63,9 +63,8 @@ pub(super) fn of(seen: Seen<'_>) -> Explanation {
     let answers = hung_machine.is_none();
     reasons.extend(hung_machine);
     reasons.extend(disks::hung_disk(&config.node_id, replica.disk_health(), now));
-    let data_gone = disks::data_gone(&config.node_id, replica.disk_health());
-    let has_data = data_gone.is_none();
-    reasons.extend(data_gone);
+    reasons.extend(disks::data_gone(&config.node_id, replica.disk_health()));
+    let has_data = disks::gone(replica.disk_health()).is_none();
     if has_data {
         reasons.extend(disks::full_disk(&config.node_id, replica.disk_health()));
         reasons.extend(snapshots::no_snapshot(&config.node_id, replica));
@@ -114,13 +113,16 @@ pub(super) fn of(seen: Seen<'_>) -> Explanation {
     reasons.extend(releases::mixed_levels(consensus));
     let takes_part = consensus.leader().is_some() && !consensus.awaits_its_vote();
     let ok = replica.failed().is_none() && takes_part && answers && has_data;
-    let summary = match (consensus.leader(), reasons.first()) {
+    Explanation { ok, summary: summary(config, consensus, &reasons), reasons }
+}
+
+fn summary(config: &Config, consensus: &Consensus, reasons: &[Reason]) -> String {
+    match (consensus.leader(), reasons.first()) {
         (Some(leader), None) => format!("{} is well: {leader} leads", config.node_id),
         (Some(leader), Some(first)) => format!("{leader} leads, but {}", named(&config.node_id, first)),
         (None, Some(first)) => format!("{} has no leader: {}", config.node_id, lower(&first.detail)),
         (None, None) => format!("{} has no leader: an election is under way", config.node_id),
-    };
-    Explanation { ok, summary, reasons }
+    }
 }
 
 /// Explains a node whose thread does not answer: it has ended, because the node has failed or was told to
