@@ -174,6 +174,11 @@ impl Kept {
         lasts
     }
 
+    /// Whether the program relies on the lease, or did so until its end.
+    pub fn is_relied_on(&self) -> bool {
+        self.process.is_here() && self.state.lock().is_relied_on
+    }
+
     /// Whether the lease is kept no longer.
     pub fn is_over(&self) -> bool {
         !self.process.is_here() || self.state.lock().end.is_some()
@@ -324,8 +329,7 @@ impl Keeper {
     pub fn start() -> Result<Keeper, Failure> {
         let failed = |error| Failure::new(FailureCode::System, format!("no thread can keep leases: {error}"));
         let opening = Opening::begin();
-        let mut builder = Builder::new_current_thread();
-        let runtime = builder.enable_all().on_thread_start(threads::block_signals).build().map_err(failed)?;
+        let runtime = Builder::new_current_thread().enable_all().build().map_err(failed)?;
         drop(opening);
         let (wanted, unwanted) = oneshot::channel::<()>();
         let handle = runtime.handle().clone();

@@ -1,7 +1,7 @@
 //! Looks up host names. With a name server that does not answer, a lookup takes many seconds, and whoever
 //! connects gives up earlier. The lookup then goes on, and the next attempt gets its result.
 
-use std::collections::HashMap;
+use std::collections::hash_map::{Entry, HashMap};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;
@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use raft_fork::sync::Mutex;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
+
+use crate::threads;
 
 /// There is no address for a name.
 #[derive(Debug, thiserror::Error)]
@@ -39,7 +40,8 @@ impl Lookups {
     /// Returns the addresses of a host, which may be an address itself.
     ///
     /// # Errors
-    /// [`Unresolved`] when the name has no address, or no name server answered before `end`.
+    /// [`Unresolved`] when the name has no address, or no name server answered before `end`. Another error
+    /// when no thread can be started.
     pub(crate) async fn find(&self, host: &str, port: u16, end: Instant) -> io::Result<Vec<SocketAddr>> {
         if let Ok(address) = host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(address, port)]);
@@ -48,7 +50,10 @@ impl Lookups {
         let mut lookup = {
             let mut lookups = self.0.lock();
             lookups.retain(|_, lookup| is_current(lookup));
-            lookups.entry(name.clone()).or_insert_with(|| begin(name.clone())).clone()
+            match lookups.entry(name.clone()) {
+                Entry::Occupied(known) => known.get().clone(),
+                Entry::Vacant(free) => free.insert(begin(name.clone())?).clone(),
+            }
         };
         let Ok(found) = timeout_at(end, lookup.wait_for(Option::is_some)).await else {
             let error = format!("no name server has answered yet for the name {host}");
@@ -64,10 +69,10 @@ impl Lookups {
     }
 }
 
-fn begin(name: (String, u16)) -> Lookup {
+fn begin(name: (String, u16)) -> io::Result<Lookup> {
     let (sender, lookup) = watch::channel(None);
     // Not a task: the tasks of a blocking client run only during its calls.
-    spawn_blocking(move || {
+    let started = threads::spawn("raft-lookup", move || {
         #[cfg(test)]
         let found = tests::addresses(&name).map_or_else(|| name.to_socket_addrs().map(Iterator::collect), Ok);
         #[cfg(not(test))]
@@ -75,7 +80,9 @@ fn begin(name: (String, u16)) -> Lookup {
         let found = found.map_err(|error| (error.kind(), error.to_string()));
         sender.send_replace(Some((Instant::now(), found)));
     });
-    lookup
+    started
+        .map_err(|error| io::Error::other(format!("cannot start a thread to look up the name: {error}")))?;
+    Ok(lookup)
 }
 
 fn is_current(lookup: &Lookup) -> bool {

@@ -3,11 +3,14 @@
 use std::any::Any;
 use std::cell::RefCell;
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{Builder, JoinHandle};
 
 use nix::sys::signal::{SigSet, Signal};
 use raft_core::types::NodeId;
+use tokio::runtime::{self, Runtime};
+use tokio::sync::oneshot;
 
 /// Signals that a thread causes itself. If they were blocked, the kernel would kill the process without
 /// calling the program's handler.
@@ -79,6 +82,29 @@ pub(crate) fn spawn_inside<T: Send + 'static>(
     })
 }
 
+/// Runs `work`, which blocks, in a new thread. Use this instead of tokio's `spawn_blocking`, which panics if
+/// it cannot start a thread.
+///
+/// # Errors
+/// When `work` fails or panics, or the operating system cannot start a thread.
+pub async fn unblocked<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let (done, result) = oneshot::channel();
+    spawn_inside("raft-blocking", move || drop(done.send(work())))
+        .map_err(|error| io::Error::other(format!("cannot start a thread: {error}")))?;
+    result.await.map_err(|_| io::Error::other("a thread has panicked"))?
+}
+
+/// Builds a runtime with worker threads, which receive no signals.
+///
+/// # Errors
+/// Also when the operating system cannot start a thread, which tokio reports with a panic.
+pub fn start_runtime(builder: &mut runtime::Builder) -> io::Result<Runtime> {
+    without_signals(|| catch_unwind(AssertUnwindSafe(|| builder.build())))
+        .map_err(|panic| io::Error::other(panic_text(&*panic)))?
+}
+
 /// A thread that carries out jobs in their order. Dropping it waits until all of them are done.
 #[derive(Debug)]
 pub(crate) struct JobThread<J> {
@@ -126,8 +152,8 @@ pub fn without_signals<T>(work: impl FnOnce() -> T) -> T {
     done
 }
 
-/// Blocks signals in this thread. Runtimes call it in the threads that they start.
-pub fn block_signals() {
+/// Blocks signals in this thread.
+fn block_signals() {
     let mut signals = SigSet::all();
     OWN.into_iter().for_each(|own| signals.remove(own));
     // This fails only for an invalid `how`.

@@ -113,8 +113,7 @@ impl Waiter {
     /// Creates a waiter. `io` is true if the calls use their own sockets.
     pub(super) fn new(io: bool) -> Result<Waiter, Failure> {
         let mut builder = Builder::new_current_thread();
-        // The runtime starts threads to resolve host names.
-        builder.enable_time().on_thread_start(threads::block_signals);
+        builder.enable_time();
         if io {
             builder.enable_io();
         }

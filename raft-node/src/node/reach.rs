@@ -8,6 +8,7 @@ use super::Node;
 use crate::config::{Config, is_loopback, is_unspecified, parse_host, split_address};
 use crate::error::StartError;
 use crate::sockets;
+use crate::threads;
 
 /// Within this time, a member on another machine connects to a node that has just started. It pauses for 0.4
 /// s at most between its attempts, and gives each up after 1 s. On the same machine, it needs less than an
@@ -21,15 +22,17 @@ impl Node {
         self.shared.listens_on
     }
 
-    /// Logs a warning if other members cannot reach this node. Must be called within the tokio runtime.
+    /// Logs a warning if other members cannot reach this node.
     pub(super) fn warn_if_out_of_reach(&self) {
         if !is_only_local(self.config(), self.listens_on()) {
             return;
         }
-        let node = self.clone();
-        // The names of the other members have to be looked up, which may take long.
-        tokio::task::spawn_blocking(move || {
-            if let Some(reason) = out_of_reach(node.config(), node.listens_on()) {
+        let config = self.config().clone();
+        let listens_on = self.listens_on();
+        // The names of the other members have to be looked up, which may take long. Without a thread,
+        // there is only no warning.
+        let _ = threads::spawn_inside("raft-lookup", move || {
+            if let Some(reason) = out_of_reach(&config, listens_on) {
                 tracing::warn!("{reason}");
             }
         });

@@ -12,7 +12,6 @@ use raft_core::replica::{SnapshotProgress, TaskRefused};
 use raft_core::types::{EntryId, LogIndex};
 use raft_fork::File;
 use tokio::sync::{oneshot, watch};
-use tokio::task::spawn_blocking;
 
 use super::clock::within;
 use super::{Consistency, Input, Life, Node};
@@ -20,6 +19,7 @@ use crate::config::Storage;
 use crate::disk::{MemoryFiles, ReadOnlyDir};
 use crate::error::RequestError;
 use crate::inbox::LogPart;
+use crate::threads::unblocked;
 
 /// How many bytes to read at once.
 const READ: usize = 256 << 10;
@@ -37,11 +37,11 @@ impl SnapshotSource {
     /// Reads the next bytes from an offset, or none at the end of the file. Runs on another thread, so that
     /// the event loop does not wait.
     pub(crate) async fn part(self, offset: u64) -> io::Result<(SnapshotSource, Vec<u8>)> {
-        spawn_blocking(move || {
+        unblocked(move || {
             let part = self.read(offset)?;
             Ok((self, part))
         })
-        .await?
+        .await
     }
 
     fn read(&self, offset: u64) -> io::Result<Vec<u8>> {
@@ -192,10 +192,10 @@ impl Node {
         let entries = match (answer.await, &self.config().storage) {
             (Ok(LogPart::Stored(stored, terms)), Storage::Directory(directory)) => {
                 let directory = ReadOnlyDir::new(directory);
-                let read = spawn_blocking(move || read_entries(&directory, &stored, READ)).await;
-                let unreadable = |reason: String| RequestError::Failed { reason };
-                let read = read.map_err(|error| unreadable(error.to_string()))?;
-                let read = read.map_err(|error| unreadable(error.to_string()))?;
+                let read =
+                    unblocked(move || read_entries(&directory, &stored, READ).map_err(io::Error::other))
+                        .await;
+                let read = read.map_err(|error| RequestError::Failed { reason: error.to_string() })?;
                 // What follows may have been replaced.
                 let ours = read.into_iter().zip(terms).take_while(|(entry, term)| entry.term == *term);
                 ours.map(|(entry, _)| entry).collect()

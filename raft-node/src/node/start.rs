@@ -201,8 +201,7 @@ fn listener_of(inbox: &mpsc::Sender<Input>) -> impl Fn(Said) + Send + Sync + 'st
 /// Runs the node in its own thread, which drops `end` at its end.
 fn spawn(parts: Parts, companions: Companions, end: watch::Sender<()>) -> Result<JoinHandle<()>, StartError> {
     let (life, saved) = (parts.life.clone(), parts.node.shared.saved.clone());
-    let mut builder = tokio::runtime::Builder::new_current_thread();
-    let runtime = builder.on_thread_start(threads::inherited()).enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let thread = threads::spawn_inside("raft-node", move || {
         // Report a panic to the node's clients as a failure, instead of ending the host's process.
         match catch_unwind(AssertUnwindSafe(|| runtime.block_on(run(parts, companions)))) {
@@ -321,7 +320,7 @@ async fn run(parts: Parts, companions: Companions) -> Option<Runtime> {
 /// Starts threads for sockets.
 fn workers(count: usize) -> std::io::Result<Runtime> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
-    builder.worker_threads(count).on_thread_start(threads::inherited()).enable_all().build()
+    threads::start_runtime(builder.worker_threads(count).on_thread_start(threads::inherited()).enable_all())
 }
 
 /// Logs what an operator should change about a node that works.

@@ -6,11 +6,11 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use raft_core::types::{EntryId, LogIndex};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::task::spawn_blocking;
 
 use super::RecordingError;
 use crate::node::{Node, SnapshotSource};
 use crate::recorder::Piece;
+use crate::threads::unblocked;
 
 /// How many bytes to read from the ring at once.
 const READ: usize = 256 << 10;
@@ -97,8 +97,5 @@ impl Recording {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
 ) -> Result<T, RecordingError> {
-    match spawn_blocking(work).await {
-        Ok(done) => done.map_err(|error| RecordingError::Unreadable(error.to_string())),
-        Err(error) => Err(RecordingError::Unreadable(error.to_string())),
-    }
+    unblocked(work).await.map_err(|error| RecordingError::Unreadable(error.to_string()))
 }

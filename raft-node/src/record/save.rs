@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use raft_fork::File;
-use tokio::task::spawn_blocking;
 
 use super::{Recording, RecordingError};
 use crate::disk::names::{FAILURE_RECORDING, REQUESTED_RECORDING, SAVED_RECORDING};
 use crate::disk::rights::create_with;
+use crate::threads::unblocked;
 
 /// How many recordings are kept for each occasion. Otherwise a node that fails after every restart, or gets a
 /// signal every night, would fill its disk.
@@ -37,8 +37,7 @@ pub(super) async fn save(
     loop {
         let next = recording.next().await;
         let Some(bytes) = next.inspect_err(|_| drop(fs::remove_file(&path)))? else { break };
-        let written = spawn_blocking(move || file.write_all(&bytes).map(|()| file)).await;
-        file = match written.map_err(std::io::Error::other).flatten() {
+        file = match unblocked(move || file.write_all(&bytes).map(|()| file)).await {
             Ok(file) => file,
             Err(error) => {
                 // Remove the file, because a replay would accept it as a recording with an incomplete end.
@@ -47,8 +46,7 @@ pub(super) async fn save(
             }
         };
     }
-    let flushed = spawn_blocking(move || file.sync_all()).await;
-    flushed.map_err(std::io::Error::other).flatten().map_err(|error| unwritable(error, &path))?;
+    unblocked(move || file.sync_all()).await.map_err(|error| unwritable(error, &path))?;
     Ok(path)
 }
 

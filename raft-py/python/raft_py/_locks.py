@@ -61,7 +61,14 @@ class ReplLockManager:
             self.release(lock_id)
             return False
         if self._renews.acquire(blocking=False):
-            threading.Thread(target=_renew, args=(weakref.ref(self),), name="raft-locks", daemon=True).start()
+            renewing = threading.Thread(
+                target=_renew, args=(weakref.ref(self),), name="raft-locks", daemon=True
+            )
+            try:
+                renewing.start()
+            except RuntimeError:  # there is no thread: the next call has to start one
+                self._renews.release()
+                raise
         return True
 
     def is_acquired(self, lock_id: Any) -> bool:

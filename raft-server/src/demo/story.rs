@@ -82,12 +82,15 @@ fn lines_of<R: BufRead>(input: impl FnOnce() -> R + Send + 'static) -> Arc<Semap
     let entered = Arc::new(Semaphore::new(0));
     let lines = Arc::clone(&entered);
     // The process ends without waiting for this thread.
-    thread::spawn(move || {
+    let reading = thread::Builder::new().spawn(move || {
         for _ in input().split(b'\n').map_while(Result::ok) {
             lines.add_permits(1);
         }
         lines.close();
     });
+    if reading.is_err() {
+        entered.close(); // as at the end of the input
+    }
     entered
 }
 
