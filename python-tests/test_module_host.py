@@ -293,3 +293,23 @@ def test_a_port_that_somebody_else_has() -> None:
         process.stdout.readline()
         with pytest.raises(raft_py.ListenError, match="the port is in use; stop what listens there"):
             raft_py.RaftNode("solo", port, peers={"solo": f"127.0.0.1:{port}"}, ephemeral=True).start()
+
+
+@pytest.mark.parametrize(
+    "call",
+    ['RaftClient(endpoints, timeout=0.3).get("k")', 'asyncio.run(AsyncRaftClient(endpoints).get("k"))'],
+    ids=["lookup", "asyncio"],
+)
+def test_a_client_says_that_no_thread_can_be_started(call: str) -> None:
+    (port,) = free_ports(1)
+    done = run(f"""
+        import asyncio, os
+        os.environ["RUST_MIN_STACK"] = str(2**60)
+        from raft_py import AsyncRaftClient, RaftClient, RaftError
+        endpoints = ["localhost:{port}"]
+        try:
+            {call}
+        except RaftError as error:
+            print(error)
+    """)
+    assert "cannot start a thread" in done.stdout, done.stdout + done.stderr

@@ -292,7 +292,7 @@ def _lose(lock: Lock | AsyncLock) -> None:
     lease = lock._places[""].lease
     assert lease is not None
     assert lease._kept is not None
-    assert lease._kept.lose()
+    assert lease._kept.end()
 
 
 def test_after_an_outage_a_lock_does_not_wait_for_itself(tmp_path: Path) -> None:

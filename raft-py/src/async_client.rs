@@ -61,8 +61,8 @@ impl Running {
     fn new(ClientSettings { config, credentials }: ClientSettings) -> Result<Running, Failure> {
         let client = Client::with_credentials(config, credentials)?;
         let mut builder = Builder::new_multi_thread();
-        builder.worker_threads(1).max_blocking_threads(4).thread_name("raft-py-async").enable_all();
-        let runtime = threads::without_signals(|| builder.build()).map_err(|error| {
+        builder.worker_threads(1).thread_name("raft-py-async").enable_all();
+        let runtime = threads::start_runtime(&mut builder).map_err(|error| {
             Failure::new(FailureCode::System, format!("cannot start a thread for the call: {error}"))
         })?;
         Ok(Running { client, leases: Leases::default(), runtime, waiting: Vec::new() })
@@ -166,17 +166,16 @@ impl AsyncClient {
         }
     }
 
-    /// Keeps a lease until an event loop is closed.
-    fn keep(&self, py: Python<'_>, lease: Granted, event_loop: Py<PyAny>) -> PyResult<Kept> {
-        let kept = Kept::new(lease, None);
+    /// Keeps a lease that begins in an event loop. Calls `lost` if it is lost while the program relies on it.
+    fn keep(&self, py: Python<'_>, lease: Granted, lost: Py<PyAny>, event_loop: Py<PyAny>) -> PyResult<Kept> {
+        let kept = Kept::new(lease, lost);
         let lease = Arc::clone(&kept.lease);
         self.here(py, |running| {
-            let ttl = lease.ttl();
-            let keep = running.leases.keep(lease, running.client.clone(), || ());
+            let keep = running.leases.keep(Arc::clone(&lease), running.client.clone(), kept.over());
             running.runtime.spawn(async move {
                 tokio::select! {
                     () = keep => {}
-                    () = leases::closed(event_loop, ttl) => {}
+                    () = leases::abandoned(lease, event_loop) => {}
                 }
             });
         })?;
@@ -199,15 +198,14 @@ impl AsyncClient {
         self.begin(py, Options::default(), done, work, |py, ()| object(py, ()))
     }
 
-    /// Waits until nobody keeps a lease any more. The result is whether the program relied on it.
-    fn lost(&self, py: Python<'_>, done: Done, kept: &Kept) -> PyResult<Task> {
+    /// Waits until nobody keeps a lease any more.
+    fn ended(&self, py: Python<'_>, done: Done, kept: &Kept) -> PyResult<Task> {
         let lease = Arc::clone(&kept.lease);
-        let ended = Arc::clone(&lease);
         let work = |_| async move {
-            ended.ended().await;
+            lease.ended().await;
             Ok(())
         };
-        self.begin(py, Options::default(), done, work, move |py, ()| object(py, lease.lose()))
+        self.begin(py, Options::default(), done, work, |py, ()| object(py, ()))
     }
 
     fn propose(&self, py: Python<'_>, done: Done, command: &[u8], timeout: Option<f64>) -> PyResult<Task> {
@@ -309,10 +307,10 @@ impl AsyncClient {
         })
     }
 
-    /// Waits for the next changes of a watcher.
-    fn next_changes(&self, py: Python<'_>, done: Done, watcher: &AsyncWatcher) -> PyResult<Task> {
+    /// Waits for the changes of a watcher that follow the revision `after`, which Python has taken.
+    fn next_changes(&self, py: Python<'_>, done: Done, watcher: &AsyncWatcher, after: u64) -> PyResult<Task> {
         let watcher = Arc::clone(&watcher.watcher);
-        let work = |_| async move { watcher.lock().await.next().await };
+        let work = |_| async move { watcher.lock().await.next(after).await };
         self.begin(py, Options::default(), done, work, |py, found| {
             Ok(changes(py, &changes_to_json(&found))?.unbind())
         })

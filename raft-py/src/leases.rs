@@ -1,6 +1,7 @@
 //! Leases that threads of Rust keep. Python's own threads do not always run: gevent and eventlet replace
 //! them.
 
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,6 @@ use raft_node::blocking::Failure;
 use raft_node::leases::{self, Keep, Keeper};
 use raft_node::threads;
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::calls::{self, is_leaving};
@@ -59,21 +59,27 @@ impl Kept {
         }
         in_time
     }
-
-    /// Notes that nobody keeps the lease any more. Returns whether the program relied on it.
-    fn lose(&self) -> bool {
-        self.lease.lose()
-    }
 }
 
 /// A lease as Python describes it: its id, its time, and how long ago it was requested.
 pub(crate) type Granted = (u64, f64, f64);
 
 impl Kept {
-    pub(crate) fn new((id, ttl, ago): Granted, lost: Option<Py<PyAny>>) -> Kept {
+    pub(crate) fn new((id, ttl, ago): Granted, lost: Py<PyAny>) -> Kept {
         let time = |seconds| Duration::try_from_secs_f64(seconds).unwrap_or_default();
         let lease = Arc::new(leases::Kept::new(id, time(ttl), time(ago)));
-        Kept { lease, lost: Arc::new(Mutex::new(lost)) }
+        Kept { lease, lost: Arc::new(Mutex::new(Some(lost))) }
+    }
+
+    /// Returns what to call once nobody keeps the lease any more.
+    pub(crate) fn over(&self) -> impl FnOnce() + Send + use<> {
+        let lease = Arc::clone(&self.lease);
+        let lost = Arc::clone(&self.lost);
+        move || {
+            if lease.lose() {
+                tell(lost);
+            }
+        }
     }
 }
 
@@ -103,7 +109,7 @@ impl<C: Keep + Clone> Keeping<C> {
         lost: Py<PyAny>,
         cluster: impl FnOnce(&Keeper) -> C,
     ) -> PyResult<Kept> {
-        let kept = Kept::new(granted, Some(lost));
+        let kept = Kept::new(granted, lost);
         // `raised` runs Python, and so maybe another thread that wants the lock.
         self.begin(&kept, cluster).map_err(|failure| raised(py, failure))?;
         Ok(kept)
@@ -119,13 +125,7 @@ impl<C: Keep + Clone> Keeping<C> {
         let Keeps::By(keeper, cluster) = &*keeps else {
             return Err(calls::closed("the node or client of this lease"));
         };
-        let lease = Arc::clone(&kept.lease);
-        let lost = Arc::clone(&kept.lost);
-        keeper.keep(Arc::clone(&lease), cluster.clone(), move || {
-            if lease.lose() {
-                tell(lost);
-            }
-        });
+        keeper.keep(Arc::clone(&kept.lease), cluster.clone(), kept.over());
         Ok(())
     }
 
@@ -152,19 +152,23 @@ fn tell(lost: Lost) {
     let _ = threads::spawn("raft-lost", move || ending::attach(call));
 }
 
-/// Waits until an event loop is closed. Its leases have no owner then.
-pub(crate) async fn closed(event_loop: Py<PyAny>, look: Duration) {
-    /// The threads for this are few, and the program may hold the GIL for long.
+/// Waits until an event loop is closed while a lease only waits there for its turn. That turn would have no
+/// owner. A lease that the program relies on outlasts the loop.
+pub(crate) async fn abandoned(lease: Arc<leases::Kept>, event_loop: Py<PyAny>) {
+    /// One thread at a time, because the program may hold the GIL for long.
     static ASKING: Semaphore = Semaphore::const_new(1);
     let event_loop = Arc::new(event_loop);
     loop {
-        sleep(look).await;
-        let Ok(_alone) = ASKING.acquire().await else { return };
+        sleep(lease.ttl()).await;
+        if lease.is_relied_on() {
+            return pending().await;
+        }
+        let _alone = ASKING.acquire().await;
         let asked = Arc::clone(&event_loop);
         let is_closed = move |py: Python<'_>| asked.call_method0(py, "is_closed")?.extract::<bool>(py);
-        match spawn_blocking(move || ending::attach(is_closed)).await {
-            Ok(Some(Ok(false))) => {}
-            _ => return,
+        let answer = threads::unblocked(move || Ok(ending::attach(is_closed))).await;
+        if matches!(answer, Ok(Some(Ok(true)))) && !lease.is_relied_on() {
+            return;
         }
     }
 }

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use pyo3::prelude::*;
 use raft_fork::sync;
-use raft_node::blocking::{self, Cluster, Failure, watch_request};
-use raft_node::client;
+use raft_node::blocking::{self, Changes, Cluster, Failure, watch_request};
+use raft_node::client::{self, ClientError};
 use tokio::sync::Mutex;
 
 use crate::calls::{Options, blocking_while, closed, options, while_wanted};
@@ -87,7 +87,7 @@ pub(crate) fn watch(
 /// Follows the changes of some keys, for asyncio. `AsyncClient.next_changes` waits for them.
 #[pyclass(frozen, module = "raft_py._native")]
 pub(crate) struct AsyncWatcher {
-    pub(crate) watcher: Arc<Mutex<client::Watcher>>,
+    pub(crate) watcher: Arc<Mutex<Repeating>>,
     /// The revision at which the watch began.
     #[pyo3(get)]
     began: u64,
@@ -95,7 +95,25 @@ pub(crate) struct AsyncWatcher {
 
 impl From<client::Watcher> for AsyncWatcher {
     fn from(watcher: client::Watcher) -> AsyncWatcher {
-        AsyncWatcher { began: watcher.revision().0, watcher: Arc::new(Mutex::new(watcher)) }
+        let began = watcher.revision().0;
+        AsyncWatcher { began, watcher: Arc::new(Mutex::new(Repeating { watcher, last: None })) }
+    }
+}
+
+/// A watcher that repeats its last changes until Python has taken them. An event loop may end before that.
+pub(crate) struct Repeating {
+    watcher: client::Watcher,
+    last: Option<Arc<Changes>>,
+}
+
+impl Repeating {
+    /// Returns the changes that follow a revision.
+    pub(crate) async fn next(&mut self, after: u64) -> Result<Arc<Changes>, ClientError> {
+        let changes = match self.last.take().filter(|last| last.revision.0 > after) {
+            Some(last) => last,
+            None => Arc::new(self.watcher.next().await?),
+        };
+        Ok(Arc::clone(self.last.insert(changes)))
     }
 }
 

@@ -211,7 +211,8 @@ class AsyncRaftClient(Calls):
         return AsyncWatch(self, await self._wait(self._native.watch, what, timeout))
 
     def lease(self, ttl: float, *, on_lost: Callable[[], object] | None = None) -> AsyncLease:
-        """As `RaftClient.lease`, for `async with`. `on_lost` is called in the event loop."""
+        """As `RaftClient.lease`, for `async with`. `on_lost` is called in the event loop in which the lease
+        began, or in another thread once that loop is closed."""
         return AsyncLease(self, ttl, on_lost)
 
     @property

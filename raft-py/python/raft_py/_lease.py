@@ -11,6 +11,7 @@ import threading
 import time
 import warnings
 from collections.abc import Callable, Coroutine
+from contextvars import Context, copy_context
 from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
@@ -26,7 +27,7 @@ from raft_py._errors import (
     RaftError,
 )
 from raft_py._requests import Request
-from raft_py._watch import Change, Watch, path
+from raft_py._watch import Change, Watch, call_in, path
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -112,7 +113,7 @@ def _start_thread(work: Callable[[], object]) -> None:
         start(work, ())
 
 
-def _lost(_store: Store, on_lost: Callable[[], object] | None) -> None:
+def _lost(_store: Store | AsyncRaftClient, on_lost: Callable[[], object] | None) -> None:
     """Is called when a lease is lost. Until then, its node or client stays, even if the program has no other
     reference to it."""
     if on_lost is not None:
@@ -237,12 +238,15 @@ class Asynchronous:
         if self._client._is_closed:
             raise NotRunningError("this client is closed")
         loop = asyncio.get_running_loop()
-        kept = self._client._native.keep((lease.id, lease.ttl, ago), loop)
-        lease._watch = loop.create_task(_attend(self._client, kept, lease._on_lost))
-        return kept
+        call = lease._on_lost
+        on_lost = None if call is None else partial(_call_in_or_here, loop, copy_context(), call)
+        lost = partial(_lost, self._client, on_lost)
+        return self._client._native.keep((lease.id, lease.ttl, ago), lost, loop)
 
     async def end(self, lease: _Lease, limit: float = math.inf) -> None:
         """Ends a lease."""
+        if lease._kept is not None:
+            lease._kept.end()  # now, because the loop may end before the task begins
         ending = asyncio.ensure_future(lease._end(self, limit))
         self.finish(ending)
         await asyncio.shield(ending)
@@ -258,15 +262,14 @@ class Asynchronous:
         task.add_done_callback(_later.discard)
 
 
-async def _attend(client: AsyncRaftClient, kept: _native.Kept, on_lost: Callable[[], object] | None) -> None:
-    """Waits for the end of a lease. A reference to the `AsyncLease` would keep it after its last user."""
-    try:
-        with contextlib.suppress(NotRunningError):  # the client is closed
-            await client._wait(client._native.lost, kept)
-        if kept.lose() and on_lost is not None:
-            on_lost()
-    finally:
-        kept.end()  # if the loop cancels all its tasks
+def _call_in_or_here(loop: asyncio.AbstractEventLoop, context: Context, call: Callable[[], object]) -> None:
+    """Calls a function once: in an event loop, or in this thread if the loop is closed before that."""
+    due = [call]
+    call_in(loop, context.run, lambda: due.pop()())
+    while due and not loop.is_closed():
+        time.sleep(PAUSE)
+    if due:
+        context.run(call)
 
 
 class _Lease:
@@ -281,7 +284,6 @@ class _Lease:
         "_on_lost",
         "_process",
         "_ttl",
-        "_watch",
         "_what",
     )
 
@@ -291,8 +293,6 @@ class _Lease:
         self._id = 0
         self._is_relied_on = self._is_revoked = False
         self._process = _native.Process()
-        # Ends when an event loop has been told that the lease is over.
-        self._watch: asyncio.Task[None] | None = None
         # What a warning calls it.
         self._what = ""
 

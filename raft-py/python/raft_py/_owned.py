@@ -240,7 +240,8 @@ class _AsyncTurn(_Turn):
         *,
         on_lost: Callable[[], object] | None = None,
     ) -> None:
-        """As the blocking class. `on_lost` is called in the event loop."""
+        """As the blocking class. `on_lost` is called in the event loop in which the turn began, or in
+        another thread once that loop is closed."""
         super().__init__(name, ttl, on_lost)
         self._client = client
         # What ends when the program gives the turn back.

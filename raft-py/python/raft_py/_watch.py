@@ -97,7 +97,7 @@ class Watch(_Watch):
         Raises:
             NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError: the cluster is away for longer
                 than the time limit of the node or client. The next call tries again, and misses nothing.
-            CompactedError: the nodes have forgotten the next changes.
+            CompactedError: the nodes have forgotten the next changes, or belong to another cluster now.
         """
         if self._ready:
             return self._ready.popleft()
@@ -146,9 +146,9 @@ def call_in(loop: asyncio.AbstractEventLoop, what: Callable[..., object], *argum
         loop.call_soon_threadsafe(what, *arguments)
 
 
-async def _changes(client: AsyncRaftClient, native: _native.AsyncWatcher) -> Any:
+async def _changes(client: AsyncRaftClient, native: _native.AsyncWatcher, after: int) -> Any:
     """Waits for the next changes. A reference to the `AsyncWatch` would keep it after its last user."""
-    return await client._wait(client._native.next_changes, native)
+    return await client._wait(client._native.next_changes, native, after)
 
 
 class AsyncWatch(_Watch):
@@ -160,7 +160,7 @@ class AsyncWatch(_Watch):
         super().__init__()
         self._client, self._native, self._is_closed = client, native, False
         self._last = native.began
-        # It goes on when `next` gives up, so that no change is lost.
+        # It goes on when `next` gives up, so that an outage is measured across calls.
         self._pending: asyncio.Task[Any] | None = None
 
     async def next(self, timeout: float | None = None) -> Change | None:
@@ -169,8 +169,9 @@ class AsyncWatch(_Watch):
             return self._ready.popleft()
         if self._is_closed:
             raise NotRunningError("this watch is closed")
-        if self._pending is None:
-            self._pending = asyncio.create_task(_changes(self._client, self._native))
+        if self._pending is None or self._pending.get_loop() is not asyncio.get_running_loop():
+            self._cancel()
+            self._pending = asyncio.create_task(_changes(self._client, self._native, self._last))
             # If nobody calls `next` again, an error at the end is no news.
             self._pending.add_done_callback(lambda done: done.cancelled() or done.exception())
         pending = self._pending
@@ -193,8 +194,11 @@ class AsyncWatch(_Watch):
     def close(self) -> None:
         """Ends the watch. Whoever waits for it gets `NotRunningError`."""
         self._is_closed = True
-        if self._pending is not None:
-            self._pending.cancel()
+        self._cancel()
+
+    def _cancel(self) -> None:
+        if self._pending is not None and not self._pending.done():
+            call_in(self._pending.get_loop(), self._pending.cancel)
 
     async def __aenter__(self) -> Self:
         return self
@@ -205,8 +209,7 @@ class AsyncWatch(_Watch):
         self.close()
 
     def __del__(self) -> None:
-        if self._pending is not None and not self._pending.done():
-            call_in(self._pending.get_loop(), self._pending.cancel)
+        self._cancel()
 
     def __aiter__(self) -> Self:
         return self

@@ -210,9 +210,15 @@ class AsyncElection(_AsyncTurn):
     async def _until_lost(self, working: asyncio.Future[T]) -> None:
         """Waits for the end of some work, or of the turn."""
         place = self._places.get("")
-        watch = None if place is None or place.lease is None else place.lease._watch
-        ends: set[asyncio.Future[Any]] = {working} if watch is None else {working, watch}
-        await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
+        if place is None or place.lease is None:
+            await asyncio.wait({working})
+            return
+        ended = asyncio.ensure_future(self._client._wait(self._client._native.ended, place.lease._kept))
+        try:
+            await asyncio.wait({working, ended}, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            if not ended.cancel():
+                ended.exception()  # a closed client is no news
 
     async def resign(self) -> None:
         """As `Election.resign`."""
