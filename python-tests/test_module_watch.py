@@ -4,6 +4,7 @@ import asyncio
 import gc
 import json
 import threading
+import time
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -15,6 +16,7 @@ from raft_harness.module import run, solo
 from raft_harness.ports import free_ports
 from raft_py import (
     AsyncRaftClient,
+    CompactedError,
     NoLeaderError,
     NotRunningError,
     RaftClient,
@@ -81,14 +83,19 @@ def test_a_loop_over_the_watch_of_a_node_goes_on_with_the_next_leader(tmp_path: 
     with node, other:
         node.set("w/1", 1, timeout=30)
         reader, watch = Reader(node.watch("w/")), node.watch("w/")
+        resting = node.watch("w/")
         other.stop()
         _miss_twice(watch)
+        _miss_twice(resting)
         other.start()
         node.set("w/2", 2, timeout=30)
         eventually(lambda: reader.has_seen(2), "it sees the change", 20)
         assert next(watch).value == 2
         node.stop()
         assert isinstance(reader.ended(), NotRunningError)
+        node.start()  # perhaps in another cluster
+        with pytest.raises(NotRunningError):
+            resting.next(timeout=20)
 
 
 def test_an_async_loop_goes_on_after_an_outage(tmp_path: Path) -> None:
@@ -186,3 +193,36 @@ def test_a_node_that_stops_is_not_the_end_of_the_client(door: str, away: tuple[i
         Door.away = None
         eventually(lambda: reader.has_seen("new"), "it sees the change", 20)
     assert isinstance(reader.ended(), NotRunningError)
+
+
+def _empty_cluster(port: int) -> RaftNode:
+    return RaftNode("solo", port, peers={"solo": f"127.0.0.1:{port}"}, ephemeral=True)
+
+
+@pytest.mark.parametrize("writes", [0, 20], ids=["behind", "ahead"])
+def test_a_watch_does_not_go_on_in_another_cluster(writes: int) -> None:
+    (port,) = free_ports(1)
+    with RaftClient([f"127.0.0.1:{port}"]) as client:
+        with _empty_cluster(port) as node:
+            watch = client.watch()
+            for n in range(10):
+                node.set("old", n)
+                assert next(watch).value == n
+        with _empty_cluster(port) as node:
+            for n in range(writes):
+                node.set("new", n)
+            for _ in range(2):
+                with pytest.raises(CompactedError):
+                    watch.next(timeout=20)
+
+
+def test_a_watch_does_not_report_an_outage_that_ended_between_two_calls(door: str) -> None:
+    with RaftClient([door], timeout=1) as client:
+        watch = client.watch()
+        Door.away = _problem("no_leader")
+        assert watch.next(timeout=0.5) is None
+        Door.away = None
+        time.sleep(1)  # the client's timeout passes
+        change = watch.next(timeout=20)
+        assert change is not None
+        assert change.value == "new"

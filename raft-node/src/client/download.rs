@@ -8,7 +8,7 @@ use futures_util::stream::FuturesUnordered;
 use http_body_util::BodyExt as _;
 use hyper::Response;
 use hyper::body::Incoming;
-use hyper::header::CONTENT_DISPOSITION;
+use hyper::header::{CONTENT_DISPOSITION, HeaderValue};
 use raft_core::types::NodeId;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -16,6 +16,7 @@ use super::ask::Ask;
 use super::call::{ask_once, refusal};
 use super::connection::{Endpoint, Lost, read};
 use super::{Client, ClientError};
+use crate::client_protocol::RAFT_CLUSTER;
 
 /// How often to check a node whose download has not begun, and how long it may take to answer.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -26,6 +27,8 @@ const CHECK_LIMIT: Duration = Duration::from_secs(1);
 pub struct Download {
     endpoint: String,
     node_id: Option<NodeId>,
+    /// The id of the node's cluster, if the answer has it.
+    pub(super) cluster: Option<HeaderValue>,
     body: Incoming,
     /// The time limit for the next part.
     pub(super) timeout: Duration,
@@ -94,6 +97,7 @@ pub(super) async fn open(
         return Ok(Download {
             endpoint: endpoint.address.clone(),
             node_id,
+            cluster: response.headers().get(RAFT_CLUSTER).cloned(),
             body: response.into_body(),
             timeout,
         });

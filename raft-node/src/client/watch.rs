@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use hyper::header::HeaderValue;
 use raft_core::types::LogIndex;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
@@ -15,7 +16,7 @@ use super::events::{Event, Events};
 use super::journey::Pause;
 use super::{Client, ClientError, wire};
 use crate::api::{Changes, Keys, WatchRequest};
-use crate::client_protocol::WATCH_BEAT;
+use crate::client_protocol::{NO_REVISION, WATCH_BEAT};
 
 /// How late the next event may be before the watcher leaves the endpoint.
 const LATE: Duration = Duration::from_secs(1);
@@ -41,7 +42,11 @@ pub struct Watcher {
     revision: Arc<AtomicU64>,
     /// Where to connect next, as a position among the endpoints.
     next: usize,
-    /// The endpoints that have forgotten the next changes.
+    /// Whether an endpoint has served the watch.
+    has_begun: bool,
+    /// The id of the cluster that the revisions belong to. Nodes before release 0.3.0 do not name it.
+    cluster: Option<HeaderValue>,
+    /// The endpoints that have forgotten the next changes, or belong to another cluster.
     forgetful: Vec<String>,
 }
 
@@ -78,9 +83,12 @@ impl Client {
             ready: None,
             revision,
             next,
+            has_begun: false,
+            cluster: None,
             forgetful: Vec::new(),
         };
         watcher.connect(self.timeout).await?;
+        watcher.has_begun = true;
         // A short limit was for the beginning. When a node fails later, others need time to elect a leader.
         watcher.client.timeout = watcher.client.timeout.max(self.shared.timeout);
         Ok(watcher)
@@ -92,11 +100,11 @@ impl Watcher {
     /// it is ready, nothing is lost.
     ///
     /// # Errors
-    /// `Problem` with the code `compacted` if all nodes have forgotten changes that the watcher has not seen:
-    /// read the keys, and watch them since the revision of that answer. The other errors mean that no
-    /// endpoint could serve the watch within the client's timeout. The next call tries again, and misses
-    /// nothing. If all nodes hang, the error takes up to 3 seconds longer, because a quiet watch hears from
-    /// its node only that often.
+    /// `Problem` with the code `compacted` if all nodes have forgotten changes that the watcher has not seen,
+    /// or now belong to another cluster: read the keys, and watch them since the revision of that answer. The
+    /// other errors mean that no endpoint could serve the watch within the client's timeout. The next call
+    /// tries again, and misses nothing. If all nodes hang, the error takes up to 3 seconds longer, because a
+    /// quiet watch hears from its node only that often.
     pub async fn next(&mut self) -> Result<Changes, ClientError> {
         let mut limit = self.client.timeout;
         loop {
@@ -185,7 +193,8 @@ impl Watcher {
 
     /// Connects to one endpoint after another until one serves the watch.
     async fn connect(&mut self, limit: Duration) -> Result<(), ClientError> {
-        let deadline = Instant::now() + limit;
+        let mut deadline = Instant::now() + limit;
+        let mut is_extended = false;
         let mut pause = Pause::default();
         let mut last = None;
         let mut round = 0;
@@ -194,21 +203,28 @@ impl Watcher {
             let share = limit / u32::try_from(2 * endpoints.len()).unwrap_or(u32::MAX);
             let share = share.clamp(*FIRST_ATTEMPTS.start(), *FIRST_ATTEMPTS.end()) * (1 << round);
             round = (round + 1).min(16);
+            // The last round gets a moment, too.
+            let end = deadline.max(Instant::now() + MOMENT);
             for _ in 0..endpoints.len() {
                 let endpoint = Arc::clone(&endpoints[self.next % endpoints.len()]);
                 if self.forgetful.contains(&endpoint.address) {
                     self.next = self.next.wrapping_add(1);
                     continue;
                 }
-                let left = deadline.saturating_duration_since(Instant::now());
+                let left = end.saturating_duration_since(Instant::now());
                 let has_others = endpoints.len() > 1 || endpoint.addresses() > 1;
                 match self.begin(&endpoint, if has_others { share.min(left) } else { left }).await {
                     Ok(()) => return Ok(()),
                     Err(error) if error.ends_watch() => return Err(error),
-                    Err(error) => last = Some(error),
+                    Err(error) => last = Some(error.into_outage(&endpoint)),
                 }
                 self.stream = None;
                 self.next = self.next.wrapping_add(1);
+            }
+            // A blocking watcher stands still between its calls. The outage may have ended meanwhile.
+            if !is_extended && deadline.elapsed() > 2 * MOMENT {
+                is_extended = true;
+                deadline = Instant::now() + *FIRST_ATTEMPTS.end();
             }
             let all_forgot = endpoints.iter().all(|endpoint| self.forgetful.contains(&endpoint.address));
             if all_forgot || Instant::now() >= deadline {
@@ -228,7 +244,18 @@ impl Watcher {
     async fn begin(&mut self, endpoint: &Endpoint, limit: Duration) -> Result<(), ClientError> {
         let end = Instant::now() + limit;
         let ask = Ask::report(wire::watch_target(&self.request)?);
-        let mut download = download::open(endpoint, &ask, limit).await?;
+        let mut download = match download::open(endpoint, &ask, limit).await {
+            // Every node of the watch's cluster has the revisions that the watch has reached.
+            Err(ClientError::Problem { detail, .. }) if self.has_begun && detail.contains(NO_REVISION) => {
+                return Err(self.shun(endpoint));
+            }
+            opened => opened?,
+        };
+        if let Some(theirs) = download.cluster.take()
+            && *self.cluster.get_or_insert_with(|| theirs.clone()) != theirs
+        {
+            return Err(self.shun(endpoint));
+        }
         download.timeout = Duration::MAX; // the stream notices silence itself
         let heard = Instant::now();
         let stream =
@@ -245,14 +272,20 @@ impl Watcher {
         }
     }
 
+    /// Notes that an endpoint belongs to another cluster, in which the revisions mean other changes.
+    fn shun(&mut self, endpoint: &Endpoint) -> ClientError {
+        self.forgetful.push(endpoint.address.clone());
+        ClientError::lost(&endpoint.address, "it belongs to another cluster".to_owned())
+    }
+
     fn compacted(&self) -> ClientError {
         let since = self.request.since.unwrap_or_default();
         ClientError::Problem {
             code: "compacted".to_owned(),
             status: 410,
             detail: format!(
-                "the nodes have forgotten changes after revision {since}: read the keys again, and watch \
-                 them since the revision of that answer"
+                "the nodes have forgotten changes after revision {since}, or belong to another cluster now: \
+                 read the keys again, and watch them since the revision of that answer"
             ),
         }
     }
@@ -267,6 +300,18 @@ impl ClientError {
             ClientError::Problem { status, .. } => *status < 500 && !matches!(status, 404 | 429),
             ClientError::InvalidInput(_) | ClientError::System(_) => true,
             _ => false,
+        }
+    }
+
+    /// Describes the failure of an endpoint as an outage. Callers would give up after the answer of a node
+    /// that stops, or of a proxy.
+    fn into_outage(self, endpoint: &Endpoint) -> ClientError {
+        match &self {
+            ClientError::Problem { code, .. } if code == "no_leader" || code == "overloaded" => self,
+            ClientError::Problem { .. } | ClientError::Protocol { .. } => {
+                ClientError::lost(&endpoint.address, self.to_string())
+            }
+            _ => self,
         }
     }
 }

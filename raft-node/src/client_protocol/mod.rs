@@ -18,6 +18,9 @@ pub(crate) const IDEMPOTENCY_ANSWERED_BELOW: HeaderName =
 /// The revision of a raw value.
 pub(crate) const RAFT_REVISION: HeaderName = HeaderName::from_static("raft-revision");
 
+/// The id of the cluster that serves a watch.
+pub(crate) const RAFT_CLUSTER: HeaderName = HeaderName::from_static("raft-cluster");
+
 /// The revision of the last event that a watcher got. Browsers send it when they connect again.
 pub(crate) const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
@@ -27,6 +30,9 @@ pub(crate) const WATCH_BEAT: Duration = Duration::from_secs(3);
 
 /// The error for a raw read of an absent key. Clients use this text to recognize it, so it must not change.
 pub(crate) const NOT_SET: &str = "the key is not set";
+
+/// How the refusal of a watch begins if `since` lies beyond the log. Clients recognize this text, too.
+pub(crate) const NO_REVISION: &str = "there is no revision";
 
 /// The longest time limit that a client can request, in milliseconds.
 pub(crate) const MAX_TIMEOUT_MS: u64 = 60_000;

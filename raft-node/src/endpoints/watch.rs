@@ -7,7 +7,7 @@ use raft_core::types::LogIndex;
 use tokio::time::timeout;
 
 use super::api::Call;
-use crate::client_protocol::{LAST_EVENT_ID, WATCH_BEAT};
+use crate::client_protocol::{LAST_EVENT_ID, RAFT_CLUSTER, WATCH_BEAT};
 use crate::error::RequestError;
 use crate::http::json::push_number;
 use crate::http::problem::Problem;
@@ -43,7 +43,11 @@ pub(super) async fn watch(call: &Call<'_>) -> Result<Response, Problem> {
     // The first event says where the watch begins. So the client can go on from there after any fault.
     let begins = progress(since.unwrap_or_else(|| watcher.revision()));
     let stream = Stream { watcher, bytes_as: query.bytes_as, has_ended: false };
-    Ok(reply::events_on_demand(Rest::beginning(begins, Some(stream.rest()))))
+    let mut response = reply::events_on_demand(Rest::beginning(begins, Some(stream.rest())));
+    if let Some(id) = call.node.status().await.cluster_id.and_then(|id| id.to_string().parse().ok()) {
+        response.headers_mut().insert(RAFT_CLUSTER, id);
+    }
+    Ok(response)
 }
 
 /// Whether a later request may succeed.

@@ -37,7 +37,7 @@ const LOOPBACK: [&str; 3] = ["127.0.0.1", "localhost", "[::1]"];
 const SENT: &str = "authorization, content-type, idempotency-answered-below, idempotency-key, \
                     idempotency-sequence, if-match, if-none-match, last-event-id";
 /// The headers of answers that pages may read.
-const READ: &str = "etag, raft-revision, retry-after";
+const READ: &str = "etag, raft-cluster, raft-revision, retry-after";
 
 /// The rules of one server.
 #[derive(Debug)]

@@ -7,6 +7,7 @@ use raft_core::kv::{self, Changes, Keys, Listing, Show, Store};
 use raft_core::types::{LogIndex, Time};
 
 use super::{Node, ReadOptions, RequestError, WatchRequest, misfit};
+use crate::client_protocol::NO_REVISION;
 use crate::inbox::Input;
 use crate::watched::{HALF_FULL, Source, WatchFigures, Watched, Watchers};
 
@@ -135,7 +136,7 @@ impl Node {
             let reached = self.status().await.last_applied;
             if since > reached {
                 return Err(RequestError::Invalid(format!(
-                    "there is no revision {since} yet: the log has reached {reached}. If the cluster was \
+                    "{NO_REVISION} {since} yet: the log has reached {reached}. If the cluster was \
                      recovered without its last writes, read the keys again, and watch them since the \
                      revision of that answer"
                 )));

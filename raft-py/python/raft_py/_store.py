@@ -195,11 +195,12 @@ class Store(BlockingCalls):
                 since then.
             OverloadedError: the nodes have as many watches as they allow.
         """
+        calls = self._calls()  # after a stop and a start, a node may belong to another cluster
 
         def begin(since: int | None, timeout: float | None) -> _native.Watcher:
-            return self._calls().watch(path(prefix, key, since, previous), timeout)
+            return calls.watch(path(prefix, key, since, previous), timeout)
 
-        is_of_node = isinstance(self._calls(), _native.Node)
+        is_of_node = isinstance(calls, _native.Node)
         return Watch(begin(since, timeout), begin if is_of_node else None)
 
     def lease(self, ttl: float, *, on_lost: Callable[[], object] | None = None) -> Lease:
