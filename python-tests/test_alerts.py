@@ -1,4 +1,4 @@
-"""The alerts of monitoring/, in a Prometheus: none fires in a healthy cluster, and each fires for its cause.
+"""The alerts, in a Prometheus: none fires in a healthy cluster, and each fires for its cause.
 
 RAFT_ALERTS_SECONDS sets for how long the healthy cluster is watched (20; 1800 for the full proof). In half an
 hour, the rules are as they ship. In less, their periods are shorter.

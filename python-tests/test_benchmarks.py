@@ -1,4 +1,4 @@
-"""The plan and the pictures of bench/compare.py. bench/tests/ runs the load generator."""
+"""The plan and the pictures of testing/bench/compare.py. testing/bench/tests/ runs the load generator."""
 
 import shutil
 import subprocess

@@ -1,4 +1,4 @@
-"""What monitoring/ has fits the nodes: its metrics exist, its alerts fire, and the manual explains each."""
+"""packaging/monitoring/ fits the nodes: its metrics exist, its alerts fire, and the manual explains each."""
 
 import json
 import re
@@ -12,7 +12,7 @@ from raft_harness import Cluster, eventually
 from raft_harness.left_out import not_installed
 from raft_harness.process import REPOSITORY
 
-MONITORING = REPOSITORY / "monitoring"
+MONITORING = REPOSITORY / "packaging/monitoring"
 RULES, DASHBOARD = MONITORING / "alerts.yml", MONITORING / "grafana.json"
 MANUAL = (REPOSITORY / "docs/monitoring.md").read_text()
 ALERTS = re.findall(r"- alert: (\w+)", RULES.read_text())

@@ -1,4 +1,4 @@
-"""mutants/plant.py: a hook replaces exactly its text, and the copy changes only where the sources do."""
+"""plant.py: a hook replaces exactly its text, and the copy changes only where the sources do."""
 
 import os
 from pathlib import Path

@@ -45,6 +45,6 @@ def test_it_is_short_and_names_every_page() -> None:
 def test_its_figures_are_those_of_the_benchmarks() -> None:
     figures = README.read_text().partition("## Speed")[2].partition("\n## ")[0]
     found = re.findall(r"\d[\d,]*(?:\.\d+)?(?:×| ms)|\d+,\d{3}", figures)
-    measured = (REPOSITORY / "bench/README.md").read_text()
+    measured = (REPOSITORY / "testing/bench/README.md").read_text()
     assert len(found) >= 8
     assert not [figure for figure in found if figure not in measured]

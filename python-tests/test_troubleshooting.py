@@ -318,7 +318,7 @@ def test_nothing_is_quoted_that_is_not_provoked() -> None:
 
 
 def test_codes_in_the_table_are_the_nodes_own() -> None:
-    described = (REPOSITORY / "raft-node/src/http/problem.rs").read_text()
+    described = (REPOSITORY / "raft-node/src/server/http/problem.rs").read_text()
     codes = list(_codes())
     assert len(codes) > 10
     for code in codes:

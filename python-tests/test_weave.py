@@ -1,4 +1,4 @@
-"""mutants/weave.py: every mutant is where it belongs, whatever the source looks like."""
+"""testing/mutants/weave.py: every mutant is where it belongs, whatever the source looks like."""
 
 from at_once import is_explained
 from weave import Mutant, Place, weave

@@ -1,4 +1,4 @@
-"""A Prometheus that watches nodes with the alerts of monitoring/."""
+"""A Prometheus that watches nodes with the alerts of packaging/monitoring/."""
 
 import json
 import re
@@ -16,7 +16,7 @@ from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY, Process
 from raft_harness.waiting import eventually
 
-RULES = REPOSITORY / "monitoring/alerts.yml"
+RULES = REPOSITORY / "packaging/monitoring/alerts.yml"
 UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 
 

@@ -2,7 +2,7 @@
 //! restored disks planted in the code, at least one scenario must give another result. A bug that shows
 //! only with large values is found by using the store directly.
 //!
-//! `mutants/plant.py test -p raft-core --test planted`
+//! `testing/mutants/plant.py test -p raft-core --test planted`
 
 #[allow(dead_code, reason = "the other tests ask it for more")]
 mod scenario;

@@ -15,54 +15,35 @@
 //! [`Node`] and [`client`] are async. [`blocking`] has both for programs without an async runtime.
 #![forbid(unsafe_code)]
 
-mod access;
-mod access_settings;
+// ARCHITECTURE.md says what each module is for, and which others it may import.
 mod api;
 pub mod blocking;
 pub mod client;
-mod client_protocol;
-pub mod config;
-pub mod dashboard;
 pub mod disk;
-mod endpoints;
-mod error;
-mod failure;
-mod features;
-mod figures;
-#[cfg(feature = "fuzzing")]
-#[doc(hidden)]
-pub mod fuzzing;
-mod http;
-mod inbox;
-pub mod leases;
-mod limits;
-mod lookups;
 pub mod machine;
+mod network;
 pub mod node;
-pub mod offline;
 pub mod record;
-mod recorder;
-mod session;
+mod server;
 pub mod settings;
-mod sockets;
-mod start;
-mod store_json;
 mod system;
-pub mod text;
-pub mod threads;
-pub mod tls;
-mod token;
-mod transport;
-mod under_way;
-pub mod value;
-mod watched;
 
-pub use config::Config;
-pub use error::{RequestError, StartError};
+pub use api::error::{RequestError, StartError};
+pub use api::value;
+pub use disk::offline;
+pub use network::tls;
 pub use node::Node;
 pub use raft_core as core;
 pub use raft_core::kv;
-pub use store_json::changes_to_json;
+pub use server::dashboard;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub use server::fuzzing;
+pub use server::store_json::changes_to_json;
 // For `raft-server`, which makes commands from the table. It may change with any release.
 #[doc(hidden)]
-pub use store_json::operations;
+pub use server::store_json::operations;
+pub use settings::config::{self, Config};
+#[doc(hidden)]
+pub use system::log_targets::SHORT_TARGETS;
+pub use system::{text, threads};

@@ -9,10 +9,10 @@ use bytes::Bytes;
 use futures_util::future::{AbortHandle, Aborted, abortable};
 use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
+use raft_node::blocking::leases::{GOODBYE, Leases};
 use raft_node::blocking::{Failure, FailureCode, watch_request};
 use raft_node::changes_to_json;
 use raft_node::client::{Client, ClientError};
-use raft_node::leases::{GOODBYE, Leases};
 use raft_node::threads;
 use tokio::runtime::{Builder, Runtime};
 

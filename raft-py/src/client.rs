@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use pyo3::prelude::*;
+use raft_node::blocking::leases::GOODBYE;
 use raft_node::blocking::{self, Failure};
 use raft_node::client;
-use raft_node::leases::GOODBYE;
 
 use crate::cluster::Cluster;
 use crate::connection::{ClientSettings, Connection};

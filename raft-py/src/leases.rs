@@ -8,7 +8,7 @@ use std::time::Duration;
 use pyo3::prelude::*;
 use raft_fork::sync::Mutex;
 use raft_node::blocking::Failure;
-use raft_node::leases::{self, Keep, Keeper};
+use raft_node::blocking::leases::{self, Keep, Keeper};
 use raft_node::threads;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;

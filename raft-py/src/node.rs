@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use pyo3::prelude::*;
+use raft_node::blocking::leases::GOODBYE;
 use raft_node::blocking::{self, Call, Failure, FailureCode};
-use raft_node::leases::GOODBYE;
 
 use crate::calls::{blocking, blocking_while, closed, options};
 use crate::cluster::Cluster;

@@ -1,7 +1,7 @@
-//! Checks that the simulator catches planted bugs: `mutants/plant.py test -p raft-sim --test bugs`.
+//! Checks that the simulator catches planted bugs: `testing/mutants/plant.py test -p raft-sim --test bugs`.
 //!
 //! `bugs.txt` has each bug with the first seed and the check that caught it. It is the output of
-//! `mutants/plant.py run -p raft-sim -- --bugs --seeds 10000`.
+//! `testing/mutants/plant.py run -p raft-sim -- --bugs --seeds 10000`.
 
 use planted::Bug;
 use raft_sim::bugs::hunt;

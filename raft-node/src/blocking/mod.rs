@@ -6,6 +6,8 @@
 
 mod client;
 mod cluster;
+mod failure;
+pub mod leases;
 mod node;
 mod replicated;
 mod requests;
@@ -15,8 +17,8 @@ mod watch;
 use std::time::Duration;
 
 pub use crate::api::Request;
+pub use crate::blocking::failure::{Failure, FailureCode};
 pub use crate::client::{NewMember, Snapshot};
-pub use crate::failure::{Failure, FailureCode};
 pub use crate::node::{
     Changed, Changes, Consistency, Deleted, Item, KeyValue, Keys, Leadership, Value, WatchRequest, Written,
 };

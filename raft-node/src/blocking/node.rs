@@ -15,14 +15,14 @@ use super::watch::Source;
 use super::{
     Call, Deleted, Failure, FailureCode, Item, LONGEST, Store, Value, WatchRequest, Watcher, Written,
 };
-use crate::config::Config;
-use crate::error::{RequestError, StartError};
+use crate::api::error::{RequestError, StartError};
+use crate::client::session::{Sessions, Ticket};
 use crate::machine::{Hosted, Machine};
 use crate::node::{
     self, ClientId, Key, Leadership, ListRequest, ReadOptions, Sequence, SessionStep, WriteOptions,
 };
-use crate::session::{Sessions, Ticket};
-use crate::threads;
+use crate::settings::config::Config;
+use crate::system::threads;
 
 /// How much longer than its deadline a call waits for the node's own answer.
 const GRACE: Duration = Duration::from_secs(1);

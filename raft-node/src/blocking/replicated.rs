@@ -8,8 +8,8 @@ use serde::de::DeserializeOwned;
 
 use super::{Call, Client, Failure, FailureCode, Node};
 use crate::client::ClientConfig;
-use crate::config::Config;
 use crate::machine::{App, Machine, decode, encode};
+use crate::settings::config::Config;
 
 /// A node with a copy of an [`App`]. All nodes of the cluster apply the same commands to their copies.
 /// Dropping it stops the node.

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use super::{Administration, Call, Client, Failure, FailureCode, NewMember, Node, Snapshot, WatchRequest};
 use crate::api::{Consistency, Request};
 use crate::client::{Changed, Transferred, removal};
-use crate::endpoints::local::Local;
-use crate::store_json;
+use crate::server::endpoints::local::Local;
+use crate::server::store_json;
 
 /// Reads a watch as the HTTP API has it: `/api/watch`, with its query parameters.
 /// [`Watcher::next_json`](super::Watcher::next_json) then returns the changes in JSON.

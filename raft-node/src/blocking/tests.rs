@@ -6,10 +6,10 @@ use bytes::Bytes;
 use raft_core::types::NodeId;
 
 use super::*;
+use crate::api::value::from_json;
 use crate::client::ClientConfig;
-use crate::config::{Config, Storage, parse_peers};
 use crate::machine::{Committed, Machine, StateMachine};
-use crate::value::from_json;
+use crate::settings::config::{Config, Storage, parse_peers};
 
 fn free_port() -> u16 {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()

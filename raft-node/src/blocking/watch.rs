@@ -10,8 +10,9 @@ use tokio::time::{Instant, timeout_at};
 
 use super::wait::{AtHome, Waiter};
 use super::{Call, Changes, Failure, FailureCode, LONGEST};
-use crate::store_json::changes_to_json;
-use crate::{client, node};
+use crate::client;
+use crate::node;
+use crate::server::store_json::changes_to_json;
 
 /// Follows the changes of selected keys, through a node or a client. Several threads may share it: each
 /// change goes to one of them. Dropping it ends the watch.

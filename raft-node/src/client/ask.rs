@@ -7,11 +7,11 @@ use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderV
 use hyper::{Method, Request};
 use tokio::time::Instant;
 
-use crate::client_protocol::calls::{self, CallHead, Step};
-use crate::client_protocol::{
+use crate::api::protocol::calls::{self, CallHead, Step};
+use crate::api::protocol::{
     IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE, MAX_LONG_TIMEOUT_MS, MAX_TIMEOUT_MS,
 };
-use crate::session::Ticket;
+use crate::client::session::Ticket;
 
 /// The longest path with query, and the longest body, of a request that shares a connection.
 const SHARED_TARGET: usize = 2 << 10;

@@ -19,9 +19,9 @@ use super::connection::{Answer, Endpoint, Lost};
 use super::error::{ClientError, EndpointFailure};
 use super::journey::{Journey, Pause, Place};
 use super::silence::noticing;
-use crate::client_protocol::{PROBLEM_TYPE, SESSION_EXPIRED};
-use crate::tls::Connector;
-use crate::token::Token;
+use crate::api::protocol::{PROBLEM_TYPE, SESSION_EXPIRED};
+use crate::network::tls::Connector;
+use crate::settings::token::Token;
 
 /// How long the client is patient after an endpoint that seemed silent has answered. So a slow cluster does
 /// not get all requests several times.

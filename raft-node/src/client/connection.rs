@@ -22,12 +22,12 @@ use super::ask::Ask;
 use super::error::ClientError;
 use super::line::Line;
 use super::silence::{Silence, noticing};
-use crate::client_protocol::RAFT_REVISION;
-use crate::client_protocol::percent::{self, Plus};
-use crate::config::split_address;
-use crate::tls::{Connector, Stream, of_refusal};
-use crate::token::Token;
-use crate::under_way::UnderWay;
+use crate::api::protocol::RAFT_REVISION;
+use crate::api::protocol::percent::{self, Plus};
+use crate::client::under_way::UnderWay;
+use crate::network::tls::{Connector, Stream, of_refusal};
+use crate::settings::config::split_address;
+use crate::settings::token::Token;
 
 /// The maximum number of idle connections to keep.
 const KEPT: usize = 64;

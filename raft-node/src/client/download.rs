@@ -16,7 +16,7 @@ use super::ask::Ask;
 use super::call::{ask_once, refusal};
 use super::connection::{Endpoint, Lost, read};
 use super::{Client, ClientError};
-use crate::client_protocol::RAFT_CLUSTER;
+use crate::api::protocol::RAFT_CLUSTER;
 
 /// How often to check a node whose download has not begun, and how long it may take to answer.
 const CHECK_EVERY: Duration = Duration::from_millis(500);

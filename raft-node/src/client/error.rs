@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::session::NoRandomNumbers;
+use crate::client::session::NoRandomNumbers;
 
 /// Why a call failed. Each message is one line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -8,8 +8,8 @@ use raft_core::types::LogIndex;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
+use crate::api::value;
 use crate::api::{Changed, Changes, KeyValue};
-use crate::value;
 
 /// The longest event that the client accepts.
 const LONGEST: usize = 256 << 20;

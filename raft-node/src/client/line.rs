@@ -14,9 +14,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _};
 use tokio::sync::{mpsc, oneshot};
 
 use super::connection::{Answer, Lost, MAX_ANSWER, media_type};
-use crate::client_protocol::calls::{self, CALLS, Frame};
-use crate::tls::Stream;
-use crate::token::Token;
+use crate::api::protocol::calls::{self, CALLS, Frame};
+use crate::network::tls::Stream;
+use crate::settings::token::Token;
 
 /// The most calls that are taken from the queue at once.
 const BATCH: usize = 1024;

@@ -18,19 +18,21 @@ mod line;
 mod probe;
 mod relay;
 mod reports;
+pub(crate) mod session;
 mod silence;
 mod tokens;
+pub(crate) mod under_way;
 mod watch;
 mod why;
 mod wire;
 mod write;
 
+pub use crate::api::protocol::percent::encoded;
 pub use crate::api::{
     Changes, Consistency, Deleted, Item, KeyValue, Keys, Request, Value, WatchRequest, Written,
 };
-pub use crate::client_protocol::percent::encoded;
-pub use crate::tls::ClientTls;
-pub use crate::token::{Token, TokenError};
+pub use crate::network::tls::ClientTls;
+pub use crate::settings::token::{Token, TokenError};
 pub use administration::{Changed, Members, NewMember, Snapshot, Transferred};
 pub(crate) use administration::{is_for_operators, removal};
 pub use backup::BackupDownload;
@@ -56,11 +58,11 @@ use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::client_protocol::NOT_SET;
-use crate::config::documented_cluster;
-use crate::session::Sessions;
-use crate::text::{meant, variable};
-use crate::tls::Connector;
+use crate::api::protocol::NOT_SET;
+use crate::client::session::Sessions;
+use crate::network::tls::Connector;
+use crate::settings::config::documented_cluster;
+use crate::system::text::{meant, variable};
 use administration::order;
 use ask::Ask;
 use call::{Arrival, Endpoints};

@@ -8,8 +8,8 @@ use tokio::time::Instant;
 use super::ask::Ask;
 use super::connection::{Answer, Endpoint, Lost};
 use super::error::ClientError;
-use crate::tls::Connector;
-use crate::token::Token;
+use crate::network::tls::Connector;
+use crate::settings::token::Token;
 
 /// A node to ask.
 #[derive(Debug)]

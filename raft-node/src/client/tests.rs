@@ -519,7 +519,7 @@ fn the_blocking_client_works_in_a_runtime_that_may_block() {
     let server = runtime.block_on(Scripted::start(|_, _| done()));
     let endpoints = vec![server.address.clone()];
     let client = blocking::Client::new(ClientConfig { endpoints, ..config(5000) }).unwrap();
-    let one = || crate::value::from_json("1").unwrap();
+    let one = || crate::api::value::from_json("1").unwrap();
     let call = blocking::Call::default();
     let revisions: Vec<_> = std::thread::scope(|scope| {
         let writers: Vec<_> = (0..4)

@@ -15,8 +15,8 @@ use super::download::{self, Download};
 use super::events::{Event, Events};
 use super::journey::Pause;
 use super::{Client, ClientError, wire};
+use crate::api::protocol::{NO_REVISION, WATCH_BEAT};
 use crate::api::{Changes, Keys, WatchRequest};
-use crate::client_protocol::{NO_REVISION, WATCH_BEAT};
 
 /// How late the next event may be before the watcher leaves the endpoint.
 const LATE: Duration = Duration::from_secs(1);

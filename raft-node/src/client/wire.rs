@@ -13,9 +13,9 @@ use serde_json::value::RawValue;
 
 use super::connection::Answer;
 use super::error::ClientError;
+use crate::api::protocol::percent;
+use crate::api::value::{self, push_string};
 use crate::api::{Consistency, Deleted, Item, Key, Keys, Value, WatchRequest, Written};
-use crate::client_protocol::percent;
-use crate::value::{self, push_string};
 
 /// Which part of the store to list.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use super::call::Arrival;
 use super::connection::{Answer, JSON};
 use super::journey::Journey;
 use super::{Client, ClientError};
-use crate::session::random_name;
+use crate::client::session::random_name;
 
 /// How often a write starts again with a new session, because the cluster does not know the old one.
 const SESSIONS_PER_WRITE: usize = 3;

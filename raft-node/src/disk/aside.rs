@@ -14,7 +14,7 @@ use raft_fork::File;
 use super::data_dir::{DataDir, is_full};
 use super::rights::create_with;
 use super::{Completion, files};
-use crate::threads::JobThread;
+use crate::system::threads::JobThread;
 
 /// The thread `raft-aside`. Dropping it finishes all submitted operations.
 pub(super) struct Aside(JobThread<(AsideSeq, AsideOp)>);

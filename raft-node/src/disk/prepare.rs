@@ -15,7 +15,7 @@ use super::files::failure;
 use super::names::RESERVE_FILE;
 use super::rights::create;
 use super::{DiskFailure, Operation};
-use crate::threads::JobThread;
+use crate::system::threads::JobThread;
 
 /// How many zeros are written and synced at once. A sync of the log may have to wait for that many.
 const CHUNK: usize = 256 << 10;

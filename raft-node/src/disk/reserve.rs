@@ -8,7 +8,7 @@ use std::io;
 use super::data_dir::DataDir;
 use super::names::RESERVE_FILE;
 use super::rights::create;
-use crate::system::allocate;
+use crate::system::platform::allocate;
 
 /// The file's size in bytes: a segment of the default size, and some room for the file system itself.
 const SIZE: u64 = 17 << 20;

@@ -15,8 +15,8 @@ use super::data_dir::DataDir;
 use super::files::Files;
 use super::prepare::Preparer;
 use super::{Completion, Disk, DiskFailure, Operation};
-use crate::figures::Figures;
-use crate::threads;
+use crate::api::figures::Figures;
+use crate::system::threads;
 
 /// How often to look for room when the disk is full, and whether the log is still at its path.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);

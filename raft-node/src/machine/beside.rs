@@ -12,7 +12,7 @@ use raft_fork::sync::Mutex;
 
 use super::envelope::Stop;
 use super::{Questions, Said};
-use crate::threads::{JobThread, panic_text};
+use crate::system::threads::{JobThread, panic_text};
 
 /// Work for the state machine's thread.
 enum Job {

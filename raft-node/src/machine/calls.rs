@@ -11,7 +11,7 @@ use raft_core::types::LogIndex;
 use raft_fork::sync::Mutex;
 
 use super::running::Running;
-use crate::threads;
+use crate::system::threads;
 
 /// How often to look at the call under way.
 const LOOK: Duration = Duration::from_millis(250);

@@ -16,7 +16,7 @@ use raft_core::types::{Level, LogIndex, Time};
 use super::calls::{Lookout, Work};
 use super::questions::failed;
 use super::running::Running;
-use crate::threads::panic_text;
+use crate::system::threads::panic_text;
 
 /// The first byte of each command, and of a snapshot's first piece.
 const OWN: u8 = 0xff;

@@ -9,10 +9,10 @@ use raft_core::types::{LogIndex, NodeId, Term};
 use serde::{Deserialize, Serialize};
 
 use super::{App, Committed, Hosted, Machine, StateMachine};
+use crate::api::error::RequestError;
 use crate::blocking::{Administration, AppClient, Call, FailureCode, Node, Replicated, Store, Value};
 use crate::client::ClientConfig;
-use crate::config::{Config, Storage};
-use crate::error::RequestError;
+use crate::settings::config::{Config, Storage};
 
 mod endings;
 mod hanging;

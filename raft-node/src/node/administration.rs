@@ -6,7 +6,7 @@ use raft_core::replica::{Administered, Refused, Reply, Task};
 use raft_core::types::{LogIndex, NodeId};
 
 use super::{Answer, Change, Input, Node, Snapshot, Transferred, misfit, refusal};
-use crate::error::RequestError;
+use crate::api::error::RequestError;
 
 impl Node {
     /// Transfers leadership (dissertation §3.10) to the voter `to`, or without one to the voter with the most

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use super::clock::sleep;
 use super::{Explanation, Node, Reason};
 use crate::client::Probe;
-use crate::config::{Config, Storage};
+use crate::settings::config::{Config, Storage};
 
 /// The time limit for asking.
 const GLANCE: Duration = Duration::from_secs(1);
@@ -183,8 +183,8 @@ mod tests {
     use tokio::io::AsyncReadExt as _;
 
     use super::*;
-    use crate::access_settings::{Access, AccessMode};
     use crate::node::tests::alone;
+    use crate::settings::access::{Access, AccessMode};
 
     fn at(directory: &Path, name: &str) -> Config {
         let node_id = NodeId::new(name).unwrap();

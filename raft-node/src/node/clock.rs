@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::threads;
+use crate::system::threads;
 
 /// Waits for `work`, at most this long. Returns `None` if the time is up.
 ///

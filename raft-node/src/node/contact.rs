@@ -8,8 +8,8 @@ use raft_core::types::{NodeId, Time};
 
 use super::lost_majority::RECOVER;
 use super::{Reason, members};
-use crate::config::Config;
-use crate::transport::{LinkStates, Obstacle};
+use crate::node::transport::{LinkStates, Obstacle};
+use crate::settings::config::Config;
 
 /// A leader misses a follower that has been silent for so long, or for an election timeout if that is longer.
 /// Followers answer every heartbeat, and at least two heartbeats fit into an election timeout.

@@ -21,10 +21,10 @@ use super::turn_budget::{Cost, TurnBudget};
 use super::vote_times::VoteTimes;
 use super::watching::Herald;
 use super::{Answer, Explanation, Input, Leadership, Life, Node, contact, ending, explain, members, status};
+use crate::api::error::RequestError;
+use crate::disk::recorder::Recorder;
 use crate::disk::{Completion, Disk};
-use crate::error::RequestError;
-use crate::recorder::Recorder;
-use crate::transport::{LinkStates, Outgoing, Streams};
+use crate::node::transport::{LinkStates, Outgoing, Streams};
 
 /// The most inputs that the loop receives at once.
 const BATCH: usize = 1024;

@@ -6,7 +6,7 @@ use raft_core::consensus::Consensus;
 
 use super::Node;
 use super::clock::within;
-use crate::error::RequestError;
+use crate::api::error::RequestError;
 
 /// How long a request waits for the reason why the replica's thread has ended.
 const REASON: Duration = Duration::from_millis(200);

@@ -8,8 +8,8 @@ use tokio::sync::mpsc;
 
 use super::{Answer, Input, Node};
 use crate::disk::Disk;
-use crate::inbox::LogPart;
-use crate::recorder::Recorder;
+use crate::disk::recorder::Recorder;
+use crate::node::inbox::LogPart;
 
 /// The most entries, and about how many bytes of them, that the reader of a recording gets at once.
 const ENTRIES: usize = 4096;

@@ -6,7 +6,7 @@ use raft_core::types::{ClusterId, NodeId};
 
 use super::{Input, Node};
 use crate::client::{Client, ClientConfig, ClientError, Member, NewMember};
-use crate::config::Storage;
+use crate::settings::config::Storage;
 
 /// The time limit for one request. The answer comes once this node has caught up and can vote.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -154,9 +154,9 @@ async fn refusal(client: &Client, wanted: &NewMember, error: &ClientError) -> St
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access_settings::{Access, AccessMode};
-    use crate::config::Config;
     use crate::node::tests::alone;
+    use crate::settings::access::{Access, AccessMode};
+    use crate::settings::config::Config;
 
     #[tokio::test]
     async fn a_refused_token_is_followed_by_the_next_at_once() {

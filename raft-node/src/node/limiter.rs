@@ -13,8 +13,8 @@ use raft_core::message::{ForwardOutcome, Message};
 use raft_core::replica::{Refused, Replica, Reply, Role};
 
 use super::Answer;
-use crate::figures::Figures;
-use crate::limits::Limits;
+use crate::api::figures::Figures;
+use crate::settings::limits::Limits;
 
 pub(super) struct Limiter {
     requests: usize,

@@ -7,7 +7,7 @@ use raft_core::kv::{self, Item, Key, KeyValue, Keys, ListPage, Listed, Listing, 
 use raft_core::types::LogIndex;
 
 use super::{Consistency, ListRequest, Node, ReadOptions, misfit};
-use crate::error::RequestError;
+use crate::api::error::RequestError;
 
 /// The most keys of a part.
 const PART: u32 = 1024;
@@ -193,7 +193,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_long_list_is_of_one_revision() {
-        let node = Node::start(alone(crate::config::Storage::Ephemeral)).unwrap();
+        let node = Node::start(alone(crate::settings::config::Storage::Ephemeral)).unwrap();
         write(&node, "0").await;
         let is_over = std::sync::Arc::new(AtomicBool::new(false));
         let (writer, told) = (node.clone(), std::sync::Arc::clone(&is_over));
@@ -221,7 +221,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_list_ends_where_it_was_told_to() {
-        let node = Node::start(alone(crate::config::Storage::Ephemeral)).unwrap();
+        let node = Node::start(alone(crate::settings::config::Storage::Ephemeral)).unwrap();
         write(&node, "1").await;
         let list = async |prefix, after, limit| {
             let page = node.list(request(prefix, after, limit), ReadOptions::default()).await.unwrap();

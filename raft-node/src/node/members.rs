@@ -5,8 +5,8 @@ use raft_core::replica::Replica;
 use raft_core::types::{LogIndex, NodeId};
 
 use super::{MemberStatus, Members};
-use crate::config::Config;
-use crate::transport::Addresses;
+use crate::node::transport::Addresses;
+use crate::settings::config::Config;
 
 /// The input of [`of_replica`] and [`to_dial`]. `introduced` has the addresses that peers have given. Each
 /// call takes about a microsecond, which matters in a short turn, so the driver calls them only if this has

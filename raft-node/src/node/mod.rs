@@ -1,5 +1,6 @@
 //! The handle to a running node, which HTTP, Python, C and the command line use.
 
+pub(crate) mod access;
 mod administration;
 mod apart;
 mod clock;
@@ -8,6 +9,7 @@ mod driver;
 mod ending;
 mod explain;
 mod failed_node;
+pub(crate) mod inbox;
 mod join;
 mod leadership;
 mod limiter;
@@ -27,8 +29,10 @@ mod status;
 mod tests;
 mod tokens;
 mod transact;
+pub(crate) mod transport;
 mod turn_budget;
 mod vote_times;
+pub(crate) mod watched;
 mod watching;
 
 pub use crate::api::*;
@@ -55,17 +59,17 @@ use raft_core::types::{NodeId, Time};
 use raft_fork::sync::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::access::{Caller, Gate};
-use crate::config::Config;
-use crate::error::RequestError;
-use crate::figures::Figures;
-use crate::inbox::{Answer, Input};
+use crate::api::error::RequestError;
+use crate::api::figures::Figures;
+use crate::disk::recorder::Archive;
 use crate::machine::Own;
-use crate::recorder::Archive;
-use crate::threads;
-use crate::tls::{Connector, Door, Speech};
-use crate::transport::LinkStates;
-use crate::watched::Watchers;
+use crate::network::tls::{Connector, Door, Speech};
+use crate::node::access::{Caller, Gate};
+use crate::node::inbox::{Answer, Input};
+use crate::node::transport::LinkStates;
+use crate::node::watched::Watchers;
+use crate::settings::config::Config;
+use crate::system::threads;
 
 /// The most requests and messages that can wait for the replica. Further requests fail with `Overloaded`.
 const INBOX: usize = 16_384;
@@ -541,7 +545,7 @@ impl Node {
 
 /// Refuses invalid JSON, which would make every listing that contains it invalid.
 fn check_json(value: &Value) -> Result<(), RequestError> {
-    crate::value::check(value).map_err(|error| RequestError::Invalid(format!("the value {error}")))
+    crate::api::value::check(value).map_err(|error| RequestError::Invalid(format!("the value {error}")))
 }
 
 /// Returns the store's answer to a command.

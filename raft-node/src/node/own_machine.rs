@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::clock::{self, within};
 use super::{Explanation, Node, ReadOptions, WriteOptions, explain, session_answer};
 use crate::api::Applied;
-use crate::error::RequestError;
+use crate::api::error::RequestError;
 use crate::machine::{Own, Questions, failure, user_command, version_command};
 
 /// How often a node checks whether the cluster can run a higher version, and whether it can name the state

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::os::unix::process::parent_id;
 
-use crate::system;
+use crate::system::platform;
 
 /// A process that listens on the port, and that the user may not suspect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub(super) enum Holder {
 impl Holder {
     /// Checks whether this process or a close relative listens on the address. Only Linux tells.
     pub(super) fn of(address: SocketAddr) -> Option<Holder> {
-        let id = system::listener(address)?;
+        let id = platform::listener(address)?;
         Some(match id {
             id if id == std::process::id() => Holder::Itself,
             id if id == parent_id() => Holder::Parent(id),

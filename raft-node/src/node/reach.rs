@@ -5,10 +5,10 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;
 
 use super::Node;
-use crate::config::{Config, is_loopback, is_unspecified, parse_host, split_address};
-use crate::error::StartError;
-use crate::sockets;
-use crate::threads;
+use crate::api::error::StartError;
+use crate::network::sockets;
+use crate::settings::config::{Config, is_loopback, is_unspecified, parse_host, split_address};
+use crate::system::threads;
 
 /// Within this time, a member on another machine connects to a node that has just started. It pauses for 0.4
 /// s at most between its attempts, and gives each up after 1 s. On the same machine, it needs less than an

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::clock::within;
 use super::{Node, ReadOptions};
-use crate::error::RequestError;
+use crate::api::error::RequestError;
 
 /// Why a node that works is not ready.
 #[derive(Debug)]

@@ -15,11 +15,11 @@ use tokio::sync::{oneshot, watch};
 
 use super::clock::within;
 use super::{Consistency, Input, Life, Node};
-use crate::config::Storage;
+use crate::api::error::RequestError;
 use crate::disk::{MemoryFiles, ReadOnlyDir};
-use crate::error::RequestError;
-use crate::inbox::LogPart;
-use crate::threads::unblocked;
+use crate::node::inbox::LogPart;
+use crate::settings::config::Storage;
+use crate::system::threads::unblocked;
 
 /// How many bytes to read at once.
 const READ: usize = 256 << 10;

@@ -21,19 +21,20 @@ use super::driver::{self, Driver};
 use super::port_holder::Holder;
 use super::snapshots::Kept;
 use super::{INBOX, Life, Node, Pace, Shared, apart, join, members, reach};
-use crate::access::{Caller, Gate};
-use crate::config::{Config, Storage, parse_host};
+use crate::api::error::StartError;
+use crate::api::figures::Figures;
+use crate::disk::offline;
+use crate::disk::recorder::{self, Recorder};
 use crate::disk::{Completion, DataDir, Disk, DiskThread, MemoryDisk, MemoryFiles};
-use crate::error::StartError;
-use crate::figures::Figures;
-use crate::inbox::Input;
 use crate::machine::{Replicates, Said, Stop};
-use crate::offline;
-use crate::recorder::{self, Recorder};
-use crate::tls::Speech;
-use crate::transport::{LinkStates, Streams};
-use crate::watched::Watchers;
-use crate::{sockets, threads};
+use crate::network::sockets;
+use crate::network::tls::Speech;
+use crate::node::access::{Caller, Gate};
+use crate::node::inbox::Input;
+use crate::node::transport::{LinkStates, Streams};
+use crate::node::watched::Watchers;
+use crate::settings::config::{Config, Storage, parse_host};
+use crate::system::threads;
 
 /// How long a stopped node waits for tasks on other threads that cannot be cancelled, such as resolving a
 /// host name.

@@ -9,7 +9,7 @@ use raft_core::replica::{Replica, Role, SnapshotPart, SnapshotProgress};
 use raft_core::types::{Level, LogIndex, NodeId, StateHash, Term, Time};
 
 use super::{MachineStatus, Node, PeerStatus, Reason, Status, contact, members};
-use crate::transport::LinkStates;
+use crate::node::transport::LinkStates;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 

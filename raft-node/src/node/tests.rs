@@ -9,10 +9,10 @@ use raft_core::state_machine::{Committed, StateMachine};
 use raft_core::types::{Level, NodeId};
 
 use super::{Key, Node, ReadOptions, Value, WriteOptions};
-use crate::config::{Config, Storage};
-use crate::error::RequestError;
+use crate::api::error::RequestError;
 use crate::machine::Replicates;
 use crate::record::{ReplayError, Told, Which, replay, replay_on};
+use crate::settings::config::{Config, Storage};
 
 /// A store that panics when it applies a certain value.
 struct Defective(Store);

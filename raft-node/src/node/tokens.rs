@@ -11,9 +11,9 @@ use raft_core::types::{Level, LogIndex};
 use tokio::time::sleep;
 
 use super::{Node, ReadOptions, WriteOptions, session_answer};
-use crate::access::{Caller, create, no_token, unknown_token};
+use crate::api::error::RequestError;
 use crate::api::{CreatedToken, NewToken};
-use crate::error::RequestError;
+use crate::node::access::{Caller, create, no_token, unknown_token};
 
 /// How often a node checks whether the cluster has to require tokens.
 const CHECK: Duration = Duration::from_millis(100);
@@ -240,8 +240,8 @@ mod tests {
     use super::super::tests::alone;
     use super::super::{Key, Value};
     use super::*;
-    use crate::access_settings::Access;
-    use crate::config::Storage;
+    use crate::settings::access::Access;
+    use crate::settings::config::Storage;
 
     #[tokio::test]
     async fn a_node_that_is_behind_refuses_nobody_with_a_token() {

@@ -10,8 +10,8 @@ use raft_core::replica::Outcome;
 use raft_core::types::{Level, LogIndex};
 
 use super::{Node, ReadOptions, Value, WriteOptions, answer_of, check_json, clock, misfit};
-use crate::access::Caller;
-use crate::error::RequestError;
+use crate::api::error::RequestError;
+use crate::node::access::Caller;
 
 /// A transaction may have twice the size of the longest value, and twice this size in any case.
 const LEAST_ROOM: usize = 1 << 20;

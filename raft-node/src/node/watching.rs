@@ -7,9 +7,9 @@ use raft_core::kv::{self, Changes, Keys, Listing, Show, Store};
 use raft_core::types::{LogIndex, Time};
 
 use super::{Node, ReadOptions, RequestError, WatchRequest, misfit};
-use crate::client_protocol::NO_REVISION;
-use crate::inbox::Input;
-use crate::watched::{HALF_FULL, Source, WatchFigures, Watched, Watchers};
+use crate::api::protocol::NO_REVISION;
+use crate::node::inbox::Input;
+use crate::node::watched::{HALF_FULL, Source, WatchFigures, Watched, Watchers};
 
 /// The most changes that the event loop looks at when a watcher reads the history.
 const LOOK: usize = 4096;
@@ -231,7 +231,7 @@ mod tests {
     use raft_core::state_machine::{Committed, StateMachine as _};
 
     use super::*;
-    use crate::access::Caller;
+    use crate::node::access::Caller;
 
     /// A store with a herald.
     struct Shown {

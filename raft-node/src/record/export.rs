@@ -8,9 +8,9 @@ use raft_core::types::{EntryId, LogIndex};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::RecordingError;
+use crate::disk::recorder::Piece;
 use crate::node::{Node, SnapshotSource};
-use crate::recorder::Piece;
-use crate::threads::unblocked;
+use crate::system::threads::unblocked;
 
 /// How many bytes to read from the ring at once.
 const READ: usize = 256 << 10;

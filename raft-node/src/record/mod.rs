@@ -9,12 +9,12 @@ mod save;
 
 use std::path::PathBuf;
 
-use crate::config::Storage;
-use crate::error::RequestError;
-use crate::features;
+use crate::api::error::RequestError;
+use crate::disk::recorder::READERS;
+pub use crate::disk::recorder::{Which, read_pieces};
 use crate::node::Node;
-use crate::recorder::READERS;
-pub use crate::recorder::{Which, read_pieces};
+use crate::settings::config::Storage;
+use crate::settings::features;
 pub use export::Recording;
 pub use log::{StoredLog, read_log};
 #[cfg(test)]

@@ -15,8 +15,8 @@ use raft_core::types::Time;
 pub use raft_core::record::{Summary, Told};
 
 use super::log::stored;
-use crate::recorder::{Which, read_pieces};
-use crate::threads::panic_text;
+use crate::disk::recorder::{Which, read_pieces};
+use crate::system::threads::panic_text;
 
 /// Why a replay failed.
 #[derive(Debug, thiserror::Error)]

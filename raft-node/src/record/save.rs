@@ -10,7 +10,7 @@ use raft_fork::File;
 use super::{Recording, RecordingError};
 use crate::disk::names::{FAILURE_RECORDING, REQUESTED_RECORDING, SAVED_RECORDING};
 use crate::disk::rights::create_with;
-use crate::threads::unblocked;
+use crate::system::threads::unblocked;
 
 /// How many recordings are kept for each occasion. Otherwise a node that fails after every restart, or gets a
 /// signal every night, would fill its disk.

@@ -9,10 +9,10 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raft_node::blocking::leases::{Keep, Kept, now};
 use raft_node::client::{Client, Request, WatchRequest, encoded};
 use raft_node::core::types::LogIndex;
 use raft_node::kv::Keys;
-use raft_node::leases::{Keep, Kept, now};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -4,6 +4,7 @@ mod writer;
 
 use std::io::IsTerminal;
 
+use raft_node::SHORT_TARGETS;
 use tracing_subscriber::filter::{FilterExt, LevelFilter, Targets, filter_fn};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::{Layer, fmt, registry};
@@ -50,7 +51,11 @@ pub(crate) fn read_filter(text: &str) -> Result<Targets, String> {
             ));
         }
     }
-    parts.join(",").parse().map_err(|error| format!("{error}"))
+    let in_full = |part: &String| {
+        let real = SHORT_TARGETS.iter().find_map(|(short, real)| Some((real, part.strip_prefix(short)?)));
+        real.map_or_else(|| part.clone(), |(real, rest)| format!("{real}{rest}"))
+    };
+    parts.iter().map(in_full).collect::<Vec<_>>().join(",").parse().map_err(|error| format!("{error}"))
 }
 
 fn read_level(text: &str) -> Option<LevelFilter> {
@@ -95,6 +100,13 @@ pub(crate) fn start(settings: LogSettings) -> Flush {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_filter_with_a_short_target_selects_the_module() {
+        let filter = read_filter("warn,raft_node::transport=debug").unwrap();
+        assert!(filter.would_enable("raft_node::node::transport::dial", &tracing::Level::DEBUG));
+        assert!(!filter.would_enable("raft_node::node::driver", &tracing::Level::DEBUG));
+    }
 
     #[test]
     fn filters() {

@@ -7,14 +7,14 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
 use super::*;
-use crate::client_protocol::calls::CallHead;
-use crate::http::body::RequestBody;
-use crate::http::bounds::Bounds;
-use crate::http::connections::Connections;
-use crate::http::deadlines::Activity;
-use crate::http::handler::Handler;
-use crate::http::reply::{self, Response};
-use crate::http::server;
+use crate::api::protocol::calls::CallHead;
+use crate::server::http::body::RequestBody;
+use crate::server::http::bounds::Bounds;
+use crate::server::http::connections::Connections;
+use crate::server::http::deadlines::Activity;
+use crate::server::http::handler::Handler;
+use crate::server::http::reply::{self, Response};
+use crate::server::http::server;
 
 /// Answers with the path and the body. The answer to `/slow` waits until the test allows it.
 struct Echo {

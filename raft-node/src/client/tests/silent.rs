@@ -1,7 +1,7 @@
 //! Endpoints that do not answer.
 
 use super::*;
-use crate::sockets::tests::silent;
+use crate::network::sockets::tests::silent;
 
 #[tokio::test]
 async fn a_silent_name_server_is_named() {

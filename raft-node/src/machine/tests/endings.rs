@@ -5,9 +5,9 @@ use raft_core::types::NodeId;
 
 use super::{cluster, patient};
 use crate::blocking::{FailureCode, Node, Store};
-use crate::config::Config;
 use crate::machine::{Committed, Machine, StateMachine};
 use crate::node::{ReadOptions, WriteOptions};
+use crate::settings::config::Config;
 
 const A_WHILE: Duration = Duration::from_millis(300);
 

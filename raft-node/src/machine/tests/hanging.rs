@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::{cluster, patient, until};
 use crate::blocking::{Call, FailureCode, Node, Store};
-use crate::config::{Config, Storage};
 use crate::machine::{Committed, Machine, StateMachine};
+use crate::settings::config::{Config, Storage};
 
 /// A state machine whose commands wait as long as it is stuck.
 #[derive(Clone, Default)]

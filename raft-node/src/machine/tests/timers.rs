@@ -5,8 +5,8 @@ use raft_core::types::{NodeId, Time};
 
 use super::{patient, until};
 use crate::blocking::Node;
-use crate::config::Config;
 use crate::machine::{Committed, Machine, StateMachine};
+use crate::settings::config::Config;
 
 const WAITS: Duration = Duration::from_millis(30);
 

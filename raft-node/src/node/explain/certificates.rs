@@ -3,7 +3,7 @@
 use raft_core::types::NodeId;
 
 use super::Reason;
-use crate::tls::Door;
+use crate::network::tls::Door;
 
 /// Explains that the certificate files cannot be used, or that others refuse what is in them.
 pub(super) fn refused(node_id: &NodeId, door: &Door) -> Option<Reason> {

@@ -5,7 +5,7 @@ use raft_core::replica::Replica;
 use raft_core::types::NodeId;
 
 use super::{Reason, others};
-use crate::config::Config;
+use crate::settings::config::Config;
 
 /// Advice for a member that has lost its data.
 pub(in crate::node) const WIPED_ADVICE: &str = "\

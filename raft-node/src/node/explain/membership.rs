@@ -5,8 +5,8 @@ use raft_core::replica::Replica;
 use raft_core::types::{LogIndex, NodeId};
 
 use super::Reason;
-use crate::config::Config;
 use crate::node::members;
+use crate::settings::config::Config;
 
 /// Explains a node that was started with `--join` and waits to be added to the cluster.
 pub(super) fn waiting(config: &Config, consensus: &Consensus) -> Option<Reason> {

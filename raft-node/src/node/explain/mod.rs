@@ -22,11 +22,11 @@ use raft_core::types::{NodeId, Time};
 
 use super::vote_times::{self, VoteTimes};
 use super::{Explanation, Reason, contact, lost_majority};
-use crate::config::Config;
-use crate::figures::Figures;
+use crate::api::figures::Figures;
 use crate::machine::Running;
-use crate::tls::Door;
-use crate::transport::LinkStates;
+use crate::network::tls::Door;
+use crate::node::transport::LinkStates;
+use crate::settings::config::Config;
 
 pub(super) use disks::{GONE_ADVICE, HUNG_ADVICE, room_needed};
 pub(super) use failures::diverged_advice;

@@ -7,9 +7,9 @@ use raft_core::replica::Replica;
 use raft_core::types::{NodeId, Time};
 
 use super::Reason;
-use crate::config::Config;
+use crate::node::transport::{Duplicate, LinkStates};
 use crate::node::{lost_majority, members, status};
-use crate::transport::{Duplicate, LinkStates};
+use crate::settings::config::Config;
 
 /// A follower that is this many entries behind is mentioned.
 const LAGGING: u64 = 10_000;

@@ -11,8 +11,8 @@ use raft_core::replica::{Action, Event, Options, Reply, SnapshotEvery, Stored};
 use raft_core::types::{Applied, ClusterId, Incarnation, Level, LogIndex, StateHash, Term};
 
 use super::*;
-use crate::figures::Figures;
-use crate::transport::Obstacle;
+use crate::api::figures::Figures;
+use crate::node::transport::Obstacle;
 
 fn id(name: &str) -> NodeId {
     NodeId::new(name).unwrap()

@@ -1,0 +1,557 @@
+//! Keeps leases alive for a program, whatever its own threads do meanwhile.
+//!
+//! The cluster starts a lease's time when it applies a command that grants or keeps it. That is never before
+//! this process has sent the command. So the lease lasts at least its time from then on. It may last longer:
+//! only a leader ends leases, and a new leader starts their time anew. So a program that only waits can keep
+//! a lease through an outage, however long that is.
+
+use std::future::Future;
+use std::sync::{Arc, mpsc};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use raft_core::kv::LeaseId;
+use raft_fork::sync::Mutex;
+use raft_fork::{Opening, Process};
+use rustix::time::{ClockId, clock_gettime};
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::time::timeout;
+
+use crate::api::Request;
+use crate::api::error::RequestError;
+use crate::blocking::failure::{Failure, FailureCode};
+use crate::client::Client;
+use crate::node::{Node, WriteOptions};
+use crate::system::threads;
+
+/// A clock that also counts the time that the machine sleeps.
+#[cfg(target_os = "linux")]
+const CLOCK: ClockId = ClockId::Boottime;
+#[cfg(not(target_os = "linux"))]
+const CLOCK: ClockId = ClockId::Monotonic;
+
+/// How long whoever is done with a node or client waits for the cluster to end its leases.
+pub const GOODBYE: Duration = Duration::from_secs(2);
+
+/// Returns the time since an arbitrary moment, including the time that the machine has slept.
+#[must_use]
+pub fn now() -> Duration {
+    clock_gettime(CLOCK).try_into().unwrap_or_default()
+}
+
+/// Keeps leases in the cluster.
+pub trait Keep: Send + Sync + 'static {
+    /// Lets a lease last its full time again. Waits for the cluster for `limit` at most. Fails with
+    /// `LeaseNotFound` if no later attempt can succeed.
+    fn keep(&self, lease: u64, limit: Duration) -> impl Future<Output = Result<(), Failure>> + Send;
+
+    /// Ends a lease. Waits for the cluster for `limit` at most.
+    fn revoke(&self, lease: u64, limit: Duration) -> impl Future<Output = Result<(), Failure>> + Send;
+}
+
+impl Keep for Client {
+    async fn keep(&self, lease: u64, limit: Duration) -> Result<(), Failure> {
+        let path = format!("/api/leases/{lease}/keep");
+        let limited = self.with_timeout(limit);
+        limited.request(Request::Post { path: &path, json: "" }).await?;
+        Ok(())
+    }
+
+    async fn revoke(&self, lease: u64, limit: Duration) -> Result<(), Failure> {
+        let path = format!("/api/leases/{lease}");
+        self.with_timeout(limit).request(Request::Delete { path: &path }).await?;
+        Ok(())
+    }
+}
+
+impl Keep for Node {
+    async fn keep(&self, lease: u64, limit: Duration) -> Result<(), Failure> {
+        let options = WriteOptions { session: None, timeout: Some(limit) };
+        let late = |_| Failure::new(FailureCode::Timeout, "the node did not answer in time");
+        match timeout(limit, self.keep_lease(LeaseId(lease), options)).await.map_err(late)? {
+            Ok(_) => Ok(()),
+            Err(error @ RequestError::ShuttingDown) => {
+                Err(Failure::new(FailureCode::LeaseNotFound, error.to_string()))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn revoke(&self, lease: u64, limit: Duration) -> Result<(), Failure> {
+        let options = WriteOptions { session: None, timeout: Some(limit) };
+        self.revoke_lease(LeaseId(lease), options).await?;
+        Ok(())
+    }
+}
+
+/// A lease that a program wants to have.
+#[derive(Debug)]
+pub struct Kept {
+    id: u64,
+    ttl: Duration,
+    state: Mutex<State>,
+    /// Closed once nobody keeps the lease any more. It has no permits.
+    over: Semaphore,
+    process: Process,
+}
+
+#[derive(Debug)]
+struct State {
+    /// Until when the lease lasts at least, as in [`now`].
+    until: Duration,
+    /// Whether the program relies on the lease. Then it must not last longer here than in the cluster.
+    is_relied_on: bool,
+    end: Option<End>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum End {
+    /// The program no longer wanted it.
+    Unwanted,
+    /// It may have ended too early.
+    Lost,
+    /// The program is done with the node or client that kept it.
+    Closed,
+}
+
+impl State {
+    fn left(&mut self) -> Duration {
+        let left = self.until.saturating_sub(now());
+        if left.is_zero() && self.is_relied_on && self.end.is_none() {
+            self.end = Some(End::Lost);
+        }
+        if self.end.is_some() { Duration::ZERO } else { left }
+    }
+}
+
+impl Kept {
+    /// Describes a lease that the program began to request this long ago.
+    #[must_use]
+    pub fn new(id: u64, ttl: Duration, ago: Duration) -> Kept {
+        let until = (now() + ttl).saturating_sub(ago);
+        let state = Mutex::new(State { until, is_relied_on: false, end: None });
+        Kept { id, ttl, state, over: Semaphore::new(0), process: Process::here() }
+    }
+
+    /// Returns the id by which the cluster knows the lease.
+    #[must_use]
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// Returns how long the lease lasts after it was last kept.
+    #[must_use]
+    pub fn ttl(&self) -> Duration {
+        self.ttl
+    }
+
+    /// Returns for how long the lease certainly lasts.
+    pub fn left(&self) -> Duration {
+        // In a forked child, a thread that does not exist there may hold the lock.
+        if !self.process.is_here() {
+            return Duration::ZERO;
+        }
+        let mut state = self.state.lock();
+        let left = state.left();
+        let is_over = state.end.is_some();
+        drop(state);
+        if is_over {
+            self.over.close(); // so that the program hears of it at once
+        }
+        left
+    }
+
+    /// Relies on the lease from now on: once it was not kept in time, it is lost for good. Returns false if
+    /// it may be over already.
+    pub fn rely(&self) -> bool {
+        if !self.process.is_here() {
+            return false;
+        }
+        let mut state = self.state.lock();
+        let lasts = !state.left().is_zero();
+        state.is_relied_on |= lasts;
+        lasts
+    }
+
+    /// Whether the program relies on the lease, or did so until its end.
+    pub fn is_relied_on(&self) -> bool {
+        self.process.is_here() && self.state.lock().is_relied_on
+    }
+
+    /// Whether the lease is kept no longer.
+    pub fn is_over(&self) -> bool {
+        !self.process.is_here() || self.state.lock().end.is_some()
+    }
+
+    /// Whether the lease has ended with the node or client that kept it.
+    pub fn is_closed(&self) -> bool {
+        self.process.is_here() && self.state.lock().end == Some(End::Closed)
+    }
+
+    /// Stops keeping the lease, because the program does not want it any more. Returns whether it was in
+    /// time.
+    pub fn end(&self) -> bool {
+        if !self.process.is_here() {
+            return false;
+        }
+        let mut state = self.state.lock();
+        state.left();
+        let end = *state.end.get_or_insert(End::Unwanted);
+        drop(state);
+        self.over.close();
+        end == End::Unwanted
+    }
+
+    /// Notes that nobody keeps the lease any more. Returns whether the program has to be told, because it
+    /// relied on the lease.
+    pub fn lose(&self) -> bool {
+        self.end_as(End::Lost)
+    }
+
+    fn end_as(&self, end: End) -> bool {
+        let mut state = self.state.lock();
+        let end = *state.end.get_or_insert(end);
+        let relied = state.is_relied_on;
+        drop(state);
+        self.over.close();
+        relied && end != End::Unwanted
+    }
+
+    /// Waits until nobody keeps the lease any more.
+    pub async fn ended(&self) {
+        // It has no permits, so this fails once it is closed.
+        let _ = self.over.acquire().await;
+    }
+
+    /// Keeps the lease at this interval until it is over. Dropping the future loses the lease.
+    pub async fn keep(&self, cluster: &impl Keep, interval: Duration) {
+        let _over = Finally(Some(|| _ = self.lose()));
+        let mut pause = interval;
+        while let Some(wait) = self.at_most(pause) {
+            if timeout(wait, self.ended()).await.is_ok() {
+                break;
+            }
+            // A node that hangs must not use up all the time that is left.
+            let Some(limit) = self.at_most(self.ttl / 3) else { break };
+            let began = now();
+            pause = match cluster.keep(self.id, limit).await {
+                Ok(()) => {
+                    self.state.lock().until = began + self.ttl;
+                    interval
+                }
+                Err(failure) if failure.code == FailureCode::LeaseNotFound => break,
+                Err(_) => self.ttl / 20, // there may be a leader again soon
+            };
+        }
+    }
+
+    /// Returns the time, or what is left of the lease if the program relies on it. `None` if it is over.
+    fn at_most(&self, time: Duration) -> Option<Duration> {
+        let mut state = self.state.lock();
+        let left = state.left();
+        match state.end {
+            Some(_) => None,
+            None if state.is_relied_on => Some(time.min(left)),
+            None => Some(time),
+        }
+    }
+}
+
+/// The leases that are kept through one node or client. Each one that is kept has a receiver, which gets true
+/// once the program is done with the node or client.
+#[derive(Clone, Debug)]
+pub struct Leases(watch::Sender<bool>);
+
+impl Default for Leases {
+    fn default() -> Leases {
+        Leases(watch::Sender::new(false))
+    }
+}
+
+impl Leases {
+    /// Keeps a lease until it is over, and then calls `over`, which must not wait. Whoever drops the future
+    /// loses the lease.
+    pub fn keep(
+        &self,
+        lease: Arc<Kept>,
+        cluster: impl Keep,
+        over: impl FnOnce() + Send + 'static,
+    ) -> impl Future<Output = ()> + Send + 'static {
+        let over = Finally(Some(over));
+        let mut closed = self.0.subscribe();
+        async move {
+            let closing = async {
+                if closed.wait_for(|is_closed| *is_closed).await.is_ok() {
+                    lease.end_as(End::Closed);
+                }
+            };
+            tokio::select! {
+                biased;
+                () = closing => {}
+                () = lease.keep(&cluster, lease.ttl / 3) => {}
+            }
+            drop(over);
+            // Also if the program has just ended it: it may not reach the cluster any more.
+            if *closed.borrow() {
+                let _ = cluster.revoke(lease.id, GOODBYE).await;
+            }
+        }
+    }
+
+    /// Whether any lease is kept.
+    #[must_use]
+    pub fn are_kept(&self) -> bool {
+        self.0.receiver_count() > 0
+    }
+
+    /// Ends all leases, also those that come later. Waits for the cluster for `limit` at most.
+    pub async fn close(&self, limit: Duration) {
+        self.0.send_replace(true);
+        let _ = timeout(limit, self.0.closed()).await;
+    }
+}
+
+/// A thread that keeps the leases of a program without an async runtime. Dropping this loses them.
+#[derive(Debug)]
+pub struct Keeper {
+    runtime: Handle,
+    /// The thread ends when the first one is dropped.
+    thread: Option<(oneshot::Sender<()>, Leases, JoinHandle<()>)>,
+    process: Process,
+}
+
+impl Keeper {
+    /// Starts the thread.
+    ///
+    /// # Errors
+    /// `System`.
+    pub fn start() -> Result<Keeper, Failure> {
+        let failed = |error| Failure::new(FailureCode::System, format!("no thread can keep leases: {error}"));
+        let opening = Opening::begin();
+        let runtime = Builder::new_current_thread().enable_all().build().map_err(failed)?;
+        drop(opening);
+        let (wanted, unwanted) = oneshot::channel::<()>();
+        let handle = runtime.handle().clone();
+        let work = move || {
+            let _ = runtime.block_on(unwanted);
+            runtime.shutdown_background();
+        };
+        let thread = threads::spawn("raft-lease", work).map_err(failed)?;
+        let thread = Some((wanted, Leases::default(), thread));
+        Ok(Keeper { runtime: handle, thread, process: Process::here() })
+    }
+
+    /// Returns a client for this thread. It reaches every member that `client` reaches. `client` itself does
+    /// not work here if it is part of a blocking client, whose connections stand still between its calls.
+    #[must_use]
+    pub fn client_like(&self, client: &Client) -> Client {
+        let _inside = self.runtime.enter();
+        client.twin()
+    }
+
+    /// Keeps a lease. Once nobody keeps it any more, calls `over` on a thread that must not wait.
+    pub fn keep(&self, lease: Arc<Kept>, cluster: impl Keep, over: impl FnOnce() + Send + 'static) {
+        if let Some((_, leases, _)) = &self.thread {
+            self.runtime.spawn(leases.keep(lease, cluster, over));
+        }
+    }
+
+    /// Ends all leases, also in the cluster, and the thread. Waits for the cluster for `limit` at most.
+    pub fn close(self, limit: Duration) {
+        let Some((_, leases, _)) = self.thread.as_ref().filter(|_| self.process.is_here()) else { return };
+        let leases = leases.clone();
+        let (done, wait) = mpsc::channel::<()>();
+        self.runtime.spawn(async move {
+            let _done = done;
+            leases.close(limit).await;
+        });
+        let _ = wait.recv(); // fails once the other end is dropped
+    }
+}
+
+impl Drop for Keeper {
+    fn drop(&mut self) {
+        let Some((wanted, leases, thread)) = self.thread.take() else { return };
+        if self.process.is_here() {
+            drop(wanted);
+            // Ignore a panic, which was reported.
+            let _ = thread.join();
+        } else {
+            // They belong to the parent.
+            std::mem::forget((wanted, leases, thread));
+        }
+    }
+}
+
+/// Calls a function when it is dropped.
+struct Finally<F: FnOnce()>(Option<F>);
+
+impl<F: FnOnce()> Drop for Finally<F> {
+    fn drop(&mut self) {
+        if let Some(call) = self.0.take() {
+            call();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{Sender, channel};
+
+    use super::*;
+
+    const TTL: Duration = Duration::from_millis(600);
+    const PATIENCE: Duration = Duration::from_secs(20);
+
+    /// A cluster that answers like this, whatever lease it is asked for.
+    struct Answers(Result<(), FailureCode>);
+
+    impl Keep for Answers {
+        async fn keep(&self, _: u64, _: Duration) -> Result<(), Failure> {
+            self.0.map_err(|code| Failure::new(code, "as planned"))
+        }
+
+        async fn revoke(&self, _: u64, _: Duration) -> Result<(), Failure> {
+            unreachable!("nobody closes the keeper")
+        }
+    }
+
+    /// A cluster that tells which leases are revoked, and that is away if nobody can hear it.
+    struct Hears(Option<Sender<u64>>);
+
+    impl Keep for Hears {
+        async fn keep(&self, _: u64, _: Duration) -> Result<(), Failure> {
+            Ok(())
+        }
+
+        async fn revoke(&self, lease: u64, _: Duration) -> Result<(), Failure> {
+            match &self.0 {
+                Some(revoked) => revoked.send(lease).unwrap(),
+                None => std::future::pending().await,
+            }
+            Ok(())
+        }
+    }
+
+    /// Keeps a lease until that is over. Returns whether the program has to be told.
+    fn told(lease: &Arc<Kept>, answer: Result<(), FailureCode>, meanwhile: impl FnOnce(Keeper)) -> bool {
+        let (tell, hear) = channel();
+        let keeper = Keeper::start().unwrap();
+        let kept = Arc::clone(lease);
+        keeper.keep(Arc::clone(lease), Answers(answer), move || tell.send(kept.lose()).unwrap());
+        meanwhile(keeper);
+        hear.recv_timeout(PATIENCE).unwrap()
+    }
+
+    fn begun() -> Arc<Kept> {
+        Arc::new(Kept::new(1, TTL, Duration::ZERO))
+    }
+
+    #[test]
+    fn a_lease_lasts_until_the_program_ends_it() {
+        let lease = begun();
+        assert!(lease.rely());
+        let end = |_| {
+            std::thread::sleep(2 * TTL);
+            assert!(!lease.left().is_zero() && lease.end());
+        };
+        assert!(!told(&lease, Ok(()), end));
+    }
+
+    #[test]
+    fn who_relies_on_a_lease_is_told_that_it_was_not_kept_in_time() {
+        let lease = begun();
+        assert!(lease.rely());
+        let wait = |keeper| {
+            std::thread::sleep(2 * TTL);
+            drop(keeper);
+        };
+        assert!(told(&lease, Err(FailureCode::NoLeader), wait));
+        assert!(lease.is_over() && !lease.end());
+    }
+
+    #[test]
+    fn who_only_waits_keeps_a_lease_through_an_outage() {
+        let lease = begun();
+        let wait = |keeper| {
+            std::thread::sleep(2 * TTL);
+            assert!(lease.left().is_zero() && !lease.rely() && !lease.is_over());
+            drop(keeper);
+        };
+        assert!(!told(&lease, Err(FailureCode::NoLeader), wait));
+    }
+
+    #[test]
+    fn a_lease_that_the_cluster_has_ended_is_over() {
+        let lease = begun();
+        assert!(lease.rely());
+        let wait = |keeper| {
+            while !lease.is_over() {
+                std::thread::sleep(TTL / 20);
+            }
+            drop(keeper);
+        };
+        assert!(told(&lease, Err(FailureCode::LeaseNotFound), wait));
+    }
+
+    /// A cluster without a leader that tells when it was asked to keep a lease.
+    struct Away(Sender<Duration>);
+
+    impl Keep for Away {
+        async fn keep(&self, _: u64, _: Duration) -> Result<(), Failure> {
+            let _ = self.0.send(now());
+            Err(Failure::new(FailureCode::NoLeader, "as planned"))
+        }
+
+        async fn revoke(&self, _: u64, _: Duration) -> Result<(), Failure> {
+            unreachable!("nobody closes the keeper")
+        }
+    }
+
+    #[test]
+    fn a_lease_that_could_not_be_kept_is_kept_soon() {
+        let ttl = Duration::from_secs(4);
+        let (asked, times) = channel();
+        let keeper = Keeper::start().unwrap();
+        keeper.keep(Arc::new(Kept::new(1, ttl, Duration::ZERO)), Away(asked), || ());
+        let first = times.recv_timeout(PATIENCE).unwrap();
+        let pause = times.recv_timeout(PATIENCE).unwrap() - first;
+        assert!(pause < ttl / 5, "{pause:?}");
+    }
+
+    #[test]
+    fn leases_end_with_their_keeper() {
+        let (revoked, hear) = channel();
+        let keeper = Keeper::start().unwrap();
+        let over = Arc::new(Mutex::new(Vec::new()));
+        let leases: Vec<_> = (1..=3).map(|id| Arc::new(Kept::new(id, PATIENCE, Duration::ZERO))).collect();
+        for lease in &leases {
+            let kept = Arc::clone(lease);
+            let over = Arc::clone(&over);
+            let tell = move || over.lock().push((kept.id, kept.lose()));
+            keeper.keep(Arc::clone(lease), Hears(Some(revoked.clone())), tell);
+        }
+        drop(revoked);
+        assert!(leases[0].rely() && leases[2].rely() && leases[2].end());
+        while over.lock().is_empty() {
+            std::thread::sleep(TTL / 20); // the program itself revokes the lease that it has ended
+        }
+        keeper.close(PATIENCE);
+        assert!(leases[0].is_closed() && leases[1].is_closed() && !leases[2].is_closed());
+        let mut ended: Vec<u64> = hear.iter().collect();
+        ended.sort_unstable();
+        over.lock().sort_unstable();
+        assert_eq!((ended, over.lock().clone()), (vec![1, 2], vec![(1, true), (2, false), (3, false)]));
+    }
+
+    #[test]
+    fn a_cluster_that_is_away_does_not_hold_up_whoever_closes() {
+        let keeper = Keeper::start().unwrap();
+        let lease = begun();
+        let began = now();
+        keeper.keep(Arc::clone(&lease), Hears(None), || ());
+        keeper.close(TTL);
+        assert!(lease.is_closed() && (TTL..PATIENCE).contains(&(now() - began)));
+    }
+}

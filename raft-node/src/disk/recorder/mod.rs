@@ -1,0 +1,168 @@
+//! The flight recorder: keeps a recording of the replica's latest input.
+//!
+//! The replica is a pure state machine, so its events are enough to repeat everything. The driver passes each
+//! event to the [`Recorder`], which encodes it and adds each turn to a buffer. The thread `raft-record`
+//! writes the buffer about twenty times a second to a ring of pieces. These are files, written without a
+//! sync, or memory. The driver never waits for the thread. If the buffer is full, the recording has a gap,
+//! and continues with a new piece once there is room. So it does after a failed write.
+//!
+//! Each piece begins with a checkpoint, so a replay can start with any of them. `raft_core::record` defines
+//! the format.
+
+mod archive;
+mod buffer;
+mod ring;
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use raft_core::record::{self, Header};
+use raft_core::replica::{Event, Replica};
+use raft_core::types::{NodeId, Time};
+
+use crate::settings::config::{Config, Storage};
+use crate::settings::features;
+use archive::Writer;
+pub(crate) use archive::{Archive, READERS};
+use buffer::Start;
+pub(crate) use ring::Piece;
+use ring::{PIECES, Ring};
+pub use ring::{Which, read_pieces};
+
+/// Records a replica. Does nothing if recording is switched off.
+#[derive(Debug, Default)]
+pub(crate) struct Recorder(Option<Running>);
+
+#[derive(Debug)]
+struct Running {
+    encoder: record::Recorder,
+    header: Header,
+    archive: Arc<Archive>,
+    /// Dropping it ends the thread.
+    _writer: Writer,
+    /// The size of the turns in a piece, after which a new piece starts.
+    piece_bytes: usize,
+    /// How many more bytes fit into this piece.
+    left: usize,
+    stage: Stage,
+}
+
+/// What to do at the end of the turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// Continue the piece.
+    Turns,
+    /// Start a new piece. Events are not recorded until then.
+    Piece { after_gap: bool },
+}
+
+/// Creates the recorder of a node, and the archive that it writes to. If the recorder cannot start, the node
+/// runs without it.
+pub(crate) fn open(config: &Config) -> (Recorder, Option<Arc<Archive>>) {
+    if config.record_mib == 0 || !features::RECORDER {
+        return (Recorder::default(), None);
+    }
+    let ring = match &config.storage {
+        Storage::Directory(directory) => Ring::in_directory(directory),
+        Storage::Ephemeral => Ok(Ring::in_memory()),
+    };
+    match ring.and_then(Archive::start) {
+        Ok((archive, writer)) => {
+            let piece_bytes = (config.record_mib << 20) / PIECES;
+            let recorder = Recorder::new(config.node_id.clone(), piece_bytes, archive.clone(), writer);
+            (recorder, Some(archive))
+        }
+        Err(error) => {
+            tracing::warn!(%error, "cannot write a recording: this node does not record");
+            (Recorder::default(), None)
+        }
+    }
+}
+
+impl Recorder {
+    /// Creates a recorder that starts at the end of the first turn.
+    fn new(node_id: NodeId, piece_bytes: usize, archive: Arc<Archive>, writer: Writer) -> Recorder {
+        let began = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let header = Header {
+            program: env!("CARGO_PKG_VERSION").to_owned(),
+            node_id,
+            began_unix_ms: u64::try_from(began.as_millis()).unwrap_or(u64::MAX),
+        };
+        let encoder = record::Recorder::new();
+        let stage = Stage::Piece { after_gap: false };
+        Recorder(Some(Running { encoder, header, archive, _writer: writer, piece_bytes, left: 0, stage }))
+    }
+
+    fn running(&mut self) -> Option<&mut Running> {
+        if features::RECORDER { self.0.as_mut() } else { None }
+    }
+
+    /// Records an event. Call it before each [`Replica::step`].
+    pub(crate) fn step(&mut self, now: Time, event: &Event) {
+        if let Some(running) = self.running().filter(|running| running.stage == Stage::Turns) {
+            running.encoder.step(now, event);
+        }
+    }
+
+    /// Records the end of a turn. Call it after each [`Replica::drain`], with the number of actions.
+    pub(crate) fn drained(&mut self, replica: &Replica, actions: usize) {
+        let Some(running) = self.running() else { return };
+        match running.stage {
+            Stage::Turns => running.turn(replica, actions),
+            Stage::Piece { after_gap } => {
+                if running.archive.buffer.has_room() && replica.has_checkpoint() {
+                    running.start_piece(replica, after_gap);
+                }
+            }
+        }
+    }
+
+    /// Wakes the writing thread if necessary. Call it after the turn's actions, which are more urgent.
+    pub(crate) fn nudge(&self) {
+        if let Some(running) = &self.0 {
+            running.archive.buffer.nudge();
+        }
+    }
+
+    /// Records that the replica panicked within a turn. The events before it are the most interesting ones.
+    pub(crate) fn break_off(&mut self) {
+        if let Some(running) = self.running().filter(|running| running.stage == Stage::Turns) {
+            running.archive.buffer.append(running.encoder.broken_off());
+            running.archive.buffer.nudge();
+        }
+    }
+}
+
+impl Running {
+    fn turn(&mut self, replica: &Replica, actions: usize) {
+        let frame = self.encoder.drained(replica, actions);
+        if frame.is_empty() {
+            return;
+        }
+        if !self.archive.buffer.append(frame) {
+            tracing::warn!("the disk is too slow for the recording: the recording has a gap");
+            self.stage = Stage::Piece { after_gap: true };
+            return;
+        }
+        self.left = self.left.saturating_sub(frame.len());
+        // While a snapshot is being loaded into the state machine, there is no checkpoint to start a piece
+        // with.
+        if self.left == 0 && replica.has_checkpoint() {
+            self.start_piece(replica, false);
+        }
+    }
+
+    fn start_piece(&mut self, replica: &Replica, after_gap: bool) {
+        let checkpoint = replica.checkpoint();
+        let start = Start { base: checkpoint.base(), after_gap };
+        let bytes = self.encoder.begin(&self.header, &checkpoint);
+        self.archive.buffer.start(start, bytes);
+        // If the checkpoint is long, because many entries are not committed, make the piece as long.
+        // Otherwise the recorder would mostly write checkpoints.
+        self.left = self.piece_bytes.max(bytes.len());
+        self.stage = Stage::Turns;
+    }
+}

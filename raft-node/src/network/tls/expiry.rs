@@ -1,0 +1,119 @@
+//! When certificates expire, and the warnings before that.
+
+use std::time::Duration;
+
+use rustls::CertificateError;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use webpki::{EndEntityCert, Error, KeyUsage};
+
+const DAY: u64 = 24 * 3600;
+/// The warnings begin so many days before the end, like the alert in `packaging/monitoring/`.
+const EARLY: u64 = 30;
+/// Certificates that last less than a few months are replaced once a third of their time is left. So the
+/// warnings begin when a quarter of it is left.
+const LEFT: u64 = 4;
+
+/// When a certificate is valid, in seconds since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Validity {
+    pub(super) begin: u64,
+    pub(super) end: u64,
+}
+
+impl Validity {
+    /// Returns that of the certificate that expires first.
+    pub(super) fn of_chain(chain: &[CertificateDer<'_>]) -> Option<Validity> {
+        chain.iter().filter_map(Validity::of).min_by_key(|validity| validity.end)
+    }
+
+    fn of(certificate: &CertificateDer<'_>) -> Option<Validity> {
+        let at = |seconds| check_at(certificate, UnixTime::since_unix_epoch(Duration::from_secs(seconds)));
+        match (at(0), at(u64::MAX)) {
+            (begin, Err(CertificateError::ExpiredContext { not_after, .. })) => {
+                let begin = match begin {
+                    Err(CertificateError::NotValidYetContext { not_before, .. }) => not_before.as_secs(),
+                    _ => 0,
+                };
+                Some(Validity { begin, end: not_after.as_secs() })
+            }
+            _ => None,
+        }
+    }
+
+    /// Says that the end is near.
+    pub(super) fn warning(&self, now: u64) -> Option<String> {
+        let left = self.end.checked_sub(now)?;
+        let early = (self.end.saturating_sub(self.begin) / LEFT).min(EARLY * DAY);
+        (left <= early).then(|| match left / DAY {
+            0 => format!("expires in {} hours", left / 3600),
+            days => format!("expires in {days} days"),
+        })
+    }
+}
+
+/// Checks whether a certificate is valid now.
+///
+/// # Errors
+/// `ExpiredContext` or `NotValidYetContext`.
+pub(super) fn check(certificate: &CertificateDer<'_>) -> Result<(), CertificateError> {
+    check_at(certificate, UnixTime::now())
+}
+
+/// webpki has no function for that, but its errors have the times.
+fn check_at(certificate: &CertificateDer<'_>, time: UnixTime) -> Result<(), CertificateError> {
+    let Ok(certificate) = EndEntityCert::try_from(certificate) else { return Ok(()) };
+    match certificate.verify_for_usage(&[], &[], &[], time, KeyUsage::server_auth(), None, None) {
+        Err(Error::CertExpired { time, not_after }) => {
+            Err(CertificateError::ExpiredContext { time, not_after })
+        }
+        Err(Error::CertNotValidYet { time, not_before }) => {
+            Err(CertificateError::NotValidYetContext { time, not_before })
+        }
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::pki_types::pem::PemObject as _;
+
+    use super::*;
+
+    const CERTIFICATE: &str = "\
+-----BEGIN CERTIFICATE-----
+MIIBZzCCAQ2gAwIBAgIUTi6KTFCbS6hv7qgPEpqvjnF5GIswCgYIKoZIzj0EAwIw
+DDEKMAgGA1UEAwwBYTAeFw0yNjEyMjIwNDAxMzdaFw0yNzA0MDEwNDAxMzdaMAwx
+CjAIBgNVBAMMAWEwWTATBgcqhkjOPQIBBggqhkjOPQMBBwNCAAQ+CNbiuRBn8e6b
++i1rFz/FHi3oWh9ZWf8MiKUKrmwl6gwYs8EG7jWf7N/Rz2GstzoyQbcZ0IiHZuzZ
+UKqVZTK+o00wSzAdBgNVHQ4EFgQUMBYieq49OOy7hgOReXdP2nnyWf0wHwYDVR0j
+BBgwFoAUMBYieq49OOy7hgOReXdP2nnyWf0wCQYDVR0TBAIwADAKBggqhkjOPQQD
+AgNIADBFAiEAzkFOZj02b3mJst49z/AxFu4w8ux6eYZFO9gfPM/3MscCIEcSq81k
+FO7+jKNM21FjzE0OjCpm1LfdpqSez1aemwmL
+-----END CERTIFICATE-----
+";
+
+    #[test]
+    fn a_chain_lasts_as_long_as_its_first_certificate() {
+        let certificate = CertificateDer::from_pem_slice(CERTIFICATE.as_bytes()).unwrap();
+        let other = CertificateDer::from(b"another thing".as_slice());
+        // openssl x509 -dates: Dec 22 04:01:37 2026 GMT and Apr  1 04:01:37 2027 GMT
+        let validity = Validity { begin: 1_797_912_097, end: 1_806_552_097 };
+        assert_eq!(Validity::of_chain(&[other, certificate]), Some(validity));
+        assert_eq!(Validity::of_chain(&[]), None);
+    }
+
+    #[test]
+    fn warnings_begin_when_the_certificate_should_have_been_replaced() {
+        let said = |lasts: u64, left: u64| {
+            Validity { begin: 7, end: 7 + lasts }.warning(7 + lasts - left).unwrap_or_default()
+        };
+        assert_eq!(said(365 * DAY, 30 * DAY + 1), "");
+        assert_eq!(said(365 * DAY, 30 * DAY), "expires in 30 days");
+        assert_eq!(said(365 * DAY, 3600), "expires in 1 hours");
+        assert_eq!(said(90 * DAY, 29 * DAY), "", "cert-manager replaces it when 30 days are left");
+        assert_eq!(said(90 * DAY, 22 * DAY), "expires in 22 days");
+        assert_eq!(said(DAY, 7 * 3600), "");
+        assert_eq!(said(DAY, 6 * 3600), "expires in 6 hours");
+        assert_eq!(Validity { begin: 0, end: 9 }.warning(10), None, "others say that it has expired");
+    }
+}

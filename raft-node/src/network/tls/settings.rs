@@ -1,0 +1,71 @@
+//! What users configure.
+
+use std::path::PathBuf;
+use std::str::FromStr;
+
+use crate::system::text::{meant_path, shown, variable};
+
+/// Whether a node speaks TLS.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum TlsMode {
+    /// It does not.
+    #[default]
+    Off,
+    /// It speaks TLS with all who can. This is for the time in which a cluster changes from `Off` to
+    /// `Required`, node by node.
+    Optional,
+    /// It speaks nothing else.
+    Required,
+}
+
+impl FromStr for TlsMode {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<TlsMode, String> {
+        match text.to_ascii_lowercase().as_str() {
+            "off" => Ok(TlsMode::Off),
+            "optional" => Ok(TlsMode::Optional),
+            "required" => Ok(TlsMode::Required),
+            _ => Err(format!("{:?} is not off, optional or required", shown(text))),
+        }
+    }
+}
+
+/// How a node speaks TLS. The files are in PEM format, and are read again when they change.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tls {
+    /// Whether the node speaks TLS.
+    pub mode: TlsMode,
+    /// The node's certificate, followed by those between it and the authority, if any.
+    pub cert: PathBuf,
+    /// The key of the certificate.
+    pub key: PathBuf,
+    /// The certificate of the authority that has signed those of the members and clients.
+    pub ca: PathBuf,
+    /// Whether clients need a certificate, too.
+    pub client_auth: bool,
+}
+
+/// How a client speaks TLS. The files are in PEM format, and are read again when they change.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClientTls {
+    /// The certificate of the authority that has signed those of the nodes.
+    pub ca: PathBuf,
+    /// The client's certificate and its key, if the nodes ask for one.
+    pub identity: Option<(PathBuf, PathBuf)>,
+}
+
+impl ClientTls {
+    /// Returns the settings in `RAFT_TLS_CA`, `RAFT_TLS_CERT` and `RAFT_TLS_KEY`; `None` if the first one is
+    /// not set.
+    #[must_use]
+    pub fn from_environment() -> Option<ClientTls> {
+        let file = |name: &str| {
+            let value = variable(name)?;
+            let path = meant_path(&value);
+            (!path.as_os_str().is_empty()).then(|| path.to_owned())
+        };
+        let identity = file("RAFT_TLS_CERT").zip(file("RAFT_TLS_KEY"));
+        Some(ClientTls { ca: file("RAFT_TLS_CA")?, identity })
+    }
+}

@@ -1,0 +1,57 @@
+//! Who may use a node.
+//!
+//! Clients show an access token. The tokens are a part of the replicated state (`raft_core::access`). One
+//! more is in a file that all nodes of a cluster have. Its owner may do everything, also create the other
+//! tokens. With the same file, nodes prove to each other that they are members (`badge`), unless they do so
+//! with certificates.
+//!
+//! `gate` finds out who calls. `rights` says what a caller may do with the node.
+
+mod badge;
+mod gate;
+mod rights;
+
+pub(crate) use badge::Badge;
+pub(crate) use gate::{Gate, Visitor};
+pub(crate) use rights::{Caller, Owner, name_of};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::digest::{SHA256, digest};
+
+use crate::api::error::RequestError;
+use crate::system::text::TOKEN_BYTES;
+
+/// Returns the error for somebody without a token, who needs one.
+pub(crate) fn no_token() -> RequestError {
+    let reason = "this cluster requires an access token: send it as Authorization: Bearer TOKEN";
+    RequestError::Unauthorized { reason: reason.to_owned() }
+}
+
+/// Returns the error for a token that the cluster does not have.
+pub(crate) fn unknown_token() -> RequestError {
+    let reason = "the access token is not valid: it was revoked, or belongs to another cluster";
+    RequestError::Unauthorized { reason: reason.to_owned() }
+}
+
+/// Returns the hash of a token's text, as the replicated state has it.
+fn hash(token: &str) -> [u8; 32] {
+    let mut hash = [0; 32];
+    hash.copy_from_slice(digest(&SHA256, token.as_bytes()).as_ref());
+    hash
+}
+
+/// Compares two hashes in a time that tells nothing about them.
+fn are_equal(one: &[u8; 32], other: &[u8; 32]) -> bool {
+    one.iter().zip(other).fold(0, |difference, (one, other)| std::hint::black_box(difference | (one ^ other)))
+        == 0
+}
+
+/// Creates the text of a new token. It begins with the token's name, so that people can tell them apart.
+pub(crate) fn create(name: &str) -> Result<(String, [u8; 32]), getrandom::Error> {
+    let mut secret = [0; TOKEN_BYTES];
+    getrandom::fill(&mut secret)?;
+    let token = format!("{name}.{}", URL_SAFE_NO_PAD.encode(secret));
+    let hash = hash(&token);
+    Ok((token, hash))
+}

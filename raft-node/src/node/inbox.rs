@@ -1,0 +1,103 @@
+//! The input of a node's event loop. It comes from the node's handle and from the connections to peers.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raft_core::entry::{Command, Entry};
+use raft_core::log::StoredEntries;
+use raft_core::message::Message;
+use raft_core::replica::{Call, CallReply, Reply, Task};
+use raft_core::types::{EntryId, Incarnation, Level, LogIndex, NodeId, Term, Time};
+use tokio::sync::oneshot;
+
+use crate::api::{Consistency, Explanation, Status};
+use crate::node::watched::Watched;
+
+/// An input of the event loop.
+#[derive(Debug)]
+pub(crate) enum Input {
+    Propose {
+        command: Command,
+        deadline: Time,
+        respond: oneshot::Sender<Answer>,
+    },
+    Query {
+        query: Bytes,
+        deadline: Time,
+        consistency: Consistency,
+        respond: oneshot::Sender<Answer>,
+    },
+    Administer {
+        task: Task,
+        deadline: Time,
+        respond: oneshot::Sender<Answer>,
+    },
+    Call {
+        from: NodeId,
+        call: Call,
+        respond: oneshot::Sender<CallReply>,
+    },
+    Status {
+        respond: oneshot::Sender<Status>,
+    },
+    Explain {
+        respond: oneshot::Sender<Explanation>,
+    },
+    /// Requests the entry before the log's first, and the oldest snapshot that the log continues.
+    Beginning {
+        respond: oneshot::Sender<(EntryId, Option<EntryId>)>,
+    },
+    /// Requests entries from `first` to `last`. The answer may have only some of them, and is empty if there
+    /// are none.
+    Entries {
+        first: LogIndex,
+        last: LogIndex,
+        respond: oneshot::Sender<LogPart>,
+    },
+    Received {
+        from: NodeId,
+        incarnation: Incarnation,
+        messages: Vec<Message>,
+    },
+    Connected {
+        peer: NodeId,
+        /// The highest level that the peer understands.
+        level: Level,
+    },
+    Disconnected {
+        peer: NodeId,
+        process_died: bool,
+    },
+    /// A watcher needs changes from the history.
+    ReadHistory {
+        watched: Arc<Watched>,
+    },
+    /// The state machine has finished work on its own thread.
+    MachineReady,
+    /// A member answers at this address.
+    Heard {
+        peer: NodeId,
+        address: String,
+    },
+    /// The node must stop working for this reason.
+    Fail {
+        reason: String,
+    },
+    Stop,
+}
+
+/// The replica's answer to a client. `obstacle` explains some refusals, such as a missing leader.
+#[derive(Debug)]
+pub(crate) struct Answer {
+    pub(crate) reply: Reply,
+    pub(crate) obstacle: Option<String>,
+}
+
+/// The answer to [`Input::Entries`].
+#[derive(Debug)]
+pub(crate) enum LogPart {
+    /// The entries.
+    Here(Vec<Entry>),
+    /// They are only on the disk. These are the terms of the first few of them.
+    Stored(StoredEntries, Vec<Term>),
+}

@@ -1,0 +1,333 @@
+//! The sending side of a connection: connects to a peer, introduces this node and sends messages. When the
+//! connection ends, it connects again.
+
+use std::error::Error as _;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper::header::{AUTHORIZATION, CONNECTION, HOST, UPGRADE};
+use hyper::{Request, StatusCode};
+use hyper_util::rt::TokioIo;
+use raft_core::message::Message;
+use raft_core::types::{Incarnation, Level, NodeId};
+use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{sleep, timeout};
+
+use super::links::{End, LinkStates, Obstacle};
+use super::outage::Outage;
+use super::{DUPLICATE_REASON, PATH, frame, header};
+use crate::api::protocol::NEEDS_TLS;
+use crate::network::lookups::Unresolved;
+use crate::network::tls::{Connector, Stream, of_refusal};
+use crate::node::access::Badge;
+use crate::node::inbox::Input;
+use crate::settings::config::{is_loopback, split_address};
+use crate::system::platform;
+
+/// The time limit for resolving the address, connecting and the handshake together.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The connection is given up if the peer's kernel does not acknowledge data for this long. Otherwise, after
+/// a network partition, it could wait for the next retransmission although the network works again.
+const SILENCE: Duration = Duration::from_secs(2);
+
+/// The first pause between attempts. It doubles with each failure, up to the longest.
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const LONGEST_PAUSE: Duration = Duration::from_millis(400);
+
+/// The longest pause for a peer on this machine. It is shorter than an election timeout, so that this node
+/// can tell a peer that has lost its disk of its cluster, before the peer founds another one.
+const LONGEST_PAUSE_HERE: Duration = Duration::from_millis(80);
+
+/// How a node introduces itself.
+#[derive(Clone, Debug)]
+pub(super) struct Caller {
+    pub(super) id: NodeId,
+    /// The node's incarnation. When it changes, the node connects again.
+    pub(super) incarnation: watch::Receiver<Incarnation>,
+    /// A number that distinguishes this process from others with the same node id.
+    pub(super) process: u64,
+    /// The address at which others reach the node.
+    pub(super) address: String,
+    /// How the node proves without a certificate that it is a member.
+    pub(super) badge: Option<Arc<Badge>>,
+}
+
+/// Why a connection could not be opened.
+#[derive(Debug)]
+pub(crate) struct Refused {
+    reason: String,
+    obstacle: Obstacle,
+    /// Whether the peer does not believe that this node is a member.
+    is_forbidden: bool,
+}
+
+impl Refused {
+    fn new(obstacle: Obstacle, reason: impl Into<String>) -> Refused {
+        Refused { reason: reason.into(), obstacle, is_forbidden: false }
+    }
+}
+
+impl From<String> for Refused {
+    fn from(reason: String) -> Refused {
+        Refused::new(Obstacle::Refusal, reason)
+    }
+}
+
+impl From<&io::Error> for Refused {
+    fn from(error: &io::Error) -> Refused {
+        // rustls uses this kind for all that it does not accept.
+        let obstacle = match error.kind() {
+            _ if Unresolved::is_in(error) => Obstacle::Name,
+            ErrorKind::InvalidData => Obstacle::Tls,
+            _ => Obstacle::Network,
+        };
+        Refused::new(obstacle, describe(error))
+    }
+}
+
+impl From<hyper::Error> for Refused {
+    fn from(error: hyper::Error) -> Refused {
+        // The peer checks this node's certificate after the handshake has ended on this side.
+        if let Some(refusal) = of_refusal(&error) {
+            return Refused::new(Obstacle::Tls, refusal);
+        }
+        match error.source().and_then(|cause| cause.downcast_ref::<io::Error>()) {
+            Some(cause) => cause.into(),
+            None => Refused::new(Obstacle::Network, error.to_string()),
+        }
+    }
+}
+
+/// Keeps the connection to one peer open.
+pub(super) struct Dialler {
+    pub(super) caller: Caller,
+    pub(super) connector: Connector,
+    pub(super) peer: NodeId,
+    /// The peer's possible addresses. The dialler ends when the sender of this channel is dropped.
+    pub(super) addresses: watch::Receiver<Vec<String>>,
+    pub(super) states: LinkStates,
+    pub(super) inbox: mpsc::Sender<Input>,
+    pub(super) queue: mpsc::Receiver<Vec<Message>>,
+    /// The position of the token to use, in the token file.
+    pub(super) token: usize,
+    pub(super) outage: Outage,
+}
+
+impl Dialler {
+    pub(super) async fn run(mut self) {
+        let (mut pause, mut turn) = (FIRST_PAUSE, 0);
+        while !self.inbox.is_closed() && self.addresses.has_changed().is_ok() {
+            let address = {
+                let addresses = self.addresses.borrow_and_update();
+                addresses.get(turn % addresses.len().max(1)).cloned().unwrap_or_default()
+            };
+            let dialled = timeout(DIAL_TIMEOUT, self.dial(&address)).await;
+            let dialled = dialled.unwrap_or_else(|_| {
+                Err(Refused::new(Obstacle::Network, format!("no answer within {DIAL_TIMEOUT:?}")))
+            });
+            let error = match dialled {
+                Ok((stream, end)) => {
+                    pause = FIRST_PAUSE;
+                    if self.outage.ends() {
+                        tracing::info!(peer = %self.peer, address, "connected to a peer again");
+                    }
+                    let reason = self.serve(stream, end).await;
+                    self.outage.begins();
+                    Refused::new(Obstacle::Network, reason)
+                }
+                Err(error) if error.is_forbidden && self.has_next_token() => continue,
+                Err(error) => {
+                    turn += 1;
+                    error
+                }
+            };
+            let Refused { reason, obstacle, .. } = error;
+            if self.states.failed(&self.peer, reason.clone(), obstacle) {
+                tracing::debug!(peer = %self.peer, address, reason, "no stream to a peer");
+            }
+            if self.outage.is_to_be_told() {
+                tracing::warn!(peer = %self.peer, address, reason, "lost the connection to a peer");
+            }
+            sleep(pause).await;
+            let is_here = split_address(&address).is_ok_and(|(host, _)| is_loopback(host));
+            pause = (pause * 2).min(if is_here { LONGEST_PAUSE_HERE } else { LONGEST_PAUSE });
+        }
+    }
+
+    /// Turns to the next token of the file. Returns false once all had their turn: then the first one is
+    /// next.
+    fn has_next_token(&mut self) -> bool {
+        let count = self.caller.badge.as_ref().map_or(1, |badge| badge.tokens().count());
+        self.token = (self.token + 1) % count;
+        self.token != 0
+    }
+
+    async fn dial(&mut self, given: &str) -> Result<(Stream, End), Refused> {
+        self.caller.incarnation.mark_unchanged();
+        let (stream, end) = dial(self.request(given)?, &self.connector, (&self.peer, given)).await?;
+        let end = End { token: self.token, ..end };
+        let (level, cluster) = (end.level, self.states.level());
+        if level < cluster {
+            return Err(Refused::from(format!(
+                "it runs a release that understands levels up to {level}, and the cluster runs at level \
+                 {cluster}: install the release of the other members on it"
+            )));
+        }
+        self.states.check_machine(end.machine.as_deref())?;
+        Ok((stream, end))
+    }
+
+    /// Creates the request that opens a connection.
+    pub(super) fn request(&self, address: &str) -> Result<Request<Empty<Bytes>>, String> {
+        let incarnation = *self.caller.incarnation.borrow();
+        let badge = self.caller.badge.as_deref().map(|badge| (badge, self.token));
+        let request = request(address, (&self.caller.id, incarnation), &self.peer, badge)
+            .header(header::PROCESS, format!("{:016x}", self.caller.process))
+            .header(header::ADDRESS, &self.caller.address);
+        let request = match self.states.machine() {
+            Some(machine) => request.header(header::MACHINE, machine),
+            None => request,
+        };
+        request.body(Empty::new()).map_err(|error| error.to_string())
+    }
+
+    /// Sends messages until the connection ends. Returns why it ended.
+    async fn serve(&mut self, stream: Stream, end: End) -> String {
+        // Drop the messages that waited without a connection, because they are out of date.
+        while self.queue.try_recv().is_ok() {}
+        let level = end.level;
+        self.states.opened(&self.peer, end);
+        if self.inbox.send(Input::Connected { peer: self.peer.clone(), level }).await.is_err() {
+            return "this node is stopping".to_owned();
+        }
+        let (error, process_died) = self.send_all(stream).await;
+        tracing::debug!(peer = %self.peer, error, "a stream to a peer ended");
+        let ended = Input::Disconnected { peer: self.peer.clone(), process_died };
+        let _ = self.inbox.send(ended).await;
+        error
+    }
+
+    async fn send_all(&mut self, stream: Stream) -> (String, bool) {
+        let (mut reader, mut writer) = tokio::io::split(stream);
+        let mut buffer = Vec::with_capacity(64 << 10);
+        let mut unexpected = [0; 64];
+        loop {
+            let batch = tokio::select! {
+                batch = self.queue.recv() => batch,
+                Ok(()) = self.caller.incarnation.changed() => {
+                    return ("this node has a new incarnation".to_owned(), false);
+                }
+                // The peer sends nothing on this connection, so a read returns only when it ends.
+                read = reader.read(&mut unexpected) => match read {
+                    Ok(0) => return ("the peer closed the connection".to_owned(), true),
+                    Ok(_) => return ("the peer spoke out of turn".to_owned(), false),
+                    Err(error) => return (describe(&error), is_far_end(&error)),
+                },
+            };
+            let Some(batch) = batch else { return ("this node sends nothing more".to_owned(), false) };
+            for message in &batch {
+                frame::encode(message, &mut buffer);
+            }
+            let written = async {
+                writer.write_all(&buffer).await?;
+                writer.flush().await
+            };
+            if let Err(error) = written.await {
+                return (describe(&error), is_far_end(&error));
+            }
+            buffer.clear();
+        }
+    }
+}
+
+/// Creates the headers of a request that opens a connection from a node to a peer. With a badge comes the
+/// position of the token to use.
+pub(crate) fn request(
+    address: &str,
+    (from, incarnation): (&NodeId, Incarnation),
+    to: &NodeId,
+    badge: Option<(&Badge, usize)>,
+) -> hyper::http::request::Builder {
+    let request = Request::get(PATH);
+    let request = match badge {
+        Some((badge, token)) => request.header(AUTHORIZATION, badge.prove(token, from, to)),
+        None => request,
+    };
+    request
+        .header(HOST, address)
+        .header(CONNECTION, "Upgrade")
+        .header(UPGRADE, "raft")
+        .header(header::VERSION, frame::VERSION)
+        .header(header::FROM, from.as_str())
+        .header(header::TO, to.as_str())
+        .header(header::INCARNATION, incarnation.to_string())
+        .header(header::LEVEL, Level::LATEST.0)
+}
+
+/// Connects to a peer, which has this address, and performs the handshake. Resolves the address each time,
+/// because it may change.
+pub(crate) async fn dial(
+    request: Request<Empty<Bytes>>,
+    connector: &Connector,
+    (peer, given): (&NodeId, &str),
+) -> Result<(Stream, End), Refused> {
+    let (host, port) = split_address(given).map_err(|error| error.to_string())?;
+    let stream = connector.connect(host, port, Some(peer)).await.map_err(|error| Refused::from(&error))?;
+    configure(&stream).map_err(|error| Refused::from(&error))?;
+    let (mut sender, connection) =
+        hyper::client::conn::http1::Builder::new().writev(false).handshake(TokioIo::new(stream)).await?;
+    let connection = tokio::spawn(connection.with_upgrades());
+    let response = sender.send_request(request).await?;
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        let status = response.status();
+        let body = Limited::new(response.into_body(), 16 << 10).collect().await;
+        connection.abort();
+        let body = body.map(http_body_util::Collected::to_bytes).unwrap_or_default();
+        return Err(refusal(status, &body));
+    }
+    let headers = response.headers();
+    let (level, process) = (header::level(headers), header::process(headers));
+    let machine = header::text(headers, header::MACHINE).map(ToOwned::to_owned);
+    let upgraded = hyper::upgrade::on(response).await?;
+    let parts = upgraded.downcast::<TokioIo<Stream>>().map_err(|_| "not a socket".to_owned())?;
+    Ok((parts.io.into_inner(), End { address: given.to_owned(), process, token: 0, level, machine }))
+}
+
+fn configure(stream: &Stream) -> io::Result<()> {
+    let socket = SockRef::from(stream.socket());
+    let keepalive = TcpKeepalive::new().with_time(SILENCE).with_interval(SILENCE / 2).with_retries(2);
+    socket.set_tcp_keepalive(&keepalive)?;
+    platform::limit_silence(&socket, SILENCE)
+}
+
+/// Whether the error means that the peer's kernel closed the connection, as it does when the process dies.
+fn is_far_end(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::UnexpectedEof)
+}
+
+fn describe(error: &io::Error) -> String {
+    match error.kind() {
+        ErrorKind::ConnectionRefused => "connection refused: nothing listens there".to_owned(),
+        _ => error.to_string(),
+    }
+}
+
+/// Returns the reason in the body of a refusal, or its status if there is none.
+fn refusal(status: StatusCode, body: &[u8]) -> Refused {
+    let problem: Option<serde_json::Value> = serde_json::from_slice(body).ok();
+    let field = |name: &str| problem.as_ref().and_then(|problem| problem.get(name)?.as_str());
+    let reason = field("detail").map_or_else(|| format!("HTTP {status}"), ToOwned::to_owned);
+    if reason == NEEDS_TLS {
+        return Refused::new(Obstacle::Tls, "it speaks TLS only, and this node does not use TLS");
+    }
+    let is_duplicate = field("reason") == Some(DUPLICATE_REASON);
+    let obstacle = if is_duplicate { Obstacle::Duplicate } else { Obstacle::Refusal };
+    let is_forbidden = status == StatusCode::FORBIDDEN;
+    Refused { reason: format!("it refused: {reason}"), obstacle, is_forbidden }
+}

@@ -1,0 +1,216 @@
+//! What the event loop and the watchers of a node share: a queue of changes for each watcher, and an index of
+//! the keys that they watch.
+//!
+//! A watcher that takes its changes too slowly loses its queue, and reads on from the store's history. So it
+//! costs little memory, and never delays a write. Its watch ends only if the history has forgotten what it
+//! needs.
+
+mod index;
+mod queue;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+use raft_core::kv::{Change, Changes, Keys};
+use raft_core::types::LogIndex;
+use raft_fork::sync::{Mutex, MutexGuard};
+use tokio::sync::Notify;
+
+use crate::api::error::RequestError;
+use crate::node::access::Caller;
+use index::Index;
+pub(crate) use queue::{HALF_FULL, Queue, Source};
+
+/// What the event loop and one watcher share.
+#[derive(Debug)]
+pub(crate) struct Watched {
+    pub(crate) keys: Keys,
+    /// Whether the watcher gets what the keys held before.
+    pub(crate) previous: bool,
+    /// Who watches.
+    pub(crate) caller: Caller,
+    queue: Mutex<Queue>,
+    pub(crate) news: Notify,
+}
+
+impl Watched {
+    /// A watcher that has everything up to the revision `since`.
+    pub(crate) fn new(keys: Keys, previous: bool, since: LogIndex, caller: Caller) -> Arc<Watched> {
+        Arc::new(Watched {
+            keys,
+            previous,
+            caller,
+            queue: Mutex::new(Queue::new(since)),
+            news: Notify::new(),
+        })
+    }
+
+    pub(crate) fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock()
+    }
+}
+
+/// All watchers of a node, and what they did so far.
+#[derive(Debug)]
+pub(crate) struct Watchers {
+    /// The most at one time.
+    limit: usize,
+    refused: AtomicU64,
+    table: Mutex<Table>,
+    open: AtomicUsize,
+    /// All changes up to this revision were handed out.
+    seen: AtomicU64,
+    told: AtomicU64,
+    too_slow: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    index: Index<Arc<Watched>>,
+    /// Why the node serves no watchers any more.
+    ended: Option<RequestError>,
+}
+
+/// The numbers of a node's watchers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct WatchFigures {
+    /// Those that watch now.
+    pub(crate) open: u64,
+    /// The revisions that watchers got.
+    pub(crate) told: u64,
+    /// Those that were so slow that the history had forgotten what they needed.
+    pub(crate) too_slow: u64,
+    /// Those that were refused, because there were too many.
+    pub(crate) refused: u64,
+}
+
+impl Watchers {
+    pub(crate) fn new(limit: usize) -> Arc<Watchers> {
+        Arc::new(Watchers {
+            limit,
+            refused: AtomicU64::default(),
+            table: Mutex::default(),
+            open: AtomicUsize::default(),
+            seen: AtomicU64::default(),
+            told: AtomicU64::default(),
+            too_slow: AtomicU64::default(),
+        })
+    }
+
+    pub(crate) fn figures(&self) -> WatchFigures {
+        WatchFigures {
+            open: self.open.load(Ordering::Relaxed) as u64,
+            told: self.told.load(Ordering::Relaxed),
+            too_slow: self.too_slow.load(Ordering::Relaxed),
+            refused: self.refused.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Whether nobody watches.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.open.load(Ordering::Relaxed) == 0
+    }
+
+    /// Adds a watcher.
+    ///
+    /// # Errors
+    /// `TooManyWatchers`, or why the node serves none any more.
+    pub(crate) fn add(&self, watched: &Arc<Watched>) -> Result<(), RequestError> {
+        let mut table = self.table.lock();
+        if let Some(ended) = &table.ended {
+            return Err(ended.clone());
+        }
+        if self.open.load(Ordering::Relaxed) >= self.limit {
+            self.refused.fetch_add(1, Ordering::Relaxed);
+            return Err(RequestError::TooManyWatchers { limit: self.limit });
+        }
+        self.open.fetch_add(1, Ordering::Relaxed);
+        table.index.add(&watched.keys, Arc::clone(watched));
+        Ok(())
+    }
+
+    /// Removes a watcher that was added.
+    pub(crate) fn remove(&self, watched: &Arc<Watched>) {
+        self.table.lock().index.remove(&watched.keys, |other| Arc::ptr_eq(other, watched));
+        self.open.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// Hands out changes: all those after the revision `seen`, up to `revision`. Returns how many watchers
+    /// got something.
+    pub(crate) fn hand_out<'a>(
+        &self,
+        changes: impl Iterator<Item = &'a Change>,
+        revision: LogIndex,
+    ) -> usize {
+        let mut woken = Vec::new();
+        let table = self.table.lock();
+        for change in changes {
+            table.index.each(change.key(), |watched| {
+                if watched.queue().add(change, watched.previous) {
+                    woken.push(Arc::clone(watched));
+                }
+            });
+        }
+        drop(table);
+        for watched in &woken {
+            watched.queue().complete();
+            watched.news.notify_one();
+        }
+        self.seen.store(revision.0, Ordering::Release);
+        woken.len()
+    }
+
+    /// Lets all watchers read the history, because the changes after the revision `seen` cannot be handed
+    /// out.
+    pub(crate) fn send_to_history(&self, seen: LogIndex) {
+        for watched in self.table.lock().index.all() {
+            watched.queue().leave_turns(seen);
+            watched.news.notify_one();
+        }
+    }
+
+    /// A watcher has taken all changes up to this revision.
+    pub(crate) fn reached(&self, watched: &Watched) -> LogIndex {
+        // Read this first: what was handed out before is in the queue by now.
+        let seen = LogIndex(self.seen.load(Ordering::Acquire));
+        let queue = watched.queue();
+        let is_current = queue.source == Source::Turns && queue.is_empty();
+        if is_current { queue.taken.max(seen) } else { queue.taken }
+    }
+
+    /// Takes the next change of a watcher.
+    pub(crate) fn take(&self, watched: &Watched) -> Option<Changes> {
+        let changes = watched.queue().take()?;
+        self.told.fetch_add(1, Ordering::Relaxed);
+        Some(changes)
+    }
+
+    /// Ends a watch whose changes the history has forgotten.
+    pub(crate) fn end_compacted(&self, watched: &Watched, oldest: LogIndex) {
+        let mut queue = watched.queue();
+        self.too_slow.fetch_add(u64::from(queue.was_current), Ordering::Relaxed);
+        queue.ended.get_or_insert(RequestError::Compacted { oldest });
+        watched.news.notify_one();
+    }
+
+    /// Ends the watches of all callers that satisfy the condition.
+    pub(crate) fn end_those(&self, why: &RequestError, of: impl Fn(&Caller) -> bool) {
+        end(&self.table.lock(), why, of);
+    }
+
+    /// Ends all watches. With `for_good`, refuses new ones, too.
+    pub(crate) fn end(&self, why: &RequestError, for_good: bool) {
+        let mut table = self.table.lock();
+        end(&table, why, |_| true);
+        if for_good {
+            table.ended.get_or_insert_with(|| why.clone());
+        }
+    }
+}
+
+fn end(table: &Table, why: &RequestError, of: impl Fn(&Caller) -> bool) {
+    for watched in table.index.all().filter(|watched| of(&watched.caller)) {
+        watched.queue().ended.get_or_insert_with(|| why.clone());
+        watched.news.notify_one();
+    }
+}

@@ -1,0 +1,297 @@
+//! Decides which members to ask for their state, and asks them.
+
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::watch::Receiver;
+
+use super::frame::{Reach, View};
+use crate::client::{Client, Probe, Status, Unanswered};
+use crate::node::{MemberStatus, Members, Node};
+
+/// How often each member is asked for its status.
+pub(crate) const EVERY: Duration = Duration::from_millis(150);
+/// How long a member may take to answer. Members do not wait for each other.
+const PATIENCE: Duration = Duration::from_millis(400);
+/// How often a member is asked for an explanation even if it has a leader.
+const LOOK_CLOSER: Duration = Duration::from_secs(1);
+
+/// A member to ask.
+#[derive(Debug)]
+pub(crate) struct Target {
+    /// The member's id, if it is known in advance.
+    pub(crate) node_id: Option<String>,
+    way: Way,
+}
+
+#[derive(Debug)]
+enum Way {
+    /// The node that serves the dashboard, which needs no connection.
+    Own {
+        node: Node,
+        address: String,
+    },
+    Other(Box<Probe>),
+}
+
+/// The members to ask.
+#[derive(Debug, Default)]
+pub(crate) struct Targets {
+    /// The node that asks, or `None` for a standalone dashboard.
+    pub(crate) served_by: Option<String>,
+    pub(crate) all: Vec<Target>,
+}
+
+/// Where the list of members comes from.
+#[derive(Debug)]
+pub(crate) enum Source {
+    /// A node. Its members may change.
+    Node(Node),
+    /// The endpoints of a client, and the members of the cluster that they report.
+    Client(Client),
+}
+
+/// The id and address of a member that others reported.
+pub(crate) type Told = (String, String);
+
+impl Source {
+    /// Returns the members to ask. `told` are those that other members reported.
+    pub(crate) fn targets(&self, told: &[Told]) -> Targets {
+        match self {
+            Source::Node(node) => of_node(node),
+            Source::Client(client) => {
+                let given = |probe| Target { node_id: None, way: Way::Other(Box::new(probe)) };
+                let target = |(id, address): &Told| {
+                    let way = Way::Other(Box::new(client.probe(address).ok()?));
+                    Some(Target { node_id: Some(id.clone()), way })
+                };
+                let all = client.probes().into_iter().map(given).chain(told.iter().filter_map(target));
+                Targets { served_by: None, all: all.collect() }
+            }
+        }
+    }
+
+    /// Returns reported members that are not among the given nodes. Returns `None` if no member answers, or
+    /// if the list comes from a node.
+    pub(crate) fn told(&self, views: &[View]) -> Option<Vec<Told>> {
+        let Source::Client(client) = self else { return None };
+        let given = &views[..client.endpoints().count().min(views.len())];
+        let up = views.iter().filter(|view| view.reach == Reach::Up).filter_map(|view| view.status.as_ref());
+        let latest = up.max_by_key(|status| (status.state == "leader", status.term))?;
+        let is_given = |id: &str, address: &str| {
+            given.iter().any(|view| view.node_id.as_deref() == Some(id) || view.address == address)
+        };
+        let others = latest.members.iter().filter(|member| !is_given(&member.node_id, &member.address));
+        Some(others.map(|member| (member.node_id.clone(), member.address.clone())).collect())
+    }
+
+    /// Returns a channel that reports changes of the members.
+    pub(crate) fn members(&self) -> Option<Receiver<Members>> {
+        match self {
+            Source::Node(node) => Some(node.members_seen()),
+            Source::Client(_) => None,
+        }
+    }
+}
+
+/// Returns all members of a node's cluster.
+fn of_node(node: &Node) -> Targets {
+    let config = node.config();
+    let members = node.members();
+    // Before the node knows its log, these are the members that it was started with. Such an address may be a
+    // stranger's, who gets no token in clear text.
+    let may_get_token = members.configuration_index.0 > 0 || node.connector().has_tls();
+    let tokens = if may_get_token { node.gate().own_tokens() } else { Vec::new() };
+    let target = |member: MemberStatus| {
+        let way = if member.node_id == config.node_id {
+            Way::Own { node: node.clone(), address: member.address }
+        } else {
+            let probe = Probe::new(&member.address, node.connector(), tokens.clone());
+            // Skip a member with an invalid address.
+            Way::Other(Box::new(probe.ok()?))
+        };
+        Some(Target { node_id: Some(member.node_id.to_string()), way })
+    };
+    let all = members.members.into_iter().filter_map(target).collect();
+    Targets { served_by: Some(config.node_id.to_string()), all }
+}
+
+impl Target {
+    /// Returns the last known state.
+    pub(crate) fn seen_before(&self, views: &[View]) -> View {
+        let address = match &self.way {
+            Way::Own { address, .. } => address,
+            Way::Other(probe) => probe.address(),
+        };
+        let known = views.iter().find(|view| view.address == *address);
+        known.cloned().unwrap_or_else(|| View::new(self.node_id.clone(), address))
+    }
+
+    /// Asks the member once, and returns its new state.
+    pub(crate) async fn look(&self, before: View, closer: &mut Instant) -> View {
+        let status: Status = match self.ask("/api/status").await {
+            Ok(status) => status,
+            Err(Unanswered { timed_out, refused, error }) => {
+                let reach = match (timed_out, refused) {
+                    (true, _) => Reach::Silent,
+                    (false, true) => Reach::Refused,
+                    (false, false) => Reach::Down,
+                };
+                return View { reach, error: Some(error), ..before };
+            }
+        };
+        let now = Instant::now();
+        let why = if is_to_explain(&status, before.status.as_ref(), now >= *closer) {
+            *closer = now + LOOK_CLOSER;
+            self.ask("/api/why").await.ok()
+        } else {
+            before.why
+        };
+        View {
+            node_id: Some(status.node_id.clone()),
+            address: before.address,
+            reach: Reach::Up,
+            error: None,
+            status: Some(status),
+            why,
+            heard: Some(now),
+        }
+    }
+
+    async fn ask<T: DeserializeOwned>(&self, target: &str) -> Result<T, Unanswered> {
+        match &self.way {
+            Way::Other(probe) => probe.ask(target, PATIENCE).await,
+            Way::Own { node, .. } => {
+                let asked = async {
+                    match target {
+                        "/api/why" => as_others_read_it(&node.explain().await),
+                        _ => as_others_read_it(&node.status().await),
+                    }
+                };
+                let error = || "no answer in time".to_owned();
+                let late = |_| Unanswered { timed_out: true, refused: false, error: error() };
+                tokio::time::timeout(PATIENCE, asked).await.map_err(late)?
+            }
+        }
+    }
+}
+
+/// Whether to ask for an explanation. `due` is true if the last one is old.
+fn is_to_explain(status: &Status, before: Option<&Status>, due: bool) -> bool {
+    // An explanation from another role or under another leader no longer applies.
+    let follows = |status: &Status| (status.state.clone(), status.term, status.leader_id.clone());
+    let as_before = before.is_some_and(|before| follows(before) == follows(status));
+    due || !as_before || status.leader_id.is_none() || status.failed.is_some()
+}
+
+/// Converts the node's own report to the type that other members' answers have.
+fn as_others_read_it<T: DeserializeOwned>(report: &impl Serialize) -> Result<T, Unanswered> {
+    let unreadable =
+        |error: serde_json::Error| Unanswered { timed_out: false, refused: false, error: error.to_string() };
+    serde_json::to_vec(report).and_then(|text| serde_json::from_slice(&text)).map_err(unreadable)
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_core::types::NodeId;
+    use tokio::io::AsyncReadExt as _;
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::client::{ClientConfig, Member};
+    use crate::network::tls::Connector;
+    use crate::settings::access::{Access, AccessMode};
+    use crate::settings::config::{Config, Storage};
+
+    fn status(state: &str, leader: Option<&str>, term: u64) -> Status {
+        Status { state: state.into(), leader_id: leader.map(Into::into), term, ..Status::default() }
+    }
+
+    #[tokio::test]
+    async fn a_member_that_the_node_has_not_met_gets_no_token() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "0123456789abcdef").unwrap();
+        let stranger = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = stranger.local_addr().unwrap().to_string();
+        let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let [a, b] = ["a", "b"].map(|id| NodeId::new(id).unwrap());
+        let config = Config {
+            access: Access { token_file: Some(file.path().to_owned()), mode: AccessMode::Required },
+            storage: Storage::Ephemeral,
+            ..Config::new(a.clone(), port)
+        };
+        let own = (a, format!("127.0.0.1:{port}"));
+        let node = Node::start(Config { peers: [own, (b, address)].into(), ..config }).unwrap();
+        let targets = Source::Node(node.clone()).targets(&[]);
+        let other = targets.all.iter().find(|target| matches!(target.way, Way::Other(_))).unwrap();
+        let asking = async {
+            other.look(other.seen_before(&[]), &mut Instant::now()).await;
+        };
+        let asked = async {
+            loop {
+                // The node itself also tries to reach its peer.
+                let (mut connection, _) = stranger.accept().await.unwrap();
+                let mut request = vec![0; 4096];
+                let length = connection.read(&mut request).await.unwrap();
+                let request = String::from_utf8_lossy(&request[..length]).to_lowercase();
+                if request.starts_with("get /api/status") {
+                    return request;
+                }
+            }
+        };
+        let ((), request) = tokio::join!(asking, asked);
+        assert!(!request.contains("authorization"), "{request}");
+        node.stop().await;
+        node.join_threads().await;
+    }
+
+    #[test]
+    fn whoever_belongs_to_the_cluster_is_asked_too() {
+        let endpoints = vec!["localhost:1".into(), "h:2".into()];
+        let config = ClientConfig { endpoints, ..ClientConfig::default() };
+        let source = Source::Client(Client::over(config, Connector::default(), Vec::new()).unwrap());
+        let mut views = [View::new(None, "localhost:1"), View::new(None, "h:2")];
+        assert_eq!(source.told(&views), None, "nobody has said anything");
+        let member = |id: &str, address: &str| Member {
+            node_id: id.into(),
+            address: address.into(),
+            ..Member::default()
+        };
+        let members = vec![member("a", "127.0.0.1:1"), member("b", "h:2"), member("c", "h:3")];
+        views[0].reach = Reach::Up;
+        views[0].node_id = Some("a".into());
+        views[0].status = Some(Status { members, ..status("follower", None, 2) });
+        let told = source.told(&views).expect("it says who the members are");
+        assert_eq!(told, [("c".to_owned(), "h:3".to_owned())]);
+        let targets = source.targets(&told);
+        let addresses: Vec<String> =
+            targets.all.iter().map(|target| target.seen_before(&views).address).collect();
+        assert_eq!(addresses, ["localhost:1", "h:2", "h:3"]);
+        // Prefer the list of the leader, then that of the member with the latest term.
+        views[1].reach = Reach::Up;
+        views[1].status = Some(Status { members: vec![member("b", "h:2")], ..status("leader", None, 1) });
+        assert_eq!(source.told(&views), Some(vec![]));
+    }
+
+    #[test]
+    fn what_kept_a_candidate_from_leading_is_not_said_of_the_leader_it_became() {
+        let leader = status("leader", Some("a"), 2);
+        let candidate = status("candidate", None, 2);
+        let follower = status("follower", Some("b"), 2);
+        for (now, before, due, expected) in [
+            (&candidate, Some(&candidate), false, true),
+            (&follower, Some(&follower), false, false),
+            (&follower, Some(&follower), true, true),
+            (&follower, Some(&leader), false, true),
+            (&leader, Some(&leader), true, true),
+            (&leader, Some(&leader), false, false),
+            (&leader, Some(&candidate), false, true),
+            (&leader, Some(&follower), false, true),
+            (&leader, Some(&status("leader", Some("a"), 1)), false, true),
+            (&leader, None, false, true),
+        ] {
+            assert_eq!(is_to_explain(now, before, due), expected, "{} from {before:?}", now.state);
+        }
+    }
+}

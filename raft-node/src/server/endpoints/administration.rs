@@ -1,0 +1,142 @@
+//! Endpoints for operators: leadership transfers, membership changes and snapshots.
+
+use raft_core::types::NodeId;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::asked::{Answer, Asked, document, in_path_or_query};
+use crate::api::error::RequestError;
+use crate::node::Change;
+use crate::server::http::json::maybe_whole;
+use crate::server::http::query::Param;
+use crate::settings::config::split_address;
+
+/// Transfers leadership.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct TransferRequest {
+    /// The new leader. If missing, the voter with the most complete log.
+    #[schema(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9_.-]+$")]
+    node_id: Option<String>,
+}
+
+/// The transfer is complete.
+#[derive(Serialize, ToSchema)]
+pub(super) struct TransferAnswer {
+    success: bool,
+    leader_id: String,
+    term: u64,
+}
+
+/// Adds a member (`address`, optionally `learner` and `priority`), replaces one (`address` and
+/// `replaces`), makes a learner a voter (`promote`), or sets a priority.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct MemberRequest {
+    #[schema(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9_.-]+$")]
+    node_id: String,
+    /// `HOST:PORT` at which the other members reach it.
+    address: Option<String>,
+    /// Whether it never votes.
+    learner: Option<bool>,
+    /// Members with a higher priority are preferred as leader.
+    #[serde(default, deserialize_with = "maybe_whole")]
+    #[schema(maximum = 255)]
+    priority: Option<u8>,
+    promote: Option<bool>,
+    /// The voter that it replaces.
+    #[schema(pattern = "^[A-Za-z0-9_.-]{1,64}$")]
+    replaces: Option<String>,
+}
+
+/// The change is complete.
+#[derive(Serialize, ToSchema)]
+pub(super) struct MemberAnswer {
+    success: bool,
+    /// The log index of the new configuration.
+    configuration_index: u64,
+}
+
+/// Takes a snapshot. There are no fields.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SnapshotRequest {}
+
+/// A snapshot was taken.
+#[derive(Serialize, ToSchema)]
+pub(super) struct SnapshotAnswer {
+    success: bool,
+    /// The log index of the state in the snapshot.
+    index: u64,
+    /// The length of the file.
+    bytes: u64,
+    /// How long the leader needed, in milliseconds.
+    took_ms: u64,
+}
+
+/// Parses a node id. Errors name the field.
+pub(super) fn node_id(field: &str, text: &str) -> Result<NodeId, RequestError> {
+    NodeId::new(text).map_err(|error| RequestError::Invalid(format!("field `{field}`: {error}")))
+}
+
+/// `POST /api/transfer`.
+pub(super) async fn transfer(asked: Asked<'_>) -> Answer {
+    let to = asked.parse::<TransferRequest>()?.node_id.map(|text| node_id("node_id", &text)).transpose()?;
+    let done = asked.node.transfer(to, asked.query.timeout).await?;
+    document(&TransferAnswer { success: true, leader_id: done.leader_id.to_string(), term: done.term.0 })
+}
+
+/// `POST /api/snapshot`.
+pub(super) async fn snapshot(asked: Asked<'_>) -> Answer {
+    asked.parse::<SnapshotRequest>()?;
+    let done = asked.node.snapshot(asked.query.timeout).await?;
+    let took_ms = u64::try_from(done.took.as_millis()).unwrap_or(u64::MAX);
+    document(&SnapshotAnswer { success: true, index: done.index.0, bytes: done.bytes, took_ms })
+}
+
+impl MemberRequest {
+    /// Returns the requested change, which depends on the fields that are present.
+    fn change(self) -> Result<Change, RequestError> {
+        let id = node_id("node_id", &self.node_id)?;
+        let learner_only = self.learner == Some(true);
+        match (self.address, self.replaces, self.promote == Some(true), self.priority) {
+            (Some(address), None, false, priority) => {
+                let priority = priority.unwrap_or_default();
+                Ok(Change::Add { id, address: checked(address)?, learner_only, priority })
+            }
+            (Some(address), Some(old), false, None) if !learner_only => {
+                Ok(Change::Replace { old: node_id("replaces", &old)?, new: id, address: checked(address)? })
+            }
+            (None, None, true, None) if !learner_only => Ok(Change::Promote { id }),
+            (None, None, false, Some(priority)) if !learner_only => Ok(Change::SetPriority { id, priority }),
+            _ => Err(RequestError::Invalid(
+                "to add a member, give `address`, and optionally `learner` and `priority`; to replace a \
+                 member, `address` and `replaces`; to make a learner a voter, `promote`; to change the \
+                 priority, only `priority`"
+                    .into(),
+            )),
+        }
+    }
+}
+
+fn checked(address: String) -> Result<String, RequestError> {
+    split_address(&address).map_err(|error| RequestError::Invalid(format!("field `address`: {error}")))?;
+    Ok(address)
+}
+
+/// `POST /api/members`.
+pub(super) async fn change_members(asked: Asked<'_>) -> Answer {
+    carry_out(&asked, asked.parse::<MemberRequest>()?.change()?).await
+}
+
+/// `DELETE /api/members/{id}` and `DELETE /api/members?node_id=`.
+pub(super) async fn remove_member(asked: Asked<'_>) -> Answer {
+    let id = in_path_or_query("id", asked.named, Param::NodeId, asked.query.node_id.as_deref())?;
+    let id = NodeId::new(&id).map_err(|error| RequestError::Invalid(error.to_string()))?;
+    carry_out(&asked, Change::Remove { id, force: asked.query.force }).await
+}
+
+async fn carry_out(asked: &Asked<'_>, change: Change) -> Answer {
+    let index = asked.node.change_members(change, asked.query.timeout).await?;
+    document(&MemberAnswer { success: true, configuration_index: index.0 })
+}

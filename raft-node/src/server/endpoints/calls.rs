@@ -1,0 +1,107 @@
+//! Endpoints for the state of the node and its cluster.
+
+use std::time::Duration;
+
+use hyper::header::{HeaderValue, VARY};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::api::Call;
+use super::asked::document;
+use super::exposition::Format;
+use super::metrics::Observed;
+use super::openapi::schemas;
+use crate::node::{Role, Unready};
+use crate::server::dashboard;
+use crate::server::http::problem::{Code, Problem};
+use crate::server::http::reply::{self, Response};
+use crate::settings::features;
+
+/// How long `/readyz` waits for the node to become ready. Kubernetes waits for a second by default.
+const READY: Duration = Duration::from_millis(800);
+
+/// The node can serve requests, and knows a leader.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Health<'a> {
+    status: &'a str,
+    node_id: &'a str,
+    #[schema(value_type = schemas::Role)]
+    state: Role,
+    leader_id: &'a str,
+    term: u64,
+    #[schema(value_type = String)]
+    cluster_id: Option<String>,
+}
+
+/// The node works.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Live {
+    status: &'static str,
+}
+
+/// `GET /livez`.
+pub(super) async fn livez(call: &Call<'_>) -> Result<Response, Problem> {
+    match call.node.failure() {
+        None => Ok(reply::json(document(&Live { status: "ok" })?)),
+        Some(failure) => Err(failure.into()),
+    }
+}
+
+/// `GET /readyz`.
+pub(super) async fn readyz(call: &Call<'_>) -> Result<Response, Problem> {
+    call.node.ready(READY).await.map_err(|unready| match unready {
+        Unready::Request(error) => error.into(),
+        Unready::WithoutVote(reason) | Unready::Stuck(reason) => Problem::new(Code::Timeout, reason),
+        Unready::DataGone(reason) => Problem::new(Code::Failed, reason),
+        Unready::Apart(reason) => Problem::new(Code::SeparateCluster, reason),
+    })?;
+    health(call).await
+}
+
+/// `GET /health`.
+pub(super) async fn health(call: &Call<'_>) -> Result<Response, Problem> {
+    let status = call.node.status().await;
+    let (Some(leader_id), None) = (&status.leader_id, &status.failed) else {
+        let code = if status.failed.is_some() { Code::Failed } else { Code::NoLeader };
+        return Err(Problem::new(code, call.node.explain().await.summary));
+    };
+    Ok(reply::json(document(&Health {
+        status: "ok",
+        node_id: status.node_id.as_str(),
+        state: status.state,
+        leader_id: leader_id.as_str(),
+        term: status.term.0,
+        cluster_id: status.cluster_id.map(|id| id.to_string()),
+    })?))
+}
+
+/// `GET /api/dashboard/contents`.
+pub(super) async fn contents(call: &Call<'_>) -> Result<Response, Problem> {
+    if !features::DASHBOARD {
+        return Err(dashboard::missing());
+    }
+    dashboard::contents(call.node, call.query()?).await
+}
+
+/// `GET /metrics`.
+pub(super) async fn metrics(call: &Call<'_>) -> Result<Response, Problem> {
+    let node = call.node;
+    let status = node.status().await;
+    let observed = Observed {
+        status: &status,
+        limits: &call.api.limits(&status),
+        pace: node.pace(),
+        figures: node.figures(),
+        requests: &call.api.answered,
+        connections: call.api.connections.open(),
+        watchers: node.watch_figures(),
+        backlog: node.backlog(),
+        expires: node.door().expires(),
+        is_refused: node.door().problem().is_some(),
+    };
+    let text = observed.render();
+    let format = Format::accepted(call.headers());
+    let mut response = reply::ok(format.media_type(), format.write(text));
+    response.headers_mut().insert(VARY, HeaderValue::from_static("accept"));
+    Ok(response)
+}

@@ -1,0 +1,42 @@
+//! Detects another process that runs with a copy of a member's data directory.
+//!
+//! Such a copy looks exactly like the original: both have the member's id and incarnation. But each node has
+//! its own connection to every member, and knows which process answered there. If another process of that
+//! member calls, either the member was restarted, perhaps at another address, or somebody started a copy. So
+//! the node connects once more to the address that it knows. If the earlier process still answers there, the
+//! caller is a copy. The node refuses it, and warns the original.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::Empty;
+use hyper::HeaderMap;
+use raft_core::types::{Incarnation, NodeId};
+use tokio::time::timeout;
+
+use crate::node::Node;
+use crate::node::transport::{End, dial, header};
+
+/// How long the original process may take to answer. One that has moved or died does not answer at all.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Returns the address of another running process with the caller's id, if there is one.
+pub(super) async fn other_process(headers: &HeaderMap, from: &NodeId, node: &Node) -> Option<String> {
+    let caller = header::process(headers)?;
+    let End { address, process, token, .. } = node.links().of(from).end?;
+    if process? == caller {
+        return None;
+    }
+    let copy = headers
+        .get(header::ADDRESS)
+        .and_then(|address| address.to_str().ok())
+        .unwrap_or("an unknown address");
+    // The incarnation does not matter, because this connection carries no messages.
+    let own = (&node.config().node_id, Incarnation(0));
+    let badge = node.gate().badge().map(|badge| (&**badge, token));
+    let question = dial::request(&address, own, from, badge).header(header::DUPLICATE, copy);
+    let question = question.body(Empty::<Bytes>::new()).ok()?;
+    let answer = timeout(ANSWER_TIMEOUT, dial::dial(question, node.connector(), (from, &address))).await;
+    let (_, end) = answer.ok()?.ok()?;
+    (end.process == process).then_some(address)
+}

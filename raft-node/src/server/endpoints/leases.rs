@@ -1,0 +1,122 @@
+//! Creates, keeps, ends and lists leases.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft_core::kv::{LeaseId, LeaseInfo, Refusal};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use utoipa::ToSchema;
+
+use super::asked::{Answer, Asked, document};
+use crate::api::error::RequestError;
+use crate::api::value::{BytesAs, to_json};
+use crate::node::Value;
+use crate::server::http::json::{maybe_whole, whole};
+use crate::server::store_json::{lease_id, wrong};
+
+/// The most leases in one answer.
+const MOST_LEASES: u32 = 10_000;
+
+/// Creates a lease.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct LeaseRequest {
+    /// How long the lease lasts unless it is kept.
+    #[serde(deserialize_with = "whole")]
+    #[schema(minimum = 1, maximum = 316224000000_u64)]
+    ttl_ms: u64,
+    /// Its id; a free one if missing.
+    #[serde(default, deserialize_with = "maybe_whole")]
+    #[schema(minimum = 1, maximum = 9223372036854775807_u64)]
+    lease: Option<u64>,
+}
+
+/// The lease lasts this long from now on.
+#[derive(Serialize, ToSchema)]
+pub(super) struct LeaseAnswer {
+    lease: u64,
+    ttl_ms: u64,
+}
+
+/// The lease has ended.
+#[derive(Serialize, ToSchema)]
+pub(super) struct RevokeAnswer {
+    success: bool,
+    lease: u64,
+    /// The number of deleted keys.
+    count: u64,
+}
+
+/// A lease.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Lease {
+    lease: u64,
+    ttl_ms: u64,
+    /// How long it still lasts, by the clock of the node that answers.
+    remaining_ms: u64,
+    /// Only for a single lease.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<serde_json::Value>>)]
+    keys: Option<Vec<Box<RawValue>>>,
+}
+
+impl From<&LeaseInfo> for Lease {
+    fn from(info: &LeaseInfo) -> Lease {
+        Lease { lease: info.lease.0, ttl_ms: info.ttl_ms, remaining_ms: info.remaining_ms, keys: None }
+    }
+}
+
+/// Leases, in the order of their ids.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Leases {
+    leases: Vec<Lease>,
+    more: bool,
+}
+
+/// Reads the lease in a path.
+fn named(text: &str) -> Result<LeaseId, RequestError> {
+    let detail = |_| wrong(format!("{text:?} in the path is no lease: a lease is a positive number"));
+    text.parse().map_err(detail).and_then(lease_id)
+}
+
+/// `POST /api/leases`.
+pub(super) async fn grant(asked: Asked<'_>) -> Answer {
+    let LeaseRequest { ttl_ms, lease } = asked.parse()?;
+    let lease = lease.map(lease_id).transpose()?;
+    let LeaseId(lease) =
+        asked.node.grant_lease(lease, Duration::from_millis(ttl_ms), asked.write_options()).await?;
+    document(&LeaseAnswer { lease, ttl_ms })
+}
+
+/// `POST /api/leases/{id}/keep`.
+pub(super) async fn keep(asked: Asked<'_>) -> Answer {
+    let lease = named(asked.named)?;
+    let ttl = asked.node.keep_lease(lease, asked.write_options()).await?;
+    document(&LeaseAnswer { lease: lease.0, ttl_ms: ttl.as_millis().try_into().unwrap_or(u64::MAX) })
+}
+
+/// `DELETE /api/leases/{id}`.
+pub(super) async fn revoke(asked: Asked<'_>) -> Answer {
+    let lease = named(asked.named)?;
+    let count = asked.node.revoke_lease(lease, asked.write_options()).await?;
+    document(&RevokeAnswer { success: true, lease: lease.0, count })
+}
+
+/// `GET /api/leases/{id}`.
+pub(super) async fn show(asked: Asked<'_>) -> Answer {
+    let id = named(asked.named)?;
+    let found = asked.node.leases(LeaseId(id.0 - 1), 1, true, asked.query.read_options()).await?;
+    let info = found.first().filter(|info| info.lease == id).ok_or(Refusal::NoSuchLease(id))?;
+    // A key is a string, or `{"$base64":"…"}`.
+    let name = |key: &Bytes| RawValue::from_string(to_json(&Value::Bytes(key.clone()), BytesAs::Text)).ok();
+    document(&Lease { keys: info.keys.iter().map(name).collect(), ..info.into() })
+}
+
+/// `GET /api/leases`.
+pub(super) async fn list(asked: Asked<'_>) -> Answer {
+    let after = LeaseId(asked.query.after_lease);
+    let found = asked.node.leases(after, MOST_LEASES, false, asked.query.read_options()).await?;
+    let more = found.len() == MOST_LEASES as usize;
+    document(&Leases { leases: found.iter().map(Lease::from).collect(), more })
+}

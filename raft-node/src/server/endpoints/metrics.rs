@@ -1,0 +1,160 @@
+//! Metrics for Prometheus.
+
+use raft_core::types::NodeId;
+
+use super::limits::{self, Limit};
+use super::requests::Requests;
+use super::scrape::{Scrape, sample};
+use crate::api::figures::Figures;
+use crate::node::watched::WatchFigures;
+use crate::node::{Pace, PeerStatus, Reason, Role, Status};
+
+/// What a scrape sees.
+pub(super) struct Observed<'a> {
+    pub(super) status: &'a Status,
+    pub(super) pace: &'a Pace,
+    pub(super) figures: &'a Figures,
+    pub(super) requests: &'a Requests,
+    pub(super) limits: &'a [Limit],
+    /// Open connections.
+    pub(super) connections: usize,
+    pub(super) watchers: WatchFigures,
+    /// Requests and messages that wait for the event loop.
+    pub(super) backlog: usize,
+    /// When the node's certificate or its authority's expires, in seconds since 1970. `None` without TLS.
+    pub(super) expires: Option<u64>,
+    /// Whether its certificate files cannot be used, or others refuse the certificate.
+    pub(super) is_refused: bool,
+}
+
+impl Observed<'_> {
+    /// Returns the text of `/metrics` in the OpenMetrics format.
+    pub(super) fn render(&self) -> String {
+        let mut scrape = Scrape::new();
+        self.requests.add_to(&mut scrape);
+        self.tell_of_node(&mut scrape);
+        tell_of_snapshots(&mut scrape, self.status);
+        time_turns(&mut scrape, self.pace);
+        count_writes(&mut scrape, self.figures);
+        count_elections(&mut scrape, self.figures);
+        tell_of_queues(&mut scrape, self.figures, self.backlog);
+        tell_of_peers(&mut scrape, self.status);
+        limits::add_to(&mut scrape, self.limits);
+        tell_of_problems(&mut scrape, &self.status.problems);
+        tell_of_watchers(&mut scrape, self.watchers);
+        scrape.finish()
+    }
+
+    fn tell_of_node(&self, scrape: &mut Scrape) {
+        let status = self.status;
+        let node = vec![("node_id", status.node_id.to_string()), ("version", status.version.to_owned())];
+        scrape.gauges("node_info", "Always 1: which node this is", [(node, 1)]);
+        scrape.seconds("uptime_seconds", "Seconds since the node started", status.uptime_ms as f64 / 1000.0);
+        scrape.gauge("http_connections", "Open connections of clients", self.connections as u64);
+        scrape.gauge("term", "The latest term this node has seen", status.term.0);
+        scrape.gauge("is_leader", "1 on the leader", status.state == Role::Leader);
+        scrape.gauge("has_leader", "1 where this node knows a leader", status.leader_id.is_some());
+        scrape.gauge("failed", "1 where this node has stopped working", status.failed.is_some());
+        scrape.gauge("diverged", "1 where its state was not the others'", status.diverged_index.is_some());
+        scrape.gauge("commit_index", "The highest log index known to be committed", status.commit_index.0);
+        scrape.gauge("last_applied", "The highest log index applied", status.last_applied.0);
+        scrape.gauge("last_log_index", "The highest log index present", status.last_log_index.0);
+        scrape.gauge("log_length", "Entries in the log", status.log_length);
+        scrape.gauge("keys", "Keys in the store", status.keys);
+        scrape.gauge("members", "Members of the cluster", status.members.len() as u64);
+        let help =
+            "When this node's certificate or its authority's expires, in seconds since 1970; 0 without TLS";
+        scrape.gauge("certificate_expiry_timestamp_seconds", help, self.expires.unwrap_or(0));
+        let help = "1 while this node's certificate files cannot be used, or others refuse its certificate";
+        scrape.gauge("certificate_failed", help, self.is_refused);
+    }
+}
+
+/// Adds the writes of this node's clients, and the disk that they wait for.
+fn count_writes(scrape: &mut Scrape, figures: &Figures) {
+    let commits = figures.commits.seen();
+    let results = [
+        sample("result", "committed", commits.count()),
+        sample("result", "refused", figures.refused.get()),
+        sample("result", "unknown", figures.unknown.get()),
+    ];
+    scrape.counters("proposals", "Writes of this node's clients, by what became of them", results);
+    let help = "From when this node got a client's write until it was committed and applied";
+    scrape.add("commit_duration_seconds", help, commits);
+    scrape.add("fsync_duration_seconds", "How long syncs of the log took (fdatasync)", figures.syncs.seen());
+    scrape.gauge("disk_full", "1 while the disk is full", figures.disk_full.get());
+    scrape.gauge("disk_hangs", "1 while the disk does not answer", figures.disk_hangs.get());
+}
+
+fn count_elections(scrape: &mut Scrape, figures: &Figures) {
+    scrape.counter("elections", "Elections in which this node stood", figures.elections.get());
+    scrape.counter("elections_won", "Elections that this node won", figures.elections_won.get());
+    let help = "New leaders that this node has learned of, itself included";
+    scrape.counter("leader_changes", help, figures.leader_changes.get());
+}
+
+fn tell_of_queues(scrape: &mut Scrape, figures: &Figures, backlog: usize) {
+    let queues = [
+        sample("queue", "events", backlog as u64),
+        sample("queue", "requests", figures.open_requests.get()),
+        sample("queue", "disk", figures.submitted.get().saturating_sub(figures.persisted.get())),
+    ];
+    let help = "What waits: events for the replica, requests for its answer, writes for the disk";
+    scrape.gauges("queue_length", help, queues);
+}
+
+/// Adds how far the followers are. Only the leader knows.
+fn tell_of_peers(scrape: &mut Scrape, status: &Status) {
+    let mut gauges = |name, help, value: fn(&PeerStatus) -> Option<u64>| {
+        let samples = status.peers.iter().filter_map(|(id, peer)| Some(sample("peer", id, value(peer)?)));
+        scrape.gauges(name, help, samples);
+    };
+    let help =
+        "On the leader, the entries of its log that a follower does not have on its disk, as far as it knows";
+    gauges("peer_lag_entries", help, |peer| Some(peer.lag));
+    let help = "On the leader, 1 if it is connected to a follower and hears it";
+    gauges("peer_reachable", help, |peer| Some(peer.reachable.into()));
+    let help = "On the leader, the highest log index at which a follower's state was found to be its own";
+    gauges("peer_agreed_index", help, |peer| Some(peer.agreed_index.0));
+    let help = "On the leader, how much of the snapshot that it is sending to a follower is durable there";
+    gauges("peer_snapshot_bytes", help, |peer| Some(peer.snapshot?.bytes));
+}
+
+/// Adds the reasons that `GET /api/why` gives, so that an alert can fire for each.
+fn tell_of_problems(scrape: &mut Scrape, problems: &[Reason]) {
+    let samples = problems.iter().map(|reason| {
+        let member = reason.node_id.as_ref().map_or_else(String::new, NodeId::to_string);
+        (vec![("code", reason.code.to_owned()), ("member", member)], 1)
+    });
+    let help = "1 for each thing that is wrong, by the code that `client why` gives and the member concerned";
+    scrape.gauges("problem", help, samples);
+}
+
+fn tell_of_watchers(scrape: &mut Scrape, watchers: WatchFigures) {
+    scrape.counter("watch_events", "Revisions that watchers got", watchers.told);
+    let help =
+        "Watches that ended because the watcher was so slow that the store had forgotten its next change";
+    scrape.counter("watchers_too_slow", help, watchers.too_slow);
+    scrape.gauge("watchers", "Those that watch the store of this node", watchers.open);
+}
+
+fn time_turns(scrape: &mut Scrape, pace: &Pace) {
+    let help = "The longest time that the replica's thread was busy with one turn, since the node started";
+    scrape.seconds("longest_turn_seconds", help, pace.longest().as_secs_f64());
+    let help = "The longest time that the replica's clock was kept waiting, since the node started";
+    scrape.seconds("longest_lateness_seconds", help, pace.latest().as_secs_f64());
+    scrape.add("turn_seconds", "How long the turns of the replica's thread took", pace.turns.clone());
+}
+
+fn tell_of_snapshots(scrape: &mut Scrape, status: &Status) {
+    let snapshots = &status.snapshots;
+    scrape.gauge("snapshot_index", "The last log index covered by a snapshot", status.snapshot_index.0);
+    scrape.gauge("snapshots_taken", "Snapshots that this process has taken", snapshots.taken);
+    scrape.gauge("snapshot_bytes", "The length of the last snapshot that this process took", snapshots.bytes);
+    scrape.gauge("snapshot_taking", "1 while a snapshot is being taken", snapshots.taking.is_some());
+    let help = "1 where the last snapshot could not be written";
+    scrape.gauge("snapshot_failed", help, snapshots.problem.is_some());
+    scrape.seconds("snapshot_seconds", "Seconds that the last of them took", snapshots.took.as_secs_f64());
+    let help = "Of the snapshot that a leader is sending, how much is here; 0 where none is";
+    scrape.gauge("snapshot_receiving_bytes", help, snapshots.receiving.map_or(0, |part| part.bytes));
+}

@@ -1,0 +1,430 @@
+//! The table of all endpoints.
+//!
+//! To add one, write its handler, add a row here, and describe it in `docs/http.md`. A row begins with
+//! `read`, `report`, `write`, `change` or `order`, which fill in what such endpoints share, or with a bare
+//! `row`. It goes on with what is special about this endpoint, and ends with the handler.
+
+use std::sync::LazyLock;
+
+use raft_core::access::TokenRole;
+
+use super::administration::{
+    self, MemberAnswer, MemberRequest, SnapshotAnswer, SnapshotRequest, TransferAnswer, TransferRequest,
+};
+use super::asked::document;
+use super::openapi::shapes::{REQUEST, TRANSACTION};
+use super::openapi::{self, schemas, transactions, watching};
+use super::route::Mark::{AlsoByQuery, Conditional, Listing, Relayed, Stream, Urgent};
+use super::route::{
+    BYTES, JSON, Need, Route, Run, any, change, events, json, order, read, report, row, write,
+};
+use super::{calls, files, leases, own_machine, rpc, store, tokens, transact, watch};
+use crate::node::{AppendOutcome, Explanation, Members, Status};
+use crate::server::dashboard::{Contents, Frame, Part};
+use crate::server::http::input::SessionRequest;
+use crate::server::http::origins::Pages;
+use crate::server::http::problem::Code;
+use crate::server::http::query::{self, Param::*};
+use crate::server::store_json::operations::{Described, Gives, OPERATIONS};
+
+/// All endpoints.
+pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
+    let groups = [
+        writes(),
+        updates(),
+        reads(),
+        leases(),
+        machine(),
+        state(),
+        peers(),
+        page(),
+        members(),
+        saves(),
+        access(),
+    ];
+    let mut routes: Vec<Route> = groups.into_iter().flatten().collect();
+    routes.extend(routes.iter().filter_map(Route::by_query).collect::<Vec<_>>());
+    for (position, route) in routes.iter_mut().enumerate() {
+        route.position = position;
+    }
+    routes
+});
+
+fn writes() -> Vec<Route> {
+    vec![
+        change("POST /api/set", "set", "Sets a key")
+            .details(
+                "The answer comes once the write is committed and applied. With an `Idempotency-Key`, a \
+                 repeated write happens only once. If the condition in `if` does not hold, the answer is 412 \
+                 with the key as it is in `current`.",
+            )
+            .bodies(&[REQUEST], &[json::<schemas::SetAnswer>()])
+            .pages(Pages::Both)
+            .marks(&[Conditional, Relayed])
+            .run(Run::Set),
+        change("PUT /api/raw/{key}", "set_value", "Sets a key to the body")
+            .details(
+                "The value is bytes, or with `application/json` the JSON value in the body. An empty value \
+                 needs `Content-Length: 0`.",
+            )
+            .params(&[Key, TimeoutMs])
+            .bodies(&[BYTES, JSON], &[json::<schemas::SetAnswer>()])
+            .problems(&[Code::LengthRequired])
+            .marks(&[AlsoByQuery, Conditional, Relayed])
+            .run(Run::RawPut),
+        change("POST /api/delete", "delete", "Removes a key, or those with a prefix or in a range")
+            .bodies(&[REQUEST], &[json::<schemas::DeleteAnswer>()])
+            .pages(Pages::Both)
+            .marks(&[Conditional, Relayed])
+            .http(|call| Box::pin(store::delete(call))),
+        change(
+            "POST /api/txn",
+            "transact",
+            "Checks conditions, and changes or reads keys accordingly, at one revision",
+        )
+        .details(
+            "If all conditions in `if` hold, the operations in `then` run, otherwise those in `else`. A \
+             transaction may change each key once. If one operation cannot run, none does.",
+        )
+        .bodies(&[TRANSACTION], &[json::<transactions::TransactionAnswer>()])
+        .json(|asked| Box::pin(transact::transact(asked))),
+        order("POST /api/session", "open_session", "Opens a session for numbered writes")
+            .details(
+                "A client with several writes under way sends each with the session's name as its \
+                 `Idempotency-Key` and a number of its own. Opening a session twice does no harm.",
+            )
+            .bodies(&[json::<SessionRequest<'_>>()], &[json::<schemas::SessionAnswer>()])
+            .need(Need::Token(TokenRole::Write))
+            .pages(Pages::Allowed)
+            .http(|call| Box::pin(store::session(call))),
+    ]
+}
+
+/// An endpoint for each of [`OPERATIONS`] that offers one.
+fn updates() -> Vec<Route> {
+    let route = |Described { shape, offer, .. }: &Described| {
+        let offer = offer.as_ref()?;
+        let answer = match offer.gives {
+            Gives::Written => json::<schemas::SetAnswer>(),
+            Gives::Number => json::<transactions::IncrementAnswer>(),
+        };
+        // The table is made once, and lasts as long as the process.
+        let row = change(format!("POST /api/{}", shape.name).leak(), shape.name, shape.summary);
+        let row = row.details(offer.details).bodies(&[REQUEST], &[answer]).marks(&[Conditional]);
+        Some(row.http(|call| Box::pin(store::update(call))))
+    };
+    OPERATIONS.iter().filter_map(route).collect()
+}
+
+fn reads() -> Vec<Route> {
+    vec![
+        read("GET /api/get/{key}", "get", "Reads a key")
+            .details("If the key is not set, `found` is false.")
+            .params(&[Key, Consistency, TimeoutMs])
+            .gives(&[json::<schemas::GetAnswer>()])
+            .pages(Pages::Both)
+            .marks(&[AlsoByQuery, Conditional, Relayed])
+            .run(Run::Get),
+        read("GET /api/raw/{key}", "get_value", "Reads a key's value as it was set")
+            .details(
+                "The media type is `application/octet-stream` or `application/json`, as the value was set.",
+            )
+            .params(&[Key, Consistency, TimeoutMs])
+            .gives(&[BYTES, JSON])
+            .problems(&[Code::NotFound])
+            .pages(Pages::Both)
+            .marks(&[AlsoByQuery, Conditional, Relayed])
+            .run(Run::RawGet),
+        read("GET /api/state_machine", "state_machine", "Lists the store, in the order of the keys' bytes")
+            .details(
+                "A page has up to about 8 MiB of keys and values. If more follows, the answer has \
+                 `\"more\": true` and `after`: ask again with that `after`.",
+            )
+            .params(&[Prefix, Limit, After, Values, BytesAs, Consistency, TimeoutMs])
+            .gives(&[json::<schemas::Page>()])
+            .pages(Pages::Both)
+            .marks(&[Listing, Relayed])
+            .http(|call| Box::pin(store::state_machine(call))),
+        read("GET /api/keys", "keys", "Lists keys with all their properties")
+            .details(
+                "`key`, `prefix`, or `from` and `to` select keys; without them, all are listed. If `more` is \
+                 true, ask again with `revision` and `after` of the answer, or `after_base64` if it has \
+                 that: then all pages show the same revision. 410 means that the node has forgotten the \
+                 revision.",
+            )
+            .params(query::KEYS)
+            .gives(&[json::<transactions::Keys>()])
+            .problems(&[Code::Compacted])
+            .marks(&[Listing])
+            .json(|asked| Box::pin(transact::keys(asked))),
+        report("GET /api/watch", "watch", "Reports the changes of selected keys as they happen")
+            .details(
+                "Select one `key`, a `prefix`, a range with `from` and `to`, or all keys. The answer is a \
+                 stream of server-sent events. Each `change` has a `WatchEvent`, and its id is the revision: \
+                 every change comes once and in order. `progress` comes at least every 3 seconds if there is \
+                 no change; its id is a revision from which a later watch can go on. The last event is \
+                 `disconnected` with a `Problem`: go on at another node, since the last id. Or it is \
+                 `compacted`: the node has forgotten the next change, and knows those after the revision \
+                 `oldest`. A request with `Last-Event-ID` gets `disconnected` in place of 429, 503 and 504.",
+            )
+            .params(query::WATCH)
+            .gives(&[events::<watching::WatchEvent>()])
+            .problems(&[Code::OtherStateMachine, Code::Overloaded, Code::NoLeader, Code::Timeout])
+            .pages(Pages::Allowed)
+            .marks(&[Stream])
+            .http(|call| Box::pin(watch::watch(call))),
+    ]
+}
+
+fn leases() -> Vec<Route> {
+    vec![
+        read("GET /api/leases", "leases", "Lists leases, without their keys")
+            .details("If `more` is true, ask again with the last lease as `after`.")
+            .params(&[AfterLease, Consistency, TimeoutMs])
+            .gives(&[json::<leases::Leases>()])
+            .json(|asked| Box::pin(leases::list(asked))),
+        write("POST /api/leases", "grant_lease", "Creates a lease")
+            .details("Its keys are deleted when it has not been kept for `ttl_ms`.")
+            .bodies(&[json::<leases::LeaseRequest>()], &[json::<leases::LeaseAnswer>()])
+            .json(|asked| Box::pin(leases::grant(asked))),
+        read("GET /api/leases/{id}", "show_lease", "Shows a lease with its keys")
+            .gives(&[json::<leases::Lease>()])
+            .problems(&[Code::LeaseNotFound])
+            .json(|asked| Box::pin(leases::show(asked))),
+        change("POST /api/leases/{id}/keep", "keep_lease", "Lets a lease last its full time again")
+            .gives(&[json::<leases::LeaseAnswer>()])
+            .json(|asked| Box::pin(leases::keep(asked))),
+        change("DELETE /api/leases/{id}", "revoke_lease", "Ends a lease and deletes its keys")
+            .gives(&[json::<leases::RevokeAnswer>()])
+            .json(|asked| Box::pin(leases::revoke(asked))),
+    ]
+}
+
+/// A state machine of the user's own.
+fn machine() -> Vec<Route> {
+    vec![
+        write("POST /api/propose", "propose", "Proposes a command to the cluster's own state machine")
+            .details(
+                "The body is the command. The answer comes once the command is committed and applied. A \
+                 command in JSON gets the state machine's answer in JSON, and a command in bytes gets its \
+                 bytes. 409 `other_state_machine` means that the cluster runs the key-value store.",
+            )
+            .bodies(&[JSON, BYTES], &[json::<schemas::ProposeAnswer>(), BYTES])
+            .http(|call| Box::pin(own_machine::propose(call))),
+        read("POST /api/query", "query", "Asks the cluster's own state machine")
+            .details("The body is the question, in JSON or bytes, as with `/api/propose`.")
+            .bodies(&[JSON, BYTES], &[json::<schemas::QueryAnswer>(), BYTES])
+            .problems(&[Code::OtherStateMachine, Code::UnsupportedMediaType])
+            .http(|call| Box::pin(own_machine::query(call))),
+    ]
+}
+
+/// The state of the node.
+fn state() -> Vec<Route> {
+    let open = |at, id, summary| row(at, id, summary).need(Need::Nothing).pages(Pages::Allowed);
+    vec![
+        open("GET /health", "health", "Checks whether the node can serve requests")
+            .gives(&[json::<calls::Health<'_>>()])
+            .problems(&[Code::NoLeader, Code::Failed])
+            .pages(Pages::Both)
+            .marks(&[Urgent])
+            .http(|call| Box::pin(calls::health(call))),
+        open("GET /livez", "livez", "Checks whether the node works")
+            .details("503 means that it has failed for good, and must be started again.")
+            .gives(&[json::<calls::Live>()])
+            .problems(&[Code::Failed])
+            .marks(&[Urgent])
+            .http(|call| Box::pin(calls::livez(call))),
+        open("GET /readyz", "readyz", "Checks whether the node serves reads and writes")
+            .details(
+                "The node has applied everything that was acknowledged before the request. It answers within \
+                 a second.",
+            )
+            .gives(&[json::<calls::Health<'_>>()])
+            .problems(&[Code::NoLeader, Code::Failed, Code::SeparateCluster, Code::Overloaded, Code::Timeout])
+            .marks(&[Urgent])
+            .http(|call| Box::pin(calls::readyz(call))),
+        open("GET /openapi.json", "openapi", "This description")
+            .gives(&[JSON])
+            .http(|_| Box::pin(openapi::answer())),
+        report("GET /api/status", "status", "The node's view of itself and its cluster")
+            .gives(&[json::<Status>()])
+            .pages(Pages::Both)
+            .json(|asked| Box::pin(async move { document(&asked.node.status().await) })),
+        report("GET /api/why", "why", "Explains what is wrong, and what would help")
+            .gives(&[json::<Explanation>()])
+            .pages(Pages::Both)
+            .json(|asked| Box::pin(async move { document(&asked.node.explain().await) })),
+        row("GET /metrics", "metrics", "Metrics for Prometheus")
+            .gives(&[any("text/plain"), any("application/openmetrics-text")])
+            .need(Need::Token(TokenRole::Read))
+            .marks(&[Urgent])
+            .http(|call| Box::pin(calls::metrics(call))),
+    ]
+}
+
+/// The requests of other members.
+fn peers() -> Vec<Route> {
+    let rpc = |at, id, summary| read(at, id, summary).params(&[]).need(Need::Member).pages(Pages::Own);
+    vec![
+        rpc("POST /api/vote", "request_vote", "RequestVote, as in Figure 2 of the Raft paper")
+            .bodies(&[json::<rpc::VoteRequest>()], &[json::<rpc::VoteAnswer>()])
+            .problems(&[Code::UnsupportedMediaType])
+            .http(|call| Box::pin(rpc::vote(call))),
+        rpc("POST /api/append_entries", "append_entries", "AppendEntries, as in Figure 2 of the Raft paper")
+            .bodies(&[json::<rpc::AppendEntriesRequest<'_>>()], &[json::<AppendOutcome>()])
+            .problems(&[Code::UnsupportedMediaType])
+            .http(|call| Box::pin(rpc::append_entries(call))),
+        report("GET /raft/stream", "stream", "Opens a connection between members")
+            .details("Clients do not use this. It needs the header `Upgrade: raft`.")
+            .need(Need::Member)
+            .marks(&[Stream, Urgent])
+            .run(Run::Upgrade),
+    ]
+}
+
+/// The dashboard.
+fn page() -> Vec<Route> {
+    vec![
+        row("GET /", "dashboard", "The dashboard")
+            .gives(&[any("text/html")])
+            .need(Need::Nothing)
+            .run(Run::Page(Part::Document)),
+        row("GET /dashboard/{file}", "dashboard_file", "A file of the dashboard's page")
+            .gives(&[any("text/css"), any("text/javascript"), any("image/svg+xml")])
+            .problems(&[Code::NotFound])
+            .need(Need::Nothing)
+            .run(Run::Page(Part::File)),
+        row(
+            "GET /api/dashboard/events",
+            "dashboard_events",
+            "Reports the state of all members, several times a second",
+        )
+        .details(
+            "Each server-sent event is named `cluster` and has one `DashboardEvent` as JSON. While somebody \
+             watches, this node asks every member, and sends at least five events a second.",
+        )
+        .gives(&[events::<Frame<'_>>()])
+        .problems(&[Code::Overloaded])
+        .need(Need::Token(TokenRole::Read))
+        .pages(Pages::Members)
+        .marks(&[Stream])
+        .run(Run::Page(Part::Events)),
+        read(
+            "GET /api/dashboard/contents",
+            "dashboard_contents",
+            "A part of the store, with the beginning of each value",
+        )
+        .details("In the order of the keys' bytes.")
+        .params(&[Prefix, Limit, After, Consistency, TimeoutMs])
+        .gives(&[json::<Contents<'_>>()])
+        .pages(Pages::Members)
+        .marks(&[Relayed])
+        .http(|call| Box::pin(calls::contents(call))),
+    ]
+}
+
+fn members() -> Vec<Route> {
+    vec![
+        order("POST /api/transfer", "transfer", "Transfers leadership")
+            .details(
+                "The new leader is the voter in the request, or else the voter with the most complete log. \
+                 The answer comes once another leader is known, or at once if the voter leads already. 409 \
+                 means that the leader stays; its `reason` is `no_such_member`, `not_a_voter`, \
+                 `not_connected`, `nobody_there`, `transfer_under_way` or `not_taken_over`, or \
+                 `another_leads` if a different server was elected.",
+            )
+            .bodies(&[json::<TransferRequest>()], &[json::<TransferAnswer>()])
+            .json(|asked| Box::pin(administration::transfer(asked))),
+        report("GET /api/members", "members", "Lists the members, as far as this node knows")
+            .gives(&[json::<Members>()])
+            .pages(Pages::Members)
+            .json(|asked| Box::pin(async move { document(&asked.node.members()) })),
+        order("POST /api/members", "change_members", "Changes the members")
+            .details(
+                "The answer comes once the whole change is committed. A new voter is a learner until it has \
+                 caught up. If the same change is already under way, the request waits for it. 409 means \
+                 that another change is under way, or that the leader refuses for another `reason`: \
+                 `already_member`, `no_such_member`, `would_lose_quorum`, `last_voter` …",
+            )
+            .bodies(&[json::<MemberRequest>()], &[json::<MemberAnswer>()])
+            .json(|asked| Box::pin(administration::change_members(asked))),
+        order("DELETE /api/members/{id}", "remove_member", "Removes a member")
+            .details(
+                "The answer comes once the change is committed. 409 `would_lose_quorum` means that a \
+                 majority of the remaining voters cannot be reached. `force` removes the member anyway; the \
+                 cluster then accepts no writes until enough of them are back.",
+            )
+            .params(&[NodeId, Force, TimeoutMs])
+            .gives(&[json::<MemberAnswer>()])
+            .marks(&[AlsoByQuery])
+            .json(|asked| Box::pin(administration::remove_member(asked))),
+    ]
+}
+
+/// Snapshots, backups and recordings.
+fn saves() -> Vec<Route> {
+    let file_problems = &[Code::BadRequest, Code::NotFound, Code::Overloaded, Code::Failed];
+    vec![
+        order("POST /api/snapshot", "snapshot", "Takes a snapshot now")
+            .details(
+                "All nodes take the same snapshot. It contains everything that was acknowledged before the \
+                 request, and maybe more. The answer comes once the leader's copy is on its disk. 409 has a \
+                 `reason`: `snapshot_failed` if the leader cannot write it, or `no_snapshots` if the state \
+                 machine supports none.",
+            )
+            .params(&[LongTimeoutMs])
+            .bodies(&[json::<SnapshotRequest>()], &[json::<SnapshotAnswer>()])
+            .json(|asked| Box::pin(administration::snapshot(asked))),
+        row("GET /api/backup", "backup", "Returns a snapshot of the whole state")
+            .details(
+                "The file has the state and the sessions at one log index; `raft-server restore` makes a \
+                 cluster from it. It contains everything that was acknowledged before the request. With \
+                 `consistency=stale`, the node returns its newest snapshot at once, without a leader, or 404 \
+                 if it has none. If the connection breaks before the end, the file is incomplete.",
+            )
+            .params(&[Consistency, LongTimeoutMs])
+            .gives(&[BYTES])
+            .problems(&[Code::Conflict, Code::NoLeader, Code::Timeout])
+            .problems(file_problems)
+            .need(Need::Backup)
+            .marks(&[Stream])
+            .http(|call| Box::pin(files::backup(call))),
+        row("GET /api/recording", "recording", "The flight recorder's recording")
+            .details(
+                "It has everything that the node's replica received, keys and values too, as far back as the \
+                 setting `record_mib` allows. `raft-server replay` shows it. If the connection breaks before \
+                 the end, the file is incomplete. 404 means that the node does not record.",
+            )
+            .gives(&[BYTES])
+            .problems(file_problems)
+            .marks(&[Stream])
+            .http(|call| Box::pin(files::recording(call))),
+    ]
+}
+
+/// Access tokens. An administrator of some keys manages the tokens for these keys.
+fn access() -> Vec<Route> {
+    let admin = Need::Token(TokenRole::Admin);
+    vec![
+        report("GET /api/tokens", "tokens", "Lists the access tokens, without their texts")
+            .details("A token with prefixes sees only those for keys that it has itself.")
+            .gives(&[json::<tokens::Tokens<'_>>()])
+            .problems(&[Code::TooLarge, Code::Overloaded, Code::NoLeader, Code::Timeout])
+            .need(admin)
+            .json(|asked| Box::pin(tokens::tokens(asked))),
+        order("POST /api/tokens", "add_token", "Creates an access token")
+            .details(
+                "Only this answer has its text: the cluster stores a hash. 409 means that there is a token \
+                 of this name.",
+            )
+            .bodies(&[json::<tokens::NewToken>()], &[json::<tokens::CreatedToken>()])
+            .need(admin)
+            .json(|asked| Box::pin(tokens::add(asked))),
+        order("DELETE /api/tokens/{name}", "revoke_token", "Revokes an access token")
+            .details("After the answer, no node accepts the token for writes or linearizable reads.")
+            .gives(&[json::<tokens::RevokedToken>()])
+            .need(admin)
+            .json(|asked| Box::pin(tokens::revoke(asked))),
+    ]
+}

@@ -1,0 +1,351 @@
+//! Endpoints of the key-value store.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use hyper::header::{CONTENT_TYPE, ETAG, HeaderValue, X_CONTENT_TYPE_OPTIONS};
+use raft_core::kv::{Attach, Operation, Set};
+use raft_core::types::LogIndex;
+use serde::de::IgnoredAny;
+
+use super::api::{Api, Call};
+use crate::api::protocol::{NOT_SET, RAFT_REVISION};
+use crate::api::value::{BytesAs, push_json, push_string};
+use crate::node::{
+    Consistency, Deleted, Item, Key, ListRequest, Node, ReadOptions, Value, WriteOptions, Written,
+};
+use crate::server::http::budget::{LISTING, SMALL};
+use crate::server::http::input::{self, Media};
+use crate::server::http::json::push_number;
+use crate::server::http::problem::{Code, Problem};
+use crate::server::http::query::Query;
+use crate::server::http::reply::{self, Body, Response};
+use crate::server::http::rows::push_written;
+use crate::server::store_json::operations::Described;
+use crate::server::store_json::{self, Conditional};
+
+impl Query {
+    pub(crate) fn read_options(&self) -> ReadOptions {
+        ReadOptions { consistency: self.consistency, timeout: self.timeout }
+    }
+}
+
+pub(super) fn write_options(call: &Call<'_>, query: &Query) -> Result<WriteOptions, Problem> {
+    Ok(WriteOptions { session: input::session_step(call.headers())?, timeout: query.timeout })
+}
+
+/// `POST /api/set`.
+pub(super) async fn set(call: &mut Call<'_>) -> Result<Response, Problem> {
+    let options = write_options(call, &call.query()?)?;
+    let (body, _, _grant) = call.body().await?;
+    let (key, value) = match input::parse_set(&body, call.api.max_value) {
+        parsed if needs_transaction(call, parsed.is_err(), &body, &["key", "value"]) => {
+            return Box::pin(write(call, &body, options)).await;
+        }
+        plain => plain?,
+    };
+    let written = call.node.set_parsed(key.clone(), value, &options).await?;
+    Ok(reply::json(render_set(&key, written)))
+}
+
+/// `PUT /api/raw/{key}` and `PUT /api/raw?key=`.
+pub(super) async fn raw_put(call: &mut Call<'_>) -> Result<Response, Problem> {
+    let (key, options) = {
+        let query = call.query()?;
+        let options = write_options(call, &query)?;
+        (call.key(&query)?, options)
+    };
+    input::has_value(call.headers())?;
+    let (body, media, _grant) = call.body().await?;
+    let value = input::parse_raw(body, media, call.api.max_value)?;
+    if input::has_conditions(call.headers()) {
+        let key = Bytes::copy_from_slice(key.as_str().as_bytes());
+        let operation =
+            Operation::Set(Set { key, value: Some(value), lease: Attach::Nothing, previous: false });
+        return Box::pin(write_if(call, Conditional { conditions: Vec::new(), operation }, options)).await;
+    }
+    let written = call.node.set_parsed(key.clone(), value, &options).await?;
+    Ok(reply::json(render_set(&key, written)))
+}
+
+/// `POST /api/delete`.
+pub(super) async fn delete(call: &mut Call<'_>) -> Result<Response, Problem> {
+    let options = write_options(call, &call.query()?)?;
+    let (body, _, _grant) = call.body().await?;
+    let key = match input::parse_delete(&body) {
+        parsed if needs_transaction(call, parsed.is_err(), &body, &["key"]) => {
+            return Box::pin(write(call, &body, options)).await;
+        }
+        plain => plain?,
+    };
+    let deleted = call.node.delete(key.clone(), options).await?;
+    Ok(reply::json(render_delete(&key, deleted)))
+}
+
+/// `POST /api/increment`, and the endpoints of all other operations that the table offers.
+pub(super) async fn update(call: &mut Call<'_>) -> Result<Response, Problem> {
+    let options = write_options(call, &call.query()?)?;
+    let (body, _, _grant) = call.body().await?;
+    write(call, &body, options).await
+}
+
+/// Whether a write has conditions, or other fields than the `plain` ones. The error about an unknown field
+/// then names all fields.
+fn needs_transaction(call: &Call<'_>, is_not_plain: bool, body: &[u8], plain: &[&str]) -> bool {
+    let has_other =
+        |fields: BTreeMap<String, IgnoredAny>| fields.keys().any(|name| !plain.contains(&&**name));
+    input::has_conditions(call.headers())
+        || (is_not_plain && serde_json::from_slice(body).is_ok_and(has_other))
+}
+
+/// Reads the route's operation with all its fields, and runs it as a transaction.
+async fn write(call: &Call<'_>, body: &Bytes, options: WriteOptions) -> Result<Response, Problem> {
+    let described = Described::at(call.route.path).expect("only the routes of operations lead here");
+    write_if(call, Conditional::read(body, described)?, options).await
+}
+
+/// Runs a write if its own conditions and those in the headers hold.
+async fn write_if(
+    call: &Call<'_>,
+    mut write: Conditional,
+    options: WriteOptions,
+) -> Result<Response, Problem> {
+    write.conditions.extend(input::conditions(call.headers(), &write.keys())?);
+    answer(call, store_json::write_if(call.node, write, options).await?)
+}
+
+/// Sends a JSON document whose length is not known in advance.
+pub(super) fn answer(call: &Call<'_>, document: Vec<u8>) -> Result<Response, Problem> {
+    let body = Body::from(document);
+    let grant = call.api.answers.take(body.len())?;
+    Ok(reply::json(body.holding(grant)))
+}
+
+/// `POST /api/session`.
+pub(super) async fn session(call: &mut Call<'_>) -> Result<Response, Problem> {
+    let timeout = call.query()?.timeout;
+    let (body, _, _grant) = call.body().await?;
+    let client = input::parse_session(&body)?;
+    call.node.open_session(client, timeout).await?;
+    Ok(reply::json(&b"{\"success\":true}"[..]))
+}
+
+/// Returns which key a read is for, and its options.
+fn asked(call: &Call<'_>) -> Result<(Key, ReadOptions), Problem> {
+    let query = call.query()?;
+    Ok((call.key(&query)?, query.read_options()))
+}
+
+/// Reads a key. The replica's thread copies each value that is requested, so a budget limits how many copies
+/// of long values exist at once.
+pub(super) async fn read(
+    api: &Api,
+    node: &Node,
+    key: Key,
+    options: ReadOptions,
+) -> Result<Option<Item>, Problem> {
+    if let Some(item) = node.get_short(key.clone(), SMALL as u32, options).await? {
+        return Ok(item);
+    }
+    let _copy = api.copies.wait(2 * api.max_value).await?;
+    // A linearizable read has caught up by now, so this node's own state is recent enough.
+    Ok(node.get(key, ReadOptions { consistency: Consistency::Stale, ..options }).await?)
+}
+
+/// `GET /api/get/{key}` and `GET /api/get?key=`.
+pub(super) async fn get(call: &Call<'_>) -> Result<Response, Problem> {
+    let (key, options) = asked(call)?;
+    let item = read(call.api, call.node, key.clone(), options).await?;
+    let revision = item.as_ref().map(|item| item.revision.0);
+    if let Some(revision) = revision.filter(|revision| input::is_known(call.headers(), *revision)) {
+        return Ok(not_modified(revision));
+    }
+    let mut response = answer(call, render_get(&key, item.as_ref()))?;
+    if let Some(revision) = revision {
+        response.headers_mut().insert(ETAG, reply::etag(revision));
+        response.headers_mut().insert(RAFT_REVISION, HeaderValue::from(revision));
+    }
+    Ok(response)
+}
+
+/// `GET /api/raw/{key}` and `GET /api/raw?key=`.
+pub(super) async fn raw_get(call: &Call<'_>) -> Result<Response, Problem> {
+    let (key, options) = asked(call)?;
+    let Some(item) = read(call.api, call.node, key, options).await? else {
+        return Err(Problem::new(Code::NotFound, NOT_SET));
+    };
+    let Item { value, revision } = item;
+    if input::is_known(call.headers(), revision.0) {
+        return Ok(not_modified(revision.0));
+    }
+    let grant = call.api.answers.take(value.len())?;
+    let (media, data) = raw(value);
+    let mut response = Response::new(Body::from(data).holding(grant));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(media.name()));
+    headers.insert(RAFT_REVISION, HeaderValue::from(revision.0));
+    headers.insert(ETAG, reply::etag(revision.0));
+    // Prevent browsers from treating stored bytes as a page of this origin.
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    Ok(response)
+}
+
+/// The body of an answer that is only the value, and its type.
+pub(super) fn raw(value: Value) -> (Media, Bytes) {
+    match value {
+        Value::Json(text) => (Media::Json, text),
+        Value::Bytes(data) => (Media::OctetStream, data),
+    }
+}
+
+/// Tells a client that it has the value already.
+fn not_modified(revision: u64) -> Response {
+    let mut response = Response::new(Body::default());
+    *response.status_mut() = StatusCode::NOT_MODIFIED;
+    response.headers_mut().insert(ETAG, reply::etag(revision));
+    response
+}
+
+/// `GET /api/state_machine`.
+pub(super) async fn state_machine(call: &Call<'_>) -> Result<Response, Problem> {
+    let query = call.query()?;
+    let mut grant = call.api.answers.wait(LISTING).await?;
+    let options = query.read_options();
+    let Query { prefix, after, limit, keys_only, bytes_as, .. } = query;
+    let request = ListRequest { prefix, after, limit: limit.unwrap_or(u32::MAX), values: !keys_only };
+    let add = |rows: &mut Rows, key, item: Option<Item>| rows.add(key, item.as_ref(), bytes_as);
+    let (rows, more, revision) = call.node.list_into(request, options, add).await?;
+    let body = Body::from(rows.finish(!keys_only, more, revision));
+    grant.resize(body.len())?;
+    Ok(reply::json(body.holding(Some(grant))))
+}
+
+pub(super) fn render_set(key: &Key, written: Written) -> Vec<u8> {
+    let mut out = Vec::with_capacity(key.as_str().len() + 64);
+    out.extend_from_slice(b"{\"success\":true,\"key\":");
+    push_string(&mut out, key.as_str());
+    out.extend_from_slice(b",\"revision\":");
+    push_number(&mut out, written.revision.0);
+    if let Some(properties) = &written.properties {
+        push_written(&mut out, properties);
+    }
+    out.push(b'}');
+    out
+}
+
+fn render_delete(key: &Key, Deleted { deleted, revision }: Deleted) -> Vec<u8> {
+    let mut out = Vec::with_capacity(key.as_str().len() + 80);
+    out.extend_from_slice(b"{\"success\":true,\"key\":");
+    push_string(&mut out, key.as_str());
+    out.extend_from_slice(if deleted { b",\"deleted\":true" } else { b",\"deleted\":false" });
+    out.extend_from_slice(b",\"revision\":");
+    push_number(&mut out, revision.0);
+    out.push(b'}');
+    out
+}
+
+fn render_get(key: &Key, item: Option<&Item>) -> Vec<u8> {
+    let mut out = Vec::with_capacity(key.as_str().len() + item.map_or(0, |item| item.value.len()) + 80);
+    out.extend_from_slice(b"{\"key\":");
+    push_string(&mut out, key.as_str());
+    out.extend_from_slice(b",\"value\":");
+    match item {
+        Some(Item { value, revision }) => {
+            push_json(&mut out, value, BytesAs::Text);
+            out.extend_from_slice(b",\"found\":true,\"revision\":");
+            push_number(&mut out, revision.0);
+        }
+        None => out.extend_from_slice(b"null,\"found\":false"),
+    }
+    out.push(b'}');
+    out
+}
+
+/// The entries of a page in JSON, without the braces around them.
+#[derive(Default)]
+struct Rows {
+    text: Vec<u8>,
+    last: Option<Key>,
+}
+
+impl Rows {
+    fn add(&mut self, key: Key, item: Option<&Item>, bytes_as: BytesAs) {
+        if self.last.is_some() {
+            self.text.push(b',');
+        }
+        push_string(&mut self.text, key.as_str());
+        if let Some(Item { value, .. }) = item {
+            self.text.push(b':');
+            push_json(&mut self.text, value, bytes_as);
+        }
+        self.last = Some(key);
+    }
+
+    /// Returns the whole answer.
+    fn finish(self, values: bool, more: bool, revision: LogIndex) -> Vec<u8> {
+        let mut out = Vec::with_capacity(self.text.len() + Key::MAX_LEN + 80);
+        out.extend_from_slice(if values { b"{\"state_machine\":{" } else { b"{\"keys\":[" });
+        out.extend_from_slice(&self.text);
+        out.extend_from_slice(if values { b"},\"revision\":" } else { b"],\"revision\":" });
+        push_number(&mut out, revision.0);
+        if let (true, Some(last)) = (more, self.last) {
+            out.extend_from_slice(b",\"more\":true,\"after\":");
+            push_string(&mut out, last.as_str());
+        }
+        out.push(b'}');
+        out
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key(text: &str) -> Key {
+        Key::new(text).unwrap()
+    }
+
+    fn item(text: &'static str, revision: u64) -> Item {
+        Item { value: Value::Json(Bytes::from_static(text.as_bytes())), revision: LogIndex(revision) }
+    }
+
+    fn text(bytes: Vec<u8>) -> String {
+        String::from_utf8(bytes).unwrap()
+    }
+
+    #[test]
+    fn answers_are_the_contracts() {
+        let written = Written { revision: LogIndex(7), properties: None };
+        assert_eq!(text(render_set(&key("a\"b"), written)), r#"{"success":true,"key":"a\"b","revision":7}"#);
+        let deleted = Deleted { deleted: false, revision: LogIndex(8) };
+        assert_eq!(
+            text(render_delete(&key("k"), deleted)),
+            r#"{"success":true,"key":"k","deleted":false,"revision":8}"#
+        );
+        assert_eq!(
+            text(render_get(&key("k"), Some(&item("\"1.0\"", 3)))),
+            r#"{"key":"k","value":"1.0","found":true,"revision":3}"#
+        );
+        assert_eq!(text(render_get(&key("k"), None)), r#"{"key":"k","value":null,"found":false}"#);
+    }
+
+    #[test]
+    fn a_page_says_where_to_go_on_only_when_cut() {
+        let page = |entries: Vec<(Key, Option<Item>)>, more| {
+            let values = entries.iter().all(|(_, item)| item.is_some());
+            let mut rows = Rows::default();
+            for (key, item) in entries {
+                rows.add(key, item.as_ref(), BytesAs::Text);
+            }
+            text(rows.finish(values, more, LogIndex(2)))
+        };
+        let entries = vec![(key("a"), Some(item("1", 1))), (key("b"), Some(item("[2]", 2)))];
+        assert_eq!(page(entries.clone(), false), r#"{"state_machine":{"a":1,"b":[2]},"revision":2}"#);
+        let cut = r#"{"state_machine":{"a":1,"b":[2]},"revision":2,"more":true,"after":"b"}"#;
+        assert_eq!(page(entries, true), cut);
+        let keys = r#"{"keys":["a","b"],"revision":2,"more":true,"after":"b"}"#;
+        assert_eq!(page(vec![(key("a"), None), (key("b"), None)], true), keys);
+        assert_eq!(page(vec![], false), r#"{"state_machine":{},"revision":2}"#);
+    }
+}

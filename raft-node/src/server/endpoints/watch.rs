@@ -1,0 +1,173 @@
+//! `GET /api/watch`: the changes of selected keys as server-sent events.
+
+use bytes::Bytes;
+use hyper::HeaderMap;
+use raft_core::kv::Changes;
+use raft_core::types::LogIndex;
+use tokio::time::timeout;
+
+use super::api::Call;
+use crate::api::error::RequestError;
+use crate::api::protocol::{LAST_EVENT_ID, RAFT_CLUSTER, WATCH_BEAT};
+use crate::api::value::BytesAs;
+use crate::node::{WatchRequest, Watcher};
+use crate::server::http::json::push_number;
+use crate::server::http::problem::Problem;
+use crate::server::http::reply::{self, Response, Rest};
+use crate::server::store_json::{push_changes, selected};
+
+/// Events are sent together up to about this many bytes.
+const TOGETHER: usize = 64 << 10;
+
+/// A stream of events to a client.
+struct Stream {
+    watcher: Watcher,
+    bytes_as: BytesAs,
+    has_ended: bool,
+}
+
+/// `GET /api/watch`.
+pub(super) async fn watch(call: &Call<'_>) -> Result<Response, Problem> {
+    let query = call.query()?;
+    // A browser that connects again repeats the query, and adds the header.
+    let last_event = last_event(call.headers())?;
+    let since = last_event.or(query.since);
+    let request = WatchRequest { keys: selected(&query)?, since, previous: query.previous };
+    let watcher = match call.node.watch(request).await {
+        // After an error, the browser would not connect once more.
+        Err(error) if last_event.is_some() && may_pass(&error) => {
+            return Ok(reply::events_on_demand(Rest::beginning(last(error), None)));
+        }
+        watcher => watcher?,
+    };
+    // The first event says where the watch begins. So the client can go on from there after any fault.
+    let begins = progress(since.unwrap_or_else(|| watcher.revision()));
+    let stream = Stream { watcher, bytes_as: query.bytes_as, has_ended: false };
+    let mut response = reply::events_on_demand(Rest::beginning(begins, Some(stream.rest())));
+    if let Some(id) = call.node.status().await.cluster_id.and_then(|id| id.to_string().parse().ok()) {
+        response.headers_mut().insert(RAFT_CLUSTER, id);
+    }
+    Ok(response)
+}
+
+/// Whether a later request may succeed.
+fn may_pass(error: &RequestError) -> bool {
+    matches!(Problem::from(error.clone()).status(), 429 | 503 | 504)
+}
+
+/// Returns the revision of the last event that the client got on an earlier connection.
+fn last_event(headers: &HeaderMap) -> Result<Option<LogIndex>, Problem> {
+    let Some(id) = headers.get(&LAST_EVENT_ID).filter(|id| !id.is_empty()) else { return Ok(None) };
+    let revision = id.to_str().ok().and_then(|text| text.parse().ok());
+    let expected = "the header Last-Event-ID must be a revision, as in the `id` of an event";
+    revision.map(|revision| Some(LogIndex(revision))).ok_or_else(|| Problem::bad_request(expected))
+}
+
+impl Stream {
+    fn rest(self) -> Rest {
+        Rest(Box::pin(self.next()))
+    }
+
+    async fn next(mut self) -> Option<(Bytes, Rest)> {
+        if self.has_ended {
+            return None;
+        }
+        let events = match timeout(WATCH_BEAT, self.watcher.next()).await {
+            Ok(Ok(first)) => {
+                let mut events = Vec::new();
+                push_change(&mut events, &first, self.bytes_as);
+                while events.len() < TOGETHER
+                    && let Some(next) = self.watcher.take()
+                {
+                    push_change(&mut events, &next, self.bytes_as);
+                }
+                events.into()
+            }
+            Ok(Err(error)) => {
+                self.has_ended = true;
+                last(error)
+            }
+            Err(_) => progress(self.watcher.revision()),
+        };
+        Some((events, self.rest()))
+    }
+}
+
+fn progress(revision: LogIndex) -> Bytes {
+    format!("event: progress\nid: {revision}\ndata: {{\"revision\":{revision}}}\n\n").into()
+}
+
+/// Returns the last event of a watch, which has no id: the client can go on from the one before.
+fn last(error: RequestError) -> Bytes {
+    if let RequestError::Compacted { oldest } = error {
+        return format!("event: compacted\ndata: {{\"oldest\":{oldest}}}\n\n").into();
+    }
+    let mut event = b"event: disconnected\ndata: ".to_vec();
+    event.extend_from_slice(&Problem::from(error).document());
+    event.extend_from_slice(b"\n\n");
+    event.into()
+}
+
+fn push_change(out: &mut Vec<u8>, changes: &Changes, bytes_as: BytesAs) {
+    out.extend_from_slice(b"event: change\nid: ");
+    push_number(out, changes.revision.0);
+    out.extend_from_slice(b"\ndata: ");
+    let start = out.len();
+    push_changes(out, changes, bytes_as);
+    fold(out, start);
+    out.extend_from_slice(b"\n\n");
+}
+
+/// Spreads the data from `start` on over several lines of the event, if it has several. Those can only be the
+/// space in a JSON value, because strings escape line ends.
+fn fold(out: &mut Vec<u8>, start: usize) {
+    let is_end = |byte: &u8| matches!(byte, b'\n' | b'\r');
+    if !out[start..].iter().any(is_end) {
+        return;
+    }
+    let data = out.split_off(start);
+    for (position, line) in data.split(is_end).enumerate() {
+        if position > 0 {
+            out.extend_from_slice(b"\ndata: ");
+        }
+        out.extend_from_slice(line);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_core::kv::{Changed, KeyValue};
+
+    use super::*;
+    use crate::node::Value;
+
+    fn item(key: &'static [u8], value: Option<&'static str>) -> KeyValue {
+        KeyValue {
+            key: Bytes::from_static(key),
+            value: value.map(|text| Value::Json(text.into())),
+            revision: LogIndex(5),
+            created: LogIndex(4),
+            version: 2,
+            lease: None,
+        }
+    }
+
+    #[test]
+    fn an_event_has_all_changes_of_a_revision() {
+        let set = Changed { now: item(b"a", Some("[1,\r\n2]")), deleted: false, previous: None };
+        let deleted =
+            Changed { now: item(&[255], None), deleted: true, previous: Some(item(&[255], Some("1"))) };
+        let mut event = Vec::new();
+        let changes = Changes { revision: LogIndex(7), changes: vec![set, deleted] };
+        push_change(&mut event, &changes, BytesAs::Text);
+        let rest = "\"revision\":5,\"created\":4,\"version\":2}";
+        let expected = format!(
+            "event: change\nid: 7\ndata: {{\"revision\":7,\"changes\":[\
+             {{\"set\":{{\"key\":\"a\",\"value\":[1,\ndata: \ndata: 2],{rest}}},\
+             {{\"delete\":{{\"key_base64\":\"/w==\",{rest},\
+             \"previous\":{{\"key_base64\":\"/w==\",\"value\":1,{rest}}}\
+             ]}}\n\n"
+        );
+        assert_eq!(String::from_utf8(event).unwrap(), expected);
+    }
+}

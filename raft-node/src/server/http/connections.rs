@@ -1,0 +1,219 @@
+//! Limits the number of open connections, and closes idle ones to make room.
+
+use std::sync::Arc;
+
+use raft_fork::sync::Mutex;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+
+use super::bounds::Bounds;
+use super::deadlines::Activity;
+use crate::api::figures::Figure;
+use crate::settings::config::Config;
+
+/// File descriptors that are left for the log, the peers and the host program.
+const RESERVED: usize = 256;
+/// How many connections without a place get an answer at one time. The others are closed at once.
+const TURNED_AWAY: usize = 64;
+/// How many connections are searched for an idle one.
+const SAMPLE: usize = 64;
+
+/// All connections of a server.
+#[derive(Debug)]
+pub(crate) struct Connections {
+    limit: usize,
+    /// The limits on each request.
+    bounds: Arc<Bounds>,
+    refused: Figure,
+    turned_away: Arc<Semaphore>,
+    table: Mutex<Table>,
+    changed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    slots: Vec<Option<Arc<Activity>>>,
+    free: Vec<usize>,
+    open: usize,
+    /// Where the next search begins. Searches take turns through all connections.
+    cursor: usize,
+}
+
+/// A connection's entry in the table. Dropping it removes the entry.
+#[derive(Debug)]
+pub(crate) struct Place {
+    all: Arc<Connections>,
+    slot: usize,
+}
+
+impl Connections {
+    /// The connections of a node.
+    pub(crate) fn of_node(config: &Config) -> Arc<Connections> {
+        let bounds = Bounds::new(&config.limits, config.max_value_bytes);
+        Connections::new(fitting_limit(config.limits.connections), bounds)
+    }
+
+    pub(crate) fn new(limit: usize, bounds: Bounds) -> Arc<Connections> {
+        Arc::new(Connections {
+            limit,
+            bounds: Arc::new(bounds),
+            refused: Figure::default(),
+            turned_away: Arc::new(Semaphore::new(TURNED_AWAY)),
+            table: Mutex::default(),
+            changed: Notify::new(),
+        })
+    }
+
+    /// Adds a connection. At the limit, it closes the connection that has been idle longest, among those it
+    /// searches.
+    ///
+    /// Returns `None` if all of these have a request under way.
+    pub(crate) fn admit(self: &Arc<Self>, activity: Arc<Activity>) -> Option<Place> {
+        let mut table = self.table.lock();
+        if table.open >= self.limit {
+            table.idlest()?.evict();
+        }
+        table.open += 1;
+        let slot = match table.free.pop() {
+            Some(slot) => slot,
+            None => {
+                table.slots.push(None);
+                table.slots.len() - 1
+            }
+        };
+        table.slots[slot] = Some(activity);
+        Some(Place { all: Arc::clone(self), slot })
+    }
+
+    /// Returns the limits on each request.
+    pub(crate) fn bounds(&self) -> &Arc<Bounds> {
+        &self.bounds
+    }
+
+    /// Returns the number of open connections.
+    pub(crate) fn open(&self) -> usize {
+        self.table.lock().open
+    }
+
+    /// Returns the most connections at once.
+    pub(crate) fn limit(&self) -> usize {
+        self.limit
+    }
+
+    /// Returns the right to answer a connection without a place, unless too many others are being answered.
+    pub(crate) fn turn_away(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.turned_away).try_acquire_owned().ok()
+    }
+
+    /// Counts a connection that was refused.
+    pub(crate) fn count_refusal(&self) {
+        self.refused.add_one();
+    }
+
+    /// Returns how many connections were refused.
+    pub(crate) fn refused(&self) -> u64 {
+        self.refused.get()
+    }
+
+    /// Tells all connections to finish their requests and close.
+    pub(crate) fn close(&self) {
+        for activity in self.table.lock().slots.iter().flatten() {
+            activity.close();
+        }
+    }
+
+    /// Waits until all connections are closed.
+    pub(crate) async fn emptied(&self) {
+        loop {
+            let changed = self.changed.notified();
+            if self.open() == 0 {
+                return;
+            }
+            changed.await;
+        }
+    }
+}
+
+impl Table {
+    fn idlest(&mut self) -> Option<Arc<Activity>> {
+        let count = self.slots.len();
+        let start = self.cursor;
+        self.cursor = (start + SAMPLE) % count.max(1);
+        (0..SAMPLE.min(count))
+            .filter_map(|step| self.slots[(start + step) % count].as_ref())
+            .filter_map(|activity| Some((activity.idle_since()?, activity)))
+            .min_by_key(|(since, _)| *since)
+            .map(|(_, activity)| Arc::clone(activity))
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let mut table = self.all.table.lock();
+        table.slots[self.slot] = None;
+        table.free.push(self.slot);
+        table.open -= 1;
+        drop(table);
+        self.all.changed.notify_waiters();
+    }
+}
+
+/// Raises the limit on open files as far as allowed. Returns how many connections fit, at most `most`.
+pub(crate) fn fitting_limit(most: usize) -> usize {
+    let now = getrlimit(Resource::Nofile);
+    // macOS says that there is no maximum, and then allows this many (OPEN_MAX).
+    let most_files = now.maximum.unwrap_or(10_240);
+    let raised = match now.current {
+        Some(current) if current < most_files => {
+            setrlimit(Resource::Nofile, Rlimit { current: Some(most_files), ..now })
+        }
+        _ => Ok(()),
+    };
+    if let Err(error) = raised {
+        tracing::debug!(%error, "the limit on open files stays as it is");
+    }
+    let files =
+        getrlimit(Resource::Nofile).current.and_then(|n| usize::try_from(n).ok()).unwrap_or(usize::MAX);
+    let fitting = files.saturating_sub(RESERVED).max(files / 2).min(most);
+    if fitting < most {
+        tracing::info!(
+            connections = fitting,
+            open_files = files,
+            "connections are bounded by the limit on open files"
+        );
+    }
+    fitting
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_idle_connection_makes_room_and_a_busy_one_does_not() {
+        let all = Connections::new(2, Bounds::default());
+        let activity = || Activity::new(Arc::default());
+        let busy = activity();
+        let idle = activity();
+        let third = activity();
+        let first = all.admit(Arc::clone(&busy)).unwrap();
+        let second = all.admit(Arc::clone(&idle)).unwrap();
+        busy.working();
+        let third_place = all.admit(Arc::clone(&third)).expect("the idle one makes room");
+        assert_eq!(idle.idle_since(), None, "the idle one was told to close");
+        third.working();
+        drop(second);
+        assert_eq!(all.open(), 2);
+        assert!(all.admit(activity()).is_none(), "both are in the middle of a request");
+        drop((first, third_place));
+        assert_eq!(all.open(), 0);
+        assert!(all.admit(activity()).is_some());
+    }
+
+    #[test]
+    fn the_connections_fit_under_the_limit_on_files() {
+        let limit = fitting_limit(16_384);
+        let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        assert!(limit > 0 && (limit as u64) < files);
+    }
+}

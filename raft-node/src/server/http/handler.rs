@@ -1,0 +1,135 @@
+//! What a server does with its requests.
+
+use std::pin::Pin;
+
+use bytes::Bytes;
+use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, EXPECT, HOST, HeaderValue};
+use hyper::http::request::Parts;
+use hyper::{Method, StatusCode, Version};
+
+use super::body::{self, RequestBody};
+use super::deadlines::Activity;
+use super::problem::Problem;
+use super::reply::{Body, Response};
+use crate::api::protocol::RAFT_REVISION;
+use crate::api::protocol::calls::CallHead;
+use crate::network::tls::Caller;
+
+/// The work on a call. It is in a box, because it moves several times before it begins.
+pub(crate) type Answering<'a> = Pin<Box<dyn Future<Output = CallAnswer> + Send + 'a>>;
+
+/// Answers requests.
+pub(crate) trait Handler: Send + Sync + 'static {
+    /// Answers a request. Errors are answers too.
+    fn handle(
+        &self,
+        parts: &Parts,
+        body: &mut RequestBody,
+        activity: &Activity,
+    ) -> impl Future<Output = Response> + Send;
+
+    /// Answers a call that can be answered without an HTTP request. Returns `None` for all others.
+    fn answer_call<'a>(
+        &'a self,
+        _call: &CallHead<'_>,
+        _body: &Bytes,
+        _authorization: Option<&'a HeaderValue>,
+    ) -> Option<Answering<'a>> {
+        None
+    }
+
+    /// Whether the length of the answer is known before it is sent, whatever the request to this path is. So
+    /// the answer is neither a stream nor another protocol.
+    fn is_short(&self, path: &str) -> bool;
+
+    /// Whether to answer requests to this path even if there is no place for another connection.
+    fn always_answers(&self, _path: &str) -> bool {
+        false
+    }
+}
+
+/// The answer to a call, with the parts of an HTTP response that clients use.
+#[derive(Debug)]
+pub(crate) struct CallAnswer {
+    pub(crate) status: StatusCode,
+    pub(crate) content_type: HeaderValue,
+    /// The revision of a raw value.
+    pub(crate) revision: Option<u64>,
+    pub(crate) body: Body,
+}
+
+impl From<Response> for CallAnswer {
+    fn from(response: Response) -> CallAnswer {
+        let (head, body) = response.into_parts();
+        let headers = head.headers;
+        let content_type = headers.get(CONTENT_TYPE).cloned().unwrap_or(HeaderValue::from_static(""));
+        let revision = headers.get(RAFT_REVISION).and_then(|value| value.to_str().ok()?.parse().ok());
+        CallAnswer { status: head.status, content_type, revision, body }
+    }
+}
+
+/// Whether a request asks for another protocol, according to its headers `Upgrade` and `Connection`.
+///
+/// Without `Connection: upgrade`, the wish is not for this node: it was for a proxy, which has passed it on
+/// (RFC 9110 §7.8).
+pub(crate) fn asks_for<'a>(
+    protocol: &[u8],
+    mut upgrade: impl Iterator<Item = &'a [u8]>,
+    mut connection: impl Iterator<Item = &'a [u8]>,
+) -> bool {
+    let has_upgrade = |value: &[u8]| {
+        value.split(|byte| *byte == b',').any(|option| option.trim_ascii().eq_ignore_ascii_case(b"upgrade"))
+    };
+    upgrade.any(|value| value.eq_ignore_ascii_case(protocol)) && connection.any(has_upgrade)
+}
+
+/// Checks the header `Host` of a request that hyper has read (RFC 9112 §3.2).
+fn check_host(handler: &impl Handler, parts: &Parts) -> Result<(), Problem> {
+    let count = parts.headers.get_all(HOST).iter().count();
+    match count {
+        1 => Ok(()),
+        // HAProxy's health checks in HTTP/1.1 have none.
+        0 if parts.version < Version::HTTP_11 || handler.always_answers(parts.uri.path()) => Ok(()),
+        _ => Err(Problem::bad_request(format!(
+            "an HTTP/1.1 request has one header Host, and this one has {count}"
+        ))),
+    }
+}
+
+/// Passes a request to the handler, and reports to the activity what the connection does.
+///
+/// The request stays where it is: each function that owned it would make the request's state larger.
+pub(super) async fn answer<H: Handler>(
+    handler: &H,
+    caller: &Caller,
+    activity: &Activity,
+    (parts, body): (&mut Parts, &mut RequestBody),
+) -> Response {
+    if caller.has_certificate() {
+        parts.extensions.insert(caller.clone());
+    }
+    activity.working();
+    // The other requests have passed the check, or have no headers of their own.
+    let checked = if matches!(body, RequestBody::Arriving(_)) { check_host(handler, parts) } else { Ok(()) };
+    let mut response = match checked {
+        Ok(()) => handler.handle(parts, body, activity).await,
+        Err(problem) => problem.response(),
+    };
+    // A client that waits for `100 Continue` sends nothing yet, and need not.
+    if !parts.headers.contains_key(EXPECT) {
+        body::finish(body).await;
+    }
+    body::leave(body);
+    if matches!(parts.method, Method::GET | Method::HEAD) {
+        // Answers to reads become outdated. Without this header, caches may keep some, including 404.
+        let headers = response.headers_mut();
+        headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+    }
+    // After a change of protocol, what comes is no request.
+    if response.body().is_stream() || response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        activity.streaming();
+    } else {
+        activity.answered(response.body().len());
+    }
+    response
+}

@@ -1,0 +1,308 @@
+//! Accepts connections and serves HTTP/1.1 on them.
+
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch::Receiver;
+use tokio::time::timeout;
+
+use super::body::RequestBody;
+use super::connections::Connections;
+use super::deadlines::{Activity, CLOSING, FRESH, Socket, Verdict, Watchdog};
+use super::handler::{self, Handler};
+use super::refusal;
+use super::short::{self, End};
+use super::slices::Slices;
+use crate::network::sockets;
+use crate::network::tls::{Caller, Door, Opened, Stream};
+use crate::system::platform;
+
+/// The size of the read buffer of a connection.
+const READ_BUFFER: usize = 64 << 10;
+
+/// How much is read at first of a request that may be refused.
+const REQUEST_LINE: usize = 1 << 10;
+
+/// How many unsent bytes of an answer the operating system buffers for each connection. Its default can grow
+/// to megabytes for each slow reader, and no budget counts that memory.
+const UNSENT: u32 = 128 << 10;
+
+/// After this time without a sign of life, the operating system asks whether the other side still exists. If
+/// its machine was cut off, the connection would otherwise stay open for ever.
+const QUIET: Duration = Duration::from_secs(30);
+
+/// Accepts connections until `shutdown` becomes true or its sender is dropped. After that, requests in
+/// progress have a second to finish.
+pub(crate) async fn run<H: Handler>(
+    listener: TcpListener,
+    door: Arc<Door>,
+    handler: Arc<H>,
+    connections: Arc<Connections>,
+    mut shutdown: Receiver<bool>,
+) {
+    let mut stop = pin!(async move {
+        // An error means that the sender was dropped, because the node has ended.
+        let _ = shutdown.wait_for(|stop| *stop).await;
+    });
+    let mut pause = Backoff::default();
+    let slices = Slices::new();
+    loop {
+        let accepted = tokio::select! {
+            biased;
+            () = &mut stop => break,
+            accepted = sockets::accept(&listener) => accepted,
+        };
+        match accepted {
+            Ok(stream) => {
+                pause = Backoff::default();
+                admit(stream, &door, &handler, (&connections, &slices));
+            }
+            Err(error) if concerns_one_connection(&error) => {}
+            Err(error) => {
+                let wait = pause.next();
+                tracing::warn!(%error, ?wait, "cannot accept connections for now");
+                tokio::select! {
+                    () = &mut stop => break,
+                    () = tokio::time::sleep(wait) => {}
+                }
+            }
+        }
+    }
+    sockets::stop_listening(listener);
+    connections.close();
+    let _ = timeout(CLOSING + Duration::from_millis(200), connections.emptied()).await;
+}
+
+/// Whether the error concerns only this connection, so that the server can accept the next one at once.
+fn concerns_one_connection(error: &io::Error) -> bool {
+    use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, Interrupted};
+    matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset | Interrupted)
+}
+
+/// The pause before accepting again when the operating system has no file descriptors or memory left.
+#[derive(Debug, Default)]
+struct Backoff {
+    failures: u32,
+}
+
+impl Backoff {
+    fn next(&mut self) -> Duration {
+        self.failures = (self.failures + 1).min(6);
+        Duration::from_millis(10 << self.failures)
+    }
+}
+
+fn admit<H: Handler>(
+    stream: TcpStream,
+    door: &Arc<Door>,
+    handler: &Arc<H>,
+    (connections, slices): (&Arc<Connections>, &Arc<Slices>),
+) {
+    if let Err(error) = prepare(&stream) {
+        tracing::trace!(%error, "a connection went away at once");
+        return;
+    }
+    let activity = Activity::new(Arc::clone(connections.bounds()));
+    let Some(place) = connections.admit(Arc::clone(&activity)) else {
+        return turn_away(stream, activity, (door, handler, connections));
+    };
+    let door = Arc::clone(door);
+    let handler = Arc::clone(handler);
+    tokio::spawn(slices.run(async move {
+        let _place = place;
+        match timeout(FRESH, door.open(stream)).await {
+            Ok(Ok(Opened::Stream(stream, caller))) => {
+                serve_connection(stream, caller, activity, handler).await;
+            }
+            Ok(Ok(Opened::NeedsTls(stream))) => {
+                Socket::new(stream, Bytes::new(), activity).say_last(refusal::needs_tls()).await;
+            }
+            Ok(Err(error)) => tracing::debug!(%error, "a caller could not agree on TLS with this node"),
+            Err(_) => tracing::debug!("a caller took too long to agree on TLS with this node"),
+        }
+    }));
+}
+
+/// Handles a connection for which there is no place: answers what the handler always answers, and refuses
+/// everything else.
+fn turn_away<H: Handler>(
+    stream: TcpStream,
+    activity: Arc<Activity>,
+    (door, handler, connections): (&Arc<Door>, &Arc<H>, &Arc<Connections>),
+) {
+    let Some(turn) = connections.turn_away() else { return connections.count_refusal() };
+    let door = Arc::clone(door);
+    let handler = Arc::clone(handler);
+    let connections = Arc::clone(connections);
+    tokio::spawn(async move {
+        let _turn = turn;
+        let Ok(Ok(opened)) = timeout(CLOSING, door.open(stream)).await else {
+            return connections.count_refusal();
+        };
+        let (stream, read) = match opened {
+            Opened::Stream(mut stream, caller) => {
+                let read = read_line(&mut stream).await;
+                if path_in(&read).is_some_and(|path| handler.always_answers(path)) {
+                    let watchdog = Watchdog::new(Arc::clone(&activity));
+                    let socket = Socket::new(stream, read, Arc::clone(&activity));
+                    return serve_with_hyper(socket, caller, (activity, watchdog), handler, false).await;
+                }
+                (stream, read)
+            }
+            Opened::NeedsTls(stream) => (stream, Bytes::new()),
+        };
+        tracing::debug!("a connection was refused: all places are taken by requests under way");
+        connections.count_refusal();
+        Socket::new(stream, read, activity).say_last(refusal::crowded(connections.limit())).await;
+    });
+}
+
+/// Reads the request line, and whatever comes with it. A client that is slow gets no further.
+async fn read_line(stream: &mut Stream) -> Bytes {
+    let mut read = BytesMut::with_capacity(REQUEST_LINE);
+    let line = async {
+        while !read.contains(&b'\n')
+            && read.len() < REQUEST_LINE
+            && stream.read_buf(&mut read).await.is_ok_and(|count| count > 0)
+        {}
+    };
+    let _ = timeout(CLOSING, line).await;
+    read.freeze()
+}
+
+/// Returns the path in a request that may be incomplete.
+fn path_in(request: &[u8]) -> Option<&str> {
+    let mut head = httparse::Request::new(&mut []);
+    // Ignore the error: there is no room for headers.
+    let _ = head.parse(request);
+    head.path?.split('?').next()
+}
+
+fn prepare(stream: &TcpStream) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    let socket = SockRef::from(stream);
+    let keepalive = TcpKeepalive::new().with_time(QUIET).with_interval(QUIET / 3).with_retries(3);
+    socket.set_tcp_keepalive(&keepalive)?;
+    platform::limit_unsent(&socket, UNSENT)
+}
+
+async fn serve_connection<H: Handler>(
+    stream: Stream,
+    caller: Caller,
+    activity: Arc<Activity>,
+    handler: Arc<H>,
+) {
+    let mut watchdog = Watchdog::new(Arc::clone(&activity));
+    let socket = match short::serve(stream, &caller, (&activity, &mut watchdog), &*handler).await {
+        End::Closed => return,
+        End::TooSlow(stream, slow) => {
+            let answer = refusal::too_slow(slow, activity.bounds());
+            return Socket::new(stream, Bytes::new(), activity).say_last(answer).await;
+        }
+        End::ContinueWithHyper(stream, read) => Socket::new(stream, read, Arc::clone(&activity)),
+    };
+    serve_with_hyper(socket, caller, (activity, watchdog), handler, true).await;
+}
+
+/// Serves a request, and those after it if the connection is kept.
+async fn serve_with_hyper<H: Handler>(
+    socket: Socket,
+    caller: Caller,
+    (activity, mut watchdog): (Arc<Activity>, Watchdog),
+    handler: Arc<H>,
+    is_kept: bool,
+) {
+    let answering = socket.answering();
+    let service = service_fn(|request: Request<Incoming>| {
+        let handler = Arc::clone(&handler);
+        let activity = Arc::clone(&activity);
+        let caller = caller.clone();
+        let answering = answering.clone();
+        async move {
+            activity.bounds().head.saw(head_bytes(&request));
+            let (mut parts, body) = request.into_parts();
+            let mut body = RequestBody::Arriving(body);
+            let response = handler::answer(&*handler, &caller, &activity, (&mut parts, &mut body)).await;
+            Ok::<_, Infallible>(response.map(|body| body.answering(answering.upgrade())))
+        }
+    });
+    let most = activity.bounds().head_bytes();
+    let mut connection = http1::Builder::new()
+        .header_read_timeout(None)
+        // A client may close its sending side and wait for the answer, as `nc -N` does. If it has gone
+        // instead, a write fails soon.
+        .half_close(true)
+        .keep_alive(is_kept)
+        .max_buf_size(READ_BUFFER.max(2 * most))
+        .max_header_size(most)
+        .serve_connection(socket, service)
+        .with_upgrades();
+    loop {
+        let next = poll_fn(|cx| match Pin::new(&mut connection).poll(cx) {
+            Poll::Ready(done) => Poll::Ready(Err(done)),
+            Poll::Pending => watchdog.poll(cx).map(Ok),
+        });
+        match next.await {
+            Ok(Verdict::Finish) => Pin::new(&mut connection).graceful_shutdown(),
+            Ok(Verdict::Close(reason)) => {
+                tracing::debug!(reason, "a connection was closed");
+                return;
+            }
+            Ok(Verdict::Refuse(slow)) => {
+                tracing::debug!(?slow, "a request took too long to arrive");
+                let answer = refusal::too_slow(slow, activity.bounds());
+                if let Some(parts) = connection.into_parts() {
+                    parts.io.say_last(answer).await;
+                }
+                return;
+            }
+            Err(Ok(())) => return,
+            Err(Err(error)) => {
+                tracing::trace!(%error, "a connection ended");
+                if error.is_parse() || error.is_incomplete_message() {
+                    refuse_silence(connection.into_parts().map(|parts| parts.io)).await;
+                }
+                return;
+            }
+        }
+    }
+}
+
+/// Returns the size of the request line and headers, as most clients write them.
+fn head_bytes(request: &Request<Incoming>) -> usize {
+    let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
+    let line = request.method().as_str().len() + target + "  HTTP/1.1\r\n".len();
+    let headers =
+        request.headers().iter().map(|(name, value)| name.as_str().len() + value.len() + ": \r\n".len());
+    line + headers.sum::<usize>() + "\r\n".len()
+}
+
+/// Sends an error on a connection that hyper gave up without an answer. Hyper does so for some clients that
+/// do not speak HTTP/1.1, and for clients that stop within the headers.
+async fn refuse_silence(socket: Option<Socket>) {
+    if let Some(socket) = socket.filter(Socket::is_silent) {
+        socket.say_last(refusal::unreadable()).await;
+    }
+}
+
+#[cfg(test)]
+mod tests;
+
+/// The same tests, with hyper from the first request on.
+#[cfg(test)]
+#[path = "server/tests.rs"]
+#[allow(clippy::duplicate_mod)]
+mod tests_with_hyper;

@@ -1,0 +1,535 @@
+//! Tests the server with clients that misbehave. The handler replaces a node.
+
+use std::net::SocketAddr;
+
+use hyper::StatusCode;
+use hyper::http::request::Parts;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use super::*;
+use crate::server::http::bounds::Bounds;
+use crate::server::http::budget::{Budget, TOTAL};
+use crate::server::http::reply::Response;
+use crate::server::http::{body, reply};
+use crate::settings::limits::Limits;
+
+#[path = "tests/ending.rs"]
+mod ending;
+
+/// Echoes bodies of at most 1,000 bytes. Delays the answer to `/wait` until the test allows it. Answers
+/// `/large` with more than the socket buffers hold, and reserves memory for it.
+struct Echo {
+    release: Notify,
+    waiting: Notify,
+    answers: Budget,
+}
+
+/// The size of the answer to `/large`.
+const LARGE: usize = 64 << 20;
+/// Looks like an answer of hyper to an invalid request. Parts of a body begin and end with it, because their
+/// length is a power of two too.
+const ERROR: &str = "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\ndate: 123456789\r\n\r\n";
+const _: () = assert!(ERROR.len().is_power_of_two());
+/// The largest head by default.
+const HEAD: usize = 32 << 10;
+
+impl Handler for Echo {
+    fn is_short(&self, _: &str) -> bool {
+        !module_path!().contains("hyper")
+    }
+
+    fn always_answers(&self, path: &str) -> bool {
+        path == "/important"
+    }
+
+    async fn handle(&self, parts: &Parts, body: &mut RequestBody, activity: &Activity) -> Response {
+        match parts.uri.path() {
+            "/wait" => {
+                self.waiting.notify_one();
+                self.release.notified().await;
+            }
+            "/large" => {
+                return match self.answers.take(LARGE) {
+                    Ok(grant) => reply::json(reply::Body::from(vec![b' '; LARGE]).holding(grant)),
+                    Err(problem) => problem.response(),
+                };
+            }
+            "/switch" => {
+                let mut request = Request::new(());
+                *request.extensions_mut() = parts.extensions.clone();
+                tokio::spawn(async {
+                    let stream = TokioIo::new(hyper::upgrade::on(request).await.unwrap());
+                    let (mut from, mut to) = tokio::io::split(stream);
+                    let _ = tokio::io::copy(&mut from, &mut to).await;
+                });
+                let mut response = reply::json("");
+                *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+                return response;
+            }
+            "/errors" => {
+                let before = parts.uri.query().unwrap_or_default().len();
+                return reply::json(" ".repeat(before) + &ERROR.repeat(LARGE / 16 / ERROR.len()));
+            }
+            _ => {}
+        }
+        let budget = Budget::new(TOTAL);
+        match body::read(body, 1000, &budget, activity).await {
+            Ok((data, _)) => reply::json(data),
+            Err(problem) => problem.response(),
+        }
+    }
+}
+
+struct Server {
+    address: SocketAddr,
+    echo: Arc<Echo>,
+    shutdown: watch::Sender<bool>,
+    running: JoinHandle<()>,
+    connections: Arc<Connections>,
+}
+
+async fn start(limit: usize) -> Server {
+    start_with(limit, Bounds::default()).await
+}
+
+async fn start_with(limit: usize, bounds: Bounds) -> Server {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let (shutdown, told) = watch::channel(false);
+    let release = Notify::new();
+    let waiting = Notify::new();
+    let answers = Budget::new(TOTAL);
+    let echo = Arc::new(Echo { release, waiting, answers });
+    let connections = Connections::new(limit, bounds);
+    let running =
+        tokio::spawn(run(listener, Arc::default(), Arc::clone(&echo), Arc::clone(&connections), told));
+    Server { address, echo, shutdown, running, connections }
+}
+
+impl Server {
+    async fn dial(&self) -> TcpStream {
+        TcpStream::connect(self.address).await.unwrap()
+    }
+
+    /// Opens a connection and sends `request`.
+    async fn send(&self, request: &str) -> TcpStream {
+        let mut stream = self.dial().await;
+        stream.write_all(request.as_bytes()).await.unwrap();
+        stream
+    }
+}
+
+const GET: &str = "GET / HTTP/1.1\r\nHost: h\r\n\r\n";
+
+/// Reads until the text contains `end`. Returns an empty text if the connection closes first.
+async fn read_until(stream: &mut TcpStream, end: &str) -> String {
+    let mut text = Vec::new();
+    let mut buffer = [0; 4096];
+    while !String::from_utf8_lossy(&text).contains(end) {
+        match stream.read(&mut buffer).await {
+            Ok(0) | Err(_) => return String::new(),
+            Ok(count) => text.extend_from_slice(&buffer[..count]),
+        }
+    }
+    String::from_utf8(text).unwrap()
+}
+
+/// Waits until the server closes the connection.
+async fn closed(stream: &mut TcpStream) -> bool {
+    let mut rest = Vec::new();
+    let _ = stream.read_to_end(&mut rest).await;
+    true
+}
+
+/// Returns the seconds until the server closes the connection.
+async fn seconds_until_closed(stream: &mut TcpStream) -> u64 {
+    let start = Instant::now();
+    closed(stream).await;
+    (start.elapsed() + Duration::from_millis(500)).as_secs()
+}
+
+#[tokio::test]
+async fn connections_are_kept_and_requests_pipelined() {
+    let server = start(10).await;
+    let mut stream = server.send("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\n\r\nfirst").await;
+    assert!(read_until(&mut stream, "first").await.starts_with("HTTP/1.1 200"));
+    let two = "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na\
+               POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\n\r\nthird";
+    stream.write_all(two.as_bytes()).await.unwrap();
+    let both = read_until(&mut stream, "third").await;
+    assert_eq!(both.matches("HTTP/1.1 200").count(), 2, "{both}");
+}
+
+#[tokio::test]
+async fn requests_of_all_kinds_share_a_connection() {
+    let server = start(10).await;
+    let mut stream = server
+        .send(
+            "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\n\r\nfirst\
+             POST / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n6\r\nsecond\r\n0\r\n\r\n\
+             POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\nConnection: close\r\n\r\nthird",
+        )
+        .await;
+    let mut answers = String::new();
+    stream.read_to_string(&mut answers).await.unwrap();
+    assert_eq!(answers.matches("HTTP/1.1 200 OK\r\n").count(), 3, "{answers}");
+    let places = ["first", "second", "third"].map(|body| answers.find(body).unwrap());
+    assert!(places.is_sorted(), "{answers}");
+}
+
+#[tokio::test]
+async fn a_request_names_one_host() {
+    let server = start(10).await;
+    for (head, status) in [
+        (" HTTP/1.1\r\nHost: h\r\n", 200),
+        (" HTTP/1.1\r\nHost:\r\n", 200),
+        (" HTTP/1.0\r\n", 200),
+        (" HTTP/1.1\r\n", 400),
+        ("important HTTP/1.1\r\n", 200),
+        (" HTTP/1.1\r\nHost: h\r\nHost: h\r\n", 400),
+        (" HTTP/1.0\r\nHost: h\r\nHost: i\r\n", 400),
+    ] {
+        let mut stream = server.send(&format!("GET /{head}Connection: close\r\n\r\n")).await;
+        let answer = read_until(&mut stream, "\r\n\r\n").await;
+        assert!(answer.contains(&format!(" {status} ")), "{head}: {answer}");
+    }
+}
+
+#[tokio::test]
+async fn a_connection_to_a_machine_that_is_gone_ends() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let (accepted, _) = listener.accept().await.unwrap();
+    prepare(&accepted).unwrap();
+    let socket = socket2::SockRef::from(&accepted);
+    assert!(socket.keepalive().unwrap());
+    assert_eq!(socket.tcp_keepalive_time().unwrap(), QUIET);
+}
+
+/// The operating system takes a large answer in parts, which can begin anywhere.
+#[tokio::test]
+async fn text_that_looks_like_an_error_stays_as_it_is() {
+    let server = start(10).await;
+    for before in 0..ERROR.len() {
+        let get =
+            format!("GET /errors?{} HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n", "a".repeat(before));
+        let mut answer = Vec::new();
+        server.send(&get).await.read_to_end(&mut answer).await.unwrap();
+        let expected = LARGE / 16 / ERROR.len();
+        assert_eq!(memchr::memmem::find_iter(&answer, ERROR).count(), expected, "after {before}");
+    }
+}
+
+#[tokio::test]
+async fn a_body_may_come_after_its_head() {
+    let server = start(10).await;
+    let mut stream = server.send("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 8\r\n\r\n").await;
+    for half in ["half", "half"] {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        stream.write_all(half.as_bytes()).await.unwrap();
+    }
+    assert!(read_until(&mut stream, "halfhalf").await.contains("content-length: 8\r\n"));
+}
+
+/// Reads until the server closes the connection. Returns the status, code and detail of a problem.
+async fn problem(stream: &mut TcpStream) -> (u16, String, String) {
+    let mut answer = Vec::new();
+    let _ = stream.read_to_end(&mut answer).await;
+    let answer = String::from_utf8(answer).unwrap();
+    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no answer: {answer:?}"));
+    let status = head["HTTP/1.1 ".len()..][..3].parse().unwrap();
+    assert!(head.contains("content-type: application/problem+json\r\n"), "{answer}");
+    assert!(head.contains(&format!("content-length: {}", body.len())), "{answer}");
+    let document: serde_json::Value = serde_json::from_str(body).unwrap();
+    assert_eq!(document["status"], status);
+    let text = |name: &str| document[name].as_str().unwrap().to_owned();
+    (status, text("code"), text("detail"))
+}
+
+#[tokio::test]
+async fn what_is_not_http_is_refused_in_words() {
+    let server = start(10).await;
+    let path = format!("GET /{} HTTP/1.1\r\nHost: h\r\n\r\n", "a".repeat(HEAD));
+    let header = format!("GET / HTTP/1.1\r\na: {}\r\n\r\n", "a".repeat(HEAD));
+    let headers = format!("GET / HTTP/1.1\r\n{}\r\n", "a: b\r\n".repeat(200));
+    let garbage = "\0\u{1}\u{16}\u{3}\u{1}\r\n\r\n";
+    for (bad, status, code, word) in [
+        ("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", 400, "bad_request", "HTTP/1.1"),
+        (garbage, 400, "bad_request", "HTTP/1.1"),
+        ("HELLO\r\n\r\n", 400, "bad_request", "HTTP/1.1"),
+        ("GET / HTTP/9.9\r\n\r\n", 400, "bad_request", "HTTP/1.1"),
+        ("GET / HTTP/1.1\r\nno colon\r\n\r\n", 400, "bad_request", "HTTP/1.1"),
+        (
+            "GET / HTTP/1.1\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nab",
+            400,
+            "bad_request",
+            "HTTP/1.1",
+        ),
+        (&path, 431, "too_large", "32768 bytes"),
+        (&header, 431, "too_large", "32768 bytes"),
+        (&headers, 431, "too_large", "100 headers"),
+    ] {
+        let (got, got_code, detail) = problem(&mut server.send(bad).await).await;
+        assert_eq!((got, got_code.as_str()), (status, code), "{bad:.40}");
+        assert!(detail.contains(word), "{bad:.40}: {detail}");
+    }
+    let mut stream = server.send("GET / HTTP/1.1\r\nHo").await;
+    stream.shutdown().await.unwrap();
+    assert_eq!(problem(&mut stream).await.0, 400, "half a head and no more");
+    for (bad, status, code) in [("HELLO\r\n\r\n", 400, "bad_request"), (&header, 431, "too_large")] {
+        let mut stream = server.send(GET).await;
+        assert!(read_until(&mut stream, "\r\n\r\n").await.starts_with("HTTP/1.1 200"));
+        stream.write_all(bad.as_bytes()).await.unwrap();
+        let (got, got_code, _) = problem(&mut stream).await;
+        assert_eq!((got, got_code.as_str()), (status, code), "a later one too");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_clients_are_told_so() {
+    let server = start(10).await;
+    for (half, seconds) in [
+        ("GET / HTTP/1.1\r\nHos", "5s (head-timeout)"),
+        (
+            "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 9\r\n\r\nhalf",
+            "10s, or took longer than 60s (body-timeout)",
+        ),
+    ] {
+        let (status, code, detail) = problem(&mut server.send(half).await).await;
+        assert_eq!((status, code.as_str()), (408, "request_timeout"));
+        assert!(detail.contains(seconds), "{detail}");
+    }
+}
+
+#[tokio::test]
+async fn too_large_a_body_is_refused_at_once() {
+    let server = start(10).await;
+    for request in [
+        "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 100001\r\n\r\n".to_owned(),
+        format!("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 1001\r\n\r\n{}", "x".repeat(1001)),
+        format!(
+            "POST / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n3e9\r\n{}\r\n",
+            "x".repeat(1001)
+        ),
+    ] {
+        let mut stream = server.send(&request).await;
+        assert!(read_until(&mut stream, "too_large").await.starts_with("HTTP/1.1 413"));
+    }
+    let request =
+        "POST / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n3\r\ndef\r\n0\r\n\r\n";
+    let mut stream = server.send(request).await;
+    assert!(read_until(&mut stream, "abcdef").await.starts_with("HTTP/1.1 200"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_clients_are_cut_off_in_time() {
+    let server = start(10).await;
+    assert_eq!(seconds_until_closed(&mut server.dial().await).await, 10, "nothing came");
+    let mut head = server.send("GET / HTTP/1.1\r\nHos").await;
+    assert_eq!(seconds_until_closed(&mut head).await, 5, "half a head came");
+    let mut body = server.send("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 9\r\n\r\nhalf").await;
+    assert_eq!(seconds_until_closed(&mut body).await, 10, "half a body came");
+    let mut idle = server.send(GET).await;
+    read_until(&mut idle, "\r\n\r\n").await;
+    assert_eq!(seconds_until_closed(&mut idle).await, 75, "no second request came");
+    let mut wait = server.send("GET /wait HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    tokio::time::sleep(Duration::from_secs(500)).await;
+    server.echo.release.notify_one();
+    assert!(!read_until(&mut wait, "\r\n\r\n").await.is_empty(), "a request under way is not cut off");
+    wait.write_all(b"GET / HTTP/1.1\r\n").await.unwrap();
+    assert_eq!(seconds_until_closed(&mut wait).await, 5, "half a second head came");
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_byte_at_a_time_does_not_help() {
+    let server = start(10).await;
+    let mut stream = server.dial().await;
+    let start = Instant::now();
+    for byte in GET.bytes() {
+        if stream.write_all(&[byte]).await.is_err() {
+            break;
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    assert!((5..9).contains(&start.elapsed().as_secs()), "{:?}", start.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_answer_that_is_not_read_is_given_up() {
+    let server = start(10).await;
+    let stream = server.send("GET /large HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    let start = Instant::now();
+    while server.connections.open() == 0 {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    server.connections.emptied().await;
+    assert!((30..36).contains(&start.elapsed().as_secs()), "{:?}", start.elapsed());
+    drop(stream);
+}
+
+#[tokio::test]
+async fn an_answer_counts_until_it_has_been_read() {
+    let server = start(10).await;
+    let mut slow = Vec::new();
+    while server.echo.answers.take(LARGE).is_ok() {
+        let mut stream = server.send("GET /large HTTP/1.1\r\nHost: h\r\n\r\n").await;
+        assert!(read_until(&mut stream, "\r\n\r\n").await.starts_with("HTTP/1.1 200"));
+        slow.push(stream);
+        assert!(slow.len() < 10, "nobody reads, and all are answered");
+    }
+    let mut refused = server.send("GET /large HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    assert!(read_until(&mut refused, "overloaded").await.starts_with("HTTP/1.1 429"));
+    let mut reader = slow.pop().unwrap();
+    let mut buffer = vec![0; 1 << 20];
+    while server.echo.answers.take(LARGE).is_err() {
+        assert!(reader.read(&mut buffer).await.unwrap() > 0);
+    }
+}
+
+#[tokio::test]
+async fn idle_connections_make_room() {
+    let server = start(50).await;
+    let mut idle = Vec::new();
+    for _ in 0..50 {
+        idle.push(server.dial().await);
+    }
+    for _ in 0..20 {
+        let mut stream = server.send(GET).await;
+        assert!(read_until(&mut stream, "\r\n\r\n").await.starts_with("HTTP/1.1 200"));
+        idle.push(stream);
+    }
+    assert!(server.connections.open() <= 52, "{}", server.connections.open());
+}
+
+#[tokio::test]
+async fn without_a_place_a_connection_is_told_so() {
+    let server = start(1).await;
+    let mut busy = server.send("GET /wait HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    server.echo.waiting.notified().await;
+    let (status, code, detail) = problem(&mut server.send(GET).await).await;
+    assert_eq!((status, code.as_str()), (429, "overloaded"));
+    assert!(detail.contains("max-connections"), "{detail}");
+    assert_eq!((server.connections.open(), server.connections.refused()), (1, 1));
+    let mut answer = String::new();
+    let twice = "GET /important?a HTTP/1.1\r\nHost: h\r\n\r\n".repeat(2);
+    server.send(&twice).await.read_to_string(&mut answer).await.unwrap();
+    assert_eq!(answer.matches("HTTP/1.1 200").count(), 1, "the connection ends after it: {answer}");
+    assert_eq!(server.connections.refused(), 1);
+    server.echo.release.notify_one();
+    assert!(read_until(&mut busy, "\r\n\r\n").await.starts_with("HTTP/1.1 200"));
+}
+
+#[tokio::test]
+async fn thousands_of_idle_connections_do_no_harm() {
+    let count = fitting_count();
+    let server = start(16_384).await;
+    let mut idle = Vec::new();
+    for _ in 0..count {
+        idle.push(server.dial().await);
+    }
+    let mut stream = server.send(GET).await;
+    assert!(read_until(&mut stream, "\r\n\r\n").await.starts_with("HTTP/1.1 200"));
+    assert_eq!(server.connections.open(), count + 1);
+}
+
+/// Returns how many connections this process can open. It holds both ends of each.
+fn fitting_count() -> usize {
+    (crate::server::http::connections::fitting_limit(16_384) / 2).saturating_sub(200).min(4000)
+}
+
+#[tokio::test]
+async fn stopping_lets_requests_finish_and_closes_the_rest() {
+    let server = start(10).await;
+    let mut idle = server.send(GET).await;
+    read_until(&mut idle, "\r\n\r\n").await;
+    let mut busy = server.send("GET /wait HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    server.echo.waiting.notified().await;
+    server.shutdown.send(true).unwrap();
+    assert!(closed(&mut idle).await);
+    server.echo.release.notify_one();
+    let answer = read_until(&mut busy, "\r\n\r\n").await;
+    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    server.running.await.unwrap();
+    assert!(TcpStream::connect(server.address).await.is_err(), "nobody listens any more");
+}
+
+#[tokio::test(start_paused = true)]
+async fn stopping_does_not_wait_for_ever() {
+    let server = start(10).await;
+    let mut stuck = server.send("GET /wait HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    server.echo.waiting.notified().await;
+    let start = Instant::now();
+    server.shutdown.send(true).unwrap();
+    server.running.await.unwrap();
+    assert!(closed(&mut stuck).await);
+    assert!(start.elapsed() <= Duration::from_millis(1300), "{:?}", start.elapsed());
+}
+
+#[test]
+fn waiting_grows_and_is_bounded() {
+    let mut backoff = Backoff::default();
+    let waits: Vec<_> = (0..8).map(|_| backoff.next().as_millis()).collect();
+    assert_eq!(waits, [20, 40, 80, 160, 320, 640, 640, 640]);
+}
+
+#[tokio::test]
+async fn the_head_may_be_as_large_as_the_limit_says() {
+    let head = |size: usize| {
+        let start = "GET / HTTP/1.1\r\nhost: h\r\na: ";
+        format!("{start}{}\r\n\r\n", "a".repeat(size - start.len() - 4))
+    };
+    for most in [4 << 10, 256 << 10] {
+        let limits = Limits { head_bytes: most, ..Limits::default() };
+        let server = start_with(10, Bounds::new(&limits, 1000)).await;
+        let head_bound = &server.connections.bounds().head;
+        let mut stream = server.send(&head(most)).await;
+        assert!(read_until(&mut stream, "\r\n\r\n").await.starts_with("HTTP/1.1 200"), "{most}");
+        assert_eq!(
+            (head_bound.most(), head_bound.peak(), head_bound.refused()),
+            (most as u64, most as u64, 0)
+        );
+        let (status, code, detail) = problem(&mut server.send(&head(most + 1)).await).await;
+        assert_eq!((status, code.as_str()), (431, "too_large"));
+        assert!(detail.contains(&format!("{most} bytes (max-head-bytes)")), "{detail}");
+        assert_eq!(head_bound.refused(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_time_for_head_and_body_can_be_set() {
+    let head_timeout = Duration::from_secs(20);
+    let body_timeout = Duration::from_secs(3);
+    let limits = Limits { head_timeout, body_timeout, ..Limits::default() };
+    let server = start_with(10, Bounds::new(&limits, 1000)).await;
+    let bounds = server.connections.bounds();
+    let mut slow = server.send("POST / HTTP/1.1\r\nHos").await;
+    tokio::time::sleep(Duration::from_secs(18)).await;
+    slow.write_all(b"t: h\r\nContent-Length: 4\r\n\r\nha").await.unwrap();
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    slow.write_all(b"lf").await.unwrap();
+    assert!(read_until(&mut slow, "half").await.starts_with("HTTP/1.1 200"));
+    assert_eq!((bounds.head_time.peak() / 1000, bounds.body_time.peak() / 1000), (18, 2));
+    let mut head = server.send("GET / HTTP/1.1\r\nHos").await;
+    assert_eq!(seconds_until_closed(&mut head).await, 20);
+    let mut body = server.send("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 9\r\n\r\nhalf").await;
+    assert_eq!(seconds_until_closed(&mut body).await, 3);
+    assert_eq!((bounds.head_time.refused(), bounds.body_time.refused()), (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_that_became_a_stream_has_no_unfinished_head() {
+    let server = start(10).await;
+    let mut stream =
+        server.send("GET /switch HTTP/1.1\r\nHost: h\r\nConnection: upgrade\r\nUpgrade: raft\r\n\r\n").await;
+    assert!(read_until(&mut stream, "\r\n\r\n").await.starts_with("HTTP/1.1 101"));
+    for _ in 0..20 {
+        stream.write_all(b"heartbeat").await.unwrap();
+        assert_eq!(read_until(&mut stream, "heartbeat").await, "heartbeat");
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    assert_eq!(server.connections.bounds().head_time.peak(), 0);
+}

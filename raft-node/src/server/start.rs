@@ -1,0 +1,37 @@
+//! Starts a node together with its HTTP API, and with the task that saves its recording if it fails.
+
+use raft_core::kv::Store;
+
+use crate::api::error::StartError;
+use crate::machine::{Machine, Replicates};
+use crate::node::{Companions, Node};
+use crate::record;
+use crate::server::endpoints;
+use crate::settings::config::Config;
+
+impl Node {
+    /// Listens on the port, opens and recovers the data directory, and runs the node on separate threads.
+    ///
+    /// # Errors
+    /// See [`StartError`]. Nothing keeps running after an error.
+    pub fn start(config: Config) -> Result<Node, StartError> {
+        Node::start_replicating(config, Replicates::Store(Box::new(Store::new())))
+    }
+
+    /// Starts a node that replicates a state machine of your own, which must be in its first state. See
+    /// [`machine`](crate::machine).
+    ///
+    /// # Errors
+    /// As [`Node::start`].
+    pub fn start_with(config: Config, machine: impl Into<Machine>) -> Result<Node, StartError> {
+        Node::start_replicating(config, Replicates::Own(machine.into()))
+    }
+
+    pub(crate) fn start_replicating(config: Config, replicates: Replicates) -> Result<Node, StartError> {
+        let companions = Companions {
+            serve: |listener, node, shutdown| Box::pin(endpoints::serve(listener, node, shutdown)),
+            save_failure: |node| Box::pin(record::save_failure(node)),
+        };
+        Node::start_among(companions, config, replicates)
+    }
+}

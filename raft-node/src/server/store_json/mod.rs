@@ -1,0 +1,93 @@
+//! The store's operations with requests and answers in JSON. HTTP, Python, C and the shell share them.
+
+mod answer;
+pub(crate) mod fields;
+mod given;
+pub mod operations;
+mod request;
+mod shape;
+mod watching;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use raft_core::kv::{Keys, Listing, Operation, OperationResult, Show, Transaction};
+
+use crate::api::error::RequestError;
+use crate::node::{Node, ReadOptions, WriteOptions};
+use crate::server::http::query::Query;
+
+pub(crate) use given::{lease_id, wrong};
+pub(crate) use request::{Conditional, OPERATION, TRANSACTION};
+pub use watching::changes_to_json;
+pub(crate) use watching::{push_changes, watch_request};
+
+/// `POST /api/txn`.
+pub(crate) async fn transact(
+    node: &Node,
+    body: &Bytes,
+    options: WriteOptions,
+) -> Result<Vec<u8>, RequestError> {
+    let (result, revision) = node.transact_parsed(request::transaction(body)?, options).await?;
+    Ok(answer::transacted(&result, revision))
+}
+
+/// Runs one operation if its conditions hold. Otherwise the error has the key as it is.
+pub(crate) async fn write_if(
+    node: &Node,
+    write: Conditional,
+    options: WriteOptions,
+) -> Result<Vec<u8>, RequestError> {
+    let keys = write.keys();
+    let first = Listing { keys: keys.clone(), descending: false, limit: 1, show: Show::Values };
+    let transaction = Transaction::new(write.conditions, vec![write.operation], vec![Operation::Get(first)]);
+    let (mut result, revision) = node.transact_parsed(transaction, options).await?;
+    match result.results.pop() {
+        Some(OperationResult::Got(page)) => {
+            Err(RequestError::ConditionFailed { current: page.items.into_iter().next().map(Box::new) })
+        }
+        Some(done) => Ok(answer::write(&keys, &done, revision)),
+        None => Err(RequestError::Failed { reason: "the transaction has no result".to_owned() }),
+    }
+}
+
+/// The keys that a query selects, after those that the client has.
+fn listing(query: &Query) -> Result<Listing, RequestError> {
+    let keys = selected(query)?;
+    let keys = match after(query)? {
+        Some(after) => keys.split_after(&after, query.descending).1,
+        None => keys,
+    };
+    let show = operations::show(!query.keys_only, query.count);
+    Ok(Listing { keys, descending: query.descending, limit: query.limit.unwrap_or(u32::MAX), show })
+}
+
+/// The key after which a listing begins.
+fn after(query: &Query) -> Result<Option<Vec<u8>>, RequestError> {
+    // Clients that read pages in a loop leave it empty for the first one.
+    let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
+    match (given(&query.after), given(&query.after_base64)) {
+        (Some(_), Some(_)) => Err(wrong("give `after` or `after_base64`, not both")),
+        (Some(after), None) => Ok(Some(after.into_bytes())),
+        (None, Some(after)) => {
+            let wrong = |error| wrong(format!("`after_base64` is not base64: {error}"));
+            STANDARD.decode(after).map(Some).map_err(wrong)
+        }
+        (None, None) => Ok(None),
+    }
+}
+
+/// The keys that a query selects: all, if it selects none.
+pub(crate) fn selected(query: &Query) -> Result<Keys, RequestError> {
+    let Query { key, key_base64, prefix, from, to, .. } = query;
+    let prefix = Some(prefix.as_str()).filter(|prefix| !prefix.is_empty());
+    let keys =
+        given::select([key.as_deref(), key_base64.as_deref(), prefix, from.as_deref(), to.as_deref()])?;
+    Ok(keys.unwrap_or(Keys::all()))
+}
+
+/// `GET /api/keys`.
+pub(crate) async fn range(node: &Node, query: &Query, options: ReadOptions) -> Result<Vec<u8>, RequestError> {
+    let (page, revision) = node.range(listing(query)?, query.revision, options).await?;
+    Ok(answer::range(&page, revision))
+}

@@ -1,0 +1,181 @@
+//! The table of the store's operations.
+//!
+//! A row makes an operation available in transactions, with its schema in `/openapi.json`. With an [`Offer`],
+//! the operation also gets the endpoint `POST /api/NAME` and a command of `raft-server client`. Python, C and
+//! Rust reach that endpoint through their general calls.
+
+use raft_core::kv::{Attach, Listing, Operation, Set, Show};
+
+use super::fields::{FROM, IF, KEY, KEY_BASE64, LEASE, PREFIX, PREVIOUS, TO, TTL_MS, VALUE, field};
+use super::given::{Given, lease_id, wrong};
+pub use super::shape::{Field, Kind, Shape};
+use crate::api::error::RequestError;
+
+/// All operations.
+pub const OPERATIONS: &[Described] = &[
+    SET,
+    DELETE,
+    GET,
+    Described {
+        shape: Shape {
+            name: "increment",
+            summary: "Adds to a whole number",
+            fields: &[IF, KEY, KEY_BASE64, field("by", Kind::Signed, "What to add; 1 if missing.")],
+        },
+        read: |given| Ok(Operation::Increment { key: given.key()?, by: given.number("by").unwrap_or(1) }),
+        offer: Some(Offer {
+            details: "A key that is not set counts as 0. The key keeps its lease.",
+            gives: Gives::Number,
+            command: "incr",
+            help: "Add to a whole number, and print the new one; a key that is not set counts as 0",
+            arguments: &[Argument { name: "BY", help: "What to add", default: Some("1") }],
+        }),
+    },
+];
+
+/// An operation as clients write it.
+#[derive(Debug)]
+pub struct Described {
+    /// Its name and its fields. The first field of an operation with an endpoint is `if`.
+    pub shape: Shape,
+    /// Makes the operation from the fields.
+    pub(super) read: fn(&Given<'_>) -> Result<Operation, RequestError>,
+    /// `None` for `set`, `delete` and `get`, whose endpoints and commands are written by hand.
+    pub offer: Option<Offer>,
+}
+
+impl Described {
+    /// Returns the operation whose endpoint has this path.
+    pub(crate) fn at(path: &str) -> Option<&'static Described> {
+        let name = path.strip_prefix("/api/")?;
+        OPERATIONS
+            .iter()
+            .find(|Described { shape, .. }| shape.name == name && shape.fields[0].name == IF.name)
+    }
+}
+
+/// The endpoint and the command of an operation on one key.
+#[derive(Debug)]
+pub struct Offer {
+    /// What the description of the endpoint says after the summary.
+    pub details: &'static str,
+    /// What the operation returns.
+    pub gives: Gives,
+    /// The name of the command.
+    pub command: &'static str,
+    /// The help of the command.
+    pub help: &'static str,
+    /// The arguments of the command that follow the key.
+    pub arguments: &'static [Argument],
+}
+
+/// What an operation returns.
+#[derive(Clone, Copy, Debug)]
+pub enum Gives {
+    /// The key's new revision, version and lease, as `set` does.
+    Written,
+    /// The same, and the new number in `value`. The command prints only the number.
+    Number,
+}
+
+/// An argument of a command. It is sent as a string, unless its field holds a number or a flag.
+#[derive(Debug)]
+pub struct Argument {
+    /// The name of its field, in capitals.
+    pub name: &'static str,
+    /// Its help.
+    pub help: &'static str,
+    /// `None` if the argument is required.
+    pub default: Option<&'static str>,
+}
+
+const SET: Described = Described {
+    shape: Shape {
+        name: "set",
+        summary: "Sets a key",
+        fields: &[IF, KEY, KEY_BASE64, VALUE, LEASE, TTL_MS, PREVIOUS],
+    },
+    read: read_set,
+    offer: None,
+};
+
+fn read_set(given: &Given<'_>) -> Result<Operation, RequestError> {
+    let key = given.key()?;
+    let value = Some(given.value("value")?);
+    let lease = match (given.number("lease"), given.number("ttl_ms")) {
+        (Some(_), Some(_)) => return Err(wrong("give `lease` or `ttl_ms`, not both")),
+        (Some(lease), None) => Attach::Lease(lease_id(lease)?),
+        (None, Some(ttl_ms)) => Attach::New { ttl_ms },
+        (None, None) => Attach::Nothing,
+    };
+    Ok(Operation::Set(Set { key, value, lease, previous: given.flag("previous").unwrap_or(false) }))
+}
+
+const DELETE: Described = Described {
+    shape: Shape {
+        name: "delete",
+        summary: "Deletes a key, or those with a prefix or in a range: at most 100,000 at once",
+        fields: &[IF, KEY, KEY_BASE64, PREFIX, FROM, TO, PREVIOUS],
+    },
+    read: |given| {
+        Ok(Operation::Delete { keys: given.keys()?, previous: given.flag("previous").unwrap_or(false) })
+    },
+    offer: None,
+};
+
+const ORDER: Field = field("order", Kind::Word(&["ascending", "descending"]), "`ascending` or `descending`.");
+const LIMIT: Field = field("limit", Kind::Count, "The most keys to return.");
+const VALUES: Field = field("values", Kind::Flag, "`false` returns only keys.");
+const COUNT: Field = field("count", Kind::Flag, "`true` returns only their number.");
+
+const GET: Described = Described {
+    shape: Shape {
+        name: "get",
+        summary: "Reads keys",
+        fields: &[KEY, KEY_BASE64, PREFIX, FROM, TO, ORDER, LIMIT, VALUES, COUNT],
+    },
+    read: read_get,
+    offer: None,
+};
+
+fn read_get(given: &Given<'_>) -> Result<Operation, RequestError> {
+    let keys = given.keys()?;
+    let descending = match given.text("order") {
+        None | Some("ascending") => false,
+        Some("descending") => true,
+        Some(other) => {
+            return Err(wrong(format!("field `order` is {other:?}: it must be ascending or descending")));
+        }
+    };
+    let show = show(given.flag("values").unwrap_or(true), given.flag("count").unwrap_or(false));
+    Ok(Operation::Get(Listing { keys, descending, limit: given.number("limit").unwrap_or(u32::MAX), show }))
+}
+
+/// What a listing shows.
+pub(super) fn show(values: bool, count: bool) -> Show {
+    match (count, values) {
+        (true, _) => Show::Count,
+        (false, true) => Show::Values,
+        (false, false) => Show::Keys,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_offer_has_an_endpoint_and_a_field_for_each_argument() {
+        for Described { shape, offer, .. } in OPERATIONS {
+            let Some(offer) = offer else { continue };
+            assert!(Described::at(&format!("/api/{}", shape.name)).is_some(), "{shape:?}: `if` comes first");
+            for name in offer.arguments.iter().map(|argument| argument.name).chain(["KEY"]) {
+                assert!(
+                    shape.fields.iter().any(|field| field.name.to_uppercase() == name),
+                    "{shape:?}: {name}"
+                );
+            }
+        }
+        assert!(Described::at("/api/get").is_none());
+    }
+}

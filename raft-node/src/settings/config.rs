@@ -1,0 +1,599 @@
+//! The configuration of a node, with its defaults.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use raft_core::consensus::{InvalidTiming, Timing};
+use raft_core::replica::SnapshotEvery;
+use raft_core::types::{InvalidNodeId, NodeId};
+
+pub use crate::network::tls::{Tls, TlsMode};
+pub use crate::settings::access::{Access, AccessMode, AllowedOrigins};
+use crate::settings::features;
+pub use crate::settings::limits::Limits;
+use crate::system::text::without_secrets;
+
+/// The highest [`Config::max_value_bytes`].
+pub const MAX_VALUE_BYTES: usize = 8 << 20;
+
+/// The highest [`Config::record_mib`].
+pub const MAX_RECORD_MIB: usize = 65_536;
+
+/// The highest [`Config::snapshot_mib`].
+pub const MAX_SNAPSHOT_MIB: usize = 65_536;
+
+/// Where a node keeps its log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Storage {
+    /// In this directory.
+    Directory(PathBuf),
+    /// In memory only. When the node stops it loses its data, and its peers treat it like a member whose disk
+    /// was lost.
+    Ephemeral,
+}
+
+/// The configuration of a node.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// This node's id.
+    pub node_id: NodeId,
+    /// All members including this node, with the `HOST:PORT` at which the others reach them. Names are
+    /// resolved for each connection.
+    pub peers: BTreeMap<NodeId, String>,
+    /// `HOST:PORT` of members of a running cluster that this node asks to be added to. `peers` is empty then,
+    /// because the cluster's log contains the members. Ignored once this node's log contains them.
+    pub join: Vec<String>,
+    /// The address to listen on: an IP address or a name that resolves to one.
+    pub host: String,
+    /// The port to listen on, for clients and peers. With 0, the operating system chooses a free one, which
+    /// [`Node::config`](crate::Node::config) then has. The other nodes cannot know it in advance, so this
+    /// is for a node that is alone or joins others.
+    pub port: u16,
+    /// The `HOST:PORT` at which others reach this node, if it differs from the address to listen on.
+    pub advertise: Option<String>,
+    /// Where the log is stored.
+    pub storage: Storage,
+    /// Election timeout and heartbeat interval.
+    pub timing: Timing,
+    /// How the node speaks TLS. It does not by default.
+    pub tls: Tls,
+    /// Which clients may use the node. By default, everybody may.
+    pub access: Access,
+    /// The web pages of other servers that may use the node.
+    pub allow_origin: AllowedOrigins,
+    /// Whether the node may listen beyond loopback although everybody there could use it.
+    pub insecure: bool,
+    /// The largest value in bytes that clients can set. At most [`MAX_VALUE_BYTES`].
+    pub max_value_bytes: usize,
+    /// The time limit for requests that have none. After it, they are answered with 503 or 504.
+    pub request_timeout: Duration,
+    /// The number of threads for sockets. With 0, sockets use the replica's thread. That avoids passing
+    /// requests between threads, and is fastest on few cores.
+    pub io_threads: usize,
+    /// The size of the flight recorder's recording in MiB. It is in the data directory, or in memory if the
+    /// node has none. 0 switches recording off, and is the default without the Cargo feature `recorder`. At
+    /// most [`MAX_RECORD_MIB`]. State machines of your own are not recorded.
+    pub record_mib: usize,
+    /// How many MiB the log grows before the next snapshot, which replaces the older part of the log. If the
+    /// last snapshot was larger, its size counts instead. 0 switches automatic snapshots off. Only the
+    /// leader's setting matters. At most [`MAX_SNAPSHOT_MIB`].
+    pub snapshot_mib: usize,
+    /// What clients may use of the node.
+    pub limits: Limits,
+    /// Requests, writes and disk syncs that take at least this long are logged. With zero, none are.
+    pub log_slow: Duration,
+}
+
+/// Why a configuration is invalid. Each message says what to change.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    /// The node id is invalid.
+    #[error(transparent)]
+    NodeId(#[from] InvalidNodeId),
+    /// A part of the peer list is not `ID=HOST:PORT`.
+    #[error(
+        "cannot read {:?} in the peer list: write it as node_0=127.0.0.1:12000,node_1=127.0.0.1:12001",
+        without_secrets(.part)
+    )]
+    PeerSyntax {
+        /// The part.
+        part: String,
+    },
+    /// An address is not `HOST:PORT`.
+    #[error(
+        "{:?} is not an address: write it as HOST:PORT with a port from 1 to 65535, such as 127.0.0.1:12000",
+        without_secrets(.address)
+    )]
+    Address {
+        /// The address.
+        address: String,
+    },
+    /// The peer list contains an id twice.
+    #[error("{node_id} is in the peer list twice")]
+    DuplicatePeer {
+        /// The id.
+        node_id: NodeId,
+    },
+    /// The peer list contains an address twice.
+    #[error("{first} and {second} have the same address {address} in the peer list")]
+    DuplicateAddress {
+        /// The first member with the address.
+        first: NodeId,
+        /// The other member.
+        second: NodeId,
+        /// The address.
+        address: String,
+    },
+    /// The peer list does not contain this node.
+    #[error(
+        "{node_id} is not in the peer list ({known}): add {node_id}=HOST:PORT to --peers on every node, or \
+         start one of those listed. If the cluster runs already, give --join HOST:PORT instead of --peers"
+    )]
+    NotAMember {
+        /// The node.
+        node_id: NodeId,
+        /// The ids in the list.
+        known: String,
+    },
+    /// A node that joins a cluster must not have a peer list.
+    #[error("give --join or --peers, not both: a node that joins a cluster learns the members from it")]
+    JoinAndPeers,
+    /// The others cannot reach the address on which the node listens, so they need to know another.
+    #[error(
+        "members on other machines cannot reach this node at {host}: give the address at which they can with \
+         --host, or with --advertise HOST:PORT"
+    )]
+    NoAddressToJoinAt {
+        /// The address to listen on.
+        host: String,
+    },
+    /// The port to listen on is not the one in the peer list.
+    #[error(
+        "{node_id} was started on port {port}, but the peer list has it at {listed}: use the same port, \
+         correct --peers, or give --advertise {listed} if that address is forwarded here"
+    )]
+    PortMismatch {
+        /// The node.
+        node_id: NodeId,
+        /// The port to listen on.
+        port: u16,
+        /// The node's address in the list.
+        listed: String,
+    },
+    /// The timing is invalid.
+    #[error(transparent)]
+    Timing(#[from] InvalidTiming),
+    /// The address to listen on is not a host.
+    #[error(
+        "{host:?} is not an address to listen on: give an IP address or a name without a port, such as \
+         127.0.0.1"
+    )]
+    Host {
+        /// The given text.
+        host: String,
+    },
+    /// The address can be reached from other machines without protection.
+    #[error(
+        "{host} opens this node to other machines. To protect it, give --tls-mode required with certificates \
+         or --token-file; the mode optional is not enough. To let everybody in, give --insecure"
+    )]
+    Exposed {
+        /// The address.
+        host: String,
+    },
+    /// A file for TLS is not given.
+    #[error("{missing} is missing: TLS needs --tls-cert, --tls-key and --tls-ca (see raft-server certs)")]
+    NoTlsFile {
+        /// The setting.
+        missing: &'static str,
+    },
+    /// The data directory begins with `~`, which only shells replace.
+    #[error(
+        "{} would be a directory called ~ here: give the data directory's path in full, or write ./~",
+        .path.display()
+    )]
+    Home {
+        /// The data directory.
+        path: PathBuf,
+    },
+    /// The program cannot record.
+    #[error(
+        "record_mib is {mib}, and this program has no recorder: build it with the feature `recorder` of \
+         raft-node, or leave record_mib at 0"
+    )]
+    NoRecorder {
+        /// The given size.
+        mib: usize,
+    },
+    /// A setting is out of bounds.
+    #[error("{name} is {given}: it must be from {min} to {max}")]
+    OutOfBounds {
+        /// The setting.
+        name: &'static str,
+        /// The given value.
+        given: usize,
+        /// The lowest allowed value.
+        min: usize,
+        /// The highest allowed value.
+        max: usize,
+    },
+}
+
+/// Returns the members of the default cluster: node_0, node_1 and node_2 on 127.0.0.1, ports 12000 to 12002.
+#[must_use]
+pub fn documented_cluster() -> BTreeMap<NodeId, String> {
+    (0..3)
+        .map(|n| {
+            let id = NodeId::new(&format!("node_{n}")).expect("a valid id");
+            (id, format!("127.0.0.1:{}", 12000 + n))
+        })
+        .collect()
+}
+
+/// Parses `node_0=HOST:PORT,node_1=HOST:PORT,…`.
+///
+/// # Errors
+/// When a part is invalid, or an id or address occurs twice.
+pub fn parse_peers(text: &str) -> Result<BTreeMap<NodeId, String>, ConfigError> {
+    let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
+    let pairs: Vec<(&str, &str)> = parts
+        .map(|part| part.split_once('=').ok_or_else(|| ConfigError::PeerSyntax { part: part.to_owned() }))
+        .collect::<Result<_, _>>()?;
+    if pairs.is_empty() {
+        return Err(ConfigError::PeerSyntax { part: text.to_owned() });
+    }
+    check_peers(pairs)
+}
+
+/// Parses `HOST:PORT,HOST:PORT,…`.
+///
+/// # Errors
+/// When there is no address, or one is invalid.
+pub fn parse_addresses(text: &str) -> Result<Vec<String>, ConfigError> {
+    let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
+    let addresses: Vec<String> =
+        parts.map(|part| split_address(part).map(|_| part.to_owned())).collect::<Result<_, _>>()?;
+    if addresses.is_empty() {
+        return Err(ConfigError::Address { address: text.to_owned() });
+    }
+    Ok(addresses)
+}
+
+/// Parses the address to listen on: a host name or an IP address, possibly an IPv6 address in brackets.
+/// Returns it without brackets and spaces.
+///
+/// # Errors
+/// When it contains a port or is neither.
+pub fn parse_host(text: &str) -> Result<&str, ConfigError> {
+    let host = text.trim();
+    let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+    let is_sound = match bare {
+        Some(bare) => is_ipv6(bare),
+        None => is_ipv6(host) || (!host.is_empty() && !host.contains(is_in_no_name)),
+    };
+    if is_sound { Ok(bare.unwrap_or(host)) } else { Err(ConfigError::Host { host: text.to_owned() }) }
+}
+
+/// Whether the character can occur in neither host names nor IPv4 addresses.
+fn is_in_no_name(c: char) -> bool {
+    c.is_whitespace() || c.is_control() || "[]:/\"'\u{feff}".contains(c)
+}
+
+/// Checks a list of members. Each has an id and a `HOST:PORT`.
+///
+/// # Errors
+/// When an id or address is invalid or occurs twice.
+pub fn check_peers<'a>(
+    pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
+) -> Result<BTreeMap<NodeId, String>, ConfigError> {
+    let mut peers: BTreeMap<NodeId, String> = BTreeMap::new();
+    for (id, address) in pairs {
+        let node_id = NodeId::new(id.trim())?;
+        let address = address.trim().to_owned();
+        split_address(&address)?;
+        if let Some((first, _)) = peers.iter().find(|(_, known)| **known == address) {
+            return Err(ConfigError::DuplicateAddress { first: first.clone(), second: node_id, address });
+        }
+        if peers.insert(node_id.clone(), address).is_some() {
+            return Err(ConfigError::DuplicatePeer { node_id });
+        }
+    }
+    Ok(peers)
+}
+
+/// Splits `HOST:PORT`. IPv6 addresses must be in brackets, and other hosts must not.
+///
+/// # Errors
+/// When there is no host, or no port from 1 to 65535.
+pub fn split_address(address: &str) -> Result<(&str, u16), ConfigError> {
+    let bad = || ConfigError::Address { address: address.to_owned() };
+    let (host, port) = address.rsplit_once(':').ok_or_else(bad)?;
+    let port = port.parse().ok().filter(|port| *port != 0).ok_or_else(bad)?;
+    let (bare, is_sound) = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+        Some(bare) => (bare, is_ipv6(bare)),
+        None => (host, !host.is_empty() && !host.contains(is_in_no_name)),
+    };
+    if is_sound { Ok((bare, port)) } else { Err(bad()) }
+}
+
+impl Config {
+    /// Creates the configuration of a node of the default cluster. `data_dir` is `./raft-data/<node_id>`.
+    #[must_use]
+    pub fn new(node_id: NodeId, port: u16) -> Config {
+        let data_dir = PathBuf::from("raft-data").join(node_id.as_str());
+        Config {
+            node_id,
+            peers: documented_cluster(),
+            join: Vec::new(),
+            host: "127.0.0.1".to_owned(),
+            port,
+            advertise: None,
+            storage: Storage::Directory(data_dir),
+            timing: Timing::default(),
+            tls: Tls::default(),
+            access: Access::default(),
+            allow_origin: AllowedOrigins::default(),
+            insecure: false,
+            max_value_bytes: 1 << 20,
+            request_timeout: Duration::from_secs(5),
+            io_threads: 0,
+            record_mib: if features::RECORDER { 64 } else { 0 },
+            snapshot_mib: 64,
+            limits: Limits::default(),
+            log_slow: Duration::from_secs(1),
+        }
+    }
+
+    /// Creates the configuration of a cluster with one node, which stores nothing and listens on a free
+    /// port of this machine. This is for tests; further nodes can [`join`](Config::join) it.
+    #[must_use]
+    pub fn for_tests(node_id: NodeId) -> Config {
+        let peers = BTreeMap::from([(node_id.clone(), "127.0.0.1:0".to_owned())]);
+        Config { peers, storage: Storage::Ephemeral, ..Config::new(node_id, 0) }
+    }
+
+    /// Sets the port that the operating system has chosen.
+    pub(crate) fn port_chosen(&mut self, port: u16) {
+        self.port = port;
+        let address = self.listens_at();
+        if let Some(listed) = self.peers.get_mut(&self.node_id).filter(|listed| listed.ends_with(":0")) {
+            *listed = address;
+        }
+    }
+
+    /// Returns the `HOST:PORT` at which others reach this node.
+    #[must_use]
+    pub fn advertised(&self) -> String {
+        match (&self.advertise, self.peers.get(&self.node_id)) {
+            (Some(address), _) | (None, Some(address)) => address.clone(),
+            (None, None) => self.listens_at(),
+        }
+    }
+
+    /// Returns the `HOST:PORT` to listen on.
+    #[must_use]
+    pub fn listens_at(&self) -> String {
+        match parse_host(&self.host).unwrap_or(&self.host) {
+            host if host.contains(':') => format!("[{host}]:{}", self.port),
+            host => format!("{host}:{}", self.port),
+        }
+    }
+
+    /// Makes the path of the data directory absolute, so that it stays valid if the program changes its
+    /// working directory. Starting a node does this too.
+    pub fn fix_data_dir(&mut self) {
+        if let Storage::Directory(directory) = &mut self.storage
+            && let Ok(absolute) = std::path::absolute(&*directory)
+        {
+            *directory = absolute;
+        }
+    }
+
+    /// Checks the configuration.
+    ///
+    /// # Errors
+    /// The first problem.
+    pub fn validate(&self) -> Result<(), ConfigError> {
+        for address in self.peers.values().chain(&self.advertise).chain(&self.join) {
+            split_address(address)?;
+        }
+        let host = parse_host(&self.host)?;
+        if self.join.is_empty() {
+            self.validate_listing()?;
+        } else if !self.peers.is_empty() {
+            return Err(ConfigError::JoinAndPeers);
+        } else if self.advertise.is_none() && (is_unspecified(host) || self.joins_from_afar(host)) {
+            return Err(ConfigError::NoAddressToJoinAt { host: self.host.clone() });
+        } else {
+            split_address(&self.advertised())?;
+        }
+        if self.tls.mode != TlsMode::Off {
+            let files =
+                [(&self.tls.cert, "--tls-cert"), (&self.tls.key, "--tls-key"), (&self.tls.ca, "--tls-ca")];
+            if let Some((_, missing)) = files.into_iter().find(|(file, _)| file.as_os_str().is_empty()) {
+                return Err(ConfigError::NoTlsFile { missing });
+            }
+        }
+        let is_protected = self.tls.mode == TlsMode::Required || self.access.is_closed();
+        if !self.insecure && !is_protected && !is_loopback(host) {
+            return Err(ConfigError::Exposed { host: self.host.clone() });
+        }
+        if let Storage::Directory(path) = &self.storage
+            && path.starts_with("~")
+            // If the directory exists, an earlier start created it, and it may contain the node's data.
+            && !path.exists()
+        {
+            return Err(ConfigError::Home { path: path.clone() });
+        }
+        self.timing.validate()?;
+        bounded("max_value_bytes", self.max_value_bytes, 1, MAX_VALUE_BYTES)?;
+        bounded("request_timeout (ms)", self.request_timeout.as_millis() as usize, 1, 3_600_000)?;
+        bounded("io_threads", self.io_threads, 0, 256)?;
+        bounded("record_mib", self.record_mib, 0, MAX_RECORD_MIB)?;
+        if self.record_mib > 0 && !features::RECORDER {
+            return Err(ConfigError::NoRecorder { mib: self.record_mib });
+        }
+        bounded("snapshot_mib", self.snapshot_mib, 0, MAX_SNAPSHOT_MIB)?;
+        bounded("max_connections", self.limits.connections, 1, 1_000_000)?;
+        bounded("max_requests", self.limits.requests, 1, Limits::MAX_REQUESTS)?;
+        bounded("max_buffer_mib", self.limits.buffer_mib, 16, 1 << 20)?;
+        bounded("max_head_bytes", self.limits.head_bytes, 4 << 10, 256 << 10)?;
+        bounded("head_timeout (ms)", self.limits.head_timeout.as_millis() as usize, 1, 3_600_000)?;
+        bounded("body_timeout (ms)", self.limits.body_timeout.as_millis() as usize, 1, 3_600_000)?;
+        bounded("max_watchers", self.limits.watchers, 0, 1_000_000)?;
+        bounded("max_store_mib", self.limits.store_mib, 0, 1 << 30)
+    }
+
+    /// Whether this node would tell members on other machines an address that only its own can reach.
+    fn joins_from_afar(&self, host: &str) -> bool {
+        let is_afar = |member: &String| split_address(member).is_ok_and(|(host, _)| !is_loopback(host));
+        is_loopback(host) && self.join.iter().any(is_afar)
+    }
+
+    /// Returns when to take snapshots.
+    #[must_use]
+    pub fn snapshot_every(&self) -> SnapshotEvery {
+        match self.snapshot_mib as u64 {
+            0 => SnapshotEvery { bytes: u64::MAX, entries: u64::MAX },
+            mib => SnapshotEvery { bytes: mib << 20, ..SnapshotEvery::default() },
+        }
+    }
+
+    /// Checks that the peer list contains this node, with the right port.
+    fn validate_listing(&self) -> Result<(), ConfigError> {
+        let node_id = self.node_id.clone();
+        let Some(listed) = self.peers.get(&node_id) else {
+            let known = self.peers.keys().map(NodeId::as_str).collect::<Vec<_>>().join(", ");
+            return Err(ConfigError::NotAMember { node_id, known });
+        };
+        let (_, listed_port) = split_address(listed)?;
+        if self.advertise.is_none() && listed_port != self.port {
+            return Err(ConfigError::PortMismatch { node_id, port: self.port, listed: listed.clone() });
+        }
+        Ok(())
+    }
+}
+
+/// Whether a host is `0.0.0.0` or `::`, at which nobody can reach a node.
+pub(crate) fn is_unspecified(host: &str) -> bool {
+    host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
+}
+
+/// Whether the text is an IPv6 address. It may end with an interface, as in `fe80::1%eth0`.
+fn is_ipv6(text: &str) -> bool {
+    let (address, zone) = text.split_once('%').map_or((text, None), |(address, zone)| (address, Some(zone)));
+    address.parse::<Ipv6Addr>().is_ok() && zone.is_none_or(is_zone)
+}
+
+/// Whether the text is a zone identifier (RFC 6874).
+fn is_zone(text: &str) -> bool {
+    let unreserved = |b: u8| b.is_ascii_alphanumeric() || b"-._~".contains(&b);
+    !text.is_empty() && text.bytes().all(unreserved)
+}
+
+fn bounded(name: &'static str, given: usize, min: usize, max: usize) -> Result<(), ConfigError> {
+    if (min..=max).contains(&given) {
+        Ok(())
+    } else {
+        Err(ConfigError::OutOfBounds { name, given, min, max })
+    }
+}
+
+/// Whether only this machine can reach the host. IPv6 addresses must be without brackets.
+#[must_use]
+pub fn is_loopback(host: &str) -> bool {
+    let name = host.strip_suffix('.').unwrap_or(host);
+    name.eq_ignore_ascii_case("localhost")
+        || host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn peer_lists() {
+        let peers = parse_peers("a=127.0.0.1:1, b=[::1]:2,c=host.example:65535").unwrap();
+        assert_eq!(peers.len(), 3);
+        for bad in
+            ["", "a", "a=1", "a=:1", "a=h:0", "a=h:65536", "a=::1:2", "a=h:1,a=h:2", "a=h:1,b=h:1", "a b=h:1"]
+        {
+            assert!(parse_peers(bad).is_err(), "{bad:?} was taken");
+        }
+        for bad in [
+            "a=[e80::%a=[e80::%]:3",
+            "a=[x:1",
+            "a=x]:1",
+            "a=[h]:1",
+            "a=[]:1",
+            "a=[::1]:2]:1",
+            "a=[::1]x=[::1]:7",
+            "a=[::g]:1",
+        ] {
+            assert!(parse_peers(bad).is_err(), "{bad:?} was taken: brackets are for IPv6 addresses");
+        }
+        assert_eq!(split_address("[fe80::1%eth0]:7").unwrap(), ("fe80::1%eth0", 7));
+    }
+
+    #[test]
+    fn lists_of_addresses_may_end_with_a_comma() {
+        assert_eq!(parse_addresses("a:1, b:2,").unwrap(), ["a:1", "b:2"]);
+        for bad in ["", ",", "a:1;b:2", "a", "\u{feff}a:1"] {
+            assert!(parse_addresses(bad).is_err(), "{bad:?} was taken");
+        }
+    }
+
+    #[test]
+    fn the_address_to_listen_on_as_people_write_it() {
+        let mut config = Config::new(NodeId::new("node_0").unwrap(), 12000);
+        for (given, bare) in [
+            ("[::1]", "::1"),
+            ("::1", "::1"),
+            ("LOCALHOST", "LOCALHOST"),
+            ("localhost.", "localhost."),
+            (" 127.0.0.1\r", "127.0.0.1"),
+            ("::ffff:127.0.0.1", "::ffff:127.0.0.1"),
+        ] {
+            assert_eq!(parse_host(given).unwrap(), bare);
+            config.host = given.to_owned();
+            config.validate().unwrap_or_else(|error| panic!("{given:?}: {error}"));
+        }
+        for bad in ["127.0.0.1:12000", "[::1]:12000", "", " ", "[127.0.0.1]", "http://localhost", "a b"] {
+            config.host = bad.to_owned();
+            let refusal = config.validate().unwrap_err().to_string();
+            assert!(refusal.contains("not an address to listen on"), "{bad:?}: {refusal}");
+        }
+        for elsewhere in ["0.0.0.0", "[::]", "localhost.example", "10.0.0.1"] {
+            config.host = elsewhere.to_owned();
+            assert!(config.validate().unwrap_err().to_string().contains("other machines"), "{elsewhere}");
+        }
+    }
+
+    #[test]
+    fn the_documented_defaults_are_valid_and_local() {
+        let config = Config::new(NodeId::new("node_1").unwrap(), 12001);
+        config.validate().unwrap();
+        assert_eq!(config.advertised(), "127.0.0.1:12001");
+        assert_eq!(config.storage, Storage::Directory("raft-data/node_1".into()));
+    }
+
+    #[test]
+    fn what_cannot_work_is_refused_with_the_way_out() {
+        let good = Config::new(NodeId::new("node_0").unwrap(), 12000);
+        let refusal = |change: &dyn Fn(&mut Config)| {
+            let mut config = good.clone();
+            change(&mut config);
+            config.validate().unwrap_err().to_string()
+        };
+        assert!(refusal(&|c| c.node_id = NodeId::new("x").unwrap()).contains("--peers"));
+        assert!(refusal(&|c| c.port = 1).contains("--advertise"));
+        assert!(refusal(&|c| c.host = "0.0.0.0".into()).contains("--insecure"));
+        assert!(refusal(&|c| c.storage = Storage::Directory("~/raft".into())).contains("in full"));
+        assert!(refusal(&|c| c.max_value_bytes = 0).contains("max_value_bytes"));
+        assert!(refusal(&|c| c.record_mib = MAX_RECORD_MIB + 1).contains("record_mib"));
+        assert!(refusal(&|c| c.snapshot_mib = MAX_SNAPSHOT_MIB + 1).contains("snapshot_mib"));
+        assert!(refusal(&|c| c.advertise = Some("nowhere".into())).contains("HOST:PORT"));
+    }
+}

@@ -1,0 +1,10 @@
+//! What users configure: [`config`] has a node's settings as fields, and [`SETTINGS`] has them by name.
+
+pub(crate) mod access;
+pub mod config;
+pub(crate) mod features;
+pub(crate) mod limits;
+mod table;
+pub(crate) mod token;
+
+pub use table::*;

@@ -1,0 +1,304 @@
+//! Protocol bugs planted on purpose, to prove that the simulator, the model checker and the fuzzers would
+//! find them.
+//!
+//! Each [`Bug`] breaks one rule. The shipped sources know nothing of it: `hooks.txt` has the wrong code, and
+//! `testing/mutants/plant.py` weaves that into a copy of the repository. There, the rule asks [`is`] whether
+//! its bug is planted, so a test can choose the bug at run time. Compiling one program for each bug would
+//! take hours.
+//!
+//! [`plant`] acts on all replicas of the process, so a program plants one bug at a time.
+#![no_std]
+#![forbid(unsafe_code)]
+
+use core::sync::atomic::{AtomicU32, Ordering};
+
+macro_rules! bugs {
+    ($($(#[doc = $doc:literal])+ $name:ident,)+) => {
+        /// A rule of the protocol, broken on purpose.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum Bug {
+            $($(#[doc = $doc])+ $name,)+
+        }
+
+        impl Bug {
+            /// All bugs.
+            pub const ALL: &[Bug] = &[$(Bug::$name),+];
+
+            /// The name of the variant.
+            #[must_use]
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Bug::$name => stringify!($name),)+
+                }
+            }
+        }
+    };
+}
+
+bugs! {
+    // Elections.
+    /// A server stores that it voted, but not for whom (paper §5.2: votes outlive restarts).
+    VoteNotPersisted,
+    /// A follower gives its vote to everyone who asks (paper §5.2: one vote a term).
+    VoteTwice,
+    /// A voter does not check whose log is more up to date (paper §5.4.1).
+    NoUpToDateCheck,
+    /// Messages leave before the term and the vote behind them are durable (paper Figure 2).
+    TermNotPersisted,
+    /// Term and vote are never written (PySyncObj #84; paper Figure 2, "persistent state").
+    HardStateNeverWritten,
+    /// A pre-vote raises the term of the server that is asked, so a server that was cut off deposes a working
+    /// leader (dissertation §9.6).
+    PreVoteBumpsTerm,
+    /// A candidate counts votes of other terms (paper §5.2).
+    StaleVoteCounted,
+    /// Half of an even number of voters counts as a majority (paper §5.1).
+    HalfIsMajority,
+    /// A member that lost its disk takes part under its old name at once (paper §5.2: it may have forgotten a
+    /// vote or an entry).
+    WipedMemberVotes,
+    /// A member that was added later vouches for the new disk of a first member (paper §5.2: it has not seen
+    /// the earlier disk, which may have voted).
+    LaterMemberWitnesses,
+    /// The only first member of a cluster loses its disk, and founds another cluster at once although others
+    /// have joined the first (paper §5.2).
+    SecondClusterFounded,
+    /// A member whose disk went back in time takes part as before (paper §5.2: it has forgotten a vote or an
+    /// entry).
+    DiskWentBackUnnoticed,
+    /// A server keeps voting after another member told it that its disk went back in time.
+    ToldAndVotes,
+    /// A server uses a new incarnation before it has stored it.
+    RenewedBeforeStored,
+    /// Servers do not store how far the members' disks have come, and forget it when they restart.
+    DisksNotStored,
+    /// The log does not name the processes that wrote it. So after a disk went back in time, new frames count
+    /// as the lost ones.
+    RunNotStored,
+    /// A leader does not tell the others how far the members' disks have come.
+    DisksNotPassedOn,
+
+    // Access.
+    /// A server that has not heard of it yet lets in the owner of a revoked token.
+    RevokedTokenWorks,
+
+    // Releases.
+    /// The level rises before every member understands it.
+    LevelRaisedEarly,
+    /// A leader sends entries to a member whose release cannot read them.
+    UnreadableSent,
+    /// A server writes what the first release cannot read before the level has risen.
+    UnreadableStored,
+
+    // Replication.
+    /// A leader commits entries of earlier terms by counting them (paper §5.4.2, Figure 8).
+    CommitOldTerm,
+    /// A follower reports entries that its disk has not answered for (paper Figure 2).
+    AckBeforeSync,
+    /// A follower reports its whole log as equal to the leader's, not only what it has compared (paper §5.3).
+    AckBeyondMatch,
+    /// A leader counts its own copy before its disk has answered (dissertation §10.2.1).
+    LeaderCountsUnsynced,
+    /// `LeaderCountsUnsynced`, but only in a cluster of one: a write is applied and acknowledged before the
+    /// log is synced (etcd #14370).
+    AppliedBeforeSynced,
+    /// A follower cuts its log at every entry that it is sent, not only on conflict (paper §5.3), so a late
+    /// message removes acknowledged entries.
+    TruncateCommitted,
+    /// A follower does not check the term of the entry before the new ones (paper §5.3).
+    NoMatchCheck,
+    /// A follower commits up to the leader's index, even entries that it has not compared (paper Figure 2:
+    /// the lesser of that index and the last *new* entry).
+    CommitBeyondMatch,
+    /// A follower keeps its entry if the leader's differs (paper §5.3).
+    ConflictIgnored,
+    /// A leader accepts an answer from another term as one of its own.
+    EpochMixup,
+    /// A follower still obeys a leader whose term is over (paper §5.1).
+    DeposedLeaderHeard,
+
+    // Reads.
+    /// A leader reads without a round of heartbeats (dissertation §6.4, step 3).
+    ReadWithoutRound,
+    /// A new leader reads before an entry of its term is committed (dissertation §6.4, step 1).
+    ReadBeforeTermStart,
+    /// A round counts as confirmed without a majority, so a deposed leader still answers.
+    StaleLeaderServes,
+    /// A round counts as confirmed by every server heard within the *longest* election timeout: a lease
+    /// longer than the time for which voters refuse candidates (dissertation §6.4.1).
+    LeaseMisuse,
+    /// A read is answered before its index is applied (dissertation §6.4, step 4).
+    ReadBeforeApplied,
+
+    // Membership.
+    /// A learner's vote and copies count (dissertation §4.2.1).
+    LearnerCounted,
+    /// During a change of the voters, one majority of old and new voters together decides (paper §6: both
+    /// majorities must agree).
+    JointIsOne,
+    /// During a change of the voters, the new voters decide alone (paper §6: both majorities must agree).
+    JointIsNewAlone,
+    /// A configuration is in force only once it is committed (paper §6: once it is in the log).
+    ConfigurationAtCommit,
+    /// A change begins before the previous one is committed (paper §6: one at a time).
+    ChangesOverlap,
+    /// A change begins before an entry of the leader's term is committed (the fault found in 2015).
+    ChangeBeforeTermStart,
+    /// The members still listen to a removed server, and do not tell it that it was removed (paper §6).
+    RemovedHeard,
+    /// A removed server keeps standing for election (paper §6).
+    RemovedStands,
+    /// A configuration stays in force after its log entry is cut off (paper §6).
+    ConfigurationOutlivesTruncation,
+
+    // Applying, sessions, clients.
+    /// Each batch applies the last entry of the previous one again (paper Figure 2: `lastApplied`).
+    ApplyTwice,
+    /// After a restart, committed entries count as applied but are missing in the store (etcd #13766: applied
+    /// index and data out of step after a crash).
+    AppliedIndexAheadOfData,
+    /// At a start, the session table is not rebuilt from the log (dissertation §6.3).
+    DedupeLostOnRestart,
+    /// A forwarded command without a session is sent again after its stream broke (dissertation §6.3).
+    SessionlessRetry,
+    /// A command is forwarded although its client was told that it had no effect, and takes effect after
+    /// newer ones (etcd #13433: a delayed old write beats a newer one).
+    OldWriteAfterNew,
+    /// A client whose command may take effect is told that it had none.
+    UncertainToldNoEffect,
+    /// A leader does not compare the states of its followers with its own (`replica/divergence.rs`).
+    StatesNotCompared,
+
+    // Transactions and leases.
+    /// A transaction runs its operations whatever its conditions say.
+    ConditionsIgnored,
+    /// A transaction that cannot run completely still runs the operations that can.
+    RefusedHalfDone,
+    /// A lease ends although it was kept after the leader had found that its time was over.
+    KeptLeaseExpires,
+    /// A watcher is not told that a snapshot has replaced changes that it has not seen.
+    WatchOverGap,
+    /// The changes of one transaction reach a watcher in two parts.
+    WatchSplitsRevision,
+    /// A transaction checks the conditions of a nested one only after earlier operations have run.
+    ConditionsCheckedLate,
+    /// A leader appends a transaction before the cluster has reached the level for it.
+    LevelNotAwaited,
+    /// A repeated transaction runs again (dissertation §6.3).
+    TransactionTwice,
+    /// A lease ends after half its time.
+    LeaseEndsEarly,
+    /// A restored snapshot does not say which keys a lease has, so they stay when it ends.
+    SnapshotLosesLeaseKeys,
+    /// A restored snapshot does not say how often keys were set.
+    SnapshotLosesVersions,
+    /// A listing of an earlier revision shows the current state.
+    ListedAsItIsNow,
+
+    // Snapshots.
+    /// A snapshot includes some changes made while it is taken (paper §7: it is the state at one log index).
+    SnapshotNotFrozen,
+    /// A server ignores the members in a snapshot (paper §7: it includes the latest configuration).
+    SnapshotLosesMembers,
+    /// A server ignores the sessions in a snapshot (dissertation §6.3: they are part of the state).
+    SnapshotLosesSessions,
+    /// A snapshot replaces a newer state (paper §7, Figure 13).
+    OlderSnapshotInstalled,
+    /// A log that conflicts with an installed snapshot stays (paper §7, Figure 13, rule 7).
+    SnapshotKeepsConflict,
+    /// The log is removed before the record of the snapshot that replaces it is durable.
+    LogRemovedFirst,
+    /// A server accepts a snapshot whose checksums do not match.
+    SnapshotChecksumsIgnored,
+
+    // The disk.
+    /// The commit index on disk includes uncommitted entries, and recovery trusts it (PySyncObj #202).
+    CommitIndexAheadOfLog,
+    /// A failed write counts as done (d-engine #404: it was only logged).
+    DiskFailureIgnored,
+    /// Recovery also cuts off the last complete frame before the torn ones.
+    TailCutTooFar,
+    /// Recovery accepts a frame whose checksum does not match.
+    ChecksumIgnored,
+    /// A server acts on data that an earlier process wrote but did not sync, without syncing it.
+    RepairsSkipped,
+    /// A new directory gets its identity before its first segment.
+    IdentityFirst,
+    /// A leader whose disk does not answer keeps leading (hashicorp/raft #503).
+    HungDiskLeads,
+    /// For the simulated disk: a prepared file's name is not durable when the preparation is answered.
+    DirectoryNotSynced,
+    /// For the simulated disk: writes to a file do not wait for its preparation.
+    PrepareNotAwaited,
+}
+
+impl Bug {
+    /// The bugs that show only when members change. The scenarios of `raft-core` catch them too.
+    pub const OF_MEMBERSHIP: &[Bug] = &[
+        Bug::LearnerCounted,
+        Bug::JointIsOne,
+        Bug::JointIsNewAlone,
+        Bug::ConfigurationAtCommit,
+        Bug::ChangesOverlap,
+        Bug::ChangeBeforeTermStart,
+        Bug::RemovedHeard,
+        Bug::RemovedStands,
+        Bug::ConfigurationOutlivesTruncation,
+        Bug::LaterMemberWitnesses,
+        Bug::SecondClusterFounded,
+    ];
+
+    /// The bugs that show when a snapshot is installed. The scenarios of `raft-core` catch them too.
+    pub const OF_INSTALLING: &[Bug] = &[
+        Bug::SnapshotLosesMembers,
+        Bug::SnapshotLosesSessions,
+        Bug::OlderSnapshotInstalled,
+        Bug::SnapshotKeepsConflict,
+    ];
+
+    /// Bugs that show when a disk goes back in time. The scenarios of `raft-core` catch them too.
+    pub const OF_DISKS: &[Bug] =
+        &[Bug::DiskWentBackUnnoticed, Bug::ToldAndVotes, Bug::DisksNotPassedOn, Bug::RunNotStored];
+
+    /// The bugs that the simulator must catch. For the others, the situation is too rare there, and only
+    /// `raft-core/tests/planted.rs` catches them.
+    pub fn simulated() -> impl Iterator<Item = Bug> {
+        let is_rare = |bug: &Bug| {
+            matches!(
+                bug,
+                Bug::RunNotStored
+                    | Bug::LaterMemberWitnesses
+                    | Bug::SecondClusterFounded
+                    | Bug::SnapshotKeepsConflict
+                    | Bug::WatchSplitsRevision
+                    | Bug::RevokedTokenWorks
+            )
+        };
+        Bug::ALL.iter().copied().filter(move |bug| !is_rare(bug))
+    }
+}
+
+static PLANTED: AtomicU32 = AtomicU32::new(0);
+
+#[inline]
+fn number(bug: Bug) -> u32 {
+    bug as u32 + 1
+}
+
+/// Plants a bug in every replica of this process, and removes the previous one. `None` only removes it.
+///
+/// # Panics
+/// Outside the woven copy, where the bug would have no effect.
+pub fn plant(bug: Option<Bug>) {
+    if !cfg!(feature = "woven") {
+        panic!("this build has no hooks for bugs: use `testing/mutants/plant.py` in place of `cargo`");
+    }
+    PLANTED.store(bug.map_or(0, number), Ordering::SeqCst);
+}
+
+/// Whether this bug is planted.
+#[inline]
+#[must_use]
+pub fn is(bug: Bug) -> bool {
+    PLANTED.load(Ordering::Relaxed) == number(bug)
+}
