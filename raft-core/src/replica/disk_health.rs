@@ -28,7 +28,7 @@ use crate::message::Message;
 use crate::notice::{Notice, Role};
 use crate::types::{LogIndex, NodeId};
 
-/// How long a leader with a full disk waits before it tries again to free space and to hand over.
+/// How long a leader with a full disk waits at least before it tries again to free space and to hand over.
 const MAKE_WAY_AGAIN: Duration = Duration::from_secs(2);
 
 /// Segments can be deleted only up to the second-newest snapshot, so freeing space can take two.
@@ -119,11 +119,13 @@ impl Replica {
     /// enough of the log unnecessary.
     fn make_way_for_room(&mut self) {
         let leads = self.consensus.leads() && !self.consensus.is_transferring();
+        // An attempt to hand over may last an election timeout, and the leader takes no requests meanwhile.
+        let pause = MAKE_WAY_AGAIN.max(self.disk_patience() * 3);
         let disk = &mut self.consensus.disk;
         if !leads || !disk.is_full() || disk.is_hung() || disk.make_way_at > self.now {
             return;
         }
-        disk.make_way_at = self.now + MAKE_WAY_AGAIN;
+        disk.make_way_at = self.now + pause;
         if disk.snapshots_left > 0 {
             disk.snapshots_left -= 1;
             self.snapshots.marks.want();
@@ -278,6 +280,14 @@ mod tests {
             assert_eq!(replica.consensus.disk.snapshots_left, 0);
             assert_eq!(replica.disk_deadline(), None, "there is nothing to come back for");
         }
+    }
+
+    #[test]
+    fn a_leader_without_room_pauses_for_longer_than_a_transfer_may_take() {
+        let mut replica = leader();
+        replica.consensus.timing.election_timeout_max = MAKE_WAY_AGAIN * 2;
+        replica.step(replica.now, Event::DiskFull { reason: "no room".into() });
+        assert!(replica.consensus.disk.make_way_at > replica.now + replica.disk_patience() * 2);
     }
 
     #[test]

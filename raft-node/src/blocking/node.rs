@@ -274,7 +274,7 @@ fn key(text: &str) -> Result<Key, Failure> {
     Key::new(text).map_err(|error| Failure::bad_request(error.to_string()))
 }
 
-fn document(report: &impl Serialize) -> Result<String, Failure> {
+pub(super) fn document(report: &impl Serialize) -> Result<String, Failure> {
     serde_json::to_string(report).map_err(|error| Failure::new(FailureCode::Failed, error.to_string()))
 }
 

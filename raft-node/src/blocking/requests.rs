@@ -5,11 +5,14 @@
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use super::node::document;
 use super::{Administration, Call, Client, Failure, FailureCode, NewMember, Node, Snapshot, WatchRequest};
 use crate::api::{Consistency, Request};
 use crate::client::{Changed, Transferred, removal};
 use crate::server::endpoints::local::Local;
 use crate::server::store_json;
+
+const MEMBERS: Request<'_> = Request::Get { path: "/api/members" };
 
 /// Reads a watch as the HTTP API has it: `/api/watch`, with its query parameters.
 /// [`Watcher::next_json`](super::Watcher::next_json) then returns the changes in JSON.
@@ -32,6 +35,10 @@ pub trait Requests {
 impl Requests for Node {
     fn request(&self, request: Request<'_>, call: Call<'_>) -> Result<String, Failure> {
         let node = self.inner();
+        if request == MEMBERS {
+            // The node knows them without waiting, so this works in any thread and with any time limit.
+            return document(&node.members());
+        }
         let local = Local::new(request)?;
         let answer = if local.is_numbered() {
             node.check_store()?;
@@ -68,13 +75,18 @@ fn index(answer: &str) -> Result<u64, Failure> {
     Ok(parsed::<Changed>(answer)?.configuration_index)
 }
 
-impl<T: Requests> Administration for T {
+/// The types of this crate. Other types may implement [`Requests`] and [`Administration`] in their own way.
+trait Ours: Requests {}
+impl Ours for Node {}
+impl Ours for Client {}
+
+impl<T: Ours> Administration for T {
     fn transfer(&self, to: Option<&str>, call: Call<'_>) -> Result<String, Failure> {
         Ok(parsed::<Transferred>(&post(self, "/api/transfer", json!({ "node_id": to }), call)?)?.leader_id)
     }
 
     fn members(&self, call: Call<'_>) -> Result<String, Failure> {
-        self.request(Request::Get { path: "/api/members" }, call)
+        self.request(MEMBERS, call)
     }
 
     fn add_member(&self, member: &NewMember, call: Call<'_>) -> Result<u64, Failure> {

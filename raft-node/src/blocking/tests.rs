@@ -124,7 +124,7 @@ fn answers_queries(requests: &dyn Requests) {
 }
 
 /// The cluster has one member, `n0`.
-fn serves_operators(cluster: &impl Requests) {
+fn serves_operators(cluster: &impl Cluster) {
     let call = Call::default();
     assert_eq!(cluster.transfer(Some("n0"), call).unwrap(), "n0");
     assert_eq!(cluster.transfer(None, call).unwrap_err().code, FailureCode::Conflict);
@@ -266,6 +266,7 @@ fn inside_an_async_runtime_a_call_is_refused_and_a_drop_does_not_wait() {
     runtime.block_on(async {
         let refused = node.get("k", Call::default()).unwrap_err();
         assert_eq!(refused.code, FailureCode::BadRequest, "{refused}");
+        node.members(Call::default()).expect("it does not wait");
         drop(node);
         inner.stopped().await.unwrap();
     });

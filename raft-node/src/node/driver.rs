@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use raft_core::message::Message;
 use raft_core::replica::{Action, CallReply, Event, Notice, Refused, Replica, Reply, Role, Token};
-use raft_core::task::Task;
 use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Time};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant as Moment, sleep, sleep_until};
@@ -216,16 +215,8 @@ impl Driver {
     }
 
     fn step(&mut self, now: Time, event: Event) {
-        let full = self.replica.disk_health().full.as_ref();
-        let full = full.filter(|_| asks_for_snapshot(&event)).cloned();
         self.recorder.step(now, &event);
         self.replica.step(now, event);
-        // With long election timeouts, a leader with a full disk tries to hand over without a pause, and
-        // takes no snapshot meanwhile. If it hears of the disk anew, it takes one between two attempts.
-        if let Some(reason) = full {
-            self.step(now, Event::DiskHasRoom);
-            self.step(now, Event::DiskFull { reason });
-        }
     }
 
     fn now(&self) -> Time {
@@ -527,7 +518,6 @@ impl Driver {
                 let advice = explain::diverged_advice(self.machine(), &self.replica, divergence);
                 tracing::error!("this node stops serving: {divergence}. {advice}");
             }
-            Notice::DiskHasRoom if self.replica.disk_health().is_full() => {}
             Notice::DiskHangs { .. }
             | Notice::DiskAnswers { .. }
             | Notice::DiskFull { .. }
@@ -588,12 +578,4 @@ fn event_of(completion: Completion) -> Event {
         Completion::HasRoom => Event::DiskHasRoom,
         Completion::Failed(failure) => Event::DiskFailed { reason: failure.to_string() },
     }
-}
-
-fn asks_for_snapshot(event: &Event) -> bool {
-    matches!(
-        event,
-        Event::Administer { task: Task::Snapshot, .. }
-            | Event::Received { message: Message::Administer { task: Task::Snapshot, .. }, .. }
-    )
 }
