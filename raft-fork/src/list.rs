@@ -59,7 +59,8 @@ pub(crate) fn cookie(descriptor: RawFd) -> Option<u64> {
     // SAFETY: the kernel writes at most `size` bytes to `cookie`, and writes `size` itself. It accepts any
     // descriptor.
     let status = unsafe {
-        let (cookie, size) = (&raw mut cookie, &raw mut size);
+        let cookie = &raw mut cookie;
+        let size = &raw mut size;
         libc::getsockopt(descriptor, libc::SOL_SOCKET, libc::SO_COOKIE, cookie.cast(), size)
     };
     (status == 0 && cookie != 0).then_some(cookie)

@@ -50,7 +50,8 @@ fn children_keep_what_is_the_programs_and_nothing_else() {
     let before: Vec<bool> = (0..DESCRIPTORS).map(is_open).collect();
     let has_changed = |descriptor: RawFd| is_open(descriptor) != before[descriptor as usize];
 
-    let (listener, file) = (listen(), File::create(path("ours")).expect("created"));
+    let listener = listen();
+    let file = File::create(path("ours")).expect("created");
     file.try_lock().expect("nobody else has it");
     assert!(is_open(listener.as_raw_fd()) && is_open(file.as_raw_fd()));
     assert_eq!(objection(has_changed), None, "a child has a copy, or lacks one");
@@ -78,10 +79,12 @@ fn children_keep_what_is_the_programs_and_nothing_else() {
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
         for n in 0..3 {
-            let (stop, path) = (&stop, path(&format!("busy-{n}")));
+            let stop = &stop;
+            let path = path(&format!("busy-{n}"));
             scope.spawn(move || {
                 while !stop.load(Ordering::Relaxed) {
-                    let (listener, _file) = (listen(), File::create(&path).expect("created"));
+                    let listener = listen();
+                    let _file = File::create(&path).expect("created");
                     let opening = Opening::begin();
                     let stream =
                         TcpStream::connect(listener.local_addr().expect("bound")).expect("connected");

@@ -52,15 +52,18 @@ fn client(endpoints: Vec<String>) -> Client {
 async fn losing_proxy(target: String) -> (String, Arc<AtomicUsize>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let (answers, lost) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let answers = Arc::new(AtomicUsize::new(0));
+    let lost = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&lost);
     tokio::spawn(async move {
         while let Ok((near, _)) = listener.accept().await {
-            let (target, answers, lost) = (target.clone(), Arc::clone(&answers), Arc::clone(&counted));
+            let target = target.clone();
+            let answers = Arc::clone(&answers);
+            let lost = Arc::clone(&counted);
             tokio::spawn(async move {
                 let far = TcpStream::connect(target).await.unwrap();
-                let ((mut from_near, mut to_near), (mut from_far, mut to_far)) =
-                    (near.into_split(), far.into_split());
+                let (mut from_near, mut to_near) = near.into_split();
+                let (mut from_far, mut to_far) = far.into_split();
                 tokio::spawn(async move { tokio::io::copy(&mut from_near, &mut to_far).await });
                 let mut buffer = vec![0; 64 << 10];
                 while let Ok(count @ 1..) = from_far.read(&mut buffer).await {

@@ -51,7 +51,8 @@ struct Lonely {
 
 impl Lonely {
     fn start() -> Lonely {
-        let (port, nobody) = (free_port(), Nobody::new());
+        let port = free_port();
+        let nobody = Nobody::new();
         let other = nobody.address();
         let id = |text| NodeId::new(text).unwrap();
         let mut config = Config::new(id("node_0"), port);
@@ -95,7 +96,8 @@ fn watch_events(port: u16) -> TcpStream {
 
 /// Reads events until one satisfies the condition.
 fn event(stream: &mut TcpStream, fits: impl Fn(&Json) -> bool) -> Json {
-    let (mut text, deadline) = (String::new(), Instant::now() + PATIENCE);
+    let mut text = String::new();
+    let deadline = Instant::now() + PATIENCE;
     let mut buffer = [0; 4096];
     while Instant::now() < deadline {
         let count = stream.read(&mut buffer).unwrap();
@@ -221,7 +223,8 @@ impl Closed {
             let token = NewToken { name: name.into(), role: TokenRole::Read, prefixes };
             runtime.block_on(node.add_token(token, WriteOptions::default())).unwrap().text
         };
-        let (some, all) = (token("some", &["web/", "app/"]), token("all", &[]));
+        let some = token("some", &["web/", "app/"]);
+        let all = token("all", &[]);
         Closed { node, port, some, all, _file: file, runtime }
     }
 }
@@ -337,7 +340,8 @@ struct Pair {
 impl Pair {
     fn start() -> Pair {
         let node_port = free_port();
-        let (id, address) = (NodeId::new("node_0").unwrap(), format!("127.0.0.1:{node_port}"));
+        let id = NodeId::new("node_0").unwrap();
+        let address = format!("127.0.0.1:{node_port}");
         let mut config = Config::new(id.clone(), node_port);
         config.peers = BTreeMap::from([(id, address.clone())]);
         config.storage = Storage::Ephemeral;

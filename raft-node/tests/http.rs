@@ -40,7 +40,8 @@ impl Running {
     /// Starts a cluster with one node, and waits until it leads.
     fn start() -> Running {
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-        let (id, address) = (NodeId::new("node_0").unwrap(), format!("127.0.0.1:{port}"));
+        let id = NodeId::new("node_0").unwrap();
+        let address = format!("127.0.0.1:{port}");
         let mut config = Config::new(id.clone(), port);
         config.peers = BTreeMap::from([(id, address.clone())]);
         config.storage = Storage::Ephemeral;
@@ -389,7 +390,8 @@ fn a_loop_reads_exactly_the_selected_keys() {
     let key = |item: &Json| item.get("key").or(item.get("key_base64")).unwrap().as_str().unwrap().to_owned();
     for (order, expected) in [("ascending", ["b/1", "b/2", "Yi//"]), ("descending", ["Yi//", "b/2", "b/1"])] {
         for selected in ["prefix=b/", "from=b&to=c"] {
-            let (mut found, mut after) = (Vec::new(), "after=".to_owned());
+            let mut found = Vec::new();
+            let mut after = "after=".to_owned();
             loop {
                 let page = node.get(&format!("/api/keys?{selected}&order={order}&limit=1&{after}")).json();
                 found.extend(page["items"].as_array().unwrap().iter().map(key));

@@ -37,7 +37,8 @@ fn each_line_names_its_node() {
     drop(outside);
     let read = || String::from_utf8(LOG.lock().unwrap().clone()).unwrap();
     let says = |id: &str, what: &str| {
-        let (thread, span) = (format!("{id}: "), format!(" node{{id={id}}}: "));
+        let thread = format!("{id}: ");
+        let span = format!(" node{{id={id}}}: ");
         read().lines().any(|line| line.starts_with(&thread) && line.contains(&span) && line.contains(what))
     };
     let begun = Instant::now();

@@ -147,7 +147,8 @@ mod tests {
     #[tokio::test]
     async fn answered_below_is_the_lowest_write_under_way() {
         let session = Sessions::default();
-        let (one, two) = (begin(&session).await, begin(&session).await);
+        let one = begin(&session).await;
+        let two = begin(&session).await;
         assert_eq!((one.number(), two.number()), (1, 2));
         assert_eq!((one.answered_below(), two.answered_below()), (1, 1));
         drop(one);

@@ -97,7 +97,8 @@ pub(crate) fn complete(dir: &Path) -> io::Result<bool> {
 }
 
 pub(crate) fn complete_with(dir: &Path, moves: &mut dyn Moves) -> io::Result<bool> {
-    let (decided, installing) = (dir.join(DECIDED), dir.join(INSTALLING));
+    let decided = dir.join(DECIDED);
+    let installing = dir.join(INSTALLING);
     let any = is_decided(dir);
     if decided.exists() {
         put_aside(dir, &decided, moves)?;

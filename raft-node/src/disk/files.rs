@@ -106,7 +106,8 @@ impl Files {
             None => {
                 let file = File::with(OpenOptions::new().write(true), dir.file(name))?;
                 let length = file.metadata()?.len();
-                let (name, unflushed) = (name.to_owned(), Vec::new());
+                let name = name.to_owned();
+                let unflushed = Vec::new();
                 self.open.push(OpenFile { name, file, length, unflushed, is_doubtful: false });
                 self.open.len() - 1
             }
@@ -122,7 +123,8 @@ impl OpenFile {
     /// unwritten data and consider it written, so another sync would prove nothing. Data from earlier syncs
     /// is read from the old file. Newer data is still in memory.
     fn write_anew(&mut self, dir: &DataDir) -> io::Result<()> {
-        let (path, unfinished) = (dir.file(&self.name), dir.unfinished(&self.name));
+        let path = dir.file(&self.name);
+        let unfinished = dir.unfinished(&self.name);
         let mut content = Vec::new();
         File::open(&path)?.read_to_end(&mut content)?;
         for (offset, data) in &self.unflushed {

@@ -100,7 +100,8 @@ impl Preparer {
     fn start(&self, job: &Arc<Job>) {
         if !self.thread.give(job.clone()) {
             let error = "the thread that prepares segments has ended".to_owned();
-            let (file, operation) = (job.file.clone(), Operation::Prepare);
+            let file = job.file.clone();
+            let operation = Operation::Prepare;
             *job.outcome.lock() = Some(Err(DiskFailure { file, operation, error, disk_full: false }));
         }
     }

@@ -200,11 +200,13 @@ mod tests {
             return;
         }
         let root = tempfile::tempdir().unwrap();
-        let (theirs, outside) = (root.path().join("theirs"), root.path().join("outside"));
-        let (lock, is_untouched) = (theirs.join("lock"), |why| {
+        let theirs = root.path().join("theirs");
+        let outside = root.path().join("outside");
+        let lock = theirs.join("lock");
+        let is_untouched = |why| {
             let uid = fs::metadata(&outside).unwrap().uid();
             assert_eq!((fs::read_to_string(&outside).unwrap().as_str(), uid), ("of root", 0), "{why}");
-        });
+        };
         fs::create_dir(&theirs).unwrap();
         fs::write(&outside, "of root").unwrap();
         lchown(&theirs, Some(1234), Some(1235)).unwrap();
@@ -220,8 +222,10 @@ mod tests {
 
     #[test]
     fn data_of_earlier_releases_is_closed_to_others_and_stays_open_to_its_group() {
-        let (root, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (path, outside) = (root.path(), other.path().join("file"));
+        let root = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
+        let path = root.path();
+        let outside = other.path().join("file");
         fs::create_dir_all(path.join("recording/current")).unwrap();
         let names = ["identity", "recording/current/piece", "recording", "recording/current", ""];
         fs::write(&outside, "").unwrap();
@@ -245,7 +249,8 @@ mod tests {
     #[test]
     fn what_others_keep_beside_the_data_stays_open() {
         let root = tempfile::tempdir().unwrap();
-        let (identity, theirs) = (root.path().join("identity"), root.path().join("ca.crt"));
+        let identity = root.path().join("identity");
+        let theirs = root.path().join("ca.crt");
         for file in [&identity, &theirs] {
             fs::write(file, "").unwrap();
             set(file, 0o644);

@@ -137,7 +137,8 @@ fn a_creation_can_be_submitted() {
 fn operations_do_what_they_say() {
     let root = temporary();
     let (disk, completions) = spawn(open(root.path()));
-    let (one, two) = (segment(1), segment(2));
+    let one = segment(1);
+    let two = segment(2);
     let replace = |content| DiskOp::Replace { file: "identity".into(), content: Bytes::from_static(content) };
     disk.submit(batch(1, vec![prepare(&one), prepare(&two), write(&two, 4090, b"ending")]));
     disk.submit(batch(2, vec![replace(b"old"), replace(b"new"), write(&one, 2, b"ARD")]));

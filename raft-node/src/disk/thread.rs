@@ -128,7 +128,8 @@ impl Queue {
 
     /// Waits for some time. Returns false if the queue was closed.
     fn pause(&self, time: Duration) -> bool {
-        let (mut state, until) = (self.state.lock(), Instant::now() + time);
+        let mut state = self.state.lock();
+        let until = Instant::now() + time;
         while !state.closed && !self.changed.wait_until(&mut state, until) {}
         !state.closed
     }
@@ -157,7 +158,8 @@ struct Writer {
 impl Writer {
     fn new(dir: Arc<DataDir>, preparer: Preparer, figures: Arc<Figures>) -> Writer {
         let has_reserve = dir.has_reserve();
-        let (files, look_at) = (Files::default(), Instant::now());
+        let files = Files::default();
+        let look_at = Instant::now();
         Writer { dir, preparer, files, figures, has_reserve, is_full: false, is_gone: false, look_at }
     }
 

@@ -90,7 +90,8 @@ impl Beside {
         tell: impl Fn(Said) + Send + Sync + 'static,
     ) -> std::io::Result<Beside> {
         let (report, done) = channel();
-        let (takes_snapshots, digest) = (machine.takes_snapshots(), machine.digest());
+        let takes_snapshots = machine.takes_snapshots();
+        let digest = machine.digest();
         let timers = Arc::<Mutex<Timers>>::default();
         let mut worker = Worker { machine, questions, report, refused: None, timers: Arc::clone(&timers) };
         let thread = JobThread::spawn("raft-machine", move |queue| {

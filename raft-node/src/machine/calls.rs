@@ -109,7 +109,8 @@ impl Lookout {
                         tracing::warn!("this node's {}. {ADVICE}", describe(&running.name, work, took));
                     }
                     (Some((_, took)), None) => {
-                        let (name, took) = (&running.name, took.as_millis());
+                        let name = &running.name;
+                        let took = took.as_millis();
                         tracing::warn!("the state machine {name} answers again, after more than {took} ms");
                     }
                     _ => {}

@@ -93,7 +93,8 @@ impl Envelope {
     /// Applies the user's commands that were collected, and adds their answers.
     fn run(&mut self, commands: &mut Vec<(LogIndex, Bytes)>, answers: &mut Vec<Bytes>) {
         let (Some((first, _)), Some((last, _))) = (commands.first(), commands.last()) else { return };
-        let (first, last) = (*first, *last);
+        let first = *first;
+        let last = *last;
         let batch: Vec<Committed<'_>> =
             commands.iter().map(|(index, command)| Committed { index: *index, command }).collect();
         let under_way = self.running.calls.begin(Work::Commands(first, last));
@@ -158,7 +159,8 @@ impl Envelope {
 
 impl StateMachine for Envelope {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
-        let (mut answers, mut commands) = (Vec::with_capacity(batch.len()), Vec::with_capacity(batch.len()));
+        let mut answers = Vec::with_capacity(batch.len());
+        let mut commands = Vec::with_capacity(batch.len());
         for Committed { index, command } in batch {
             match command.get(..2) {
                 Some([OWN, USER]) => commands.push((*index, command.slice(2..))),
@@ -185,7 +187,8 @@ impl StateMachine for Envelope {
         let _under_way = self.running.calls.begin(Work::Question);
         let answer = catch_unwind(AssertUnwindSafe(|| self.machine.query(query)));
         answer.unwrap_or_else(|panic| {
-            let (name, reason) = (&self.running.name, panic_text(&*panic));
+            let name = &self.running.name;
+            let reason = panic_text(&*panic);
             tracing::warn!(reason, "the state machine {name} could not answer a query");
             failed(&format!("the state machine {name} could not answer: {reason}"))
         })

@@ -100,7 +100,9 @@ impl<A: App> From<A> for Machine {
 
 impl From<Box<dyn Hosted>> for Machine {
     fn from(hosted: Box<dyn Hosted>) -> Machine {
-        let (name, version, complaint) = (hosted.name(), hosted.version(), hosted.complaint());
+        let name = hosted.name();
+        let version = hosted.version();
+        let complaint = hosted.complaint();
         let machine = hosted::HostedMachine::new(hosted, envelope::stop);
         let machine = Machine::new(name, machine).with_version(version).on_its_own_thread();
         Machine { complaint, ..machine }

@@ -115,7 +115,8 @@ fn the_version_rises_once_all_members_support_it() {
         serde_json::from_slice(&node.query(Bytes::from_static(b"null"), patient()).unwrap()).unwrap()
     };
     let add = |node: &Node| node.propose(Bytes::from_static(b"1"), patient()).unwrap();
-    let (a, b) = (start(&configs[0], 1), start(&configs[1], 2));
+    let a = start(&configs[0], 1);
+    let b = start(&configs[1], 2);
     assert_eq!(add(&a), r#"{"Ok":1}"#);
     drop(a);
     let a = start(&configs[0], 2);

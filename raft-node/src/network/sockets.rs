@@ -73,7 +73,8 @@ pub(crate) async fn connect<T, F: Future<Output = io::Result<T>>>(
 ) -> io::Result<T> {
     let mut next = in_turn(addresses).into_iter();
     let head_start = within / u32::try_from(next.len().max(2)).unwrap_or(u32::MAX);
-    let (mut attempts, mut failure) = (FuturesUnordered::new(), None::<io::Error>);
+    let mut attempts = FuturesUnordered::new();
+    let mut failure = None::<io::Error>;
     loop {
         attempts.extend(next.next().map(&connect));
         tokio::select! {
@@ -135,7 +136,8 @@ pub(crate) mod tests {
     #[tokio::test]
     async fn a_port_is_free_though_another_process_has_a_copy_of_the_socket() {
         let first = listen("127.0.0.1:0".parse().unwrap()).unwrap();
-        let (address, copy) = (first.local_addr().unwrap(), first.try_clone().unwrap());
+        let address = first.local_addr().unwrap();
+        let copy = first.try_clone().unwrap();
         stop_listening(TcpListener::from_std(first).unwrap());
         assert_eq!(
             connect(&[address], WITHIN, connect_to).await.unwrap_err().kind(),

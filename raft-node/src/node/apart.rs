@@ -74,7 +74,8 @@ pub(super) fn members_met(replica: &Replica) -> BTreeSet<NodeId> {
 
 /// Asks the others again and again, until the node stops.
 pub(super) async fn look_around(node: Node, mut met: BTreeSet<NodeId>) {
-    let (mut members, mut pause) = (node.members_seen(), FIRST_PAUSE);
+    let mut members = node.members_seen();
+    let mut pause = FIRST_PAUSE;
     while node.is_running() {
         let present: Vec<NodeId> = {
             let seen = members.borrow_and_update();
@@ -144,7 +145,8 @@ async fn seen_at(node: Node, endpoint: String) -> Option<(String, Seen)> {
 }
 
 fn explain(config: &Config, endpoint: &str, other: &str) -> Reason {
-    let (node_id, itself) = (&config.node_id, config.advertised());
+    let node_id = &config.node_id;
+    let itself = config.advertised();
     let data = match &config.storage {
         Storage::Directory(path) => path.display().to_string(),
         Storage::Ephemeral => "its memory".to_owned(),

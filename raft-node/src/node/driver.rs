@@ -89,7 +89,8 @@ impl Driver {
         life: watch::Sender<Life>,
     ) -> Driver {
         let now = elapsed(node.shared.origin);
-        let (complain_at, watchers) = (now + COMPLAIN_AFTER, Arc::clone(&node.shared.watchers));
+        let complain_at = now + COMPLAIN_AFTER;
+        let watchers = Arc::clone(&node.shared.watchers);
         let limiter = Limiter::new(node.config().limits, Arc::clone(&node.shared.figures));
         Driver {
             node,
@@ -325,7 +326,8 @@ impl Driver {
         incarnation: Incarnation,
         messages: Vec<Message>,
     ) -> ControlFlow<()> {
-        let (mut messages, origin) = (messages.into_iter(), self.node.shared.origin);
+        let mut messages = messages.into_iter();
+        let origin = self.node.shared.origin;
         for message in messages.by_ref() {
             if let Some(refusal) = self.limiter.refuse_forwarded(&self.replica, &message) {
                 self.outgoing.push(from.clone(), refusal);
@@ -376,7 +378,8 @@ impl Driver {
 
     /// Carries out the replica's actions in their order. Messages are sent together at the end.
     fn act(&mut self) {
-        let (mut obstacle, mut ended) = (None, None);
+        let mut obstacle = None;
+        let mut ended = None;
         let actions = self.replica.drain();
         self.recorder.drained(&self.replica, actions.len());
         for action in actions {
@@ -450,8 +453,9 @@ impl Driver {
     /// Publishes who leads.
     fn follow_leadership(&mut self) {
         let consensus = self.replica.consensus();
-        let (term, leader, is_leader) =
-            (consensus.term(), consensus.leader(), consensus.role() == Role::Leader);
+        let term = consensus.term();
+        let leader = consensus.leader();
+        let is_leader = consensus.role() == Role::Leader;
         self.node.shared.leadership.send_if_modified(|seen| {
             let is_news =
                 seen.term != term || seen.leader_id.as_ref() != leader || seen.is_leader != is_leader;

@@ -48,7 +48,8 @@ async fn elsewhere(node: &Node, own: ClusterId) -> Option<String> {
     let asked = ClientConfig { endpoints, timeout: GLANCE, ..ClientConfig::default() };
     let client = client(node, asked).ok()?;
     let patience = config.timing.election_timeout_max * LEADERLESS;
-    let (began, mut members) = (Instant::now(), node.members_seen());
+    let began = Instant::now();
+    let mut members = node.members_seen();
     while node.status().await.leader_id.is_none() {
         let views = client.status_of_all().await.into_iter();
         let clusters = views.filter_map(|view| {
@@ -96,7 +97,8 @@ const KNOCK: Duration = Duration::from_secs(5);
 /// continues the change that it has begun.
 async fn ask(node: Node) {
     let config = node.config();
-    let (endpoints, timeout) = (config.join.clone(), PATIENCE);
+    let endpoints = config.join.clone();
+    let timeout = PATIENCE;
     let asked = ClientConfig { endpoints, timeout, ..ClientConfig::default() };
     let wanted = NewMember {
         node_id: config.node_id.to_string(),
@@ -108,7 +110,8 @@ async fn ask(node: Node) {
         // Cannot happen: the addresses were checked before the node started.
         Err(error) => return tracing::error!(%error, "cannot ask the cluster to add this node"),
     };
-    let (mut members, mut said) = (node.members_seen(), String::new());
+    let mut members = node.members_seen();
+    let mut said = String::new();
     while members.borrow_and_update().configuration_index.0 == 0 {
         // An address where nobody answers would only be noticed after the whole time limit.
         let added = match client.with_timeout(KNOCK).members().await {

@@ -196,7 +196,8 @@ mod tests {
         let node = Node::start(alone(crate::settings::config::Storage::Ephemeral)).unwrap();
         write(&node, "0").await;
         let is_over = std::sync::Arc::new(AtomicBool::new(false));
-        let (writer, told) = (node.clone(), std::sync::Arc::clone(&is_over));
+        let writer = node.clone();
+        let told = std::sync::Arc::clone(&is_over);
         let writing = tokio::spawn(async move {
             for value in 1.. {
                 write(&writer, &value.to_string()).await;

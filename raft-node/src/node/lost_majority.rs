@@ -37,7 +37,8 @@ pub(super) fn majority(consensus: &Consensus) -> Option<Reason> {
         let found: Vec<&str> = configuration.voters().filter(|id| wanted(id)).map(NodeId::as_str).collect();
         found.join(", ")
     };
-    let (lost, away) = (names(&is_lost), names(&|id| !is_lost(id) && !is_there(id)));
+    let lost = names(&is_lost);
+    let away = names(&|id| !is_lost(id) && !is_there(id));
     let can_go_on = configuration.has_majority(|id| !is_lost(id) && is_there(id));
     if consensus.leader().is_some() || lost.is_empty() || can_go_on {
         return None;

@@ -161,7 +161,8 @@ mod tests {
         let mut comes = |from: &str, port: u16| {
             let members = ["n1", "n2", "n3"].map(id).to_vec();
             let address = format!("localhost:{port}");
-            let (cluster_id, configuration_index) = (Some(ClusterId(1)), LogIndex(7));
+            let cluster_id = Some(ClusterId(1));
+            let configuration_index = LogIndex(7);
             let hello = Hello { cluster_id, members, configuration_index, address, ..Hello::default() };
             let message = Message::Hello(hello);
             replica

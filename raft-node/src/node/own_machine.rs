@@ -74,7 +74,8 @@ impl Node {
                 RequestError::ReadTimeout => RequestError::NoLeader { reason: NOT_SENT.to_owned() },
                 error => error,
             })?;
-            let (name, version) = (&own.running.name, own.running.current());
+            let name = &own.running.name;
+            let version = own.running.current();
             if since > version {
                 return Err(RequestError::Invalid(format!(
                     "the command needs version {since} of the state machine {name}, and the cluster runs \
@@ -108,7 +109,8 @@ impl Node {
         question: &Bytes,
         options: ReadOptions,
     ) -> Result<Bytes, RequestError> {
-        let (begun, limit) = (Instant::now(), options.timeout.unwrap_or(self.config().request_timeout));
+        let begun = Instant::now();
+        let limit = options.timeout.unwrap_or(self.config().request_timeout);
         let (mut asked, numbered) = questions.open(question);
         self.ask_machine(numbered, options).await?;
         let answer = async {

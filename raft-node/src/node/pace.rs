@@ -20,7 +20,8 @@ pub(crate) struct Pace {
 
 impl Pace {
     pub(crate) fn new() -> Pace {
-        let (longest, latest) = (Arc::default(), Arc::default());
+        let longest = Arc::default();
+        let latest = Arc::default();
         Pace { turns: Histogram::new(BOUNDS), longest, latest }
     }
 

@@ -67,8 +67,8 @@ fn out_of_reach(config: &Config, listens_on: SocketAddr) -> Option<String> {
         return None;
     }
     let others = config.peers.iter().filter(|(id, _)| **id != config.node_id).map(|(_, address)| address);
-    let (own, member) =
-        (config.advertised(), others.chain(&config.join).find(|address| is_elsewhere(address)));
+    let own = config.advertised();
+    let member = others.chain(&config.join).find(|address| is_elsewhere(address));
     let missed = match member {
         Some(member) => format!("{member} cannot reach it"),
         None if config.peers.len() == 1 && is_known_outside(&own) => format!("nobody reaches it at {own}"),

@@ -129,7 +129,8 @@ impl Node {
         if consistency == Consistency::Stale {
             return self.open_kept(LogIndex(1)).ok_or(RequestError::NoSnapshot);
         }
-        let (begun, limit) = (Instant::now(), timeout.unwrap_or(self.config().request_timeout));
+        let begun = Instant::now();
+        let limit = timeout.unwrap_or(self.config().request_timeout);
         loop {
             let left = || limit.saturating_sub(begun.elapsed());
             let index = self.snapshot(Some(left())).await?.index;

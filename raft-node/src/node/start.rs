@@ -89,13 +89,16 @@ fn start_here(
     config.validate()?;
     replicates.check().map_err(StartError::Machine)?;
     config.fix_data_dir();
-    let (speech, gate) = (Speech::of(&config.tls, &config.node_id)?, Gate::new(&config.access)?);
+    let speech = Speech::of(&config.tls, &config.node_id)?;
+    let gate = Gate::new(&config.access)?;
     let listener = early.map_or_else(|| listen(parse_host(&config.host)?, config.port), Ok)?;
     let listens_on = reach::check(&config, listener.local_addr()?)?;
     let (stored, dir) = open(&config, &replicates)?;
-    let (origin, incarnation) = (Instant::now(), stored.incarnation());
+    let origin = Instant::now();
+    let incarnation = stored.incarnation();
     let options = options_of(&config, driver::elapsed(origin))?;
-    let ((inbox_sender, inbox), (report, completions)) = (mpsc::channel(INBOX), mpsc::unbounded_channel());
+    let (inbox_sender, inbox) = mpsc::channel(INBOX);
+    let (report, completions) = mpsc::unbounded_channel();
     let (machine, own) = replicates.build(listener_of(&inbox_sender))?;
     if own.is_some() {
         // A recording could only be replayed with the same state machine.
@@ -108,7 +111,8 @@ fn start_here(
     let progress = watch::Sender::new(replica.snapshots());
     // Open the recorder last: the data directory is locked by then, and known to contain a log.
     let (recorder, archive) = recorder::open(&config);
-    let ((life, life_seen), (end, ended)) = (watch::channel(Life::Running), watch::channel(()));
+    let (life, life_seen) = watch::channel(Life::Running);
+    let (end, ended) = watch::channel(());
     let node = Node {
         shared: Arc::new(Shared {
             leadership: watch::Sender::default(),
@@ -201,7 +205,8 @@ fn listener_of(inbox: &mpsc::Sender<Input>) -> impl Fn(Said) + Send + Sync + 'st
 
 /// Runs the node in its own thread, which drops `end` at its end.
 fn spawn(parts: Parts, companions: Companions, end: watch::Sender<()>) -> Result<JoinHandle<()>, StartError> {
-    let (life, saved) = (parts.life.clone(), parts.node.shared.saved.clone());
+    let life = parts.life.clone();
+    let saved = parts.node.shared.saved.clone();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let thread = threads::spawn_inside("raft-node", move || {
         // Report a panic to the node's clients as a failure, instead of ending the host's process.
@@ -407,7 +412,9 @@ fn open_directory(
             check.map_err(StartError::DataDirectory)?;
             replicates.check_log(&recovered.entries).map_err(|error| unusable(&error))?;
             if let Some(torn) = &recovered.torn {
-                let (file, offset, bytes) = (&torn.file, torn.offset, torn.dropped_bytes);
+                let file = &torn.file;
+                let offset = torn.offset;
+                let bytes = torn.dropped_bytes;
                 tracing::warn!(
                     file,
                     offset,

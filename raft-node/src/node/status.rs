@@ -20,7 +20,8 @@ pub(super) fn of(
     (states, problems): (&LinkStates, Vec<Reason>),
     now: Time,
 ) -> Status {
-    let (config, consensus) = (node.config(), replica.consensus());
+    let config = node.config();
+    let consensus = replica.consensus();
     let log = consensus.log();
     let configuration = consensus.configuration();
     Status {
@@ -90,7 +91,9 @@ pub(super) fn of_silent(node: &Node, problems: Vec<Reason>, failure: Option<Stri
 
 fn machine(node: &Node) -> Option<MachineStatus> {
     let running = &node.machine()?.running;
-    let (name, version, latest_version) = (running.name.clone(), running.current().max(1), running.latest);
+    let name = running.name.clone();
+    let version = running.current().max(1);
+    let latest_version = running.latest;
     Some(MachineStatus { name, version, latest_version })
 }
 

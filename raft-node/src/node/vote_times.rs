@@ -133,7 +133,8 @@ pub(super) mod tests {
                 let identity = Identity::new(id.clone(), Incarnation(seed));
                 let (writer, _) = create(&identity, LogOptions::default());
                 let configuration = Configuration::new(ids.clone());
-                let (snapshot_every, now) = (SnapshotEvery::default(), Time::ZERO);
+                let snapshot_every = SnapshotEvery::default();
+                let now = Time::ZERO;
                 let options = Options { level, configuration, timing, seed, snapshot_every, now };
                 let stored = Stored::fresh(identity, writer);
                 let replica = Replica::new(stored, Box::new(Store::new()), options);
@@ -186,7 +187,8 @@ pub(super) mod tests {
                     .map(|(id, s)| (id, s.replica.deadline()))
                     .min_by_key(|d| d.1)
                     .unwrap();
-                let (id, due) = (id.clone(), due);
+                let id = id.clone();
+                let due = due;
                 let arrives = self.under_way.first_key_value().map(|((at, _), _)| *at);
                 if due.min(arrives.unwrap_or(due)) > end {
                     self.now = end;

@@ -86,7 +86,8 @@ impl Herald {
     pub(super) fn read_history(&mut self, store: &Store, watched: &Watched) {
         // The others get everything first, so that this watcher can join them.
         self.hand_out_now(store);
-        let (after, oldest) = (watched.queue().taken, store.oldest());
+        let after = watched.queue().taken;
+        let oldest = store.oldest();
         if after < oldest {
             return self.watchers.end_compacted(watched, oldest);
         }
@@ -213,7 +214,8 @@ impl Watcher {
 
     /// Returns [`Watcher::revision`] while the watcher is in use elsewhere.
     pub(crate) fn progress(&self) -> impl Fn() -> LogIndex + Send + Sync + use<> {
-        let (watchers, watched) = (Arc::clone(&self.node.shared.watchers), Arc::clone(&self.watched));
+        let watchers = Arc::clone(&self.node.shared.watchers);
+        let watched = Arc::clone(&self.watched);
         move || watchers.reached(&watched)
     }
 }

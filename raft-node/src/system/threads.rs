@@ -75,7 +75,8 @@ pub(crate) fn spawn_inside<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
-    let (span, inherit) = (tracing::Span::current(), inherited());
+    let span = tracing::Span::current();
+    let inherit = inherited();
     spawn(name, move || {
         inherit();
         span.in_scope(work)

@@ -9,7 +9,9 @@ pub(super) fn too_deep(text: &[u8]) -> bool {
     if memchr::memchr2_iter(b'[', b'{', text).take(MAX_DEPTH + 1).count() <= MAX_DEPTH {
         return false;
     }
-    let (mut depth, mut in_string, mut escaped) = (0_usize, false, false);
+    let mut depth = 0_usize;
+    let mut in_string = false;
+    let mut escaped = false;
     for &byte in text {
         match (in_string, byte) {
             (true, _) if escaped => escaped = false,

@@ -30,7 +30,8 @@ pub(crate) fn check_first_start(
     if (others.is_empty() && config.join.is_empty()) || !is_just_restored(disk, found) {
         return Ok(());
     }
-    let (path, address) = (path.display(), config.advertised());
+    let path = path.display();
+    let address = config.advertised();
     if !config.join.is_empty() {
         return Err(format!(
             "{path} was restored from a backup: it is a cluster of its own and cannot join another. To have \

@@ -48,14 +48,17 @@ mod tests {
 
     #[test]
     fn what_root_creates_belongs_to_the_owner_of_the_directory() {
-        let (root, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (data, outside) = (root.path().join("data"), other.path().join("file"));
+        let root = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
+        let data = root.path().join("data");
+        let outside = other.path().join("file");
         fs::create_dir_all(data.join("a/b")).unwrap();
         fs::write(data.join("a/file"), "").unwrap();
         fs::write(&outside, "").unwrap();
         symlink(&outside, data.join("link")).unwrap();
         symlink(other.path(), data.join("a/links")).unwrap();
-        let (ours, is_root) = (geteuid().as_raw(), geteuid().is_root());
+        let ours = geteuid().as_raw();
+        let is_root = geteuid().is_root();
         if is_root {
             chown(root.path(), Some(1234), Some(1234)).unwrap();
         }

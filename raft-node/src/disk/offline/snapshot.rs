@@ -72,7 +72,8 @@ impl<R: Read> Source<R> {
     ) -> Result<Header, CopyError> {
         let old = self.header()?;
         // The first log entry of the new cluster contains its members.
-        let (configuration_index, configuration) = (LogIndex(1), configuration.clone());
+        let configuration_index = LogIndex(1);
+        let configuration = configuration.clone();
         let index = raised.unwrap_or(old.index);
         let header = Header { cluster_id, index, configuration_index, configuration, ..old };
         let mut file = create(&into.join(SnapshotFile::Whole(header.index).file_name()))?;

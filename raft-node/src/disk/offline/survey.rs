@@ -154,7 +154,8 @@ impl Survey {
     /// The reason.
     pub fn check(&self, members: &BTreeMap<NodeId, String>, force: bool) -> Result<(), OfflineError> {
         if self.is_majority() && !force {
-            let (here, members) = (self.members().len() - self.missing().count(), self.members().len());
+            let here = self.members().len() - self.missing().count();
+            let members = self.members().len();
             return Err(OfflineError::Majority { here, members });
         }
         match members.keys().find(|id| !self.is_here(id)) {

@@ -81,7 +81,8 @@ fn founded_in(members: BTreeMap<NodeId, String>, dirs: &[&Path]) -> Configuratio
 #[test]
 fn the_most_up_to_date_of_two_survivors_makes_the_new_cluster() {
     let at = TempDir::new().unwrap();
-    let (a, b) = (member(at.path(), "a", OLD, 5, 4), member(at.path(), "b", OLD, 9, 3));
+    let a = member(at.path(), "a", OLD, 5, 4);
+    let b = member(at.path(), "b", OLD, 9, 3);
     // The directory also contains recordings.
     fs::create_dir_all(a.join("recording/current")).unwrap();
     fs::write(a.join("recording-1.raftrec"), "saved").unwrap();
@@ -98,7 +99,8 @@ fn the_most_up_to_date_of_two_survivors_makes_the_new_cluster() {
 
     let founded = Survey::of(&dirs, false).unwrap().refound(&peers(&["a", "b"]), true).unwrap();
     assert_eq!(founded.last_index, LogIndex(9));
-    let (one, other) = (found(&a), found(&b));
+    let one = found(&a);
+    let other = found(&b);
     assert_eq!(one.entries, other.entries);
     assert_eq!(one.entries.len(), 9);
     for (this, that) in [(&one, &other), (&other, &one)] {
@@ -222,7 +224,8 @@ fn compacted(at: &Path, name: &str, length: u64) -> PathBuf {
 fn a_log_that_begins_after_a_snapshot_makes_a_new_cluster_too() {
     let at = TempDir::new().unwrap();
     // The other member still has its whole log.
-    let (a, b) = (compacted(at.path(), "a", 9), member(at.path(), "b", OLD, 8, 3));
+    let a = compacted(at.path(), "a", 9);
+    let b = member(at.path(), "b", OLD, 8, 3);
     let dirs = [a.clone(), b.clone()];
     let survey = Survey::of(&dirs, false).unwrap();
     assert_eq!(survey.members().collect::<Vec<_>>(), [&id("a"), &id("b"), &id("c")]);
@@ -291,7 +294,8 @@ fn restored_pieces(at: &Path, pieces: &[Piece]) -> (LogIndex, Vec<Piece>) {
     let mut writer = Writer::new(&header(OLD, 6));
     pieces.iter().for_each(|piece| writer.piece(piece));
     writer.finish();
-    let (backup, new) = (at.join("backup"), at.join("new"));
+    let backup = at.join("backup");
+    let new = at.join("new");
     fs::write(&backup, writer.take()).unwrap();
     restore(&backup, &id("new"), &new, "h:1").unwrap();
     let index = found(&new).base.index;
@@ -395,7 +399,8 @@ fn an_exchange_cut_off_anywhere_is_the_old_directory_or_the_new_one() {
 #[test]
 fn a_recovery_that_reached_only_one_directory_is_completed() {
     let at = TempDir::new().unwrap();
-    let (a, b) = (member(at.path(), "a", OLD, 5, 4), member(at.path(), "b", OLD, 9, 3));
+    let a = member(at.path(), "a", OLD, 5, 4);
+    let b = member(at.path(), "b", OLD, 9, 3);
     let dirs = [a.clone(), b.clone()];
     Survey::of(&dirs, false).unwrap().refound(&peers(&["a", "b"]), true).unwrap();
     // Restore the state before the directory of `b` was exchanged: its new data is still beside the old.

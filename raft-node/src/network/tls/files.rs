@@ -161,7 +161,8 @@ impl<T: Made + Send + Sync + 'static> Reloading<T> {
     /// As [`Reloading::current`], but looks first if the last time was a while ago.
     pub(super) async fn latest(self: &Arc<Self>) -> Arc<T> {
         if self.is_due() {
-            let (files, (looks, looked)) = (Arc::clone(self), oneshot::channel::<()>());
+            let files = Arc::clone(self);
+            let (looks, looked) = oneshot::channel::<()>();
             let looking = spawn_inside("raft-certs", move || {
                 files.look();
                 drop(looks);
@@ -180,7 +181,8 @@ impl<T: Made + Send + Sync + 'static> Reloading<T> {
 
     /// Whether the caller is to look at the files now. Only one does at a time.
     fn is_due(&self) -> bool {
-        let (mut looks, now) = (self.looks.lock(), Instant::now());
+        let mut looks = self.looks.lock();
+        let now = Instant::now();
         let is_due = matches!(*looks, Looks::From(due) if due <= now);
         if is_due {
             *looks = Looks::Since(now);
@@ -274,7 +276,8 @@ pub(super) struct OfNode {
 
 impl OfNode {
     fn read(tls: &Tls, node: &NodeId) -> Result<OfNode, TlsError> {
-        let (provider, authorities) = (provider(), certificates(&tls.ca)?);
+        let provider = provider();
+        let authorities = certificates(&tls.ca)?;
         let roots = Arc::new(trusted(&authorities, &tls.ca)?);
         let callers = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
         let callers = if tls.client_auth { callers } else { callers.allow_unauthenticated() };
@@ -283,7 +286,8 @@ impl OfNode {
             .map_err(|error| TlsError::Authority { file: tls.ca.clone(), reason: error.to_string() })?;
         let algorithms = provider.signature_verification_algorithms;
         let members = Arc::new(MemberVerifier { roots, algorithms });
-        let (chain, key) = (certificates(&tls.cert)?, private_key(&tls.key)?);
+        let chain = certificates(&tls.cert)?;
+        let key = private_key(&tls.key)?;
         if !nodes_in(&chain[0]).iter().any(|name| name == node.as_str()) {
             return Err(TlsError::Owner { cert: tls.cert.clone(), node: node.clone() });
         }
@@ -312,7 +316,9 @@ impl OfNode {
         let ends = [(Some(&chain[..]), &tls.cert), (signer, &tls.ca)].into_iter();
         let ends = ends.filter_map(|(chain, file)| Some((Validity::of_chain(chain?)?, file.clone())));
         let ends = ends.min_by_key(|(validity, _)| validity.end);
-        let (server, client, files) = (Arc::new(server), Arc::new(client), tls.clone());
+        let server = Arc::new(server);
+        let client = Arc::new(client);
+        let files = tls.clone();
         Ok(OfNode { server, client, ends, chain, callers, members, files })
     }
 
@@ -335,7 +341,8 @@ impl OfNode {
 
 impl Made for OfNode {
     fn fault(&self) -> Option<Fault> {
-        let (Tls { cert, ca, .. }, now) = (&self.files, UnixTime::now());
+        let Tls { cert, ca, .. } = &self.files;
+        let now = UnixTime::now();
         let as_caller = || self.callers.verify_client_cert(&self.chain[0], &self.chain[1..], now);
         let (is_total, error, file) = if let Err(error) = verify(&self.members, &self.chain) {
             (true, error, cert)
@@ -365,8 +372,9 @@ fn verify(verifier: &MemberVerifier, chain: &[CertificateDer<'_>]) -> Result<(),
 
 /// Returns how a node speaks.
 pub(super) fn of_node(tls: &Tls, node: &NodeId) -> Result<Reloading<OfNode>, TlsError> {
-    let (files, tls, node) =
-        (vec![tls.cert.clone(), tls.key.clone(), tls.ca.clone()], tls.clone(), node.clone());
+    let files = vec![tls.cert.clone(), tls.key.clone(), tls.ca.clone()];
+    let tls = tls.clone();
+    let node = node.clone();
     Reloading::new(files, move || OfNode::read(&tls, &node))
 }
 
@@ -390,7 +398,8 @@ impl OfClient {
         let Some((cert, key)) = &tls.identity else {
             return Ok(OfClient { config: Arc::new(config.with_no_client_auth()), certificate: None, ca });
         };
-        let (chain, private) = (certificates(cert)?, private_key(key)?);
+        let chain = certificates(cert)?;
+        let private = private_key(key)?;
         let certificate = Some((chain[0].clone(), cert.clone()));
         let config = config.with_client_auth_cert(chain, private);
         let config = config.map_err(|error| unusable(cert, key, &error))?;

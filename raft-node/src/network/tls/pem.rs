@@ -71,7 +71,8 @@ fn read(file: &Path) -> Result<Bytes, TlsError> {
 /// When the line ends are lost. Other programs do not read such a file either.
 fn tidy(content: &[u8], wanted: &str) -> Result<String, &'static str> {
     let text = String::from_utf8_lossy(content);
-    let (mut rest, mut tidy) = (&*text, String::new());
+    let mut rest = &*text;
+    let mut tidy = String::new();
     while let Some((_, part)) = rest.split_once("-BEGIN ") {
         let (name, part) = part.split_once('-').unwrap_or((part, ""));
         // A part that was cut off ends where the next one begins.

@@ -78,7 +78,8 @@ impl Files {
 
     /// Replaces all files at once.
     fn replace(&self, ca: &str, (cert, key): &Pair) {
-        let (root, new) = (self.0.path(), tempfile::tempdir_in(self.0.path()).unwrap().keep());
+        let root = self.0.path();
+        let new = tempfile::tempdir_in(self.0.path()).unwrap().keep();
         for (name, text) in [("ca.crt", ca), ("tls.crt", cert), ("tls.key", key)] {
             fs::write(new.join(name), text).unwrap();
         }
@@ -99,10 +100,12 @@ fn later(files: &Reloading<OfNode>) -> Arc<OfNode> {
 
 #[test]
 fn a_usable_certificate_is_only_replaced_with_another_one() {
-    let (ours, theirs) = (Authority::new(900), Authority::new(900));
+    let ours = Authority::new(900);
+    let theirs = Authority::new(900);
     let dir = Files::new(&ours.pem, &ours.sign("a", (-1, 365)));
     let files = files::of_node(&dir.tls(), &a()).unwrap();
-    let (first, other) = (files.current(), ours.sign("a", (-1, 365)));
+    let first = files.current();
+    let other = ours.sign("a", (-1, 365));
     for (pair, why) in [
         (theirs.sign("a", (-1, 365)), "was signed by another authority than"),
         (ours.sign("a", (-9, -1)), "expired on"),
@@ -133,10 +136,12 @@ fn a_usable_certificate_is_only_replaced_with_another_one() {
 
 #[test]
 fn a_node_that_nobody_trusts_says_so_and_takes_what_comes() {
-    let (ours, theirs) = (Authority::new(900), Authority::new(900));
+    let ours = Authority::new(900);
+    let theirs = Authority::new(900);
     let dir = Files::new(&ours.pem, &ours.sign("a", (-9, -1)));
     let files = files::of_node(&dir.tls(), &a()).unwrap();
-    let (first, problem) = (files.current(), files.problem().unwrap());
+    let first = files.current();
+    let problem = files.problem().unwrap();
     assert!(problem.contains("tls.crt expired on ") && !problem.contains("earlier"), "{problem}");
     dir.write(&theirs.sign("a", (-1, 365)));
     assert!(!Arc::ptr_eq(&later(&files), &first));
@@ -145,7 +150,8 @@ fn a_node_that_nobody_trusts_says_so_and_takes_what_comes() {
 
 #[test]
 fn a_certificate_lasts_no_longer_than_its_authority() {
-    let (ours, other) = (Authority::new(20), Authority::new(2));
+    let ours = Authority::new(20);
+    let other = Authority::new(2);
     let dir = Files::new(&format!("{}{}", other.pem, ours.pem), &ours.sign("a", (-1, 365)));
     let Speech { door, .. } = Speech::of(&dir.tls(), &a()).unwrap();
     let soon = door.expires_soon();
@@ -166,7 +172,8 @@ fn a_certificate_lasts_no_longer_than_its_authority() {
 /// Connects to a node with these files. Returns the error.
 async fn refused(connector: &Connector, host: &str, files: &Files) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (port, speech) = (listener.local_addr().unwrap().port(), Speech::of(&files.tls(), &a()).unwrap());
+    let port = listener.local_addr().unwrap().port();
+    let speech = Speech::of(&files.tls(), &a()).unwrap();
     let accept = async { speech.door.open(listener.accept().await.unwrap().0).await };
     let (_, connected) = tokio::join!(accept, connector.connect(host, port, None));
     connected.unwrap_err().to_string()
@@ -174,7 +181,8 @@ async fn refused(connector: &Connector, host: &str, files: &Files) -> String {
 
 #[tokio::test]
 async fn a_client_learns_why_it_cannot_trust_a_node() {
-    let (ours, theirs) = (Authority::new(900), Authority::new(900));
+    let ours = Authority::new(900);
+    let theirs = Authority::new(900);
     let client = Files::new(&ours.pem, &ours.sign("a", (-1, 365)));
     let ca = client.path("ca.crt");
     let connector = Connector::of_client(&ClientTls { ca: ca.clone(), identity: None }).unwrap();

@@ -97,7 +97,8 @@ impl Gate {
         let tokens = self.tokens.read();
         match tokens.named(name).filter(|(_, token)| are_equal(&token.hash, &hash)) {
             Some((id, token)) => {
-                let (name, token) = (name.to_owned(), token.clone());
+                let name = name.to_owned();
+                let token = token.clone();
                 Visitor::Known(Caller::Owner(Arc::new(Owner { id, name, token })))
             }
             None => Visitor::Stranger,
@@ -212,8 +213,8 @@ mod tests {
     fn members_need_the_same_file_once_callers_need_tokens() {
         let [a, b] = ["a", "b"].map(|id| NodeId::new(id).unwrap());
         let file = "0123456789abcdef\nfedcba9876543210\n";
-        let (required, optional) =
-            (gate(Some(file), AccessMode::Required), gate(Some(file), AccessMode::Optional));
+        let required = gate(Some(file), AccessMode::Required);
+        let optional = gate(Some(file), AccessMode::Optional);
         let proof = required.badge().unwrap().prove(0, &a, &b);
         let second = gate(Some("fedcba9876543210"), AccessMode::Required);
         let foreign =

@@ -34,7 +34,8 @@ impl Caller {
     pub(crate) fn check_role(&self, role: TokenRole) -> Result<(), RequestError> {
         match self {
             Caller::Owner(owner) if !owner.token.role.includes(role) => {
-                let (given, needed) = (name_of(owner.token.role), name_of(role));
+                let given = name_of(owner.token.role);
+                let needed = name_of(role);
                 Err(owner.refused(&format!("has the role {given}, and this needs {needed}")))
             }
             _ => Ok(()),

@@ -38,7 +38,8 @@ pub(in crate::node) fn diverged_advice(
     let Some(name) = machine else { return STORE_DIFFERS.to_owned() };
     let log = replica.consensus().log();
     let first = LogIndex(found.index.0.saturating_sub(NEAR));
-    let (mut last, mut compared) = (String::new(), String::new());
+    let mut last = String::new();
+    let mut compared = String::new();
     for entry in log.range(first..=found.index) {
         let Payload::Command(command) = &entry.payload else { continue };
         let command = machine_command(&command.data).and_then(|command| describe_own_command(&command));

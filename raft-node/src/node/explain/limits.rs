@@ -12,7 +12,8 @@ pub(super) fn store(seen: Seen<'_>) -> Option<Reason> {
     let store = seen.replica.machine::<Store>()?;
     let limits = seen.config.limits;
     let is_near = |used: u64, most: u64| most > 0 && used as f64 > most as f64 * NEAR;
-    let (keys, bytes) = (limits.keys as u64, (limits.store_mib as u64) << 20);
+    let keys = limits.keys as u64;
+    let bytes = (limits.store_mib as u64) << 20;
     let detail = if is_near(store.keys(), keys) {
         format!("The store has {} of the {keys} keys that it may have (max-keys)", store.keys())
     } else if is_near(store.bytes(), bytes) {

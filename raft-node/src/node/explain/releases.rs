@@ -7,7 +7,8 @@ use super::{Reason, others};
 
 /// Explains that members with an older release hold the cluster at a lower level.
 pub(super) fn mixed_levels(consensus: &Consensus) -> Option<Reason> {
-    let (current, supported) = (consensus.level(), consensus.supported_level());
+    let current = consensus.level();
+    let supported = consensus.supported_level();
     let older = |id: &&NodeId| consensus.level_of(id).is_some_and(|level| level < supported);
     let older: Vec<&str> = others(consensus).filter(older).map(NodeId::as_str).collect();
     (current < supported && !older.is_empty()).then(|| Reason {

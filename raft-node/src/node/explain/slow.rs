@@ -11,7 +11,8 @@ const SLOW_WRITE: Duration = Duration::from_millis(500);
 
 /// Names this node's disk if it is slow, and otherwise the writes of its clients if those are slow.
 pub(super) fn writes(seen: Seen<'_>) -> Option<Reason> {
-    let (figures, node_id) = (seen.figures, &seen.config.node_id);
+    let figures = seen.figures;
+    let node_id = &seen.config.node_id;
     if let Some(took) = figures.last_syncs.usual().filter(|took| *took >= SLOW_SYNC) {
         return Some(Reason {
             code: "disk_slow",

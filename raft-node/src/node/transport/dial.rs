@@ -121,7 +121,8 @@ pub(super) struct Dialler {
 
 impl Dialler {
     pub(super) async fn run(mut self) {
-        let (mut pause, mut turn) = (FIRST_PAUSE, 0);
+        let mut pause = FIRST_PAUSE;
+        let mut turn = 0;
         while !self.inbox.is_closed() && self.addresses.has_changed().is_ok() {
             let address = {
                 let addresses = self.addresses.borrow_and_update();
@@ -172,7 +173,8 @@ impl Dialler {
         self.caller.incarnation.mark_unchanged();
         let (stream, end) = dial(self.request(given)?, &self.connector, (&self.peer, given)).await?;
         let end = End { token: self.token, ..end };
-        let (level, cluster) = (end.level, self.states.level());
+        let level = end.level;
+        let cluster = self.states.level();
         if level < cluster {
             return Err(Refused::from(format!(
                 "it runs a release that understands levels up to {level}, and the cluster runs at level \
@@ -292,7 +294,8 @@ pub(crate) async fn dial(
         return Err(refusal(status, &body));
     }
     let headers = response.headers();
-    let (level, process) = (header::level(headers), header::process(headers));
+    let level = header::level(headers);
+    let process = header::process(headers);
     let machine = header::text(headers, header::MACHINE).map(ToOwned::to_owned);
     let upgraded = hyper::upgrade::on(response).await?;
     let parts = upgraded.downcast::<TokioIo<Stream>>().map_err(|_| "not a socket".to_owned())?;

@@ -38,7 +38,8 @@ pub(crate) fn encode(message: &Message, out: &mut Vec<u8>) {
     out.extend_from_slice(&[0; HEADER]);
     *out = encoding::append(message, std::mem::take(out));
     let body = &out[start + HEADER..];
-    let (length, checksum) = (body.len() as u32, crc32c::crc32c(body));
+    let length = body.len() as u32;
+    let checksum = crc32c::crc32c(body);
     out[start..start + 4].copy_from_slice(&length.to_le_bytes());
     out[start + 4..start + HEADER].copy_from_slice(&checksum.to_le_bytes());
 }
@@ -80,7 +81,8 @@ mod tests {
     fn messages_arrive_however_the_stream_is_cut() {
         let whole = sent(&[1, 300, 70_000]);
         for piece in 1..=whole.len() {
-            let (mut received, mut terms) = (BytesMut::new(), Vec::new());
+            let mut received = BytesMut::new();
+            let mut terms = Vec::new();
             for part in whole.chunks(piece) {
                 received.extend_from_slice(part);
                 while let Some(message) = decode(&mut received).unwrap() {

@@ -64,7 +64,8 @@ impl Streams {
         inbox: mpsc::Sender<Input>,
     ) -> Streams {
         let (sender, incarnation) = watch::channel(incarnation);
-        let (id, address) = (config.node_id.clone(), config.advertised());
+        let id = config.node_id.clone();
+        let address = config.advertised();
         let caller = Caller { id, incarnation, process, address, badge };
         Streams {
             caller,
@@ -141,7 +142,8 @@ impl Streams {
             return;
         }
         let now = Instant::now();
-        let (states, ended) = (&self.states, |peer: &Peer| peer.ends.is_some_and(|ends| ends <= now));
+        let states = &self.states;
+        let ended = |peer: &Peer| peer.ends.is_some_and(|ends| ends <= now);
         self.peers.retain(|id, peer| {
             if ended(peer) {
                 outgoing.remove(id);

@@ -127,7 +127,8 @@ mod tests {
 
     #[test]
     fn the_index_finds_exactly_the_watchers_whose_selection_has_the_key() {
-        let (texts, mut state) = (texts(), 1_u64);
+        let texts = texts();
+        let mut state = 1_u64;
         let mut random = |below: usize| {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             (state >> 33) as usize % below

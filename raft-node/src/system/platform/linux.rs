@@ -44,7 +44,8 @@ pub(crate) fn listener(address: SocketAddr) -> Option<u32> {
         let mut targets = descriptors.filter_map(|descriptor| fs::read_link(descriptor.path()).ok());
         targets.any(|target| sockets.iter().any(|socket| target.as_os_str() == socket.as_str()))
     };
-    let (own, parent) = (std::process::id(), std::os::unix::process::parent_id());
+    let own = std::process::id();
+    let parent = std::os::unix::process::parent_id();
     [own, parent].into_iter().chain(siblings(own, parent)).find(listens)
 }
 

@@ -49,7 +49,8 @@ pub(super) fn all() -> Vec<Message> {
 
 /// The messages that the latest level added, and older kinds with content that it added.
 pub(super) fn of_the_latest_level() -> Vec<Message> {
-    let (id, began) = (0xfedc_ba98_7654_3210, FrameSeq(300));
+    let id = 0xfedc_ba98_7654_3210;
+    let began = FrameSeq(300);
     let mut writers = Writers::default();
     writers.add(RunStart { id: 5, began: FrameSeq(0) });
     writers.add(RunStart { id, began });
@@ -108,7 +109,8 @@ fn introductions() -> Vec<Message> {
 
 fn votes() -> Vec<Message> {
     let request = |pre_vote, transfer| {
-        let (last_log_index, last_log_term) = (INDEX, Term(299));
+        let last_log_index = INDEX;
+        let last_log_term = Term(299);
         Message::RequestVote(RequestVote { term: TERM, last_log_index, last_log_term, pre_vote, transfer })
     };
     let refusals = [
@@ -238,7 +240,8 @@ fn change_refusals() -> [ChangeRefused; 10] {
 }
 
 fn tasks() -> Vec<Message> {
-    let (id, address) = (|| node(3), || "10.0.0.3:12000".to_owned());
+    let id = || node(3);
+    let address = || "10.0.0.3:12000".to_owned();
     let changes = [
         Change::Add { id: id(), address: address(), learner_only: true, priority: 7 },
         Change::Promote { id: id() },
