@@ -178,8 +178,8 @@ impl Configuration {
         if !self.is_joint() {
             return incoming;
         }
-        // An outgoing voter that is a learner now has lost its disk. So its current reports prove nothing
-        // about what it reported before.
+        // If an outgoing voter is now a learner, it has lost its disk. It may lack entries that it
+        // acknowledged, so it does not count.
         let counts = |id: &NodeId| if self.votes(id) { value(id) } else { T::default() };
         incoming.min(reached_by(self.outgoing.iter(), self.outgoing.len(), counts))
     }

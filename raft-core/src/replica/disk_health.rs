@@ -115,7 +115,7 @@ impl Replica {
         }
     }
 
-    /// Has a snapshot taken and hands over, if this server leads and its disk is full. The snapshot may make
+    /// A leader with a full disk requests a snapshot and transfers its leadership. The snapshot may make
     /// enough of the log unnecessary.
     fn make_way_for_room(&mut self) {
         let leads = self.consensus.leads() && !self.consensus.is_transferring();

@@ -328,7 +328,7 @@ impl Replica {
             // One batch has everything new. The disk gets it before answers and messages leave.
             self.record_snapshot();
             self.write();
-            // What is applied decides what can be answered.
+            // Apply first: the answers depend on it.
             self.give_up_superfluous();
             self.apply_committed();
             self.work_on_snapshots();
@@ -339,8 +339,8 @@ impl Replica {
             self.settle_snapshots();
             self.finish_reads();
             self.finish_calls();
-            // All messages are queued by now. They leave under the incarnation that they were written for. A
-            // server stops only once nothing waits to be sent.
+            // All messages are queued by now. Send them before the incarnation changes. A server
+            // stops only once nothing waits to be sent.
             self.release_messages();
             self.renew();
             self.finish_stop();

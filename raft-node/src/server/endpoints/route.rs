@@ -147,7 +147,7 @@ pub(crate) fn row(at: &'static str, id: &'static str, summary: &'static str) -> 
     Route { method, path, id, summary, ..Route::default() }
 }
 
-/// Begins the row of a report that the node gives by itself.
+/// Begins the row of a read that needs no leader.
 pub(crate) fn report(at: &'static str, id: &'static str, summary: &'static str) -> Route {
     row(at, id, summary).need(Need::Token(TokenRole::Read)).problems(&[Code::BadRequest])
 }

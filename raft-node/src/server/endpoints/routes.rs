@@ -1,8 +1,9 @@
 //! The table of all endpoints.
 //!
 //! To add one, write its handler, add a row here, and describe it in `docs/http.md`. A row begins with
-//! `read`, `report`, `write`, `change` or `order`, which fill in what such endpoints share, or with a bare
-//! `row`. It goes on with what is special about this endpoint, and ends with the handler.
+//! `report` (a read that needs no leader), `read`, `write`, `change` (a write with a lease or a condition),
+//! `order` (an operator's change) or `row` (none of these). It goes on with what is special about this
+//! endpoint, and ends with the handler.
 
 use std::sync::LazyLock;
 
