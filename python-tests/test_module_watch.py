@@ -216,6 +216,20 @@ def test_a_watch_does_not_go_on_in_another_cluster(writes: int) -> None:
                     watch.next(timeout=20)
 
 
+def test_one_endpoint_in_another_cluster_does_not_end_a_watch_in_an_outage() -> None:
+    own, foreign = free_ports(2)
+    with RaftClient([f"127.0.0.1:{own}", f"127.0.0.1:{foreign}"], timeout=2) as client:
+        with _empty_cluster(own) as node:
+            watch = client.watch()
+            node.set("k", 1)
+            assert next(watch).value == 1
+        with _empty_cluster(foreign) as node:
+            node.set("other", 1)
+            with pytest.raises(RaftError) as raised:
+                watch.next(timeout=20)
+            assert not isinstance(raised.value, CompactedError)
+
+
 def test_a_watch_does_not_report_an_outage_that_ended_between_two_calls(door: str) -> None:
     with RaftClient([door], timeout=1) as client:
         watch = client.watch()

@@ -269,7 +269,7 @@ impl EntryLog {
     }
 
     /// Discards the entries up to `up_to` that are durable, because a snapshot replaces them (paper §7).
-    /// [`EntryLog::free_some`] frees their memory bit by bit.
+    /// [`EntryLog::free_needless`] frees their memory bit by bit.
     pub fn compact(&mut self, up_to: LogIndex) {
         let up_to = up_to.min(self.durable);
         let Some(term) = self.term_at(up_to).filter(|_| up_to > self.base.index) else { return };
@@ -286,10 +286,15 @@ impl EntryLog {
         (self.written, self.durable) = (base.index, base.index);
     }
 
+    /// As [`EntryLog::free_needless`], but frees only discarded entries.
+    pub fn free_some(&mut self) {
+        self.free_needless(usize::MAX, LogIndex::ZERO);
+    }
+
     /// Frees some of the memory that is not needed, which takes about a millisecond. To be called regularly.
     /// Needed are the entries after `applied`, and before them the latest ones that cost `room` bytes
     /// together.
-    pub fn free_some(&mut self, room: usize, applied: LogIndex) {
+    pub fn free_needless(&mut self, room: usize, applied: LogIndex) {
         let mut freed = 0;
         if let Some(chunk) = self.retired.last_mut() {
             while freed < FREED_BYTES
@@ -321,11 +326,11 @@ impl EntryLog {
     /// Frees the entries up to an index that are not in memory in the log that is to be resumed.
     pub(crate) fn cool(&mut self, up_to: LogIndex) {
         while self.cold < up_to.min(self.durable) {
-            self.free_some(0, up_to);
+            self.free_needless(0, up_to);
         }
     }
 
-    /// Whether there is memory to free. The arguments are those of [`EntryLog::free_some`].
+    /// Whether there is memory to free. The arguments are those of [`EntryLog::free_needless`].
     #[must_use]
     pub fn has_to_free(&self, room: usize, applied: LogIndex) -> bool {
         !self.retired.is_empty() || self.has_needless(room, applied)

@@ -76,9 +76,10 @@ pub enum AsideOp {
 impl AsideOp {
     /// The file to read or change, or the first of several.
     #[must_use]
-    pub fn file(&self) -> &str {
+    pub fn file(&self) -> &FileName {
+        static NONE: FileName = FileName::new();
         match self {
-            AsideOp::Entries { files, .. } => files.first().map_or("", |file| file),
+            AsideOp::Entries { files, .. } => files.first().unwrap_or(&NONE),
             AsideOp::Create { file }
             | AsideOp::Write { file, .. }
             | AsideOp::Finish { file, .. }

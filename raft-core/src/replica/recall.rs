@@ -52,7 +52,7 @@ impl Replica {
     }
 
     pub(super) fn free_log(&mut self) {
-        self.consensus.log.free_some(self.storage.log_room, self.last_applied);
+        self.consensus.log.free_needless(self.storage.log_room, self.last_applied);
     }
 
     pub(super) fn free_deadline(&self) -> Option<Time> {

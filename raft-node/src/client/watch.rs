@@ -46,8 +46,10 @@ pub struct Watcher {
     has_begun: bool,
     /// The id of the cluster that the revisions belong to. Nodes before release 0.3.0 do not name it.
     cluster: Option<HeaderValue>,
-    /// The endpoints that have forgotten the next changes, or belong to another cluster.
+    /// The endpoints that have forgotten the next changes.
     forgetful: Vec<String>,
+    /// The endpoints that belong to another cluster. They know nothing about the changes of this one.
+    foreign: Vec<String>,
 }
 
 /// The connection to an endpoint.
@@ -86,6 +88,7 @@ impl Client {
             has_begun: false,
             cluster: None,
             forgetful: Vec::new(),
+            foreign: Vec::new(),
         };
         watcher.connect(self.timeout).await?;
         watcher.has_begun = true;
@@ -181,6 +184,7 @@ impl Watcher {
         if self.request.since.is_none_or(|since| reached > since) {
             self.request.since = Some(reached);
             self.forgetful.clear();
+            self.foreign.clear();
             if let Event::Change(changes) = event {
                 self.reached(LogIndex(reached.0 - 1));
                 self.ready = Some(changes);
@@ -207,7 +211,7 @@ impl Watcher {
             let end = deadline.max(Instant::now() + MOMENT);
             for _ in 0..endpoints.len() {
                 let endpoint = Arc::clone(&endpoints[self.next % endpoints.len()]);
-                if self.forgetful.contains(&endpoint.address) {
+                if self.cannot_serve(&endpoint) {
                     self.next = self.next.wrapping_add(1);
                     continue;
                 }
@@ -226,11 +230,12 @@ impl Watcher {
                 is_extended = true;
                 deadline = Instant::now() + *FIRST_ATTEMPTS.end();
             }
-            let all_forgot = endpoints.iter().all(|endpoint| self.forgetful.contains(&endpoint.address));
+            let all_forgot = endpoints.iter().all(|endpoint| self.cannot_serve(endpoint));
             if all_forgot || Instant::now() >= deadline {
                 // If one endpoint hangs, the next attempt begins with another.
                 self.next = self.next.wrapping_add(1);
-                let has_forgotten = !std::mem::take(&mut self.forgetful).is_empty();
+                self.foreign.clear();
+                let has_forgotten = !std::mem::take(&mut self.forgetful).is_empty() || all_forgot;
                 return Err(match last {
                     Some(error) if !has_forgotten => error,
                     _ => self.compacted(),
@@ -272,9 +277,13 @@ impl Watcher {
         }
     }
 
+    fn cannot_serve(&self, endpoint: &Endpoint) -> bool {
+        self.forgetful.contains(&endpoint.address) || self.foreign.contains(&endpoint.address)
+    }
+
     /// Notes that an endpoint belongs to another cluster, in which the revisions mean other changes.
     fn shun(&mut self, endpoint: &Endpoint) -> ClientError {
-        self.forgetful.push(endpoint.address.clone());
+        self.foreign.push(endpoint.address.clone());
         ClientError::lost(&endpoint.address, "it belongs to another cluster".to_owned())
     }
 

@@ -57,9 +57,11 @@ impl Files {
         self.open.retain(|open| open.name != name);
     }
 
-    /// Closes all files without writes to sync.
+    /// Closes all files without writes to sync, except the current segment, which [`Files::gone`] needs.
     pub(super) fn close_unused(&mut self) {
+        let current = self.open.pop();
         self.open.retain(|open| !open.unflushed.is_empty());
+        self.open.extend(current);
     }
 
     /// Returns a failure if the directory or the current segment is no longer at its path. Older segments may

@@ -366,3 +366,17 @@ fn memory_reports_at_once() {
     disk.submit(batch(1, vec![write("nowhere", 0, b"x")]));
     assert_eq!(completions.try_recv(), Ok(Completion::Persisted(WriteSeq(1))));
 }
+
+#[test]
+fn a_segment_that_is_deleted_while_the_disk_is_full_is_missed() {
+    let directory = temporary();
+    let dir = open(directory.path());
+    fs::write(dir.file("log-1"), [0; 8]).unwrap();
+    let mut files = super::files::Files::default();
+    files.apply(&dir, &DiskOp::Write { file: "log-1".into(), offset: 0, data: Bytes::from("x") }).unwrap();
+    files.flush(&dir).unwrap();
+    files.close_unused();
+    assert!(files.gone(&dir).is_none());
+    fs::remove_file(dir.file("log-1")).unwrap();
+    assert!(files.gone(&dir).is_some());
+}

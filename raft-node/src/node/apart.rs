@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use raft_core::replica::Replica;
-use raft_core::types::NodeId;
+use raft_core::types::{ClusterId, NodeId};
 use raft_fork::sync::Mutex;
 use serde::Deserialize;
 use tokio::sync::watch;
@@ -40,6 +40,17 @@ pub(super) struct Apart {
     other: Mutex<Option<Reason>>,
     /// The cluster has not added it.
     refusal: Mutex<Option<String>>,
+}
+
+impl Node {
+    /// Returns the id of the cluster, if this node knows it. Once it does, this never waits.
+    pub(crate) async fn cluster_id(&self) -> Option<ClusterId> {
+        if let Some(id) = self.shared.cluster_id.get() {
+            return Some(*id);
+        }
+        let id = self.status().await.cluster_id?;
+        Some(*self.shared.cluster_id.get_or_init(|| id))
+    }
 }
 
 impl Apart {
@@ -107,7 +118,7 @@ pub(super) async fn look_around(node: Node, mut met: BTreeSet<NodeId>) {
 /// Looks for a cluster that this node should be in, where the node has one of its own.
 async fn look(node: &Node, met: &BTreeSet<NodeId>) -> Option<Reason> {
     let config = node.config();
-    let own = node.status().await.cluster_id?.to_string();
+    let own = node.cluster_id().await?.to_string();
     let itself = config.advertised();
     let is_new = |(id, _): &(&NodeId, &String)| !met.contains(*id);
     let listed = config.peers.iter().filter(is_new).map(|(_, address)| address);

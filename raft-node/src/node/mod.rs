@@ -46,7 +46,7 @@ pub(crate) use transact::LONGEST_TTL;
 pub use watching::Watcher;
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -55,7 +55,7 @@ use raft_core::entry::{Command, Payload};
 use raft_core::kv::{self, ExcerptPage};
 use raft_core::message::{AppendEntries, AppendResult, RequestVote, VoteReply};
 use raft_core::replica::{Call, CallReply, CommandResult, Outcome, Refused, Reply};
-use raft_core::types::{NodeId, Time};
+use raft_core::types::{ClusterId, NodeId, Time};
 use raft_fork::sync::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -118,6 +118,8 @@ struct Shared {
     watchers: Arc<Watchers>,
     /// A number that distinguishes this process from others with the same node id.
     process: u64,
+    /// The id of the cluster, once [`Node::cluster_id`] has learned it.
+    cluster_id: OnceLock<ClusterId>,
     /// True once a failed node has saved its recording, or if there is none to save.
     saved: watch::Sender<bool>,
 }

@@ -80,15 +80,21 @@ impl Node {
     }
 }
 
+/// Completes and checks the configuration. Returns the listener, if it took one to choose the port.
+fn complete(config: &mut Config, replicates: &Replicates) -> Result<Option<TcpListener>, StartError> {
+    let early = choose_port(config)?;
+    config.validate()?;
+    replicates.check().map_err(StartError::Machine)?;
+    config.fix_data_dir();
+    Ok(early)
+}
+
 fn start_here(
     companions: Companions,
     mut config: Config,
     replicates: Replicates,
 ) -> Result<Node, StartError> {
-    let early = choose_port(&mut config)?;
-    config.validate()?;
-    replicates.check().map_err(StartError::Machine)?;
-    config.fix_data_dir();
+    let early = complete(&mut config, &replicates)?;
     let speech = Speech::of(&config.tls, &config.node_id)?;
     let gate = Gate::new(&config.access)?;
     let listener = early.map_or_else(|| listen(parse_host(&config.host)?, config.port), Ok)?;
@@ -113,33 +119,32 @@ fn start_here(
     let (recorder, archive) = recorder::open(&config);
     let (life, life_seen) = watch::channel(Life::Running);
     let (end, ended) = watch::channel(());
-    let node = Node {
-        shared: Arc::new(Shared {
-            leadership: watch::Sender::default(),
-            apart: apart::Apart::default(),
-            members: watch::Sender::new(members::of_replica(&config, &replica)),
-            watchers: Watchers::new(config.limits.watchers),
-            config,
-            own,
-            listens_on,
-            inbox: inbox_sender,
-            origin,
-            life: life_seen,
-            stop_requested: watch::Sender::new(false),
-            ended,
-            thread: Mutex::new(None),
-            archive,
-            snapshots: Kept { in_memory, progress },
-            pace: Pace::new(),
-            figures,
-            links,
-            speech,
-            gate,
-            process: replica.consensus().run().id,
-            saved: watch::Sender::new(false),
-        }),
-        caller: Caller::Member,
+    let shared = Shared {
+        leadership: watch::Sender::default(),
+        apart: apart::Apart::default(),
+        members: watch::Sender::new(members::of_replica(&config, &replica)),
+        watchers: Watchers::new(config.limits.watchers),
+        config,
+        own,
+        listens_on,
+        inbox: inbox_sender,
+        origin,
+        life: life_seen,
+        stop_requested: watch::Sender::new(false),
+        ended,
+        thread: Mutex::new(None),
+        archive,
+        snapshots: Kept { in_memory, progress },
+        pace: Pace::new(),
+        figures,
+        links,
+        speech,
+        gate,
+        process: replica.consensus().run().id,
+        cluster_id: Default::default(),
+        saved: watch::Sender::new(false),
     };
+    let node = Node { shared: Arc::new(shared), caller: Caller::Member };
     let parts = Parts {
         node: node.clone(),
         replica,

@@ -188,7 +188,6 @@ pub(super) mod tests {
                     .min_by_key(|d| d.1)
                     .unwrap();
                 let id = id.clone();
-                let due = due;
                 let arrives = self.under_way.first_key_value().map(|((at, _), _)| *at);
                 if due.min(arrives.unwrap_or(due)) > end {
                     self.now = end;

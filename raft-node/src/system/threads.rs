@@ -153,8 +153,8 @@ pub fn without_signals<T>(work: impl FnOnce() -> T) -> T {
     done
 }
 
-/// Blocks signals in this thread.
-fn block_signals() {
+/// Blocks signals in this thread. Runtimes can call it in the threads that they start.
+pub fn block_signals() {
     let mut signals = SigSet::all();
     OWN.into_iter().for_each(|own| signals.remove(own));
     // This fails only for an invalid `how`.

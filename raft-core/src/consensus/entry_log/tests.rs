@@ -143,12 +143,12 @@ fn memory_comes_back_piece_by_piece() {
     for left in [3, 2, 1] {
         assert_eq!(log.chunks.len(), left);
         assert!(log.has_to_free(usize::MAX, LogIndex::ZERO));
-        log.free_some(usize::MAX, LogIndex::ZERO);
+        log.free_some();
     }
     assert!(!log.has_to_free(usize::MAX, LogIndex::ZERO));
     assert_eq!((log.chunks.len(), log.cold(), log.warm_bytes), (1, LogIndex(3 * chunk - 1), Entry::OVERHEAD));
     log.restart(EntryId { index: LogIndex(4 * chunk), term: Term(500) });
-    log.free_some(0, LogIndex::ZERO);
+    log.free_needless(0, LogIndex::ZERO);
     assert!(log.retired.is_empty());
 }
 
@@ -165,18 +165,18 @@ fn only_the_latest_bytes_stay_in_memory() {
     let mut log = log(&[]);
     let room = 10 * VALUE;
     (1..=50).for_each(|n| log.append(command(n, VALUE)));
-    log.free_some(room, LogIndex(50));
+    log.free_needless(room, LogIndex(50));
     assert_eq!(log.cold(), LogIndex::ZERO, "nothing is durable");
     let _ = log.take_unwritten(usize::MAX);
     log.note_durable(LogIndex(45));
-    log.free_some(room, LogIndex(30));
+    log.free_needless(room, LogIndex(30));
     assert_eq!(log.cold(), LogIndex(4), "not too many at a time");
     while log.has_to_free(room, LogIndex(30)) {
-        log.free_some(room, LogIndex(30));
+        log.free_needless(room, LogIndex(30));
     }
     assert_eq!(log.cold(), LogIndex(30), "the others are not applied");
     while log.has_to_free(room, LogIndex(50)) {
-        log.free_some(room, LogIndex(50));
+        log.free_needless(room, LogIndex(50));
     }
     assert!(log.warm_bytes <= room && log.warm_bytes > room - VALUE);
     let held: usize = log.chunks.iter().flatten().map(Entry::cost).sum();

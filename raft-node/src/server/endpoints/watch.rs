@@ -44,7 +44,7 @@ pub(super) async fn watch(call: &Call<'_>) -> Result<Response, Problem> {
     let begins = progress(since.unwrap_or_else(|| watcher.revision()));
     let stream = Stream { watcher, bytes_as: query.bytes_as, has_ended: false };
     let mut response = reply::events_on_demand(Rest::beginning(begins, Some(stream.rest())));
-    if let Some(id) = call.node.status().await.cluster_id.and_then(|id| id.to_string().parse().ok()) {
+    if let Some(id) = call.node.cluster_id().await.and_then(|id| id.to_string().parse().ok()) {
         response.headers_mut().insert(RAFT_CLUSTER, id);
     }
     Ok(response)
