@@ -389,6 +389,18 @@ pub struct Reason {
     pub advice: String,
 }
 
+impl Reason {
+    /// Returns a reason that concerns one member.
+    pub(crate) fn about(
+        member: &NodeId,
+        code: &'static str,
+        detail: String,
+        advice: impl Into<String>,
+    ) -> Reason {
+        Reason { code, detail, node_id: Some(member.clone()), advice: advice.into() }
+    }
+}
+
 /// The answer to AppendEntries over HTTP.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 #[schema(as = AppendEntriesAnswer)]

@@ -185,7 +185,7 @@ fn explain(config: &Config, endpoint: &str, other: &str) -> Reason {
         );
         (detail, advice)
     };
-    Reason { code: "separate_cluster", detail, node_id: Some(node_id.clone()), advice }
+    Reason::about(node_id, "separate_cluster", detail, advice)
 }
 
 #[cfg(test)]

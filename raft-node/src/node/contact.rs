@@ -51,12 +51,9 @@ pub(super) fn unreachable(
     let can_replace = consensus.configuration().has_majority(is_there) || consensus.leader().is_some();
     let advice = match state.obstacle {
         Obstacle::Duplicate => {
-            return Some(Reason {
-                code: "duplicate",
-                detail: format!("This node's data directory is a copy of one that is in use: {error}"),
-                node_id: Some(config.node_id.clone()),
-                advice: "Stop this process, or the other one.".to_owned(),
-            });
+            let detail = format!("This node's data directory is a copy of one that is in use: {error}");
+            let advice = "Stop this process, or the other one.";
+            return Some(Reason::about(&config.node_id, "duplicate", detail, advice));
         }
         // Another member knows of a later configuration. The peer may have left the cluster.
         _ if consensus.admission().awaited_by().is_some() => return None,
@@ -89,12 +86,8 @@ pub(super) fn unreachable(
             "Check that {peer} runs, that {address} is right in --peers, and that no firewall is in between."
         ),
     };
-    Some(Reason {
-        code: "peer_unreachable",
-        detail: format!("{peer} cannot be reached at {address}: {error}"),
-        node_id: Some(peer.clone()),
-        advice,
-    })
+    let detail = format!("{peer} cannot be reached at {address}: {error}");
+    Some(Reason::about(peer, "peer_unreachable", detail, advice))
 }
 
 /// Whether a peer was added to the cluster and has not been there yet.
@@ -124,14 +117,12 @@ pub(super) fn silent_follower(
 
 /// `unwelcome` explains a peer that this node refuses.
 fn silent(consensus: &Consensus, peer: &NodeId, detail: String) -> Option<Reason> {
-    (!consensus.admission().refusals().contains_key(peer)).then(|| Reason {
-        code: "peer_silent",
-        detail,
-        node_id: Some(peer.clone()),
-        advice: format!(
+    (!consensus.admission().refusals().contains_key(peer)).then(|| {
+        let advice = format!(
             "Check whether {peer} is paused (SIGSTOP, a debugger), its disk hangs, it cannot connect to this \
              node, or the network takes longer than the election timeout. Its log may say more."
-        ),
+        );
+        Reason::about(peer, "peer_silent", detail, advice)
     })
 }
 

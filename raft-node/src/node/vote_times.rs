@@ -63,24 +63,21 @@ pub(super) fn explain(late: &BTreeMap<&NodeId, Duration>, timing: &Timing) -> Op
     let better = timing_for(*longest)?;
     let took: Vec<String> =
         late.iter().map(|(id, took)| format!("that of {id} after {} ms", took.as_millis())).collect();
-    Some(Reason {
-        code: "votes_late",
-        detail: format!(
-            "Votes come too late, {}: the election timeout is {} to {} ms",
-            took.join(", "),
-            timing.election_timeout_min.as_millis(),
-            timing.election_timeout_max.as_millis()
-        ),
-        node_id: Some((*slowest).clone()),
-        advice: format!(
-            "If the network between the nodes is that slow, start all of them with --election-timeout-min {} \
-             --election-timeout-max {} --heartbeat-interval {}. If it is not, look for a slow disk or an \
-             overloaded machine.",
-            better.election_timeout_min.as_millis(),
-            better.election_timeout_max.as_millis(),
-            better.heartbeat_interval.as_millis()
-        ),
-    })
+    let detail = format!(
+        "Votes come too late, {}: the election timeout is {} to {} ms",
+        took.join(", "),
+        timing.election_timeout_min.as_millis(),
+        timing.election_timeout_max.as_millis()
+    );
+    let advice = format!(
+        "If the network between the nodes is that slow, start all of them with --election-timeout-min {} \
+         --election-timeout-max {} --heartbeat-interval {}. If it is not, look for a slow disk or an \
+         overloaded machine.",
+        better.election_timeout_min.as_millis(),
+        better.election_timeout_max.as_millis(),
+        better.heartbeat_interval.as_millis()
+    );
+    Some(Reason::about(slowest, "votes_late", detail, advice))
 }
 
 /// Returns timeouts that let elections succeed although answers take this long. Returns `None` if they would

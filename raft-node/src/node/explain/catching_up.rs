@@ -27,7 +27,7 @@ pub(super) fn members(replica: &Replica) -> Vec<Reason> {
             }
             (false, None) => return None,
         };
-        Some(Reason { code: "catching_up", detail, node_id: Some(id.clone()), advice: ADVICE.to_owned() })
+        Some(Reason::about(id, "catching_up", detail, ADVICE))
     };
     let is_receiving = replica.snapshots().receiving.is_some();
     // `own` explains this node then.
@@ -47,13 +47,9 @@ fn sent(consensus: &Consensus, follower: &NodeId) -> Option<u64> {
 /// Explains that this node is receiving a snapshot.
 pub(super) fn own(node_id: &NodeId, replica: &Replica) -> Option<Reason> {
     let received = replica.snapshots().receiving?;
-    Some(Reason {
-        code: "catching_up",
-        detail: format!(
-            "This node lacks data: it has {} bytes of the snapshot that the leader sends",
-            received.bytes
-        ),
-        node_id: Some(node_id.clone()),
-        advice: ADVICE.to_owned(),
-    })
+    let detail = format!(
+        "This node lacks data: it has {} bytes of the snapshot that the leader sends",
+        received.bytes
+    );
+    Some(Reason::about(node_id, "catching_up", detail, ADVICE))
 }

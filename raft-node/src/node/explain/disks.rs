@@ -25,37 +25,25 @@ pub(super) fn gone(health: &DiskHealth) -> Option<&String> {
 }
 
 pub(super) fn data_gone(node_id: &NodeId, health: &DiskHealth) -> Option<Reason> {
-    Some(Reason {
-        code: "data_gone",
-        detail: format!("This node would lose its data in a restart: {}", gone(health)?),
-        node_id: Some(node_id.clone()),
-        advice: format!("{GONE_ADVICE}."),
-    })
+    let detail = format!("This node would lose its data in a restart: {}", gone(health)?);
+    Some(Reason::about(node_id, "data_gone", detail, format!("{GONE_ADVICE}.")))
 }
 
 pub(super) fn hung_disk(node_id: &NodeId, health: &DiskHealth, now: Time) -> Option<Reason> {
     let waited = now.since(health.hung_since?).as_millis();
-    Some(Reason {
-        code: "disk_hung",
-        detail: format!(
-            "This node's disk has not answered for {waited} ms: until it does, the node does not lead, stand \
-             for election or vote"
-        ),
-        node_id: Some(node_id.clone()),
-        advice: format!("{HUNG_ADVICE}."),
-    })
+    let detail = format!(
+        "This node's disk has not answered for {waited} ms: until it does, the node does not lead, stand \
+         for election or vote"
+    );
+    Some(Reason::about(node_id, "disk_hung", detail, format!("{HUNG_ADVICE}.")))
 }
 
 pub(super) fn full_disk(node_id: &NodeId, health: &DiskHealth) -> Option<Reason> {
     let reason = health.full.as_ref()?;
-    Some(Reason {
-        code: "disk_full",
-        detail: format!("This node's disk is full. Writes go on only if another node can lead. {reason}"),
-        node_id: Some(node_id.clone()),
-        advice: "Make room on this disk, or raise the quota or limit that was reached. The node notices \
-            this within a second."
-            .to_owned(),
-    })
+    let detail = format!("This node's disk is full. Writes go on only if another node can lead. {reason}");
+    let advice = "Make room on this disk, or raise the quota or limit that was reached. The node notices \
+        this within a second.";
+    Some(Reason::about(node_id, "disk_full", detail, advice))
 }
 
 /// Returns what has to be done before a cluster whose leader's disk is full accepts writes. Only the leader

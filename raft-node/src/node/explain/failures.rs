@@ -60,24 +60,15 @@ pub(in crate::node) fn diverged_advice(
 }
 
 pub(super) fn failed(node_id: &NodeId, reason: &str) -> Reason {
-    Reason {
-        code: "failed",
-        detail: format!("This node has stopped working: {reason}"),
-        node_id: Some(node_id.clone()),
-        advice:
-            "Remove the cause, then start the node again. A majority of the members has all acknowledged \
-            writes on disk."
-                .to_owned(),
-    }
+    let detail = format!("This node has stopped working: {reason}");
+    let advice = "Remove the cause, then start the node again. A majority of the members has all \
+        acknowledged writes on disk.";
+    Reason::about(node_id, "failed", detail, advice)
 }
 
 pub(super) fn stopping(node_id: &NodeId) -> Reason {
-    Reason {
-        code: "stopping",
-        detail: "This node was told to stop".to_owned(),
-        node_id: Some(node_id.clone()),
-        advice: "Use another node.".to_owned(),
-    }
+    let detail = "This node was told to stop".to_owned();
+    Reason::about(node_id, "stopping", detail, "Use another node.")
 }
 
 pub(super) fn diverged(node_id: &NodeId, reason: &str, advice: &str) -> Reason {
@@ -86,24 +77,16 @@ pub(super) fn diverged(node_id: &NodeId, reason: &str, advice: &str) -> Reason {
 
 /// Explains a state machine that differs from those of other nodes, although all have given the same answers.
 pub(super) fn copies_differ(node_id: &NodeId, complaint: &str) -> Reason {
-    Reason {
-        code: "copies_differ",
-        detail: format!("This node's state machine reports: {complaint}"),
-        node_id: Some(node_id.clone()),
-        advice: format!("{COPIES_DIFFER}."),
-    }
+    let detail = format!("This node's state machine reports: {complaint}");
+    Reason::about(node_id, "copies_differ", detail, format!("{COPIES_DIFFER}."))
 }
 
 /// Explains a follower whose state differs from the leader's. It stops serving once the leader tells it.
-pub(super) fn peer_diverged(peer: NodeId, index: LogIndex) -> Reason {
-    Reason {
-        code: "peer_diverged",
-        detail: format!(
-            "{peer} has stopped serving: its state differs from this leader's at log index {index}"
-        ),
-        advice: format!(
-            "Start {peer} again: it rebuilds its state from its log. GET /api/why of {peer} has more advice."
-        ),
-        node_id: Some(peer),
-    }
+pub(super) fn peer_diverged(peer: &NodeId, index: LogIndex) -> Reason {
+    let detail =
+        format!("{peer} has stopped serving: its state differs from this leader's at log index {index}");
+    let advice = format!(
+        "Start {peer} again: it rebuilds its state from its log. GET /api/why of {peer} has more advice."
+    );
+    Reason::about(peer, "peer_diverged", detail, advice)
 }

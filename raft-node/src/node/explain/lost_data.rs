@@ -84,7 +84,7 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
             ("wiped", detail, format!("{}.", wiped_advice(admission)))
         }
     };
-    Some(Reason { code, detail, node_id: Some(config.node_id.clone()), advice })
+    Some(Reason::about(&config.node_id, code, detail, advice))
 }
 
 /// Returns the advice for a member that has lost its data. If the members have changed since its start, only
@@ -98,10 +98,9 @@ fn wiped_advice(admission: &Admission) -> String {
 
 /// Explains that a member's disk went back in time, until the member has been admitted again.
 pub(super) fn went_back(consensus: &Consensus, peer: &NodeId) -> Option<Reason> {
-    consensus.is_gone_back(peer).then(|| Reason {
-        code: "peer_went_back",
-        detail: format!("The disk of {peer} went back in time: it lacks writes that {peer} had acknowledged"),
-        node_id: Some(peer.clone()),
-        advice: format!("{WENT_BACK_ADVICE}."),
+    consensus.is_gone_back(peer).then(|| {
+        let detail =
+            format!("The disk of {peer} went back in time: it lacks writes that {peer} had acknowledged");
+        Reason::about(peer, "peer_went_back", detail, format!("{WENT_BACK_ADVICE}."))
     })
 }

@@ -7,10 +7,6 @@ use crate::machine::{ADVICE, Running, describe};
 
 pub(in crate::node) fn hung_machine(node_id: &NodeId, running: &Running) -> Option<Reason> {
     let (work, took) = running.calls.hung()?;
-    Some(Reason {
-        code: "machine_hung",
-        detail: format!("This node's {}", describe(&running.name, work, took)),
-        node_id: Some(node_id.clone()),
-        advice: format!("{ADVICE}."),
-    })
+    let detail = format!("This node's {}", describe(&running.name, work, took));
+    Some(Reason::about(node_id, "machine_hung", detail, format!("{ADVICE}.")))
 }

@@ -10,16 +10,14 @@ use crate::settings::config::Config;
 
 /// Explains a node that was started with `--join` and waits to be added to the cluster.
 pub(super) fn waiting(config: &Config, consensus: &Consensus) -> Option<Reason> {
-    consensus.is_waiting_to_be_added().then(|| Reason {
-        code: "not_added",
-        detail: format!(
+    consensus.is_waiting_to_be_added().then(|| {
+        let detail = format!(
             "This node waits until the cluster at {} adds it, and repeats its request by itself",
             config.join.join(", ")
-        ),
-        node_id: Some(config.node_id.clone()),
-        advice: "Check that one of these addresses belongs to a member, and that the cluster has a leader. \
-            This node's log says why it was not added yet."
-            .to_owned(),
+        );
+        let advice = "Check that one of these addresses belongs to a member, and that the cluster has a \
+            leader. This node's log says why it was not added yet.";
+        Reason::about(&config.node_id, "not_added", detail, advice)
     })
 }
 
@@ -38,13 +36,8 @@ pub(super) fn removed(config: &Config, replica: &Replica) -> Option<Reason> {
             "This node was removed from the cluster: {peer} has a configuration without it, at log index {index}"
         ),
     };
-    Some(Reason {
-        code: "removed",
-        detail,
-        node_id: Some(config.node_id.clone()),
-        advice: "Stop this node: the others continue without it. To use it again, add it to the cluster."
-            .to_owned(),
-    })
+    let advice = "Stop this node: the others continue without it. To use it again, add it to the cluster.";
+    Some(Reason::about(&config.node_id, "removed", detail, advice))
 }
 
 /// Explains a node that was started with `--peers`, although its cluster already existed without it.
@@ -55,15 +48,13 @@ fn never_added(config: &Config, replica: &Replica, peer: &NodeId, index: LogInde
         // The peer has joined since. This node can ask those that it was started with.
         address = members::to_dial(config, replica).into_values().flatten().collect::<Vec<_>>().join(",");
     }
-    Reason {
-        code: "not_added",
-        detail: format!(
-            "This node is not a member of the cluster: {peer} has a configuration without it, at log index {index}"
-        ),
-        node_id: Some(node_id.clone()),
-        advice: format!(
-            "--peers names the members of a new cluster only. To add {node_id}, start it again with --join \
-             {address} instead of --peers."
-        ),
-    }
+    let detail = format!(
+        "This node is not a member of the cluster: {peer} has a configuration without it, at log index \
+         {index}"
+    );
+    let advice = format!(
+        "--peers names the members of a new cluster only. To add {node_id}, start it again with --join \
+         {address} instead of --peers."
+    );
+    Reason::about(node_id, "not_added", detail, advice)
 }

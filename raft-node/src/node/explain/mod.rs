@@ -84,7 +84,7 @@ pub(super) fn of(seen: Seen<'_>) -> Explanation {
     match consensus.leadership() {
         Some(_) => {
             let differing = replica.differing_peers();
-            reasons.extend(differing.into_iter().map(|(peer, index)| failures::peer_diverged(peer, index)));
+            reasons.extend(differing.into_iter().map(|(peer, index)| failures::peer_diverged(&peer, index)));
             reasons.extend(
                 others(consensus).filter_map(|peer| contact::silent_follower(consensus, peer, states, now)),
             );

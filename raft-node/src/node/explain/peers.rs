@@ -16,13 +16,10 @@ const LAGGING: u64 = 10_000;
 
 /// Explains that another process uses this data directory or a copy of it.
 pub(super) fn duplicate(node_id: &NodeId, states: &LinkStates) -> Option<Reason> {
-    let detail = Duplicate::warning(node_id, &states.duplicate()?.address);
-    Some(Reason {
-        code: "duplicate",
-        detail: format!("This node runs twice: {detail}"),
-        node_id: Some(node_id.clone()),
-        advice: "Stop the other process. This one continues normally.".to_owned(),
-    })
+    let warning = Duplicate::warning(node_id, &states.duplicate()?.address);
+    let detail = format!("This node runs twice: {warning}");
+    let advice = "Stop the other process. This one continues normally.";
+    Some(Reason::about(node_id, "duplicate", detail, advice))
 }
 
 pub(super) fn unwelcome(
@@ -55,12 +52,8 @@ pub(super) fn unwelcome(
         Refusal::There(Unwelcome::Removed { .. }) => return None,
         Refusal::There(Unwelcome::OtherMembers { .. }) => "Start all nodes with the same --peers.".to_owned(),
     };
-    Some(Reason {
-        code: "unwelcome",
-        detail: format!("This node and {peer} refuse each other: {refusal}"),
-        node_id: Some(peer.clone()),
-        advice,
-    })
+    let detail = format!("This node and {peer} refuse each other: {refusal}");
+    Some(Reason::about(peer, "unwelcome", detail, advice))
 }
 
 pub(super) fn refused(peer: &NodeId, refusal: &VoteRefusal) -> Reason {
@@ -77,12 +70,8 @@ pub(super) fn refused(peer: &NodeId, refusal: &VoteRefusal) -> Reason {
         }
         VoteRefusal::CannotStore | VoteRefusal::NotAdmitted => "GET /api/why of that node says what to do.",
     };
-    Reason {
-        code: "vote_refused",
-        detail: format!("{peer} refused its vote: {refusal}"),
-        node_id: Some(peer.clone()),
-        advice: advice.to_owned(),
-    }
+    let detail = format!("{peer} refused its vote: {refusal}");
+    Reason::about(peer, "vote_refused", detail, advice)
 }
 
 pub(super) fn lagging(replica: &Replica, now: Time) -> Vec<Reason> {
@@ -90,16 +79,12 @@ pub(super) fn lagging(replica: &Replica, now: Time) -> Vec<Reason> {
     let Some(leadership) = consensus.leadership() else { return Vec::new() };
     let behind = |(id, progress): (&NodeId, &Progress)| {
         let behind = status::lag(consensus, progress);
-        (behind > LAGGING).then(|| Reason {
-            code: "lagging",
-            detail: format!(
-                "{id} is {behind} entries behind and was last heard {} ms ago",
-                now.since(progress.last_contact).as_millis()
-            ),
-            node_id: Some(id.clone()),
-            advice:
-                "It catches up by itself. If the number grows, its disk or network is too slow for the load."
-                    .to_owned(),
+        (behind > LAGGING).then(|| {
+            let ago = now.since(progress.last_contact).as_millis();
+            let detail = format!("{id} is {behind} entries behind and was last heard {ago} ms ago");
+            let advice =
+                "It catches up by itself. If the number grows, its disk or network is too slow for the load.";
+            Reason::about(id, "lagging", detail, advice)
         })
     };
     leadership.progress().iter().filter_map(behind).collect()

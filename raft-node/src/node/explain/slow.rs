@@ -14,26 +14,18 @@ pub(super) fn writes(seen: Seen<'_>) -> Option<Reason> {
     let figures = seen.figures;
     let node_id = &seen.config.node_id;
     if let Some(took) = figures.last_syncs.usual().filter(|took| *took >= SLOW_SYNC) {
-        return Some(Reason {
-            code: "disk_slow",
-            detail: format!(
-                "This node's disk is slow: a sync of the log takes {} ms, and each write waits for one",
-                took.as_millis()
-            ),
-            node_id: Some(node_id.clone()),
-            advice: "Look for what else uses the disk: a backup, another database, a neighbour on the same \
-                host. Disks with a limit on their speed behave like this once it is reached."
-                .to_owned(),
-        });
+        let detail = format!(
+            "This node's disk is slow: a sync of the log takes {} ms, and each write waits for one",
+            took.as_millis()
+        );
+        let advice = "Look for what else uses the disk: a backup, another database, a neighbour on the same \
+            host. Disks with a limit on their speed behave like this once it is reached.";
+        return Some(Reason::about(node_id, "disk_slow", detail, advice));
     }
     let took = figures.last_commits.usual().filter(|took| *took >= SLOW_WRITE)?;
-    Some(Reason {
-        code: "writes_slow",
-        detail: format!("This node's clients wait {} ms for a write", took.as_millis()),
-        node_id: Some(node_id.clone()),
-        advice: "A write waits for the disks of a majority and the network between them. Ask the other \
-            members for why, too: a slow disk is named there. If there is none, the nodes get more than they \
-            can do, or are far apart."
-            .to_owned(),
-    })
+    let detail = format!("This node's clients wait {} ms for a write", took.as_millis());
+    let advice = "A write waits for the disks of a majority and the network between them. Ask the other \
+        members for why, too: a slow disk is named there. If there is none, the nodes get more than they \
+        can do, or are far apart.";
+    Some(Reason::about(node_id, "writes_slow", detail, advice))
 }

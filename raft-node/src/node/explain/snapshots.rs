@@ -12,10 +12,6 @@ pub(in crate::node) const SNAPSHOT_ADVICE: &str = "\
 
 pub(super) fn no_snapshot(node_id: &NodeId, replica: &Replica) -> Option<Reason> {
     let problem = replica.snapshots().problem?;
-    Some(Reason {
-        code: "snapshot_failed",
-        detail: format!("This node could not write its last snapshot: {problem}"),
-        node_id: Some(node_id.clone()),
-        advice: format!("{SNAPSHOT_ADVICE}."),
-    })
+    let detail = format!("This node could not write its last snapshot: {problem}");
+    Some(Reason::about(node_id, "snapshot_failed", detail, format!("{SNAPSHOT_ADVICE}.")))
 }
