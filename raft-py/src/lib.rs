@@ -25,37 +25,24 @@ mod watch;
 #[pyo3::pymodule(gil_used = true)]
 mod _native {
     #[pymodule_export]
-    use super::async_client::{AsyncClient, Task};
-    #[pymodule_export]
-    use super::calls::leave;
-    #[pymodule_export]
-    use super::client::Client;
-    #[pymodule_export]
-    use super::cluster::Cluster;
-    #[pymodule_export]
-    use super::command::main;
-    #[pymodule_export]
-    use super::connection::ClientSettings;
-    #[pymodule_export]
-    use super::ending::end;
-    #[pymodule_export]
-    use super::errors::failure_codes;
-    #[pymodule_export]
-    use super::leases::Kept;
-    #[pymodule_export]
-    use super::node::Node;
-    #[pymodule_export]
-    use super::process::Process;
-    #[pymodule_export]
-    use super::results::Results;
-    #[pymodule_export]
-    use super::settings::Settings;
-    #[pymodule_export]
-    use super::testing::simulate;
-    #[pymodule_export]
-    use super::values::value_to_json;
-    #[pymodule_export]
-    use super::watch::{AsyncWatcher, Watcher};
+    use super::{
+        async_client::{AsyncClient, Task},
+        calls::leave,
+        client::Client,
+        cluster::Cluster,
+        command::main,
+        connection::ClientSettings,
+        ending::end,
+        errors::failure_codes,
+        leases::Kept,
+        node::Node,
+        process::Process,
+        results::Results,
+        settings::Settings,
+        testing::simulate,
+        values::value_to_json,
+        watch::{AsyncWatcher, Watcher},
+    };
 
     #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");
