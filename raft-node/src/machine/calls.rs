@@ -3,15 +3,14 @@
 use std::fmt;
 use std::io;
 use std::sync::Arc;
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
-use std::thread::JoinHandle;
+use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant};
 
 use raft_core::types::LogIndex;
 use raft_fork::sync::Mutex;
 
 use super::running::Running;
-use crate::system::threads;
+use crate::system::threads::JobThread;
 
 /// How often to look at the call under way.
 const LOOK: Duration = Duration::from_millis(250);
@@ -89,50 +88,33 @@ impl Calls {
 }
 
 /// A thread that logs calls that hang. Dropping it ends the thread.
-pub(super) struct Lookout {
-    /// `None` only while this is being dropped.
-    end: Option<Sender<()>>,
-    thread: Option<JoinHandle<()>>,
-}
+pub(super) type Lookout = JobThread<()>;
 
-impl Lookout {
-    /// Starts the thread. It calls `changed` when a call begins to hang, and when it has ended.
-    pub(super) fn spawn(running: Arc<Running>, changed: impl Fn() + Send + 'static) -> io::Result<Lookout> {
-        let (end, ended) = channel();
-        let thread = threads::spawn_inside("raft-lookout", move || {
-            let mut hung: Option<(Work, Duration)> = None;
-            while let Err(RecvTimeoutError::Timeout) = ended.recv_timeout(LOOK) {
-                running.calls.look();
-                let now = running.calls.hung();
-                match (hung, now) {
-                    (None, Some((work, took))) => {
-                        tracing::warn!("this node's {}. {ADVICE}", describe(&running.name, work, took));
-                    }
-                    (Some((_, took)), None) => {
-                        let name = &running.name;
-                        let took = took.as_millis();
-                        tracing::warn!("the state machine {name} answers again, after more than {took} ms");
-                    }
-                    _ => {}
+/// Starts the lookout. It calls `changed` when a call begins to hang, and when it has ended.
+pub(super) fn look_out(running: Arc<Running>, changed: impl Fn() + Send + 'static) -> io::Result<Lookout> {
+    // It gets no jobs: it only notices when its queue ends.
+    JobThread::spawn("raft-lookout", move |ended| {
+        let mut hung: Option<(Work, Duration)> = None;
+        while let Err(RecvTimeoutError::Timeout) = ended.recv_timeout(LOOK) {
+            running.calls.look();
+            let now = running.calls.hung();
+            match (hung, now) {
+                (None, Some((work, took))) => {
+                    tracing::warn!("this node's {}. {ADVICE}", describe(&running.name, work, took));
                 }
-                if hung.is_some() != now.is_some() {
-                    changed();
+                (Some((_, took)), None) => {
+                    let name = &running.name;
+                    let took = took.as_millis();
+                    tracing::warn!("the state machine {name} answers again, after more than {took} ms");
                 }
-                hung = now;
+                _ => {}
             }
-        })?;
-        Ok(Lookout { end: Some(end), thread: Some(thread) })
-    }
-}
-
-impl Drop for Lookout {
-    fn drop(&mut self) {
-        drop(self.end.take());
-        if let Some(thread) = self.thread.take() {
-            // Ignore a panic: the thread only logs.
-            let _ = thread.join();
+            if hung.is_some() != now.is_some() {
+                changed();
+            }
+            hung = now;
         }
-    }
+    })
 }
 
 /// Says for how long the user's code has worked. This follows "this node's".

@@ -185,7 +185,7 @@ impl Replicates {
         let running = Arc::new(Running::new(name, version));
         let tell = Arc::new(tell);
         let wake = Arc::clone(&tell);
-        let lookout = calls::Lookout::spawn(running.clone(), move || wake(Said::Ready))?;
+        let lookout = calls::look_out(running.clone(), move || wake(Said::Ready))?;
         let machine = envelope::Envelope::new(machine, running.clone(), lookout);
         if !has_thread {
             return Ok((Box::new(machine), Some(Own { running, questions: None, since, complaint })));
