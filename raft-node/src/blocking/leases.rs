@@ -260,14 +260,8 @@ impl Kept {
 
 /// The leases that are kept through one node or client. Each one that is kept has a receiver, which gets true
 /// once the program is done with the node or client.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Leases(watch::Sender<bool>);
-
-impl Default for Leases {
-    fn default() -> Leases {
-        Leases(watch::Sender::new(false))
-    }
-}
 
 impl Leases {
     /// Keeps a lease until it is over, and then calls `over`, which must not wait. Whoever drops the future

@@ -43,7 +43,7 @@ impl Archive {
     /// When the operating system cannot start a thread.
     pub(super) fn start(ring: Ring) -> io::Result<(Arc<Archive>, Writer)> {
         let readers = Arc::new(Semaphore::new(READERS));
-        let archive = Arc::new(Archive { buffer: Buffer::new(), ring: Mutex::new(ring), readers });
+        let archive = Arc::new(Archive { buffer: Buffer::default(), ring: Mutex::new(ring), readers });
         let theirs = archive.clone();
         let work = move || {
             let mut batch = Batch::default();

@@ -74,7 +74,7 @@ impl Batch {
 }
 
 /// The buffer that the driver and the thread share.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Buffer {
     state: Mutex<State>,
     changed: Condvar,
@@ -94,10 +94,6 @@ struct State {
 }
 
 impl Buffer {
-    pub(super) fn new() -> Buffer {
-        Buffer { state: Mutex::default(), changed: Condvar::new() }
-    }
-
     /// Records nothing for a while, because a write has failed. Returns whether the one before had succeeded.
     pub(super) fn pause(&self) -> bool {
         let mut state = self.state.lock();

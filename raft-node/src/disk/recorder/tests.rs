@@ -41,7 +41,7 @@ fn on_disk(directory: &Path, which: Which) -> String {
 
 #[test]
 fn a_batch_knows_where_pieces_start() {
-    let buffer = Buffer::new();
+    let buffer = Buffer::default();
     let mut batch = Batch::default();
     assert!(batch.parts().next().is_none());
     assert!(buffer.append(b"end of one"));
@@ -63,7 +63,7 @@ fn a_batch_knows_where_pieces_start() {
 
 #[test]
 fn what_waits_is_bounded_and_a_gap_waits_for_room() {
-    let buffer = Buffer::new();
+    let buffer = Buffer::default();
     let turn = vec![0; 1 << 20];
     let taken = (0..100).take_while(|_| buffer.append(&turn)).count();
     assert_eq!(taken, 8);

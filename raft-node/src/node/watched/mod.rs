@@ -51,7 +51,7 @@ impl Watched {
 }
 
 /// All watchers of a node, and what they did so far.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Watchers {
     /// The most at one time.
     limit: usize,
@@ -86,15 +86,7 @@ pub(crate) struct WatchFigures {
 
 impl Watchers {
     pub(crate) fn new(limit: usize) -> Arc<Watchers> {
-        Arc::new(Watchers {
-            limit,
-            refused: AtomicU64::default(),
-            table: Mutex::default(),
-            open: AtomicUsize::default(),
-            seen: AtomicU64::default(),
-            told: AtomicU64::default(),
-            too_slow: AtomicU64::default(),
-        })
+        Arc::new(Watchers { limit, ..Watchers::default() })
     }
 
     pub(crate) fn figures(&self) -> WatchFigures {

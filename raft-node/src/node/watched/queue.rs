@@ -13,9 +13,10 @@ const FULL: usize = 256 << 10;
 pub(crate) const HALF_FULL: usize = FULL / 2;
 
 /// Where a watcher gets its next changes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Source {
     /// From the history, once its queue is empty. It has to ask for them.
+    #[default]
     History,
     /// From the history. It has asked.
     Asked,
@@ -24,7 +25,7 @@ pub(crate) enum Source {
 }
 
 /// The changes that wait for one watcher.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Queue {
     changes: VecDeque<Changes>,
     /// How many of them are complete.
@@ -43,16 +44,7 @@ pub(crate) struct Queue {
 
 impl Queue {
     pub(super) fn new(since: LogIndex) -> Queue {
-        Queue {
-            changes: VecDeque::new(),
-            ready: 0,
-            bytes: 0,
-            source: Source::History,
-            taken: since,
-            up_to: since,
-            was_current: false,
-            ended: None,
-        }
+        Queue { taken: since, up_to: since, ..Queue::default() }
     }
 
     /// About how many bytes wait.

@@ -12,11 +12,12 @@ use crate::server::http::problem::Problem;
 
 /// Whether a member answers: `unknown` before the first attempt, `silent` if no answer comes in time,
 /// `refused` if it refuses the token of the dashboard's server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = DashboardReach)]
 pub(crate) enum Reach {
     /// It has not been asked.
+    #[default]
     Unknown,
     /// It answers.
     Up,
@@ -29,7 +30,7 @@ pub(crate) enum Reach {
 }
 
 /// The last known state of a member.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct View {
     /// The member's id, if known.
     pub(crate) node_id: Option<String>,
@@ -49,15 +50,7 @@ pub(crate) struct View {
 impl View {
     /// Creates the state of a member that has not been asked.
     pub(crate) fn new(node_id: Option<String>, address: &str) -> View {
-        View {
-            node_id,
-            address: address.to_owned(),
-            reach: Reach::Unknown,
-            error: None,
-            status: None,
-            why: None,
-            heard: None,
-        }
+        View { node_id, address: address.to_owned(), ..View::default() }
     }
 
     /// Whether the change is important enough to send an event at once.
