@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::{Buf as _, Bytes, BytesMut};
 use raft_core::kv::LeaseId;
 use raft_core::types::LogIndex;
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::api::value;
@@ -87,7 +87,7 @@ struct ChangedData<'a> {
 struct Row<'a> {
     key: Option<String>,
     key_base64: Option<String>,
-    #[serde(borrow, default, deserialize_with = "present")]
+    #[serde(borrow, default, deserialize_with = "value::present")]
     value: Option<&'a RawValue>,
     revision: u64,
     created: u64,
@@ -108,11 +108,6 @@ struct CompactedData {
 #[derive(Deserialize)]
 struct DisconnectedData {
     detail: String,
-}
-
-/// Reads a value that is there. It may be `null`.
-fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de RawValue>, D::Error> {
-    Deserialize::deserialize(deserializer).map(Some)
 }
 
 fn read(event: &Bytes) -> Result<Event, String> {

@@ -187,15 +187,15 @@ impl Drop for DataDir {
 
 impl ReadDisk for DataDir {
     fn list(&self) -> Result<Vec<FileName>, ReadError> {
-        list(&self.path)
+        ReadOnlyDir::new(&self.path).list()
     }
 
     fn read(&self, file: &str) -> Result<Bytes, ReadError> {
-        read(&self.path, file)
+        ReadOnlyDir::new(&self.path).read(file)
     }
 
     fn read_start(&self, file: &str, length: usize) -> Result<Bytes, ReadError> {
-        read_start(&self.path, file, length)
+        ReadOnlyDir::new(&self.path).read_start(file, length)
     }
 }
 
@@ -213,42 +213,30 @@ impl ReadOnlyDir {
 
 impl ReadDisk for ReadOnlyDir {
     fn list(&self) -> Result<Vec<FileName>, ReadError> {
-        list(&self.0)
+        let names = names(&self.0).map_err(|error| unreadable(&self.0, &error))?;
+        Ok(names.into_iter().filter(|name| is_log_file(name)).collect())
     }
 
     fn read(&self, file: &str) -> Result<Bytes, ReadError> {
-        read(&self.0, file)
+        let path = self.0.join(file);
+        let read = || {
+            let mut file = File::open(&path)?;
+            let mut content = Vec::with_capacity(usize::try_from(file.metadata()?.len()).unwrap_or_default());
+            file.read_to_end(&mut content)?;
+            Ok(Bytes::from(content))
+        };
+        read().map_err(|error| unreadable(&path, &error))
     }
 
     fn read_start(&self, file: &str, length: usize) -> Result<Bytes, ReadError> {
-        read_start(&self.0, file, length)
+        let path = self.0.join(file);
+        let read = || {
+            let mut start = Vec::new();
+            File::open(&path)?.take(length as u64).read_to_end(&mut start)?;
+            Ok(Bytes::from(start))
+        };
+        read().map_err(|error| unreadable(&path, &error))
     }
-}
-
-fn list(directory: &Path) -> Result<Vec<FileName>, ReadError> {
-    let names = names(directory).map_err(|error| unreadable(directory, &error))?;
-    Ok(names.into_iter().filter(|name| is_log_file(name)).collect())
-}
-
-fn read(directory: &Path, file: &str) -> Result<Bytes, ReadError> {
-    let path = directory.join(file);
-    let read = || {
-        let mut file = File::open(&path)?;
-        let mut content = Vec::with_capacity(usize::try_from(file.metadata()?.len()).unwrap_or_default());
-        file.read_to_end(&mut content)?;
-        Ok(Bytes::from(content))
-    };
-    read().map_err(|error| unreadable(&path, &error))
-}
-
-fn read_start(directory: &Path, file: &str, length: usize) -> Result<Bytes, ReadError> {
-    let path = directory.join(file);
-    let read = || {
-        let mut start = Vec::new();
-        File::open(&path)?.take(length as u64).read_to_end(&mut start)?;
-        Ok(Bytes::from(start))
-    };
-    read().map_err(|error| unreadable(&path, &error))
 }
 
 fn unreadable(path: &Path, error: &io::Error) -> ReadError {

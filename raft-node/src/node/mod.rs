@@ -356,6 +356,13 @@ impl Node {
         }
     }
 
+    /// Like [`Node::ask`], but waits for room in the queue: a report matters most when the node is busy.
+    async fn inquire<T>(&self, input: impl FnOnce(oneshot::Sender<T>) -> Input) -> Option<T> {
+        let (respond, answer) = oneshot::channel();
+        self.shared.inbox.send(input(respond)).await.ok()?;
+        answer.await.ok()
+    }
+
     /// Returns why this node cannot continue, if it has failed.
     pub(crate) fn failure(&self) -> Option<RequestError> {
         let has_failed = matches!(&*self.shared.life.borrow(), Life::Failed(_));
@@ -391,12 +398,7 @@ impl Node {
 
     /// Returns this node's view of itself and its cluster, even without a leader or after a failure.
     pub async fn status(&self) -> Status {
-        let (respond, answer) = oneshot::channel();
-        // Wait for room in the queue: the status matters most when the node is busy.
-        let asked = async {
-            self.shared.inbox.send(Input::Status { respond }).await.ok()?;
-            answer.await.ok()
-        };
+        let asked = self.inquire(|respond| Input::Status { respond });
         // Boxed, because each request has room for what it may wait for.
         match Box::pin(self.unless_stuck(asked)).await {
             Some(status) => status,
@@ -429,11 +431,7 @@ impl Node {
 
     /// Explains why there is no leader, and what would help.
     pub async fn explain(&self) -> Explanation {
-        let (respond, answer) = oneshot::channel();
-        let asked = async {
-            self.shared.inbox.send(Input::Explain { respond }).await.ok()?;
-            answer.await.ok()
-        };
+        let asked = self.inquire(|respond| Input::Explain { respond });
         match Box::pin(self.unless_stuck(asked)).await {
             Some(explanation) => explanation,
             None => self.explain_silence(Box::pin(self.ended_by()).await.as_deref()),

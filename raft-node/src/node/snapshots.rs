@@ -11,7 +11,7 @@ use raft_core::log::read_entries;
 use raft_core::replica::{SnapshotProgress, TaskRefused};
 use raft_core::types::{EntryId, LogIndex};
 use raft_fork::File;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
 use super::clock::within;
 use super::{Consistency, Input, Life, Node};
@@ -186,12 +186,9 @@ impl Node {
 
     /// Returns at least one entry of the log from `first` to `last`, and maybe not all.
     pub(crate) async fn entries(&self, first: LogIndex, last: LogIndex) -> Result<Vec<Entry>, RequestError> {
-        let (respond, answer) = oneshot::channel();
-        if self.shared.inbox.send(Input::Entries { first, last, respond }).await.is_err() {
-            return Err(self.gone());
-        }
-        let entries = match (answer.await, &self.config().storage) {
-            (Ok(LogPart::Stored(stored, terms)), Storage::Directory(directory)) => {
+        let part = self.inquire(|respond| Input::Entries { first, last, respond }).await;
+        let entries = match (part, &self.config().storage) {
+            (Some(LogPart::Stored(stored, terms)), Storage::Directory(directory)) => {
                 let directory = ReadOnlyDir::new(directory);
                 let read =
                     unblocked(move || read_entries(&directory, &stored, READ).map_err(io::Error::other))
@@ -201,7 +198,7 @@ impl Node {
                 let ours = read.into_iter().zip(terms).take_while(|(entry, term)| entry.term == *term);
                 ours.map(|(entry, _)| entry).collect()
             }
-            (Ok(LogPart::Here(entries)), _) => entries,
+            (Some(LogPart::Here(entries)), _) => entries,
             _ => Vec::new(),
         };
         if entries.is_empty() { Err(self.gone()) } else { Ok(entries) }
@@ -211,11 +208,8 @@ impl Node {
     pub(crate) async fn beginning(&self) -> Result<(EntryId, Option<SnapshotSource>), RequestError> {
         let mut tried = None;
         loop {
-            let (respond, answer) = oneshot::channel();
-            if self.shared.inbox.send(Input::Beginning { respond }).await.is_err() {
-                return Err(self.gone());
-            }
-            let Ok((base, oldest)) = answer.await else { return Err(self.gone()) };
+            let found = self.inquire(|respond| Input::Beginning { respond }).await;
+            let (base, oldest) = found.ok_or_else(|| self.gone())?;
             let Some(oldest) = oldest else { return Ok((base, None)) };
             if let Some(source) = self.open_snapshot(oldest.index) {
                 return Ok((base, Some(source)));

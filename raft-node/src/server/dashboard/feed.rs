@@ -170,7 +170,7 @@ impl Viewer {
                 changed = self.frames.changed() => if changed.is_err() { return },
             }
             if let Some(Err(error)) = self.node.as_ref().map(Node::check_admitted) {
-                return drop(to.send(frame::last(error.into())).await);
+                return drop(to.send(Problem::from(error).last_event()).await);
             }
             // A slow viewer misses events, and gets the newest one when it reads again.
             let frame = self.frames.borrow_and_update().clone();

@@ -8,7 +8,6 @@ use utoipa::ToSchema;
 
 use crate::client::{Explanation, Status};
 use crate::node;
-use crate::server::http::problem::Problem;
 
 /// Whether a member answers: `unknown` before the first attempt, `silent` if no answer comes in time,
 /// `refused` if it refuses the token of the dashboard's server.
@@ -117,11 +116,6 @@ pub(crate) fn event(served_by: Option<&str>, views: &[View], now: Instant) -> By
     serde_json::to_writer(&mut event, &frame).expect("encoding into memory");
     event.extend_from_slice(b"\n\n");
     event.into()
-}
-
-/// Creates the last event of a stream, with the reason why it ends.
-pub(crate) fn last(problem: Problem) -> Bytes {
-    [b"event: disconnected\ndata: ", &problem.document()[..], b"\n\n"].concat().into()
 }
 
 #[cfg(test)]

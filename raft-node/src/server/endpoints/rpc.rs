@@ -5,7 +5,7 @@ use raft_core::entry::{Command, Entry, Payload};
 use raft_core::kv;
 use raft_core::message::{AppendEntries, RequestVote, Round};
 use raft_core::types::{LogIndex, NodeId, Term};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
@@ -13,6 +13,7 @@ use super::administration::node_id;
 use super::api::Call;
 use super::asked::document;
 use super::openapi::schemas::LogOperation;
+use crate::api::value::present;
 use crate::server::http::input;
 use crate::server::http::json::{Whole, parse};
 use crate::server::http::problem::Problem;
@@ -108,11 +109,6 @@ pub(super) async fn append_entries(call: &mut Call<'_>) -> Result<Response, Prob
     let (from, request) = parse_append(&body, call.api.max_value)?;
     call.check_member(&from)?;
     Ok(reply::json(document(&call.node.append_entries(from, request).await?)?))
-}
-
-/// Distinguishes a null field from a missing one.
-fn present<'a, D: Deserializer<'a>>(from: D) -> Result<Option<&'a RawValue>, D::Error> {
-    <&RawValue>::deserialize(from).map(Some)
 }
 
 /// Reads the body of `POST /api/vote`: the candidate and its request.

@@ -102,10 +102,7 @@ fn last(error: RequestError) -> Bytes {
     if let RequestError::Compacted { oldest } = error {
         return format!("event: compacted\ndata: {{\"oldest\":{oldest}}}\n\n").into();
     }
-    let mut event = b"event: disconnected\ndata: ".to_vec();
-    event.extend_from_slice(&Problem::from(error).document());
-    event.extend_from_slice(b"\n\n");
-    event.into()
+    Problem::from(error).last_event()
 }
 
 fn push_change(out: &mut Vec<u8>, changes: &Changes, bytes_as: BytesAs) {

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::{ACCEPT_ENCODING, ALLOW, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use raft_core::kv::Refusal;
@@ -143,6 +144,11 @@ impl Problem {
     /// Returns the JSON document.
     pub(crate) fn document(&self) -> Vec<u8> {
         self.document_with(self.status())
+    }
+
+    /// Returns the last event of a stream that ends because of this problem.
+    pub(crate) fn last_event(&self) -> Bytes {
+        [b"event: disconnected\ndata: ", &self.document()[..], b"\n\n"].concat().into()
     }
 
     /// Returns the document with another status.
