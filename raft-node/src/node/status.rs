@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use raft_core::consensus::Consensus;
 use raft_core::consensus::progress::{Pace, Progress};
-use raft_core::kv;
+use raft_core::kv::Store;
 use raft_core::replica::{Replica, Role, SnapshotPart, SnapshotProgress};
 use raft_core::types::{Level, LogIndex, NodeId, StateHash, Term, Time};
 
@@ -40,7 +40,7 @@ pub(super) fn of(
         snapshot_index: replica.snapshots().index,
         first_log_index: log.first_index(),
         state_machine: machine(node),
-        keys: keys(node, replica),
+        keys: replica.machine().map_or(0, Store::keys),
         uptime_ms: millis(now),
         version: VERSION,
         level: consensus.level(),
@@ -95,17 +95,6 @@ fn machine(node: &Node) -> Option<MachineStatus> {
     let version = running.current().max(1);
     let latest_version = running.latest;
     Some(MachineStatus { name, version, latest_version })
-}
-
-fn keys(node: &Node, replica: &Replica) -> u64 {
-    if node.machine().is_some() {
-        return 0;
-    }
-    let nothing = kv::Query::List { prefix: String::new(), after: None, limit: 0, values: false };
-    match kv::QueryAnswer::decode(&replica.query_machine(&nothing.encode())) {
-        kv::QueryAnswer::Page(page) => page.keys,
-        _ => 0,
-    }
 }
 
 fn millis(time: Time) -> u64 {

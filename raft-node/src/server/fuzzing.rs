@@ -129,9 +129,7 @@ pub fn percent_decode(text: &str, in_query: bool) -> Result<Cow<'_, str>, String
 /// Encodes a part of a path or query.
 #[must_use]
 pub fn percent_encode(text: &str) -> String {
-    let mut out = String::new();
-    percent::encode_into(&mut out, text);
-    out
+    percent::encoded(text)
 }
 
 /// The parameters of a query.

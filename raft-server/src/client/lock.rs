@@ -13,7 +13,7 @@ use raft_node::blocking::leases::{Keep, Kept, now};
 use raft_node::client::{Client, Request, WatchRequest, encoded};
 use raft_node::core::types::LogIndex;
 use raft_node::kv::Keys;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Signal, kill_process};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
@@ -22,6 +22,7 @@ use tokio::time::{sleep, timeout};
 use super::args::Hold;
 use super::call::print;
 use crate::failure::{Failure, UNAVAILABLE, say};
+use crate::program;
 use crate::signals::Signals;
 
 /// How long to try to end the lease early.
@@ -221,8 +222,7 @@ async fn run(mut child: Child, lease: &Kept, signals: &mut Signals) -> Result<bo
 }
 
 fn tell(child: &Child, signal: Signal) {
-    let pid = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
-    if let Some(pid) = pid {
+    if let Some(pid) = program::pid(child) {
         // Ignore an error: the command has just ended.
         let _ = kill_process(pid, signal);
     }

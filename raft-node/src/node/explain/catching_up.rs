@@ -1,6 +1,5 @@
 //! Explains members that do not have all data yet.
 
-use raft_core::consensus::progress::{Pace, Progress};
 use raft_core::consensus::{Consensus, Member};
 use raft_core::replica::Replica;
 use raft_core::types::NodeId;
@@ -37,11 +36,7 @@ pub(super) fn members(replica: &Replica) -> Vec<Reason> {
 
 /// Returns how much a follower has of the snapshot that this leader sends to it.
 fn sent(consensus: &Consensus, follower: &NodeId) -> Option<u64> {
-    let progress: &Progress = consensus.leadership()?.progress().get(follower)?;
-    match &progress.pace {
-        Pace::Snapshot(installing) => Some(installing.acknowledged),
-        Pace::Probe { .. } | Pace::Replicate(_) => None,
-    }
+    Some(consensus.leadership()?.progress().get(follower)?.installing()?.acknowledged)
 }
 
 /// Explains that this node is receiving a snapshot.
