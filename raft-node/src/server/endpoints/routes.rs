@@ -14,7 +14,7 @@ use super::administration::{
 };
 use super::asked::document;
 use super::openapi::shapes::{REQUEST, TRANSACTION};
-use super::openapi::{self, schemas, transactions, watching};
+use super::openapi::{self, schemas};
 use super::route::Mark::{AlsoByQuery, Conditional, Listing, Relayed, Stream, Urgent};
 use super::route::{
     BYTES, JSON, Need, Route, Run, any, change, events, json, order, read, report, row, write,
@@ -87,7 +87,7 @@ fn writes() -> Vec<Route> {
             "If all conditions in `if` hold, the operations in `then` run, otherwise those in `else`. A \
              transaction may change each key once. If one operation cannot run, none does.",
         )
-        .bodies(&[TRANSACTION], &[json::<transactions::TransactionAnswer>()])
+        .bodies(&[TRANSACTION], &[json::<schemas::TransactionAnswer>()])
         .json(|asked| Box::pin(transact::transact(asked))),
         order("POST /api/session", "open_session", "Opens a session for numbered writes")
             .details(
@@ -107,7 +107,7 @@ fn updates() -> Vec<Route> {
         let offer = offer.as_ref()?;
         let answer = match offer.gives {
             Gives::Written => json::<schemas::SetAnswer>(),
-            Gives::Number => json::<transactions::IncrementAnswer>(),
+            Gives::Number => json::<schemas::IncrementAnswer>(),
         };
         // The table is made once, and lasts as long as the process.
         let row = change(format!("POST /api/{}", shape.name).leak(), shape.name, shape.summary);
@@ -154,7 +154,7 @@ fn reads() -> Vec<Route> {
                  revision.",
             )
             .params(query::KEYS)
-            .gives(&[json::<transactions::Keys>()])
+            .gives(&[json::<schemas::Keys>()])
             .problems(&[Code::Compacted])
             .marks(&[Listing])
             .json(|asked| Box::pin(transact::keys(asked))),
@@ -169,7 +169,7 @@ fn reads() -> Vec<Route> {
                  `oldest`. A request with `Last-Event-ID` gets `disconnected` in place of 429, 503 and 504.",
             )
             .params(query::WATCH)
-            .gives(&[events::<watching::WatchEvent>()])
+            .gives(&[events::<schemas::WatchEvent>()])
             .problems(&[Code::OtherStateMachine, Code::Overloaded, Code::NoLeader, Code::Timeout])
             .pages(Pages::Allowed)
             .marks(&[Stream])

@@ -4,8 +4,6 @@ mod operations;
 mod rules;
 pub(super) mod schemas;
 pub(super) mod shapes;
-pub(super) mod transactions;
-pub(super) mod watching;
 
 use std::sync::OnceLock;
 
