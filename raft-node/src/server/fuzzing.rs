@@ -49,7 +49,9 @@ impl From<Problem> for Refusal {
 /// Encodes a message for a connection between nodes.
 #[must_use]
 pub fn frame(message: &Message) -> Vec<u8> {
-    transport::fuzzing::encode(message)
+    let mut out = Vec::new();
+    transport::frame::encode(message, &mut out);
+    out
 }
 
 /// Removes the next message from received bytes.
@@ -57,7 +59,7 @@ pub fn frame(message: &Message) -> Vec<u8> {
 /// # Errors
 /// When the bytes are not valid messages.
 pub fn next_message(received: &mut BytesMut) -> Result<Option<Message>, String> {
-    transport::fuzzing::decode(received)
+    transport::frame::decode(received).map_err(|error| error.to_string())
 }
 
 /// Checks the headers of a request that opens a connection between nodes.

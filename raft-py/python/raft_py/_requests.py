@@ -464,11 +464,6 @@ def grant(ttl: float) -> Request[int]:
     return Request("POST", "/api/leases", _object(ttl_ms=_milliseconds(ttl)), lambda answer: answer["lease"])
 
 
-def keep(lease: int) -> Request[None]:
-    """Lets a lease last its full time again."""
-    return Request("POST", f"/api/leases/{lease}/keep", "", lambda _: None)
-
-
 def revoke(lease: int) -> Request[None]:
     """Ends a lease, and deletes its keys."""
     return Request("DELETE", f"/api/leases/{lease}", "", lambda _: None)

@@ -137,7 +137,7 @@ impl Layers {
         name: &str,
         read: impl FnOnce(&str) -> Result<T, E>,
     ) -> Result<Option<T>, SettingsError> {
-        self.read_given(name, |text| stringly(read(meant(text))))
+        self.read_given(name, |text| read(meant(text)).map_err(|error| error.to_string()))
     }
 
     /// Parses a path. The unchanged text is checked too, because a file may have exactly this name.
@@ -179,8 +179,4 @@ impl Layers {
             Layer::File => format!("{}: {key}", self.path.display()),
         }
     }
-}
-
-fn stringly<T, E: ToString>(result: Result<T, E>) -> Result<T, String> {
-    result.map_err(|error| error.to_string())
 }

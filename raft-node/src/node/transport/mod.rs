@@ -14,8 +14,6 @@
 
 pub(crate) mod dial;
 pub(crate) mod frame;
-#[cfg(feature = "fuzzing")]
-pub(crate) mod fuzzing;
 #[cfg(test)]
 mod golden;
 mod links;
