@@ -104,17 +104,22 @@ fn fill(
     Ok(Restored { from: old.cluster_id, cluster_id, at, state_hash: old.state_hash })
 }
 
-/// How far the new log is above the backup's index, even if the clock is wrong.
-const LEAST_GAP: u64 = 1_000_000_000;
+/// How far the new log is above the backup's index if the clock is wrong.
+const GAP: u64 = 1_000_000_000;
+
+/// A clock that shows less than this, in microseconds since 1970, was not set: it is a day in 2023.
+const SET_CLOCK: u64 = 1_700_000_000_000_000;
 
 /// Returns the index at which the log of the new cluster continues. Clients may remember revisions that the
 /// old cluster, or another one from this backup, has reached since. No new revision may equal one of them, or
 /// lie below it. So the index is the number of microseconds since 1970: no cluster writes faster than that.
 /// JSON can represent it exactly until the year 2255.
-fn continued_at(backup: LogIndex) -> LogIndex {
+pub(super) fn continued_at(backup: LogIndex) -> LogIndex {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = u64::try_from(now.as_micros()).unwrap_or_default();
-    LogIndex(now.max(backup.0.saturating_add(LEAST_GAP)))
+    // The gap only replaces a wrong clock. An index ahead of a right one would lie above that of the next
+    // restore.
+    LogIndex(if now > backup.0.max(SET_CLOCK) { now } else { now.max(backup.0.saturating_add(GAP)) })
 }
 
 /// How many bytes show whether a file is compressed.

@@ -420,3 +420,16 @@ fn a_recovery_that_reached_only_one_directory_is_completed() {
     drop(survey);
     assert_eq!((cluster_of(&a), cluster_of(&b)), (new, new));
 }
+
+#[test]
+fn each_restore_continues_above_the_one_before() {
+    let after = |backup| {
+        std::thread::sleep(std::time::Duration::from_millis(1));
+        super::restore::continued_at(backup)
+    };
+    let first = after(LogIndex(6));
+    let indexes = [first, after(first), after(first), after(LogIndex(6))];
+    assert!(indexes.is_sorted_by(|earlier, later| earlier < later), "{indexes:?}");
+    let ahead_of_the_clock = LogIndex(first.0 * 2);
+    assert!(after(ahead_of_the_clock).0 >= ahead_of_the_clock.0 + 1_000_000_000);
+}

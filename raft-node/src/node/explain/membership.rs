@@ -36,7 +36,8 @@ pub(super) fn removed(config: &Config, replica: &Replica) -> Option<Reason> {
             "This node was removed from the cluster: {peer} has a configuration without it, at log index {index}"
         ),
     };
-    let advice = "Stop this node: the others continue without it. To use it again, add it to the cluster.";
+    let advice = "Stop this node: the others continue without it. To use it again, add it to the cluster \
+                  with `raft-server client members add`.";
     Some(Reason::about(&config.node_id, "removed", detail, advice))
 }
 
