@@ -96,7 +96,7 @@ def change_once(transaction: dict[str, Any], changed: bool = False) -> bool:
         for operation in [found for found in operations if isinstance(found, dict)]:
             if isinstance(operation.get("txn"), dict):
                 changed = change_once(operation["txn"], changed)
-            elif any(operation.get(change) is not None for change in ("set", "delete", "increment")):
+            elif any(name != "get" and fields is not None for name, fields in operation.items()):
                 if changed:
                     operations.remove(operation)
                 changed = True

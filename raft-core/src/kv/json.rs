@@ -56,7 +56,7 @@ fn number(text: &[u8]) -> Option<Number> {
 }
 
 /// What a text that is one string has between its quotes.
-fn string(text: &[u8]) -> Option<&[u8]> {
+pub(super) fn string(text: &[u8]) -> Option<&[u8]> {
     text.trim_ascii().strip_prefix(b"\"")?.strip_suffix(b"\"")
 }
 

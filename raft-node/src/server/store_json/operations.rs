@@ -1,8 +1,8 @@
 //! The table of the store's operations.
 //!
 //! A row makes an operation available in transactions, with its schema in `/openapi.json`. With an [`Offer`],
-//! the operation also gets the endpoint `POST /api/NAME` and a command of `raft-server client`. Python, C and
-//! Rust reach that endpoint through their general calls.
+//! the operation also gets the endpoint `POST /api/NAME` and a command of `raft-server client`.
+//! Python and Rust use that endpoint too.
 
 use raft_core::kv::{Attach, Listing, Operation, Set, Show};
 
