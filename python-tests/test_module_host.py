@@ -169,6 +169,56 @@ def test_stop_in_another_thread_ends_a_start(endless_log: str) -> None:
     assert not node.is_running
 
 
+SLOW_START = """
+    import contextlib, socket
+    from pathlib import Path
+    raft_py._node._GRACE_SECONDS = 30
+    node = solo(data_dir={directory!r})
+    (log,) = node.data_dir.glob("log-*")
+    def end_the_log():
+        pipe = os.open(log, os.O_RDWR)
+        log.unlink()
+        for other in filter(Path.is_file, node.data_dir.iterdir()):
+            other.unlink()
+        os.write(pipe, bytes(60_000))
+        os.close(pipe)
+    def wait_for_the_start():
+        while True:
+            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", node.port)):
+                break
+            time.sleep(0.01)
+        time.sleep(0.3)
+"""
+
+
+def test_stop_waits_for_a_slow_start(endless_log: str) -> None:
+    program = """
+    def start():
+        with contextlib.suppress(RaftError):
+            node.start()
+    threading.Thread(target=start).start()
+    wait_for_the_start()
+    threading.Timer(0.3, end_the_log).start()
+    node.stop()
+    print(log.exists())
+    socket.create_server(("127.0.0.1", node.port)).close()
+    """
+    done = run(SLOW_START.format(directory=endless_log) + program)
+    assert (done.returncode, done.stdout) == (0, "False\n"), done.stderr
+
+
+def test_a_start_waits_for_one_that_was_given_up(endless_log: str) -> None:
+    program = """
+    threading.Thread(target=lambda: (wait_for_the_start(), os.kill(os.getpid(), signal.SIGINT))).start()
+    with contextlib.suppress(KeyboardInterrupt):
+        node.start()
+    threading.Timer(0.3, end_the_log).start()
+    print(node.start().is_running)
+    """
+    done = run(SLOW_START.format(directory=endless_log) + program)
+    assert (done.returncode, done.stdout) == (0, "True\n"), done.stderr
+
+
 def test_the_threads_of_the_module_take_no_signals() -> None:
     """So that sigwait and signalfd get them, in whichever thread the program calls these."""
     done = run("""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import threading
+import time
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from types import TracebackType
@@ -13,8 +14,11 @@ from typing import TYPE_CHECKING, Any
 from raft_py import _exit, _native
 from raft_py._comparison import Comparison
 from raft_py._errors import (
+    PAUSE,
+    DataDirectoryError,
     FailedError,
     ForkedError,
+    ListenError,
     NoLeaderError,
     NotRunningError,
     OutcomeUnknownError,
@@ -32,6 +36,10 @@ if TYPE_CHECKING:
 
 # How long a call waits for its report, which others can send as well.
 _REPORT_SECONDS = 1.0
+# How long `stop` lets a start go on. A node that has started can be stopped, and a start cannot.
+_GRACE_SECONDS = 1.0
+# How long a start that was given up may keep the port and the data directory before that is an error.
+_ABANDONED_SECONDS = 10.0
 # How the advice begins that nodes give if their copies of a state machine differ.
 _DIFFER = "All nodes apply the same commands, but"
 
@@ -60,6 +68,8 @@ class RaftNode(Store):
 
     __slots__ = (
         "__weakref__",
+        "_abandoned_until",
+        "_grace_until",
         "_host",
         "_is_wanted",
         "_lock",
@@ -186,6 +196,7 @@ class RaftNode(Store):
         # signal handler may stop the node that its own thread is starting or stopping.
         self._lock = threading.RLock()
         self._is_wanted = False
+        self._grace_until = self._abandoned_until = 0.0
         self._process = _native.Process()
 
     def start(self, *, timeout: float | None = None) -> Self:
@@ -204,7 +215,9 @@ class RaftNode(Store):
             NotRunningError: `stop` was called meanwhile.
             ForkedError: the node runs in the parent of this process.
 
-        After an error, nothing keeps running in this process.
+        After an error, nothing keeps running in this process. Only the reading of the log cannot be cut
+        short: after Ctrl-C, a timeout or `stop`, it keeps the port and the data directory until it ends. The
+        next `start` waits up to 10 seconds for that, or raises ListenError if there is a `state_machine`.
         """
         self._check_process()
         with self._lock:
@@ -212,15 +225,36 @@ class RaftNode(Store):
                 self.stop()  # Its threads may still use the port and the data directory.
             if self._node is None:
                 self._is_wanted = True
-                self._prepare_host()
-                self._node = _native.Node(self._settings, lambda: self._is_wanted, timeout, self._host)
+                self._node = self._open(timeout)
                 if self._host is not None:
                     self._host.has_run = True
                 _exit.watch_node(self)
-                if not self._is_wanted:  # a signal handler has stopped it this very moment
+                if not self._is_wanted:
                     self.stop()
                     raise NotRunningError("stop() was called during the start")
         return self
+
+    def _open(self, timeout: float | None) -> _native.Node:
+        """Starts the native node. Tries again while an earlier start may have its port or data directory."""
+        began = time.monotonic()
+        self._prepare_host()
+        while True:
+            try:
+                return _native.Node(self._settings, self._may_start, timeout, self._host)
+            except (ListenError, DataDirectoryError):
+                if self._host is not None:  # The earlier start may change the object until it ends.
+                    raise
+                is_late = timeout is not None and time.monotonic() - began >= timeout
+                if is_late or not self._is_wanted or time.monotonic() >= self._abandoned_until:
+                    raise
+            except BaseException as error:
+                if isinstance(error, (NotRunningError, RaftTimeoutError)) or not isinstance(error, RaftError):
+                    self._abandoned_until = time.monotonic() + _ABANDONED_SECONDS
+                raise
+            time.sleep(PAUSE)
+
+    def _may_start(self) -> bool:
+        return self._is_wanted or time.monotonic() < self._grace_until
 
     def _has_ended(self, node: _native.Node) -> bool:
         """Whether the node has failed, or was told to stop."""
@@ -241,8 +275,11 @@ class RaftNode(Store):
         """Ends the locks, turns and leases that this program has through the node. Transfers leadership if
         this node leads, stops the node, and waits until its threads have ended.
 
-        Does nothing if the node does not run. If it is being started, `start` raises NotRunningError. Signal
-        handlers can call this at any time.
+        Does nothing if the node does not run. If it is being started, `start` raises NotRunningError. This
+        waits up to a second for the start: a longer log is read to its end in the background.
+
+        Signal handlers can call this at any time. If the handler has interrupted `start`, this returns at
+        once, and `start` waits instead.
 
         Args:
             timeout: the time limit in seconds; 10 by default.
@@ -252,6 +289,8 @@ class RaftNode(Store):
                 be called again.
         """
         self._check_process()
+        if self._is_wanted and self._node is None:
+            self._grace_until = time.monotonic() + min(_GRACE_SECONDS, timeout or _GRACE_SECONDS)
         self._is_wanted = False
         with self._lock:
             node = self._node
