@@ -66,11 +66,13 @@ class Lock(_BlockingTurn):
     def acquire(self, timeout: float | None = None) -> bool:
         """Waits for the lock, also through outages of the cluster. Returns False if the time is up; 0 seconds
         means one try, which takes up to half a second. Call `release` at the end, not `with`: that waits for
-        the lock itself.
+        the lock itself. If the cluster does not answer, giving up takes up to 3 seconds more.
 
         Raises:
             NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError, DiskFullError: the time is up,
                 and the cluster is away.
+            OutcomeUnknownError: the same, during a write. This object does not have the lock. This is a
+                RaftTimeoutError, too.
             LeaseNotFoundError: the time is up, and the place in the queue was lost.
             CallInterruptedError: another thread has called `release`.
         """
