@@ -10,7 +10,7 @@ import pytest
 import raft_py
 from raft_harness.module import lonely, solo
 from raft_harness.ports import free_ports
-from raft_py import RaftClient, RaftError, RaftNode, _errors, _native
+from raft_py import RaftClient, RaftError, RaftNode, _errors, _native, _requests
 
 MISSING = "every failure that raft-node knows has a class of its own"
 
@@ -28,7 +28,7 @@ def test_each_failure_has_its_class() -> None:
 
 @pytest.mark.parametrize("code", sorted(_errors.CLASSES))
 def test_an_error_can_be_sent_to_another_process(code: str) -> None:
-    error = _errors.exception_of(code, "what happened", {"h:1": "refused"}, True)
+    error = _requests.exception_of(code, "what happened", {"h:1": "refused"}, True)
     again = pickle.loads(pickle.dumps(error))
     assert type(again) is type(error) is _errors.CLASSES[code]
     assert (str(again), again.code, again.endpoints, again.maybe_happened) == (
@@ -40,7 +40,7 @@ def test_an_error_can_be_sent_to_another_process(code: str) -> None:
 
 
 def test_a_code_of_tomorrow_is_still_a_raft_error() -> None:
-    error = _errors.exception_of("of_tomorrow", "x", {}, False)
+    error = _requests.exception_of("of_tomorrow", "x", {}, False)
     assert (type(error), error.code) == (RaftError, "of_tomorrow")
 
 

@@ -183,6 +183,24 @@ def test_an_interpreter_with_live_nodes_exits(way: str) -> None:
             assert done.stderr == ""
 
 
+def test_calls_work_when_imports_no_longer_do() -> None:
+    """As in `__del__` while the interpreter exits. Each call is the first of its kind."""
+    done = run("""
+        import builtins
+        node = solo().start()
+        node.set("small", 1)
+        node.set("large", 1e300)
+        builtins.__import__ = None
+        print(node.get("small"), node.get("large"))
+        try:
+            node.set("small", 2, if_revision=1_000_000)
+        except ConditionFailedError as error:
+            print(error.current.value)
+        node.stop()
+    """)
+    assert (done.returncode, done.stdout) == (0, "1 1e+300\n1\n"), done.stderr
+
+
 def test_a_node_stops_cleanly_at_exit() -> None:
     done = run("""
         import logging

@@ -12,15 +12,17 @@ pub(crate) fn raised(py: Python<'_>, failure: Failure) -> PyErr {
     exception(py, &failure).map_or_else(|error| error, PyErr::from_value)
 }
 
+/// Returns the Python function that makes exceptions. The first call imports it.
+pub(crate) fn maker(py: Python<'_>) -> PyResult<&Bound<'_, PyAny>> {
+    FAILURE.import(py, "raft_py._requests", "exception_of")
+}
+
 fn exception<'py>(py: Python<'py>, failure: &Failure) -> PyResult<Bound<'py, PyAny>> {
-    let make = FAILURE.get_or_try_init(py, || {
-        Ok::<_, PyErr>(py.import("raft_py._errors")?.getattr("exception_of")?.unbind())
-    })?;
     let endpoints = PyDict::new(py);
     for at in &failure.endpoints {
         endpoints.set_item(&at.endpoint, &at.error)?;
     }
-    make.bind(py).call1((
+    maker(py)?.call1((
         failure.code.as_str(),
         &failure.message,
         endpoints,

@@ -21,6 +21,15 @@ mod text;
 mod values;
 mod watch;
 
+/// Imports the Python functions that calls use. `__del__` can still make calls when the interpreter exits and
+/// imports no longer work.
+#[pyo3::pyfunction]
+fn import_helpers(py: pyo3::Python<'_>) -> pyo3::PyResult<()> {
+    errors::maker(py)?;
+    values::decoder(py, false)?;
+    values::decoder(py, true).map(drop)
+}
+
 /// The native part of `raft_py`. It is private and may change at any time.
 #[pyo3::pymodule(gil_used = true)]
 mod _native {
@@ -43,6 +52,9 @@ mod _native {
         values::value_to_json,
         watch::{AsyncWatcher, Watcher},
     };
+
+    #[pymodule_export]
+    use super::import_helpers;
 
     #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -185,17 +185,21 @@ static DECODE_CAREFULLY: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
 /// # Errors
 /// `ValueError` if a number is too large for a Python float. `json.loads` would convert `1e400` to `inf`.
 pub(crate) fn loads<'py>(py: Python<'py>, text: &str) -> PyResult<Bound<'py, PyAny>> {
-    let decode = if may_be_too_large(text) {
-        DECODE_CAREFULLY.get_or_try_init(py, || {
-            let settings = PyDict::new(py);
-            settings.set_item("parse_float", wrap_pyfunction!(finite, py)?)?;
-            let decoder = py.import("json")?.getattr("JSONDecoder")?.call((), Some(&settings))?;
-            Ok::<_, PyErr>(decoder.getattr("decode")?.unbind())
-        })?
-    } else {
-        LOADS.get_or_try_init(py, || Ok::<_, PyErr>(py.import("json")?.getattr("loads")?.unbind()))?
-    };
-    decode.bind(py).call1((text,))
+    decoder(py, may_be_too_large(text))?.call1((text,))
+}
+
+/// Returns a function that decodes JSON. The first call imports it. A careful one checks each float.
+pub(crate) fn decoder(py: Python<'_>, is_careful: bool) -> PyResult<&Bound<'_, PyAny>> {
+    if !is_careful {
+        return LOADS.import(py, "json", "loads");
+    }
+    let decode = DECODE_CAREFULLY.get_or_try_init(py, || {
+        let settings = PyDict::new(py);
+        settings.set_item("parse_float", wrap_pyfunction!(finite, py)?)?;
+        let decoder = py.import("json")?.getattr("JSONDecoder")?.call((), Some(&settings))?;
+        Ok::<_, PyErr>(decoder.getattr("decode")?.unbind())
+    })?;
+    Ok(decode.bind(py))
 }
 
 /// Whether the text may contain a number that is too large for a float: one with an exponent or hundreds of

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import queue
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
@@ -229,17 +228,3 @@ CLASSES: dict[str, type[RaftError]] = {
     if isinstance(kind, type) and issubclass(kind, RaftError) and "code" in vars(kind)
 }
 """The class for each code. `FailedError` replaces `RaftError`, because it comes later."""
-
-
-def exception_of(
-    code: str, message: str, endpoints: dict[str, str], maybe_happened: bool, current: str | None = None
-) -> RaftError:
-    """Returns the exception for a failure. The native module calls this."""
-    kind = CLASSES.get(code, RaftError)
-    error = kind(message, code=code, maybe_happened=maybe_happened, endpoints=endpoints)
-    if isinstance(error, ConditionFailedError) and current is not None:
-        from raft_py._requests import key_value  # which imports this module
-
-        found = json.loads(current)
-        error.current = None if found is None else key_value(found)
-    return error

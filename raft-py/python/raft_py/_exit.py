@@ -67,5 +67,7 @@ def _forget() -> None:
         client._forget()
 
 
+# `__del__` can make calls after the interpreter has ended all imports.
+_native.import_helpers()
 # A forked child must not stop the parent's nodes, and its clients have connections of their own.
 os.register_at_fork(after_in_child=_forget)

@@ -24,6 +24,7 @@ __all__ = [
     "Watcher",
     "end",
     "failure_codes",
+    "import_helpers",
     "leave",
     "main",
     "simulate",
@@ -33,6 +34,7 @@ __all__ = [
 VERSION: str
 
 def failure_codes() -> list[str]: ...
+def import_helpers() -> None: ...
 def leave() -> None: ...
 def end() -> None: ...
 def simulate(

@@ -15,6 +15,9 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 from raft_py import _exit
 from raft_py._errors import BadRequestError, ConfigError, NotRunningError
 
+if sys.version_info >= (3, 14):
+    import annotationlib
+
 if TYPE_CHECKING:
     from raft_py._machine import Host
     from raft_py._node import RaftNode
@@ -146,8 +149,6 @@ def _gone(part: object) -> NotRunningError:
 
 def _signature(method: Callable[..., Any]) -> inspect.Signature:
     if sys.version_info >= (3, 14):
-        import annotationlib
-
         # An annotation may name a class that is defined further down.
         return inspect.signature(method, annotation_format=annotationlib.Format.FORWARDREF)
     return inspect.signature(method)

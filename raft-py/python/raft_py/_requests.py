@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar, Union
 from urllib.parse import quote
 
 from raft_py import _native
-from raft_py._errors import BadRequestError, TooLargeError
+from raft_py._errors import CLASSES, BadRequestError, ConditionFailedError, RaftError, TooLargeError
 
 if TYPE_CHECKING:
     from raft_py._lease import AsyncLease, Lease
@@ -320,6 +320,18 @@ def key_value(found: dict[str, Any]) -> KeyValue:
         found["version"],
         found.get("lease"),
     )
+
+
+def exception_of(
+    code: str, message: str, endpoints: dict[str, str], maybe_happened: bool, current: str | None = None
+) -> RaftError:
+    """Returns the exception for a failure. The native module calls this."""
+    kind = CLASSES.get(code, RaftError)
+    error = kind(message, code=code, maybe_happened=maybe_happened, endpoints=endpoints)
+    if isinstance(error, ConditionFailedError) and current is not None:
+        found = json.loads(current)
+        error.current = None if found is None else key_value(found)
+    return error
 
 
 def _items(answer: Any) -> list[KeyValue]:
