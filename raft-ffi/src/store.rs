@@ -25,8 +25,7 @@ pub(crate) fn json_value(json: Text) -> Result<Value, Problem> {
     Ok(from_json(json.read(JSON)?).map_err(Failure::from)?)
 }
 
-fn set_value(handle: &dyn Handle, key: Text, value: Value, timeout_ms: u32, revision: Out<u64>) -> Outcome {
-    let key = key.read(KEY)?;
+fn set_value(handle: &dyn Handle, key: &str, value: Value, timeout_ms: u32, revision: Out<u64>) -> Outcome {
     revision.set(handle.cluster()?.set(key, value, input::call(timeout_ms))?.revision.0);
     Ok(())
 }
@@ -52,6 +51,7 @@ both!(
         timeout_ms: u32,
         revision: Out<u64>,
     ) -> Outcome {
+        let key = key.read(KEY)?;
         // SAFETY: guaranteed by the caller.
         let value = Value::Bytes(unsafe { input::bytes(data, size, "the value") }?);
         set_value(handle, key, value, timeout_ms, revision)
@@ -66,7 +66,7 @@ both!(
     /// `node` is NULL, or came from this library and was not freed; `key` and `text` are NULL or
     /// NUL-terminated texts; `revision` is NULL or may be written to.
     fn set_text(handle: &dyn Handle, key: Text, text: Text, timeout_ms: u32, revision: Out<u64>) -> Outcome {
-        set_value(handle, key, text_value(text)?, timeout_ms, revision)
+        set_value(handle, key.read(KEY)?, text_value(text)?, timeout_ms, revision)
     }
 
     /// Sets a key to the JSON value in the text `json`, where {"$base64":"..."} stands for bytes. Returns
@@ -78,7 +78,7 @@ both!(
     /// `node` is NULL, or came from this library and was not freed; `key` and `json` are NULL or
     /// NUL-terminated texts; `revision` is NULL or may be written to.
     fn set_json(handle: &dyn Handle, key: Text, json: Text, timeout_ms: u32, revision: Out<u64>) -> Outcome {
-        set_value(handle, key, json_value(json)?, timeout_ms, revision)
+        set_value(handle, key.read(KEY)?, json_value(json)?, timeout_ms, revision)
     }
 
     /// Reads a key. Returns RAFT_NOT_FOUND if it is not set.

@@ -19,17 +19,17 @@ use crate::write_options::Options;
 fn write(
     handle: &dyn Handle,
     path: &str,
-    key: Text,
+    key: &str,
     fields: &str,
     timeout_ms: u32,
 ) -> Result<Answer, Problem> {
-    let json = format!("{{\"key\":{}{fields}}}", string_to_json(key.read(KEY)?));
+    let json = format!("{{\"key\":{}{fields}}}", string_to_json(key));
     Answer::to(handle, Request::Post { path, json: &json }, timeout_ms)
 }
 
 fn set_value(
     handle: &dyn Handle,
-    key: Text,
+    key: &str,
     value: &Value,
     options: Options,
     timeout_ms: u32,
@@ -63,6 +63,7 @@ both!(
         timeout_ms: u32,
         revision: Out<u64>,
     ) -> Outcome {
+        let key = key.read(KEY)?;
         // SAFETY: guaranteed by the caller.
         let value = Value::Bytes(unsafe { input::bytes(data, size, "the value") }?);
         set_value(handle, key, &value, options, timeout_ms, revision)
@@ -85,7 +86,7 @@ both!(
         timeout_ms: u32,
         revision: Out<u64>,
     ) -> Outcome {
-        set_value(handle, key, &text_value(text)?, options, timeout_ms, revision)
+        set_value(handle, key.read(KEY)?, &text_value(text)?, options, timeout_ms, revision)
     }
 
     /// Sets a key to a JSON value, if a condition holds. Otherwise like raft_node_set_with() and
@@ -105,7 +106,7 @@ both!(
         timeout_ms: u32,
         revision: Out<u64>,
     ) -> Outcome {
-        set_value(handle, key, &json_value(json)?, options, timeout_ms, revision)
+        set_value(handle, key.read(KEY)?, &json_value(json)?, options, timeout_ms, revision)
     }
 
     /// Deletes a key, if the condition in `options` holds. Returns RAFT_CONDITION_FAILED if it does not;
@@ -127,7 +128,7 @@ both!(
         deleted: Out<bool>,
         revision: Out<u64>,
     ) -> Outcome {
-        let answer = write(handle, "/api/delete", key, &options.fields()?, timeout_ms)?;
+        let answer = write(handle, "/api/delete", key.read(KEY)?, &options.fields()?, timeout_ms)?;
         deleted.set(answer.field("deleted", Json::as_bool)?);
         revision.set(answer.field("revision", Json::as_u64)?);
         Ok(())
@@ -153,7 +154,7 @@ both!(
         value: Out<i64>,
         revision: Out<u64>,
     ) -> Outcome {
-        let answer = write(handle, "/api/increment", key, &format!(",\"by\":{by}"), timeout_ms)?;
+        let answer = write(handle, "/api/increment", key.read(KEY)?, &format!(",\"by\":{by}"), timeout_ms)?;
         value.set(answer.field("value", Json::as_i64)?);
         revision.set(answer.field("revision", Json::as_u64)?);
         Ok(())
