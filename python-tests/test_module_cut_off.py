@@ -24,6 +24,7 @@ def test_a_lock_lasts_when_the_given_endpoints_are_gone(shared_cluster: Cluster)
         client = RaftClient(endpoints)
         lock = Lock(client, "cut-off/lock", ttl=3)
         assert lock.acquire()
+        time.sleep(0.5)  # The client asks for the members in the background.
     with client:
         time.sleep(4)
         assert lock.is_held

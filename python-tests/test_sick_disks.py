@@ -214,7 +214,8 @@ def test_a_full_disk_hands_over_and_comes_back(make_cluster: MakeCluster) -> Non
         index = cluster.wait_for_leader().status()["commit_index"]
         eventually(lambda: leader.status()["commit_index"] >= index, "it still follows")
         # Then it cannot, and the others go on.
-        _write_mebibytes(other, 20)
+        # If a snapshot still fitted on the disk, it has made room for one more segment.
+        _write_mebibytes(other, 40)
         eventually(lambda: "disk_hung" in leader.codes(), "nothing more can be written")
         load.wait_for_progress(50)
         leader.kill()
