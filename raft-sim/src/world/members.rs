@@ -214,6 +214,12 @@ impl World {
             world.latest_leader().and_then(|node| Some(node.replica.as_ref()?.consensus().term()))
         };
         let before = term(self);
+        let leader = self.latest_leader().map(|node| node.id.clone());
+        // A leader may learn only now that its disk went back in time. It must then step down.
+        let went_back = |node: &Node| {
+            let admission = node.replica.as_ref().map(|replica| replica.consensus().admission());
+            leader.as_ref() == Some(&node.id) && admission.is_some_and(|admission| !admission.is_admitted())
+        };
         let removed = self.removed_in_touch();
         let until = self.now + self.plan.timing.election_timeout_max * QUIET;
         let hangs = |node: &Node| {
@@ -224,7 +230,7 @@ impl World {
             self.next();
             // A disk may still hang or be full from the time of the faults. Its leader may then transfer
             // leadership.
-            if self.nodes.iter().any(hangs) {
+            if self.nodes.iter().any(|node| hangs(node) || went_back(node)) {
                 return;
             }
         }
