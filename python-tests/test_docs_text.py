@@ -75,6 +75,8 @@ def test_the_changelog_says_where_each_page_went() -> None:
         ("let node =", "embedded"),
         ("/// The state.", "bank"),
         ("let bank =", "bank"),
+        ("#[tokio::test]", "bank"),
+        ("#[global_allocator]", "bank"),
     ],
 )
 def test_the_rust_that_is_shown_is_what_runs(start: str, example: str) -> None:

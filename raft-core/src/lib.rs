@@ -1,4 +1,81 @@
-//! The Raft replica without input or output: events go in, actions come out.
+//! Raft as a library without input or output: events go in, actions come out. It is `no_std`, and has no
+//! threads, sockets, files, clock or source of randomness. Use it if you bring your own network and disk.
+//! Otherwise use `raft-node`, which runs it with files and TCP.
+//!
+//! A [`Replica`](replica::Replica) has consensus, snapshots, changes of members, linearizable reads and
+//! client sessions. You give it a [`StateMachine`](state_machine::StateMachine), and run this loop:
+//!
+//! ```
+//! use std::collections::BTreeMap;
+//! use std::time::Duration;
+//!
+//! use raft_core::consensus::{Configuration, Timing};
+//! use raft_core::log::{self, Identity, LogOptions};
+//! use raft_core::replica::{Action, Event, Options, Replica, Reply, SnapshotEvery, Stored, Token};
+//! use raft_core::types::{Incarnation, Level, NodeId, Time};
+//! use raft_core::{entry, kv};
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! // A cluster of one, with its disk in memory. Draw the incarnation and the seed at random.
+//! let id = NodeId::new("solo")?;
+//! let identity = Identity::new(id.clone(), Incarnation(1));
+//! let mut files = BTreeMap::new();
+//! let (writer, first_ops) = log::create(&identity, LogOptions::default());
+//! first_ops.iter().for_each(|op| op.carry_out(&mut files));
+//! let mut now = Time::ZERO;
+//! let options = Options {
+//!     configuration: Configuration::new([id]),
+//!     timing: Timing::default(),
+//!     seed: 1,
+//!     snapshot_every: SnapshotEvery::default(),
+//!     level: Level::LATEST,
+//!     now,
+//! };
+//! let mut replica = Replica::new(Stored::fresh(identity, writer), Box::new(kv::Store::new()), options);
+//!
+//! let set = kv::Command::Set { key: kv::Key::new("name")?, value: kv::Value::Bytes("Raft".into()) };
+//! let command = entry::Command { session: None, data: set.encode() };
+//! let deadline = now + Duration::from_secs(5);
+//! let mut events = vec![Event::Propose { token: Token(1), deadline, command }];
+//! loop {
+//!     if events.is_empty() {
+//!         now = now.max(replica.deadline()); // Sleep until then, or until something arrives.
+//!         events.push(Event::Tick);
+//!     }
+//!     events.drain(..).for_each(|event| replica.step(now, event));
+//!     for action in replica.drain() {
+//!         match action {
+//!             Action::Disk(batch) => {
+//!                 batch.ops.iter().for_each(|op| op.carry_out(&mut files));
+//!                 events.extend(batch.sync.then_some(Event::Persisted(batch.seq)));
+//!             }
+//!             Action::Answer { reply, .. } => {
+//!                 assert!(matches!(reply, Reply::Done(_)));
+//!                 return Ok(());
+//!             }
+//!             _ => {}
+//!         }
+//!     }
+//! }
+//! # }
+//! ```
+//!
+//! | you bring | for the action | and report the event |
+//! | --- | --- | --- |
+//! | a stream to each peer | `Send`, whose message serde encodes | `Connected`, `PeerLevel`, `Received` |
+//! | | `Renewed`: open all streams again | `Disconnected`, when one ends |
+//! | named files for the log | `Disk` | `Persisted`, once the batch is durable |
+//! | named files for snapshots | `Aside` | `AsideDone` |
+//! | a monotonic clock | | `Tick`, at the replica's deadline |
+//! | clients | `Answer` | `Propose`, `Query`, `Administer` |
+//!
+//! The crate decides the bytes of the files, with their checksums. You decide where they are kept. After a
+//! restart, [`log::recover`] reads them, and [`Stored`](replica::Stored) is made from its result.
+//!
+//! `testing/bench/core/src/ours.rs` in the repository is a whole example: three replicas on one thread, with
+//! queues as their network.
+//!
+//! # Reading the code
 //!
 //! Begin with [`consensus`]: its table names the file for each rule of Raft, and the scenarios in
 //! `tests/scenarios/` show the rules at work. Then read [`replica`], which connects the rules with the disk,

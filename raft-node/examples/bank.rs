@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::time::Duration;
 
-use raft_node::Config;
-use raft_node::blocking::{Call, Replicated};
-use raft_node::machine::App;
+use raft_node::{App, Config, Replicated};
 use serde::{Deserialize, Serialize};
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The state. Every node has a copy.
 #[derive(Default, Serialize, Deserialize)]
@@ -53,20 +54,35 @@ impl App for Bank {
     }
 }
 
-fn main() -> Result<(), Box<dyn Error>> {
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
     let mut args = std::env::args().skip(1);
     let (Some(id), Some(port)) = (args.next(), args.next()) else {
         return Err("usage: bank NODE_ID PORT [MEMBER]".into());
     };
     let mut config = Config::new(id.parse()?, port.parse()?);
     if let Some(member) = args.next() {
-        (config.peers, config.join) = (BTreeMap::new(), vec![member]);
+        config.peers.clear();
+        config.join = vec![member];
     }
     let bank = Replicated::start(config, Bank::default())?;
-    let patient = Call { timeout: Some(Duration::from_secs(60)), ..Call::default() };
-    let answer = bank.propose(&Command::Deposit { to: id.clone(), amount: 0 }, patient)?;
-    println!("{id} has {answer:?} of {}", bank.query(&None, patient)?);
+    bank.node().ready(Duration::from_secs(60)).await?;
+    let answer = bank.propose(&Command::Deposit { to: id.clone(), amount: 0 }).await?;
+    println!("{id} has {answer:?} of {}", bank.query(&None).await?);
     // Serve the other nodes and clients until the process is killed, or the node fails.
-    bank.node().stopped()?;
+    bank.node().stopped().await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn no_crash_loses_money() -> Result<(), raft_node::Failure> {
+    let mut banks = raft_node::testing::start(3, Bank::default).await?;
+    let deposit = Command::Deposit { to: "ann".into(), amount: 100 };
+    assert_eq!(banks[0].propose(&deposit).await?, Ok(100));
+    for n in 0..3 {
+        banks.crash(n).await;
+        banks.restart(n).await?;
+        assert_eq!(banks[n].query(&None).await?, 100);
+    }
     Ok(())
 }

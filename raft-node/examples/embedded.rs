@@ -5,6 +5,9 @@ use raft_node::Config;
 use raft_node::blocking::{Call, Node, Store, Value};
 use raft_node::value::{BytesAs, to_json};
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> Result<(), Box<dyn Error>> {
     let node = Node::start(Config::new("node_0".parse()?, 12000))?;
     node.set("limits", Value::Json(r#"{"cpu":2}"#.into()), Call::default())?;

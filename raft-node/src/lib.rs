@@ -1,18 +1,71 @@
-//! A running Raft node: threads, files, sockets, the HTTP API, and the client that talks to it.
+//! Replicates a Rust type with Raft. You write the type. You write no log storage, no network and no server:
+//! a node brings them, with snapshots, changes of members, TLS, metrics and a dashboard.
 //!
-//! ```no_run
-//! use raft_node::Config;
-//! use raft_node::blocking::{Call, Node, Store, Value};
+//! ```
+//! use raft_node::{App, Config, Replicated};
+//! use serde::{Deserialize, Serialize};
 //!
-//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! // node_0 of the default cluster; node_1 and node_2 run elsewhere.
-//! let node = Node::start(Config::new("node_0".parse()?, 12000))?;
-//! node.set("limits", Value::Json(r#"{"cpu":2}"#.into()), Call::default())?;
-//! # Ok(())
-//! # }
+//! #[derive(Default, Serialize, Deserialize)]
+//! struct Counter(i64);
+//!
+//! impl App for Counter {
+//!     const NAME: &'static str = "counter";
+//!     type Command = i64;
+//!     type Answer = i64;
+//!     type Question = ();
+//!     type Reply = i64;
+//!
+//!     fn apply(&mut self, add: i64) -> i64 {
+//!         self.0 += add;
+//!         self.0
+//!     }
+//!
+//!     fn query(&self, (): ()) -> i64 {
+//!         self.0
+//!     }
+//! }
+//!
+//! // Optional: a node takes about a third more writes than with glibc's allocator.
+//! #[global_allocator]
+//! static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+//!
+//! #[tokio::main]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     // One node without a disk. `Config::new("node_0".parse()?, 12000)` is the first of three with one.
+//!     let config = Config::for_tests("solo".parse()?);
+//!     let counter = Replicated::start(config, Counter::default())?;
+//!     assert_eq!(counter.propose(&5).await?, 5);
+//!     assert_eq!(counter.query(&()).await?, 5);
+//!     println!("{:?} leads", counter.node().leader().leader_id);
+//!     counter.stop().await;
+//!     Ok(())
+//! }
 //! ```
 //!
-//! [`Node`] and [`client`] are async. [`blocking`] has both for programs without an async runtime.
+//! | for | use |
+//! | --- | --- |
+//! | a type of your own | [`App`] and [`Replicated`] |
+//! | tests with several nodes that stop and restart | [`testing`] |
+//! | a large state, or commands in your own encoding | [`machine`] |
+//! | the built-in key-value store | [`Node`], or [`client`] in a program without a node |
+//! | programs without an async runtime | [`blocking`] |
+//! | your own network and disk | [`raft_core`] |
+//!
+//! # If you know openraft
+//!
+//! | openraft | here |
+//! | --- | --- |
+//! | `RaftLogStorage`, `RaftNetwork`, and a server for its calls | built in: see [`Config`] |
+//! | `RaftStateMachine::apply` | [`App::apply`], or [`App::apply_batch`] |
+//! | `RaftSnapshotBuilder`, `install_snapshot` | derive `Serialize` and `Deserialize` |
+//! | `Raft::new`, `initialize` | [`Replicated::start`], with the same [`Config::peers`] on each node |
+//! | `client_write`, `ForwardToLeader` | [`Replicated::propose`] on any node; it is applied once |
+//! | `ensure_linearizable`, then a read | [`Replicated::query`] on any node |
+//! | `current_leader` | [`Node::leader`] |
+//! | `metrics` | [`Node::status`], [`Node::leadership`], and [`Node::metrics`] for Prometheus |
+//! | `wait` | [`Node::ready`] |
+//! | `add_learner`, `change_membership` | [`Config::join`], or [`Node::change_members`] |
+//! | `shutdown` | [`Replicated::stop`] |
 #![forbid(unsafe_code)]
 
 // ARCHITECTURE.md says what each module is for, and which others it may import.
@@ -20,6 +73,8 @@ mod api;
 pub mod blocking;
 pub mod client;
 pub mod disk;
+mod embedded;
+mod failure;
 pub mod machine;
 mod network;
 pub mod node;
@@ -31,6 +86,10 @@ mod system;
 pub use api::error::{RequestError, StartError};
 pub use api::value;
 pub use disk::offline;
+pub use embedded::replicated::Replicated;
+pub use embedded::testing;
+pub use failure::{Failure, FailureCode};
+pub use machine::App;
 pub use network::tls;
 pub use node::Node;
 pub use raft_core as core;

@@ -14,6 +14,11 @@ use raft_node::{Config, Node};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
+// Runs the example's test, for which cargo would otherwise link another program.
+#[path = "../examples/bank.rs"]
+#[expect(dead_code, reason = "its `main`")]
+mod bank;
+
 /// Starts a cluster in this process. Returns each node with its address.
 fn cluster(size: usize) -> Vec<(Node, String)> {
     let listeners: Vec<_> = (0..size).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();

@@ -20,8 +20,8 @@ use tokio::time::timeout;
 
 use crate::api::Request;
 use crate::api::error::RequestError;
-use crate::blocking::failure::{Failure, FailureCode};
 use crate::client::Client;
+use crate::failure::{Failure, FailureCode};
 use crate::node::{Node, WriteOptions};
 use crate::system::threads;
 

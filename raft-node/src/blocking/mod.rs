@@ -6,7 +6,6 @@
 
 mod client;
 mod cluster;
-mod failure;
 pub mod leases;
 mod node;
 mod replicated;
@@ -17,8 +16,9 @@ mod watch;
 use std::time::Duration;
 
 pub use crate::api::Request;
-pub use crate::blocking::failure::{Failure, FailureCode};
 pub use crate::client::{NewMember, Snapshot};
+use crate::embedded::{LONGEST, Options};
+pub use crate::failure::{Failure, FailureCode};
 pub use crate::node::{
     Changed, Changes, Consistency, Deleted, Item, KeyValue, Keys, Leadership, Value, WatchRequest, Written,
 };
@@ -43,16 +43,14 @@ pub struct Call<'a> {
     pub interrupted: Option<&'a dyn Fn() -> bool>,
 }
 
-/// The longest time limit. Longer ones are reduced to it, so that clocks can represent the deadline.
-const LONGEST: Duration = Duration::from_secs(24 * 3600);
-
 impl Call<'_> {
+    fn options(&self) -> Options {
+        Options { timeout: self.timeout, consistency: self.consistency }
+    }
+
     /// Returns the time limit, or `default` if there is none.
     fn time(&self, default: Duration) -> Result<Duration, Failure> {
-        match self.timeout {
-            Some(Duration::ZERO) => Err(Failure::bad_request("the timeout is zero: it must be longer")),
-            timeout => Ok(timeout.unwrap_or(default).min(LONGEST)),
-        }
+        self.options().time(default)
     }
 }
 

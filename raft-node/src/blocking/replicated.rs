@@ -2,17 +2,14 @@
 
 use std::marker::PhantomData;
 
-use bytes::Bytes;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-
-use super::{Call, Client, Failure, FailureCode, Node};
+use super::wait::AtHome;
+use super::{Call, Client, Failure, Node};
 use crate::client::ClientConfig;
-use crate::machine::{App, Machine, decode, encode};
+use crate::embedded::replicated::{self, encoded, proposed, replied};
+use crate::machine::{App, Machine};
 use crate::settings::config::Config;
 
-/// A node with a copy of an [`App`]. All nodes of the cluster apply the same commands to their copies.
-/// Dropping it stops the node.
+/// A blocking [`Replicated`](crate::Replicated): a node with a copy of an [`App`]. Dropping it stops it.
 ///
 /// ```no_run
 /// use raft_node::Config;
@@ -41,7 +38,7 @@ use crate::settings::config::Config;
 #[derive(Debug)]
 pub struct Replicated<A> {
     node: Node,
-    app: PhantomData<fn() -> A>,
+    inner: AtHome<replicated::Replicated<A>>,
 }
 
 impl<A: App> Replicated<A> {
@@ -65,25 +62,27 @@ impl<A: App> Replicated<A> {
     }
 
     fn start_as(config: Config, machine: Machine) -> Result<Replicated<A>, Failure> {
-        Ok(Replicated { node: Node::start_with(config, machine, Call::default())?, app: PhantomData })
+        let node = Node::start_with(config, machine, Call::default())?;
+        let inner = AtHome::new(replicated::Replicated::of(node.calls.clone()));
+        Ok(Replicated { node, inner })
     }
 
     /// Proposes a command. Returns what [`App::apply`] returned, once a majority has the command on disk and
     /// it is applied. The command is applied only once, even if the node has to send it several times.
     ///
     /// # Errors
-    /// See [`FailureCode`]. The command may have been applied only if [`Failure::maybe_happened`] says so.
-    /// `BadRequest` if the cluster runs a version before [`App::since`].
+    /// See [`FailureCode`](super::FailureCode). The command may have been applied only if
+    /// [`Failure::maybe_happened`] says so. `BadRequest` if the cluster runs a version before [`App::since`].
     pub fn propose(&self, command: &A::Command, call: Call<'_>) -> Result<A::Answer, Failure> {
-        proposed(&self.node.propose(encoded(command)?, call)?)
+        self.node.waiter.wait(call, self.inner.with(call.options()).propose(command))
     }
 
     /// Asks a question. Returns what [`App::query`] returned.
     ///
     /// # Errors
-    /// See [`FailureCode`].
+    /// See [`FailureCode`](super::FailureCode).
     pub fn query(&self, question: &A::Question, call: Call<'_>) -> Result<A::Reply, Failure> {
-        replied(&self.node.query(encoded(question)?, call)?)
+        self.node.waiter.wait(call, self.inner.with(call.options()).query(question))
     }
 
     /// Returns the node, for its status, its members and a clean stop.
@@ -154,22 +153,4 @@ impl<A: App> AppClient<A> {
     pub fn client(&self) -> &Client {
         &self.client
     }
-}
-
-/// Encodes a command or a question.
-fn encoded(text: &impl Serialize) -> Result<Bytes, Failure> {
-    encode(text).map_err(Failure::bad_request)
-}
-
-/// Decodes the answer to a command. A caller who repeats a command after any other failure would apply it
-/// twice.
-fn proposed<T: DeserializeOwned>(answer: &Bytes) -> Result<T, Failure> {
-    let applied = |reason| format!("the command was applied, but its answer cannot be read: {reason}");
-    decode(answer).map_err(|reason| Failure::new(FailureCode::OutcomeUnknown, applied(reason)))
-}
-
-/// Decodes the reply to a question.
-fn replied<T: DeserializeOwned>(reply: &Bytes) -> Result<T, Failure> {
-    let unreadable = |reason| format!("the reply cannot be read: {reason}");
-    decode(reply).map_err(|reason| Failure::new(FailureCode::Protocol, unreadable(reason)))
 }

@@ -5,11 +5,10 @@
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::node::document;
 use super::{Administration, Call, Client, Failure, FailureCode, NewMember, Node, Snapshot, WatchRequest};
-use crate::api::{Consistency, Request};
+use crate::api::Request;
 use crate::client::{Changed, Transferred, removal};
-use crate::server::endpoints::local::Local;
+use crate::embedded::document;
 use crate::server::store_json;
 
 const MEMBERS: Request<'_> = Request::Get { path: "/api/members" };
@@ -34,23 +33,11 @@ pub trait Requests {
 
 impl Requests for Node {
     fn request(&self, request: Request<'_>, call: Call<'_>) -> Result<String, Failure> {
-        let node = self.inner();
         if request == MEMBERS {
             // The node knows them without waiting, so this works in any thread and with any time limit.
-            return document(&node.members());
+            return document(&self.inner().members());
         }
-        let local = Local::new(request)?;
-        let answer = if local.is_numbered() {
-            node.check_store()?;
-            self.write_with(call, |write| {
-                local.answer(node, Consistency::default(), write.timeout, write.session)
-            })
-        } else {
-            let is_read = matches!(request, Request::Get { .. });
-            let late = if is_read { FailureCode::Timeout } else { FailureCode::OutcomeUnknown };
-            self.ask_with(call, late, |read| local.answer(node, read.consistency, read.timeout, None))
-        };
-        String::from_utf8(answer?).map_err(|error| Failure::new(FailureCode::Failed, error.to_string()))
+        self.waiter.wait(call, self.calls.request(request, call.options()))
     }
 }
 

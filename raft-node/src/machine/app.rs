@@ -25,7 +25,7 @@ use super::questions::failed;
 ///
 /// While a snapshot is encoded, and decoded to see whether that works, the node does nothing else. If that
 /// takes longer than some milliseconds, start it with
-/// [`Replicated::start_on_its_own_thread`](crate::blocking::Replicated::start_on_its_own_thread).
+/// [`Replicated::start_on_its_own_thread`](crate::Replicated::start_on_its_own_thread).
 ///
 /// ```
 /// use raft_node::machine::App;
@@ -69,6 +69,14 @@ pub trait App: Serialize + DeserializeOwned + Send + 'static {
 
     /// Applies a command.
     fn apply(&mut self, command: Self::Command) -> Self::Answer;
+
+    /// Applies commands that were committed together, in order, and returns one answer for each. Implement it
+    /// if a batch is cheaper than its commands one by one, for example with one lock or one rebuilt index.
+    ///
+    /// Each node has other batches. So the state and the answers must be those that [`App::apply`] gives.
+    fn apply_batch(&mut self, commands: Vec<Self::Command>) -> impl IntoIterator<Item = Self::Answer> {
+        commands.into_iter().map(|command| self.apply(command))
+    }
 
     /// Answers a question without changing the state. If this panics, only the question fails.
     fn query(&self, question: Self::Question) -> Self::Reply;
@@ -150,12 +158,13 @@ impl<A: App> AppMachine<A> {
         AppMachine { app, stop, tested: None, frozen: None, problem: None, restoring: Vec::new() }
     }
 
-    fn apply_one(&mut self, Committed { index, command }: &Committed<'_>) -> Bytes {
-        if self.tested.is_some_and(|version| since::<A>(command).map_or(true, |since| since > version)) {
-            // A node would have refused it.
-            return Bytes::new();
-        }
-        let command = match serde_json::from_slice(command) {
+    /// Whether a node would have refused the command, in tests without nodes.
+    fn is_refused(&self, command: &Bytes) -> bool {
+        self.tested.is_some_and(|version| since::<A>(command).map_or(true, |since| since > version))
+    }
+
+    fn read_command(&self, Committed { index, command }: &Committed<'_>) -> A::Command {
+        match serde_json::from_slice(command) {
             Ok(command) => command,
             // Nodes refuse commands that they cannot read, so other code has proposed this one.
             Err(error) => (self.stop)(format!(
@@ -165,15 +174,26 @@ impl<A: App> AppMachine<A> {
                  the node",
                 A::NAME
             )),
-        };
-        match serde_json::to_vec(&self.app.apply(command)) {
-            Ok(answer) => answer.into(),
-            Err(error) => {
-                tracing::error!(%index, %error, "the answer to a command cannot be encoded as JSON");
-                // JSON is never empty.
-                Bytes::new()
-            }
         }
+    }
+
+    /// Applies commands, and returns as many encoded answers.
+    fn apply_all(&mut self, commands: Vec<A::Command>) -> Vec<serde_json::Result<Vec<u8>>> {
+        let count = commands.len();
+        if count == 0 {
+            return Vec::new();
+        }
+        let answers = self.app.apply_batch(commands).into_iter();
+        let answers: Vec<_> = answers.map(|answer| serde_json::to_vec(&answer)).collect();
+        if answers.len() != count {
+            (self.stop)(format!(
+                "apply_batch of the state machine {} gave {} answers to {count} commands: it has to give one \
+                 to each",
+                A::NAME,
+                answers.len()
+            ));
+        }
+        answers
     }
 }
 
@@ -216,7 +236,18 @@ fn read<A: DeserializeOwned>(snapshot: &[u8]) -> Result<A, String> {
 
 impl<A: App> StateMachine for AppMachine<A> {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
-        batch.iter().map(|committed| self.apply_one(committed)).collect()
+        let accepted = batch.iter().filter(|committed| !self.is_refused(committed.command));
+        let commands = accepted.map(|committed| self.read_command(committed)).collect();
+        let mut answers = self.apply_all(commands).into_iter();
+        let answer = |Committed { index, command }: &Committed<'_>| {
+            let answer = if self.is_refused(command) { None } else { answers.next() };
+            if let Some(Err(error)) = &answer {
+                tracing::error!(%index, %error, "the answer to a command cannot be encoded as JSON");
+            }
+            // JSON is never empty, so no bytes mean no answer.
+            answer.and_then(Result::ok).map(Bytes::from).unwrap_or_default()
+        };
+        batch.iter().map(answer).collect()
     }
 
     fn query(&self, query: &Bytes) -> Bytes {

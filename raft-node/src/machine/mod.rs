@@ -8,7 +8,7 @@
 //! | [`StateMachine`] | the state is large, or commands have an encoding of their own |
 //! | [`Hosted`] | the program is written in another language, or a call may take long |
 //!
-//! [`blocking::Replicated`](crate::blocking::Replicated) runs an [`App`].
+//! [`Replicated`](crate::Replicated) runs an [`App`].
 //!
 //! All nodes of a cluster must run the same state machine: nodes refuse others whose machine has another
 //! name. The same commands must have the same effect on every node. So a state machine must not read a clock,

@@ -14,7 +14,7 @@ use crate::system::threads;
 ///
 /// The caller's runtime may be one of a test, with a stopped clock: that jumps ahead whenever nothing else is
 /// to do there, although the node works on other threads. A thread then waits for the rest of the time.
-pub(super) async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+pub(crate) async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
     let begun = Instant::now();
     let mut work = pin!(work);
     if let Ok(done) = timeout(limit, &mut work).await {
@@ -40,6 +40,6 @@ pub(super) async fn within<T>(limit: Duration, work: impl Future<Output = T>) ->
 }
 
 /// Waits this long.
-pub(super) async fn sleep(time: Duration) {
+pub(crate) async fn sleep(time: Duration) {
     within(time, pending::<()>()).await;
 }

@@ -30,6 +30,11 @@ impl Node {
         !self.is_over() && !*self.shared.stop_requested.borrow()
     }
 
+    /// Whether the node has released its port and its data directory.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.shared.ended.has_changed().is_err()
+    }
+
     /// Returns the failure that ended the replica's thread, or nothing if the node was told to stop.
     pub(super) async fn ended_by(&self) -> Option<String> {
         within(REASON, self.stopped_or_failed()).await.flatten()

@@ -2,7 +2,25 @@
 
 use tokio::sync::watch;
 
-use super::{Leadership, Life};
+use super::{Leadership, Life, Node};
+
+impl Node {
+    /// Returns who leads now, as far as this node knows. It does not wait. A node that has stopped or failed
+    /// knows no leader.
+    #[must_use]
+    pub fn leader(&self) -> Leadership {
+        let seen = self.shared.leadership.borrow().clone();
+        if self.is_over() { Leadership { term: seen.term, ..Leadership::default() } } else { seen }
+    }
+
+    /// Follows changes of leadership. See [`LeadershipChanges::next`].
+    #[must_use]
+    pub fn leadership(&self) -> LeadershipChanges {
+        let mut seen = self.shared.leadership.subscribe();
+        seen.mark_changed();
+        LeadershipChanges { seen, life: self.shared.life.clone() }
+    }
+}
 
 /// Follows changes of leadership, as one node sees them.
 #[derive(Clone, Debug)]

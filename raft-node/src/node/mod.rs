@@ -36,17 +36,19 @@ pub(crate) mod watched;
 mod watching;
 
 pub use crate::api::*;
+pub(crate) use clock::{sleep, within};
 pub use leadership::LeadershipChanges;
 pub(crate) use pace::Pace;
-pub(crate) use ready::Unready;
+pub use ready::Unready;
 pub use snapshots::Backup;
 pub(crate) use snapshots::SnapshotSource;
 pub(crate) use start::{Companions, listen};
 pub(crate) use transact::LONGEST_TTL;
 pub use watching::Watcher;
 
+use std::any::Any;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -112,6 +114,8 @@ struct Shared {
     /// How long turns take.
     pace: Pace,
     figures: Arc<Figures>,
+    /// What serves HTTP, for its figures. Only the module `server` knows its type.
+    server: OnceLock<Weak<dyn Any + Send + Sync>>,
     links: LinkStates,
     speech: Speech,
     gate: Gate,
@@ -178,6 +182,10 @@ impl Node {
     /// Returns what the node counts and times.
     pub(crate) fn figures(&self) -> &Figures {
         &self.shared.figures
+    }
+
+    pub(crate) fn server(&self) -> &OnceLock<Weak<dyn Any + Send + Sync>> {
+        &self.shared.server
     }
 
     /// Returns how many requests and messages wait for the event loop.
@@ -414,14 +422,6 @@ impl Node {
     #[must_use]
     pub fn members(&self) -> Members {
         self.shared.members.borrow().clone()
-    }
-
-    /// Follows changes of leadership. See [`LeadershipChanges::next`].
-    #[must_use]
-    pub fn leadership(&self) -> LeadershipChanges {
-        let mut seen = self.shared.leadership.subscribe();
-        seen.mark_changed();
-        LeadershipChanges { seen, life: self.shared.life.clone() }
     }
 
     /// Returns a channel with the members, which reports each change. It closes when the node ends.

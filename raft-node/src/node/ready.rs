@@ -6,29 +6,39 @@ use super::clock::within;
 use super::{Node, ReadOptions};
 use crate::api::error::RequestError;
 
-/// Why a node that works is not ready.
-#[derive(Debug)]
-pub(crate) enum Unready {
-    /// It cannot serve requests yet.
+/// Longer time limits are reduced to this, so that clocks can represent the deadline.
+const LONGEST: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+
+/// Why a node is not ready.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Unready {
+    /// It cannot serve requests.
+    #[error(transparent)]
     Request(RequestError),
     /// It is to vote, and does not yet.
+    #[error("{0}")]
     WithoutVote(String),
     /// Its state machine does not answer.
+    #[error("{0}")]
     Stuck(String),
     /// It is alone in a cluster of its own, although it was started to be in one with others.
+    #[error("{0}")]
     Apart(String),
     /// Its log is no longer at its path.
+    #[error("{0}")]
     DataGone(String),
 }
 
 impl Node {
     /// Returns once this node can serve reads and writes, and votes if it is to vote: it has a leader, and
     /// has applied everything that was acknowledged before the call. Before it votes, the cluster may need
-    /// every other voter, so none of them may be restarted.
+    /// every other voter, so none of them may be restarted. `GET /readyz` asks the same.
     ///
     /// # Errors
     /// The reason why that does not happen in time.
-    pub(crate) async fn ready(&self, timeout: Duration) -> Result<(), Unready> {
+    pub async fn ready(&self, timeout: Duration) -> Result<(), Unready> {
+        let timeout = timeout.min(LONGEST);
         let began = Instant::now();
         if self.shared.own.as_ref().is_some_and(|own| own.running.calls.hung().is_some()) {
             return Err(Unready::Stuck(self.explain().await.summary));

@@ -137,6 +137,7 @@ fn start_here(
         snapshots: Kept { in_memory, progress },
         pace: Pace::new(),
         figures,
+        server: Default::default(),
         links,
         speech,
         gate,

@@ -6,12 +6,13 @@ use hyper::header::{HeaderValue, VARY};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::api::Call;
+use super::api::{Api, Call};
 use super::asked::document;
 use super::exposition::Format;
 use super::metrics::Observed;
 use super::openapi::schemas;
-use crate::node::{Role, Unready};
+use super::requests::Requests;
+use crate::node::{Node, Role, Unready};
 use crate::server::dashboard;
 use crate::server::http::problem::{Code, Problem};
 use crate::server::http::reply::{self, Response};
@@ -85,23 +86,36 @@ pub(super) async fn contents(call: &Call<'_>) -> Result<Response, Problem> {
 
 /// `GET /metrics`.
 pub(super) async fn metrics(call: &Call<'_>) -> Result<Response, Problem> {
-    let node = call.node;
+    let text = open_metrics(call.node, Some(call.api)).await;
+    let format = Format::accepted(call.headers());
+    let mut response = reply::ok(format.media_type(), format.write(text));
+    response.headers_mut().insert(VARY, HeaderValue::from_static("accept"));
+    Ok(response)
+}
+
+impl Node {
+    /// Returns the text of `GET /metrics` in the format of Prometheus, for a program that serves it beside
+    /// its own metrics.
+    pub async fn metrics(&self) -> String {
+        let api = self.server().get().and_then(|server| server.upgrade()?.downcast::<Api>().ok());
+        Format::PlainText.write(open_metrics(self, api.as_deref()).await)
+    }
+}
+
+/// Returns the metrics as OpenMetrics. There is no `api` just after the start, and after the end.
+async fn open_metrics(node: &Node, api: Option<&Api>) -> String {
     let status = node.status().await;
     let observed = Observed {
         status: &status,
-        limits: &call.api.limits(&status),
+        limits: &api.map(|api| api.limits(&status)).unwrap_or_default(),
         pace: node.pace(),
         figures: node.figures(),
-        requests: &call.api.answered,
-        connections: call.api.connections.open(),
+        requests: if let Some(api) = api { &api.answered } else { &Requests::new() },
+        connections: api.map_or(0, |api| api.connections.open()),
         watchers: node.watch_figures(),
         backlog: node.backlog(),
         expires: node.door().expires(),
         is_refused: node.door().problem().is_some(),
     };
-    let text = observed.render();
-    let format = Format::accepted(call.headers());
-    let mut response = reply::ok(format.media_type(), format.write(text));
-    response.headers_mut().insert(VARY, HeaderValue::from_static("accept"));
-    Ok(response)
+    observed.render()
 }

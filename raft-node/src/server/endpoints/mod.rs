@@ -49,6 +49,7 @@ use crate::server::http::server;
 pub(crate) async fn serve(listener: TcpListener, node: Node, shutdown: Receiver<bool>) {
     let connections = Connections::of_node(node.config());
     let door = Arc::clone(node.door());
-    let api = api::Api::new(node, Arc::clone(&connections), shutdown.clone());
-    server::run(listener, door, Arc::new(api), connections, shutdown).await;
+    let api = Arc::new(api::Api::new(node, Arc::clone(&connections), shutdown.clone()));
+    api.node.server().get_or_init(|| Arc::<api::Api>::downgrade(&api));
+    server::run(listener, door, api, connections, shutdown).await;
 }

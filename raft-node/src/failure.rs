@@ -1,10 +1,11 @@
-//! The errors of blocking nodes and clients, which other languages translate. Each has a code for programs
-//! and a message for people, and says whether a write may have happened.
+//! The errors that programs get from nodes and clients, and that other languages translate. Each has a code
+//! for programs and a message for people, and says whether a write may have happened.
 
 use crate::api::error::{RequestError, StartError};
 use crate::api::value::InvalidJson;
 use crate::client::session::NoRandomNumbers;
 use crate::client::{ClientError, EndpointFailure};
+use crate::node::Unready;
 use crate::server::http::problem::Problem;
 
 /// Why a call on a node or a client failed.
@@ -156,6 +157,19 @@ impl From<RequestError> for Failure {
         let Problem { code, current, .. } = Problem::from(error);
         let code = own.unwrap_or_else(|| FailureCode::of_problem(code.as_str()));
         Failure { current, ..Failure::new(code, message) }
+    }
+}
+
+impl From<Unready> for Failure {
+    fn from(unready: Unready) -> Failure {
+        match unready {
+            Unready::Request(error) => error.into(),
+            Unready::WithoutVote(reason) | Unready::Stuck(reason) => {
+                Failure::new(FailureCode::Timeout, reason)
+            }
+            Unready::Apart(reason) => Failure::new(FailureCode::Conflict, reason),
+            Unready::DataGone(reason) => Failure::new(FailureCode::Failed, reason),
+        }
     }
 }
 

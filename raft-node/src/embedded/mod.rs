@@ -1,0 +1,10 @@
+//! A node as the program around it uses it: async calls whose writes are applied once, typed calls for a Rust
+//! type, and clusters for tests.
+
+mod calls;
+pub(crate) mod replicated;
+pub mod testing;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use calls::{Calls, LONGEST, Options, document};

@@ -1,0 +1,162 @@
+//! An async node that replicates a Rust type.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{Calls, Options};
+use crate::failure::{Failure, FailureCode};
+use crate::machine::{App, Machine, decode, encode};
+use crate::node::{Consistency, Node};
+use crate::settings::config::Config;
+
+/// A node with a copy of an [`App`]. All nodes of the cluster apply the same commands to their copies.
+/// [The crate's documentation](crate) has an example.
+///
+/// Clones are cheap and refer to the same node. Dropping the last one stops the node, without waiting for its
+/// end. The node runs on threads of its own, but the calls need a tokio runtime with time enabled.
+pub struct Replicated<A> {
+    calls: Calls,
+    options: Options,
+    running: Arc<Running>,
+    app: PhantomData<fn() -> A>,
+}
+
+/// Stops the node when it is dropped.
+struct Running(Node);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.begin_stop();
+    }
+}
+
+impl<A: App> Replicated<A> {
+    /// Starts a node. `first` is the state of a new cluster, so it must be the same on every node. If the
+    /// data directory has a later state, the node continues from there.
+    ///
+    /// This blocks while it reads the log. It does not wait for a leader: calls do, and so does
+    /// [`Node::ready`].
+    ///
+    /// # Errors
+    /// `Config`, `Listen`, `DataDirectory`, `Damaged` or `System`. Nothing keeps running after an error.
+    pub fn start(config: Config, first: A) -> Result<Replicated<A>, Failure> {
+        Replicated::start_as(config, first.into())
+    }
+
+    /// As [`Replicated::start`], but gives the state a thread of its own. The node then continues to lead
+    /// even if [`App::apply`], [`App::query`] or a snapshot takes longer than an election timeout. Each
+    /// command takes a little longer.
+    ///
+    /// # Errors
+    /// As [`Replicated::start`].
+    pub fn start_on_its_own_thread(config: Config, first: A) -> Result<Replicated<A>, Failure> {
+        Replicated::start_as(config, Machine::from(first).on_its_own_thread())
+    }
+
+    pub(super) fn start_as(config: Config, machine: Machine) -> Result<Replicated<A>, Failure> {
+        Ok(Replicated::of(Calls::new(Node::start_with(config, machine)?)))
+    }
+
+    /// Takes over a node that runs an `A`.
+    pub(crate) fn of(calls: Calls) -> Replicated<A> {
+        let running = Arc::new(Running(calls.node().clone()));
+        Replicated { calls, options: Options::default(), running, app: PhantomData }
+    }
+
+    /// Proposes a command, on any node. Returns what [`App::apply`] returned, once a majority has the command
+    /// on disk and it is applied. The command is applied only once, even if the leader changes meanwhile.
+    ///
+    /// Commands that are under way together share writes to the disk, and may be applied in any order.
+    /// Dropping the future does not take its command back.
+    ///
+    /// # Errors
+    /// See [`FailureCode`]. The command may have been applied only if [`Failure::maybe_happened`] says so.
+    /// `BadRequest` if the cluster runs a version before [`App::since`].
+    pub async fn propose(&self, command: &A::Command) -> Result<A::Answer, Failure> {
+        let command = encoded(command)?;
+        proposed(&self.calls.propose(command, self.options).await?)
+    }
+
+    /// Asks a question. Returns what [`App::query`] returned, for a state with every command that was
+    /// acknowledged before the call.
+    ///
+    /// # Errors
+    /// See [`FailureCode`].
+    pub async fn query(&self, question: &A::Question) -> Result<A::Reply, Failure> {
+        let question = encoded(question)?;
+        replied(&self.calls.query(question, self.options).await?)
+    }
+}
+
+impl<A> Replicated<A> {
+    /// Returns a clone whose calls have this time limit instead of [`Config::request_timeout`].
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Replicated<A> {
+        self.with(Options { timeout: Some(timeout), ..self.options })
+    }
+
+    /// Returns a clone whose queries have this consistency. With [`Consistency::Stale`], the node answers
+    /// from its copy, which may be old, and needs no leader.
+    #[must_use]
+    pub fn with_consistency(&self, consistency: Consistency) -> Replicated<A> {
+        self.with(Options { consistency: Some(consistency), ..self.options })
+    }
+
+    pub(crate) fn with(&self, options: Options) -> Replicated<A> {
+        Replicated {
+            calls: self.calls.clone(),
+            options,
+            running: Arc::clone(&self.running),
+            app: PhantomData,
+        }
+    }
+
+    /// Returns the node, for its leader, its status, its metrics and its members.
+    #[must_use]
+    pub fn node(&self) -> &Node {
+        self.calls.node()
+    }
+
+    /// Transfers leadership if this node leads, stops the node, and waits until its port and its data
+    /// directory are free. Stopping it twice does nothing.
+    pub async fn stop(&self) {
+        self.node().stop().await;
+        self.node().join_threads().await;
+    }
+}
+
+impl<A> Clone for Replicated<A> {
+    fn clone(&self) -> Replicated<A> {
+        self.with(self.options)
+    }
+}
+
+impl<A> fmt::Debug for Replicated<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Replicated").field("node_id", &self.node().config().node_id).finish_non_exhaustive()
+    }
+}
+
+/// Encodes a command or a question.
+pub(crate) fn encoded(text: &impl Serialize) -> Result<Bytes, Failure> {
+    encode(text).map_err(Failure::bad_request)
+}
+
+/// Decodes the answer to a command. A caller who repeats a command after any other failure would apply it
+/// twice.
+pub(crate) fn proposed<T: DeserializeOwned>(answer: &Bytes) -> Result<T, Failure> {
+    let applied = |reason| format!("the command was applied, but its answer cannot be read: {reason}");
+    decode(answer).map_err(|reason| Failure::new(FailureCode::OutcomeUnknown, applied(reason)))
+}
+
+/// Decodes the reply to a question.
+pub(crate) fn replied<T: DeserializeOwned>(reply: &Bytes) -> Result<T, Failure> {
+    let unreadable = |reason| format!("the reply cannot be read: {reason}");
+    decode(reply).map_err(|reason| Failure::new(FailureCode::Protocol, unreadable(reason)))
+}

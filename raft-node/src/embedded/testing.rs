@@ -1,0 +1,226 @@
+//! Clusters for your tests: real nodes in this process, with free ports and temporary data directories.
+//!
+//! ```no_run
+//! # use serde::{Deserialize, Serialize};
+//! # #[derive(Default, Serialize, Deserialize)]
+//! # struct Counter(i64);
+//! # impl raft_node::App for Counter {
+//! #     const NAME: &'static str = "counter";
+//! #     type Command = i64;
+//! #     type Answer = i64;
+//! #     type Question = ();
+//! #     type Reply = i64;
+//! #     fn apply(&mut self, add: i64) -> i64 { self.0 += add; self.0 }
+//! #     fn query(&self, (): ()) -> i64 { self.0 }
+//! # }
+//! # async fn test() -> Result<(), raft_node::Failure> {
+//! let mut counters = raft_node::testing::start(3, Counter::default).await?;
+//! let leader = counters.leader().await?;
+//! counters.crash(leader).await;
+//! counters[(leader + 1) % 3].propose(&5).await?;
+//! counters.restart(leader).await?;
+//! assert_eq!(counters[leader].query(&()).await?, 5);
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! `raft_sim::own` tests the same type with thousands of simulated failures.
+
+use std::fs::{self, DirBuilder};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::Deref;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+use std::{fmt, io};
+
+use raft_core::types::NodeId;
+use socket2::{Domain, Socket, Type};
+
+use super::replicated::Replicated;
+use crate::client::session::random_name;
+use crate::failure::{Failure, FailureCode};
+use crate::machine::{App, Machine};
+use crate::node::inbox::Input;
+use crate::node::sleep;
+use crate::settings::config::{Config, Storage};
+
+/// The time limit of calls and of waiting for nodes. It is long, because tests often run on busy machines.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// How long to wait before looking at the nodes again.
+const LOOK: Duration = Duration::from_millis(5);
+/// How long one node may take to confirm that it leads.
+const CONFIRM: Duration = Duration::from_millis(500);
+
+/// Starts a cluster of `count` nodes, named `node_0`, `node_1` and so on, and waits until all are
+/// [ready](crate::Node::ready). `first` makes the first state, for each start of a node. Calls have a time
+/// limit of 30 seconds.
+///
+/// # Errors
+/// `BadRequest` if `count` is 0, those of [`Replicated::start`], or why a node is not ready in time.
+pub async fn start<A: App>(
+    count: usize,
+    first: impl Fn() -> A + Send + Sync + 'static,
+) -> Result<Cluster<A>, Failure> {
+    start_with(count, first, |_| {}).await
+}
+
+/// As [`start`], but lets `configure` change the configuration of each node first.
+///
+/// # Errors
+/// As [`start`].
+pub async fn start_with<A: App>(
+    count: usize,
+    first: impl Fn() -> A + Send + Sync + 'static,
+    mut configure: impl FnMut(&mut Config),
+) -> Result<Cluster<A>, Failure> {
+    if count == 0 {
+        return Err(Failure::bad_request("a cluster of 0 nodes cannot start: give it 1 or more"));
+    }
+    let ports = (0..count).map(|_| Port::reserve()).collect::<io::Result<Vec<Port>>>();
+    let ports = ports.map_err(|error| Failure::new(FailureCode::Listen, format!("no free port: {error}")))?;
+    let members: Vec<(NodeId, SocketAddr)> =
+        ports.iter().enumerate().map(|(number, port)| (node_id(number), port.address)).collect();
+    let machine = Box::new(move || first().into());
+    let mut cluster =
+        Cluster { nodes: Vec::new(), machine, directory: temporary_directory()?, _ports: ports };
+    for (id, address) in &members {
+        let mut config = Config {
+            peers: members.iter().map(|(id, address)| (id.clone(), address.to_string())).collect(),
+            storage: Storage::Directory(cluster.directory.join(id.as_str())),
+            request_timeout: PATIENCE,
+            ..Config::new(id.clone(), address.port())
+        };
+        configure(&mut config);
+        cluster.nodes.push(Replicated::start_as(config, (cluster.machine)())?);
+    }
+    for replicated in &cluster.nodes {
+        replicated.node().ready(PATIENCE).await?;
+    }
+    Ok(cluster)
+}
+
+/// The nodes of a test, as a slice of [`Replicated`]. Dropping it stops the nodes and deletes their data.
+///
+/// Like an index, the methods panic if there is no node with the given number.
+pub struct Cluster<A> {
+    nodes: Vec<Replicated<A>>,
+    machine: Box<dyn Fn() -> Machine + Send + Sync>,
+    directory: PathBuf,
+    _ports: Vec<Port>,
+}
+
+impl<A: App> Cluster<A> {
+    /// Waits until a node leads and a majority follows it. Returns its number.
+    ///
+    /// # Errors
+    /// `NoLeader` after 30 seconds.
+    pub async fn leader(&self) -> Result<usize, Failure> {
+        let begun = Instant::now();
+        while begun.elapsed() < PATIENCE {
+            for (number, node) in self.nodes.iter().map(Replicated::node).enumerate() {
+                if node.leader().is_leader && node.ready(CONFIRM).await.is_ok() && node.leader().is_leader {
+                    return Ok(number);
+                }
+            }
+            sleep(LOOK).await;
+        }
+        let running = self.nodes.iter().filter(|replicated| replicated.node().is_running()).count();
+        let message = format!("no node leads after {PATIENCE:?}, and {running} of {} run", self.nodes.len());
+        Err(Failure::new(FailureCode::NoLeader, message))
+    }
+
+    /// Stops a node cleanly: a leader hands over first.
+    pub async fn stop(&self, number: usize) {
+        self.nodes[number].stop().await;
+    }
+
+    /// Stops a node abruptly: it hands nothing over, and answers none of the commands that other nodes have
+    /// sent to it.
+    pub async fn crash(&self, number: usize) {
+        let node = self.nodes[number].node();
+        let crash = Input::Fail { reason: "the test has crashed this node".to_owned() };
+        if node.inbox().send(crash).await.is_ok() {
+            node.stopped_or_failed().await;
+        }
+        self.stop(number).await;
+    }
+
+    /// Starts a node again with its port and its data, after stopping it if it runs. Does not wait for a
+    /// leader, so you can restart a majority one by one. Earlier clones of its [`Replicated`] stay stopped.
+    ///
+    /// # Errors
+    /// As [`Replicated::start`].
+    pub async fn restart(&mut self, number: usize) -> Result<(), Failure> {
+        self.stop(number).await;
+        let config = self.nodes[number].node().config().clone();
+        self.nodes[number] = Replicated::start_as(config, (self.machine)())?;
+        Ok(())
+    }
+}
+
+impl<A> Deref for Cluster<A> {
+    type Target = [Replicated<A>];
+
+    fn deref(&self) -> &[Replicated<A>] {
+        &self.nodes
+    }
+}
+
+impl<A> fmt::Debug for Cluster<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Cluster").field("nodes", &self.nodes).field("directory", &self.directory).finish()
+    }
+}
+
+impl<A> Drop for Cluster<A> {
+    /// Blocks, because the process may end next, and a running node would create files again.
+    fn drop(&mut self) {
+        let begun = Instant::now();
+        let mut nodes: Vec<_> = self.nodes.iter().map(Replicated::node).collect();
+        // The leader stops last. Then it has no follower to hand over to.
+        nodes.sort_by_cached_key(|node| node.leader().is_leader);
+        for node in nodes {
+            node.begin_stop();
+            while !node.has_ended() && begun.elapsed() < PATIENCE {
+                std::thread::sleep(LOOK);
+            }
+        }
+        // A directory that stays is no reason to fail a test.
+        let _ = fs::remove_dir_all(&self.directory);
+    }
+}
+
+/// A port that the kernel gives to no other program, even while its node is stopped.
+struct Port {
+    address: SocketAddr,
+    /// Bound, but not listening. Linux lets the node listen beside it. Other systems do not, so there the
+    /// port is only known to have been free.
+    _reservation: Option<Socket>,
+}
+
+impl Port {
+    fn reserve() -> io::Result<Port> {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+        socket.set_reuse_address(true)?;
+        socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into())?;
+        let address = socket.local_addr()?.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?;
+        Ok(Port { address, _reservation: cfg!(target_os = "linux").then_some(socket) })
+    }
+}
+
+fn node_id(number: usize) -> NodeId {
+    NodeId::new(&format!("node_{number}")).expect("a valid id")
+}
+
+fn temporary_directory() -> Result<PathBuf, Failure> {
+    let directory = std::env::temp_dir().join(format!("raft-test-{}", random_name()?));
+    match DirBuilder::new().mode(0o700).create(&directory) {
+        Ok(()) => Ok(directory),
+        Err(error) => {
+            let message =
+                format!("cannot create {}: {error}. Set TMPDIR to another place", directory.display());
+            Err(Failure::new(FailureCode::DataDirectory, message))
+        }
+    }
+}
