@@ -10,7 +10,7 @@ use crate::disk::AsideOp;
 use crate::message::{AppendResult, ForwardOutcome, Message};
 use crate::replica::{Action, Call, Event, Notice, Reply};
 use crate::types::EntryId;
-pub use entry::{command, data, entry, is_command};
+pub use entry::{command, data, entry, is_command, object_command};
 
 /// Describes a message.
 #[must_use]
@@ -145,6 +145,7 @@ pub fn event(event: &Event) -> String {
         Event::Stop { .. } => "the node is asked to stop".to_owned(),
         Event::MachineHangs => "the state machine hangs".to_owned(),
         Event::MachineAnswers => "the state machine answers again".to_owned(),
+        Event::PeerObjects { peer, objects } => format!("{peer} has the objects {objects:?}"),
     }
 }
 

@@ -93,6 +93,7 @@
 //! | [`run`] | how the others notice that a disk went back in time |
 //! | [`state_machine`] | the interface to the replicated state |
 //! | [`kv`] | the key-value store: keys, values, commands, transactions, leases |
+//! | [`parts`] | the store and named objects in one replica |
 //! | [`access`] | access tokens |
 //! | [`outcome`], [`task`], [`notice`] | results of commands; operators' tasks; events that operators see |
 //! | [`record`] | recordings of a replica's events, and their replay |
@@ -116,6 +117,7 @@ pub mod members;
 pub mod message;
 pub mod notice;
 pub mod outcome;
+pub mod parts;
 pub mod record;
 pub mod replica;
 pub mod run;

@@ -26,7 +26,8 @@ pub struct Committed<'a> {
 ///
 /// Snapshots are optional. Without them, the node keeps the whole log on disk, and applies it again at each
 /// start. To support snapshots, implement all methods from [`StateMachine::takes_snapshots`]
-/// on, except [`StateMachine::is_busy`] and [`StateMachine::snapshot_problem`], which few need.
+/// to [`StateMachine::abandon_restore`], except [`StateMachine::is_busy`] and
+/// [`StateMachine::snapshot_problem`], which few need.
 ///
 /// A snapshot is a sequence of *pieces*: byte strings that together hold the whole state. The node takes and
 /// restores snapshots while it continues to serve clients:
@@ -41,7 +42,8 @@ pub struct Committed<'a> {
 ///   calls [`abandon_restore`](StateMachine::abandon_restore) instead.
 ///
 /// The pieces and their boundaries must depend only on the state at the freeze. Then every server's snapshot
-/// of a log index is identical byte for byte, and a server can receive parts of it from several others.
+/// of a log index is identical byte for byte, and a server can receive parts of it from several others. Only
+/// a state machine that [is on disk](StateMachine::is_on_disk) is exempt.
 ///
 /// The node waits for each call, so none should take longer than a few milliseconds, even if the state is
 /// large.
@@ -146,10 +148,8 @@ pub trait StateMachine: Send {
         0
     }
 
-    /// Whether the state machine supports snapshots. If so, it must implement all methods below, but
-    /// [`is_busy`](StateMachine::is_busy) only if it works on another thread, and
-    /// [`snapshot_problem`](StateMachine::snapshot_problem) only if some states cannot become a snapshot.
-    /// The answer must be the same on every server.
+    /// Whether the state machine supports [snapshots](StateMachine#snapshots-paper-7). The answer must be the
+    /// same on every server.
     fn takes_snapshots(&self) -> bool {
         false
     }
@@ -201,6 +201,32 @@ pub trait StateMachine: Send {
 
     /// Drops all pieces received since the last [`restored`](StateMachine::restored), if any.
     fn abandon_restore(&mut self) {}
+
+    /// Whether the state machine wants the next piece of the snapshot that is being restored. The node asks
+    /// before each piece.
+    fn pieces_wanted(&self) -> PiecesWanted {
+        PiecesWanted::Next
+    }
+
+    /// Whether the state is in files that outlast the process, so that a start may need only its first
+    /// pieces. Such pieces differ between servers: a transfer that another leader continues fails its
+    /// checksum, and begins again.
+    fn is_on_disk(&self) -> bool {
+        false
+    }
+}
+
+/// Which pieces a state machine wants of the snapshot that is being restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PiecesWanted {
+    /// The next one.
+    Next,
+    /// The next one, but not yet: another thread still works on earlier ones. The node does other things
+    /// until it is woken.
+    Later,
+    /// No more, because the state machine has this state already. A server that starts then reads no further
+    /// in its own snapshot. Pieces from a leader still come, and the state machine must accept them.
+    None,
 }
 
 /// Why a snapshot's pieces cannot be restored.

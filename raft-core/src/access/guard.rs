@@ -38,6 +38,12 @@ pub struct Guard {
     head: Option<Bytes>,
     /// The tokens in the snapshot that is being restored, once its first piece has come.
     restoring: Option<Tokens>,
+    /// Whether the state machine is left out of digests and snapshots. Its first command ends that.
+    is_dormant: bool,
+    /// Whether the snapshot that is being taken leaves it out.
+    was_dormant: bool,
+    /// Whether it has got pieces of the snapshot that is being restored.
+    has_pieces: bool,
 }
 
 /// The beginning of all keys.
@@ -62,6 +68,9 @@ impl Guard {
             known: Vec::new(),
             head: None,
             restoring: None,
+            is_dormant: false,
+            was_dormant: false,
+            has_pieces: false,
         }
     }
 
@@ -83,6 +92,28 @@ impl Guard {
     /// Notes the level at which the cluster runs after a restored snapshot.
     pub(crate) fn restored_at(&mut self, level: Level) {
         self.level = level;
+        if self.is_dormant {
+            self.machine.level_raised(level);
+        }
+    }
+
+    /// The level at which the cluster runs.
+    pub(crate) fn level(&self) -> Level {
+        self.level
+    }
+
+    /// Leaves the state machine out of digests and snapshots until it gets a command.
+    pub(crate) fn make_dormant(&mut self) {
+        self.is_dormant = true;
+    }
+
+    pub(crate) fn is_dormant(&self) -> bool {
+        self.is_dormant
+    }
+
+    /// Whether the caller of a command or query may use the cluster.
+    pub(crate) fn admits(&self, called: &Bytes) -> bool {
+        self.let_in(called).is_some()
     }
 
     /// Queries the state machine in the name of this server.
@@ -183,6 +214,7 @@ impl StateMachine for Guard {
 
     fn submit(&mut self, batch: &[Committed<'_>]) -> Option<Vec<Bytes>> {
         if self.is_plain(batch) {
+            self.is_dormant = false;
             return self.machine.submit(batch);
         }
         let mut known = Vec::with_capacity(batch.len());
@@ -201,6 +233,7 @@ impl StateMachine for Guard {
         if batch.is_empty() {
             return Some(merge(known, Vec::new()));
         }
+        self.is_dormant = false;
         match self.machine.submit(&batch) {
             Some(given) => Some(merge(known, given)),
             None => {
@@ -287,7 +320,7 @@ impl StateMachine for Guard {
     }
 
     fn digest(&self) -> u64 {
-        self.machine.digest().wrapping_add(self.digest)
+        if self.is_dormant { self.digest } else { self.machine.digest().wrapping_add(self.digest) }
     }
 
     fn takes_snapshots(&self) -> bool {
@@ -296,11 +329,14 @@ impl StateMachine for Guard {
 
     fn freeze(&mut self) {
         self.head = self.piece();
-        self.machine.freeze();
+        self.was_dormant = self.is_dormant;
+        if !self.is_dormant {
+            self.machine.freeze();
+        }
     }
 
     fn next_piece(&mut self) -> Option<Bytes> {
-        self.head.take().or_else(|| self.machine.next_piece())
+        self.head.take().or_else(|| if self.was_dormant { None } else { self.machine.next_piece() })
     }
 
     fn is_busy(&self) -> bool {
@@ -317,20 +353,23 @@ impl StateMachine for Guard {
     }
 
     fn restore_piece(&mut self, piece: &Bytes) -> Result<(), RestoreError> {
-        if self.restoring.is_some() {
-            return self.machine.restore_piece(piece);
-        }
-        if let Some(tokens) = piece.strip_prefix(&MARK) {
+        if self.restoring.is_none()
+            && let Some(tokens) = piece.strip_prefix(&MARK)
+        {
             let tokens = tokens.strip_prefix(&[TOKENS]).and_then(decode);
             self.restoring = Some(tokens.ok_or_else(|| RestoreError::new("the tokens cannot be read"))?);
             return Ok(());
         }
-        self.restoring = Some(Tokens::default());
+        self.restoring.get_or_insert_default();
+        self.has_pieces = true;
         self.machine.restore_piece(piece)
     }
 
     fn restored(&mut self) -> Result<(), RestoreError> {
-        self.machine.restored()?;
+        if core::mem::take(&mut self.has_pieces) || !self.is_dormant {
+            self.machine.restored()?;
+            self.is_dormant = false;
+        }
         // The new state includes the commands of a batch that was under way.
         self.known.clear();
         self.head = None;
@@ -341,6 +380,7 @@ impl StateMachine for Guard {
 
     fn abandon_restore(&mut self) {
         self.restoring = None;
+        self.has_pieces = false;
         self.machine.abandon_restore();
     }
 }

@@ -274,6 +274,14 @@ pub fn without_caller(command: &Bytes) -> Bytes {
     Caller::split(command).map_or_else(|| command.clone(), |(_, command)| command)
 }
 
+/// As [`without_caller`], without a copy.
+pub(crate) fn after_caller(called: &[u8]) -> &[u8] {
+    match called.split_first_chunk::<CALLED_LEN>() {
+        Some((head, rest)) if head.starts_with(&MARK) && head[MARK.len()] == CALLED => rest,
+        _ => called,
+    }
+}
+
 /// The command that the state machine gets. `None` if the command is not for it, or empty.
 #[must_use]
 pub fn machine_command(command: &Bytes) -> Option<Bytes> {

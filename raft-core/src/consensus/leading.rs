@@ -68,11 +68,6 @@ impl Leadership {
 }
 
 impl Consensus {
-    /// Whether this server leads and has applied all entries of earlier terms.
-    pub(crate) fn has_applied_term_start(&self) -> bool {
-        self.leadership().is_some_and(|leadership| leadership.term_start <= self.applied.index)
-    }
-
     pub(super) fn become_leader(&mut self) {
         let last = self.log.last_index();
         let progress = self.others().into_iter().map(|id| (id, Progress::new(last, self.now))).collect();

@@ -65,6 +65,12 @@ pub fn command(command: &entry::Command) -> String {
     }
 }
 
+/// Describes a command for an object, or about one. Returns `None` if it is for the store or the tokens.
+#[must_use]
+pub fn object_command(command: &Bytes) -> Option<String> {
+    crate::parts::describe_with(command, data)
+}
+
 fn store_command(command: &Command) -> String {
     match command {
         Command::Set { key, value } => {

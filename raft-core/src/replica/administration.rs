@@ -17,6 +17,7 @@ use super::snapshots::AwaitedSnapshot;
 use super::{Origin, Replica};
 use crate::members::Change;
 use crate::message::{Message, RequestId, TaskOutcome};
+use crate::parts::Part;
 use crate::task::{Administered, Task, TaskRefused};
 use crate::types::{NodeId, Term, Time};
 
@@ -78,7 +79,7 @@ impl Administration {
 impl Replica {
     /// Handles a task from an operator at this server.
     pub(super) fn administer(&mut self, token: Token, deadline: Time, task: Task) {
-        if self.accepts_request(token, deadline) {
+        if self.accepts_request(token, deadline, Part::STORE) {
             self.route_task(token, task);
         }
     }

@@ -1,27 +1,32 @@
-//! Applies committed entries in batches (paper §5.3).
+//! Applies committed entries in batches (paper §5.3). `backlog.rs` explains how objects take part.
+
+mod objects;
 
 use alloc::collections::BTreeMap;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
 use bytes::Bytes;
 
 use super::Replica;
+use super::backlog::Backlog;
 use super::hash_chain::HashChain;
 use super::sessions::{Sessions, Verdict};
 use super::snapshots::Frozen;
 use crate::entry::{ClientId, Command, Entry, Payload, Sequence};
 use crate::outcome::{CommandResult, Outcome};
+use crate::parts::Parts;
 use crate::state_machine::{Committed, StateMachine};
 use crate::types::{ClusterId, EntryId, Level, LogIndex, Term};
 
 /// The most entries applied in one turn, so that a long log does not delay heartbeats and timeouts.
-const MAX_APPLY: u64 = 1024;
+pub(super) const MAX_APPLY: u64 = 1024;
 
-/// An applied entry's index and term, with the outcome if it was a command.
+/// The index and term of an entry that was handed out, with the outcome if it is a command that has one.
 type Applied = (LogIndex, Term, Option<Outcome>);
 
-/// Commands on which the state machine works on another thread. They follow the last applied entry.
+/// Commands on which the state machine works on another thread. They follow the last entry handed out.
 #[derive(Debug)]
 pub(super) struct Submitted {
     /// The last of them.
@@ -58,7 +63,8 @@ impl InBatch {
 
 /// Commands that the state machine will apply together.
 struct Batch<'a> {
-    machine: &'a mut dyn StateMachine,
+    machine: &'a mut Parts,
+    backlog: &'a mut Backlog,
     sessions: &'a mut Sessions,
     chain: &'a mut HashChain,
     commands: Vec<(&'a Entry, &'a Command)>,
@@ -72,6 +78,8 @@ struct Batch<'a> {
     level: Level,
     genesis: Option<ClusterId>,
     submitted: Option<Submitted>,
+    /// Why the next entry can never be applied.
+    failure: Option<String>,
 }
 
 /// The result of applying entries.
@@ -81,16 +89,41 @@ struct Executed {
     genesis: Option<ClusterId>,
     /// The state frozen at a snapshot mark, if any.
     frozen: Option<Frozen>,
+    failure: Option<String>,
 }
 
-/// Breaks when the state machine will answer later, and no further entry can be applied until then.
+/// Breaks when no further entry can be handed out for now.
 type Flow = ControlFlow<()>;
+
+/// Adds an entry to the state hash, once all parts have applied it. `digest` counts only where one is due.
+pub(super) fn settle_entry(
+    (chain, sessions): (&mut HashChain, &mut Sessions),
+    parts: &Parts,
+    level: Level,
+    entry: &Entry,
+    outcome: Option<&Outcome>,
+    digest: u64,
+) {
+    chain.fold(entry, outcome, || digest);
+    // Every batch ends at such an index, so all servers forget the same. Older releases forget nothing.
+    if HashChain::is_digest_due(entry.index) && level >= Level::RUNS && !parts.run_apart() {
+        sessions.forget_old_answers();
+    }
+}
 
 impl<'a> Batch<'a> {
     /// Adds the next entry of the log. If this breaks, the entry may not have been added.
     fn add(&mut self, entry: &'a Entry) -> Flow {
+        if !self.backlog.is_empty() && self.must_wait(entry) {
+            self.backlog.holds_back = true;
+            self.run()?;
+            return Flow::Break(());
+        }
         match &entry.payload {
-            Payload::Command(command) => self.add_command(entry, command)?,
+            Payload::Command(command) => match self.machine.addressed(&command.data) {
+                None => self.add_command(entry, command)?,
+                Some(addressed) => self.add_addressed(entry, command, addressed)?,
+            },
             Payload::Noop | Payload::Configuration(_) | Payload::Snapshot => {
                 self.run()?;
                 self.done(entry, None);
@@ -103,7 +136,7 @@ impl<'a> Batch<'a> {
             Payload::Level(level) => {
                 self.run()?;
                 self.level = *level;
-                self.machine.level_raised(*level);
+                self.machine.level_raised(entry.index, *level);
                 self.done(entry, None);
             }
         }
@@ -118,6 +151,10 @@ impl<'a> Batch<'a> {
     }
 
     fn add_command(&mut self, entry: &'a Entry, command: &'a Command) -> Flow {
+        if self.machine.lacks_store_for(&command.data) {
+            self.failure = Some(self.machine.log_of_store());
+            return Flow::Break(());
+        }
         if let Some(step) = command.session.as_deref() {
             let earlier = self.clients.get(&step.client).copied();
             let in_batch = match InBatch::and(earlier, step.sequence) {
@@ -134,7 +171,7 @@ impl<'a> Batch<'a> {
                         Some(outcome);
                     return Flow::Break(());
                 }
-                self.done(entry, Some(outcome));
+                self.not_executed(entry, outcome);
                 return Flow::Continue(());
             }
             self.clients.insert(&step.client, in_batch);
@@ -153,7 +190,7 @@ impl<'a> Batch<'a> {
             .iter()
             .map(|(entry, c)| Committed { index: entry.index, command: &c.data })
             .collect();
-        match self.machine.submit(&batch) {
+        match self.machine.store.submit(&batch) {
             Some(answers) => {
                 self.answered(answers);
                 Flow::Continue(())
@@ -197,7 +234,7 @@ impl<'a> Batch<'a> {
         self.answered(answers);
         match (submitted.repeated, entries.next()) {
             (Some(outcome), Some(entry)) => {
-                self.done(entry, Some(outcome));
+                self.not_executed(entry, outcome);
                 entry.index
             }
             _ => submitted.last,
@@ -206,21 +243,27 @@ impl<'a> Batch<'a> {
 
     /// Freezes the state after this entry for a snapshot, if one may be taken.
     fn freeze(&mut self, entry: &Entry) {
-        if core::mem::take(&mut self.may_freeze) {
-            self.machine.freeze();
+        if self.may_freeze && self.machine.takes_snapshots() {
+            self.may_freeze = false;
+            self.machine.freeze(entry.index);
             self.sessions.freeze();
             let at = EntryId { index: entry.index, term: entry.term };
-            self.frozen = Some(Frozen { at, state_hash: self.chain.applied().hash, level: self.level });
+            self.frozen = Some(Frozen { at, level: self.level });
         }
     }
 
     fn done(&mut self, entry: &Entry, outcome: Option<Outcome>) {
-        self.chain.fold(entry, outcome.as_ref(), || self.machine.digest());
-        // Every batch ends at such an index, so all servers forget the same. Older releases forget nothing.
-        if HashChain::is_digest_due(entry.index) && self.level >= Level::RUNS {
-            self.sessions.forget_old_answers();
+        if !self.backlog.is_empty() {
+            return self.defer(entry, outcome);
         }
+        let digest = self.digest_after(entry);
+        settle_entry((self.chain, self.sessions), self.machine, self.level, entry, outcome.as_ref(), digest);
         self.applied.push((entry.index, entry.term, outcome));
+    }
+
+    /// Asks the parts for their digests, if these are due.
+    fn digest_after(&mut self, entry: &Entry) -> u64 {
+        if HashChain::is_digest_due(entry.index) { self.machine.digest(entry.index) } else { 0 }
     }
 }
 
@@ -230,20 +273,30 @@ impl Replica {
         if self.is_restoring() {
             return;
         }
+        let last = self.consensus.commit_index.min(LogIndex(self.handed_out.0 + MAX_APPLY));
+        self.hand_out(last);
+        while !self.backlog.is_empty() && self.work_off_backlog() && self.backlog.holds_back {
+            self.hand_out(last);
+        }
+    }
+
+    /// Hands out the entries up to `last`, or fewer if one has to wait.
+    fn hand_out(&mut self, last: LogIndex) {
+        self.backlog.holds_back = false;
         let answers = match &self.submitted {
-            Some(_) => match self.machine.answers() {
+            Some(_) => match self.machine.store.answers() {
                 None => return,
                 answers => answers,
             },
             None => None,
         };
-        let first = self.last_applied.next();
-        let last = self.consensus.commit_index.min(LogIndex(self.last_applied.0 + MAX_APPLY));
+        let first = self.handed_out.next();
         if first > last {
             return;
         }
-        let Executed { applied, genesis, frozen } = self.execute(first, last, self.may_freeze(), answers);
-        for entry in self.consensus.log.range(first..=self.last_applied) {
+        let Executed { applied, genesis, frozen, failure } =
+            self.execute(first, last, self.may_freeze(), answers);
+        for entry in self.consensus.log.range(first..=self.handed_out) {
             let is_frozen = frozen.is_some_and(|frozen| frozen.at.index == entry.index);
             self.snapshots.marks.applied(entry, is_frozen);
         }
@@ -253,16 +306,22 @@ impl Replica {
         if let Some(cluster_id) = genesis {
             self.join_cluster(cluster_id);
         }
-        if let Some(frozen) = frozen {
-            self.begin_taking(frozen);
+        if frozen.is_some() {
+            self.snapshots.frozen = frozen;
+            self.begin_taking();
+        }
+        if let Some(reason) = failure {
+            self.fail(reason);
         }
     }
 
     /// Applies entries again to rebuild the state up to `up_to`, without answering anybody.
     pub(super) fn apply_again(&mut self, up_to: LogIndex) {
-        while self.last_applied < up_to {
-            let last = up_to.min(LogIndex(self.last_applied.0 + MAX_APPLY));
-            self.execute(self.last_applied.next(), last, false, None);
+        while self.handed_out < up_to {
+            let last = up_to.min(LogIndex(self.handed_out.0 + MAX_APPLY));
+            if self.execute(self.handed_out.next(), last, false, None).failure.is_some() {
+                return;
+            }
         }
     }
 
@@ -277,6 +336,7 @@ impl Replica {
     ) -> Executed {
         let mut batch = Batch {
             machine: &mut self.machine,
+            backlog: &mut self.backlog,
             sessions: &mut self.sessions,
             chain: &mut self.chain,
             commands: Vec::new(),
@@ -287,6 +347,7 @@ impl Replica {
             level: self.consensus.level(),
             genesis: None,
             submitted: None,
+            failure: None,
         };
         let mut next = first;
         if let (Some(submitted), Some(answers)) = (self.submitted.take(), answers) {
@@ -297,16 +358,17 @@ impl Replica {
             // Ignore whether the answers come later: nothing follows here.
             let _ = batch.run();
         }
-        let Batch { applied, frozen, level, genesis, submitted, .. } = batch;
+        let Batch { applied, frozen, level, genesis, submitted, failure, .. } = batch;
         self.submitted = submitted;
         debug_assert!(applied.is_sorted_by_key(|(index, ..)| *index), "answers come in the order of the log");
         if let Some((last, ..)) = applied.last() {
-            self.last_applied = *last;
+            self.handed_out = *last;
             self.consensus.applied = self.chain.applied();
-            assert_eq!(self.consensus.applied.index, *last, "the chain has what is applied");
+            let is_settled = self.consensus.applied.index == *last;
+            assert_eq!(is_settled, self.backlog.is_empty(), "the chain has what is applied");
         }
         self.consensus.level_applied(level);
-        Executed { applied, genesis, frozen }
+        Executed { applied, genesis, frozen, failure }
     }
 
     /// Stores the cluster's id in the data directory.
@@ -364,12 +426,14 @@ mod tests {
     /// Applies `entries` after `empty` empty ones. Where a bit of `ends` is set, a batch ends before that
     /// entry.
     fn apply(empty: u64, entries: &[Entry], ends: u32) -> Result {
-        let mut machine = Counter::default();
+        let mut machine = Parts::new(Box::new(Counter::default()));
+        let mut backlog = Backlog::default();
         let mut sessions = Sessions::with_limits(3, 150);
         let mut chain = HashChain::default();
         (1..=empty).for_each(|index| chain.fold(&noop(index), None, || 0));
         let mut batch = Batch {
             machine: &mut machine,
+            backlog: &mut backlog,
             sessions: &mut sessions,
             chain: &mut chain,
             commands: Vec::new(),
@@ -380,6 +444,7 @@ mod tests {
             level: Level::RUNS,
             genesis: None,
             submitted: None,
+            failure: None,
         };
         for (position, entry) in entries.iter().enumerate() {
             if ends & (1 << position) != 0 {

@@ -14,10 +14,12 @@ use serde::{Deserialize, Serialize};
 
 use super::administration::Administration;
 use super::aside::Aside;
+use super::backlog::Backlog;
 use super::calls::PendingCall;
 use super::clients::Clients;
 use super::divergence::Comparison;
 use super::hash_chain::HashChain;
+use super::naming::Naming;
 use super::reads::Reads;
 use super::sessions::Sessions;
 use super::snapshots::Snapshots;
@@ -29,6 +31,7 @@ use crate::consensus::{Consensus, EntryLog};
 use crate::entry::Entry;
 use crate::log::Identity;
 use crate::notice::Divergence;
+use crate::parts::Parts;
 use crate::snapshot::{Header, Reader};
 use crate::state_machine::StateMachine;
 use crate::types::{Applied, EntryId, LogIndex, StateHash, Term, Time};
@@ -59,6 +62,8 @@ pub struct Checkpoint {
     timers_of: Term,
     /// The state machine's timers.
     timers: Bytes,
+    /// Whether the state machine was the store of [`Parts`], and not the whole state.
+    is_store: bool,
     comparison: Comparison,
     clients: Clients,
     writes: Writes,
@@ -208,7 +213,7 @@ impl Replica {
     pub fn has_checkpoint(&self) -> bool {
         let base = self.consensus.log().base().index;
         let from = self.consensus.oldest_snapshot().unwrap_or_default().index;
-        let works = self.submitted.is_some() || self.machine_hangs();
+        let works = self.submitted.is_some() || !self.backlog.is_empty() || self.machine_hangs();
         !self.snapshots.is_under_way() && !works && base <= from
     }
 
@@ -234,7 +239,10 @@ impl Replica {
             snapshots,
             machine,
             sessions: _,
-            last_applied: _,
+            handed_out: _,
+            backlog: _,
+            // Matters only to a replica with objects, and `resume` makes none.
+            naming: _,
             submitted: _,
             hung_machine: _,
             timers_of,
@@ -272,7 +280,8 @@ impl Replica {
             snapshots: snapshots.clone(),
             applied: chain.applied(),
             timers_of: *timers_of,
-            timers: machine.timers(),
+            timers: machine.store.timers(),
+            is_store: machine.reads_addresses,
             comparison: comparison.clone(),
             clients: clients.clone(),
             writes: writes.clone(),
@@ -317,9 +326,15 @@ impl Replica {
             storage: checkpoint.storage,
             aside: checkpoint.aside,
             snapshots: checkpoint.snapshots,
-            machine: Guard::new(machine),
+            machine: if checkpoint.is_store {
+                Parts::new(machine)
+            } else {
+                Parts::single(Guard::new(machine))
+            },
             sessions: Sessions::new(),
-            last_applied: LogIndex::ZERO,
+            handed_out: LogIndex::ZERO,
+            backlog: Backlog::default(),
+            naming: Naming::default(),
             submitted: None,
             hung_machine: None,
             timers_of: checkpoint.timers_of,
@@ -350,7 +365,7 @@ impl Replica {
         let (recalled, lost) = checkpoint.recalled;
         replica.consensus.log.recall(recalled);
         replica.consensus.log.lose(lost);
-        replica.machine.resume_timers(&checkpoint.timers);
+        replica.machine.store.resume_timers(&checkpoint.timers);
         (replica.consensus.levels, replica.consensus.disks) = (levels, disks);
         match replica.chain.applied() {
             found if found == checkpoint.applied => Ok(replica),

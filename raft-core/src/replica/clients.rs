@@ -1,25 +1,40 @@
 //! The clients that wait for an answer, and their deadlines.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
 use super::Replica;
 use super::event::{Action, Refused, Reply, Token};
 use crate::outcome::CommandResult;
+use crate::parts::Part;
 use crate::types::Time;
 
-/// This node's client requests that have no answer yet.
+/// The most tokens that may be missing between two requests in the queue.
+const LONGEST_GAP: usize = 64;
+
+/// This node's client requests that have no answer yet. Most come in the order of their tokens and of their
+/// deadlines. These are in a queue, where finding them needs no search.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Clients {
-    pub(super) open: BTreeMap<Token, Open>,
-    pub(super) deadlines: BTreeSet<(Time, Token)>,
+    /// The requests with the tokens from `first` on. The queue never begins with a gap.
+    queue: VecDeque<Option<Open>>,
+    first: u64,
+    /// The deadline of the request that entered the queue last.
+    latest: Time,
+    /// All other requests.
+    others: BTreeMap<Token, Open>,
+    deadlines: BTreeSet<(Time, Token)>,
+    /// The number of requests for each part.
+    counts: Vec<usize>,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Open {
-    pub(super) deadline: Time,
+    deadline: Time,
     pub(super) kind: Kind,
+    part: Part,
 }
 
 /// What the client waits for. The answer after a missed deadline depends on this.
@@ -37,37 +52,101 @@ pub(super) enum Kind {
 }
 
 impl Clients {
-    /// The most requests that can be open at one time.
+    /// The most requests that can be open for one part at one time.
     pub(super) const MAX: usize = 32_768;
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.deadlines.first().map(|(deadline, _)| *deadline)
+        self.next_due().map(|(deadline, _)| deadline)
+    }
+
+    /// The request whose deadline comes first.
+    fn next_due(&self) -> Option<(Time, Token)> {
+        let other = self.deadlines.first().copied();
+        let Some(Some(open)) = self.queue.front() else { return other };
+        let queued = (open.deadline, Token(self.first));
+        Some(other.map_or(queued, |other| other.min(queued)))
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.open.is_empty()
+        self.queue.is_empty() && self.others.is_empty()
     }
 
-    pub(super) fn is_full(&self) -> bool {
-        self.open.len() >= Self::MAX
+    pub(super) fn is_full(&self, part: Part) -> bool {
+        self.count(part) >= Self::MAX
+    }
+
+    fn count(&self, part: Part) -> usize {
+        self.counts.get(part.number()).copied().unwrap_or(0)
+    }
+
+    /// All requests in the order of their tokens.
+    pub(super) fn all(&self) -> BTreeMap<Token, Open> {
+        let queued = self.queue.iter().zip(0..).filter_map(|(open, at)| open.map(|open| (at, open)));
+        let mut all = self.others.clone();
+        all.extend(queued.map(|(at, open)| (Token(self.first + at), open)));
+        all
+    }
+
+    /// Where a token has its place, if the queue is long enough.
+    fn place(&self, token: Token) -> Option<usize> {
+        usize::try_from(token.0.checked_sub(self.first)?).ok()
+    }
+
+    fn get(&self, token: Token) -> Option<&Open> {
+        let queued = self.place(token).and_then(|place| self.queue.get(place)?.as_ref());
+        queued.or_else(|| self.others.get(&token))
     }
 
     pub(super) fn is_open(&self, token: Token) -> bool {
-        self.open.contains_key(&token)
+        self.get(token).is_some()
     }
 
     /// Whether an earlier attempt of this request may still take effect.
     pub(super) fn is_uncertain(&self, token: Token) -> bool {
-        self.open.get(&token).is_some_and(|open| open.kind == Kind::Uncertain)
+        self.get(token).is_some_and(|open| open.kind == Kind::Uncertain)
     }
 
-    pub(super) fn open(&mut self, token: Token, deadline: Time, kind: Kind) {
-        self.open.insert(token, Open { deadline, kind });
-        self.deadlines.insert((deadline, token));
+    pub(super) fn open(&mut self, token: Token, deadline: Time, kind: Kind, part: Part) {
+        if self.counts.len() <= part.number() {
+            self.counts.resize(part.number() + 1, 0);
+        }
+        self.counts[part.number()] += 1;
+        if self.queue.is_empty() {
+            self.first = token.0;
+            self.latest = deadline;
+        }
+        let open = Open { deadline, kind, part };
+        let gap = self.place(token).and_then(|place| place.checked_sub(self.queue.len()));
+        let Some(gap) = gap.filter(|gap| *gap <= LONGEST_GAP && deadline >= self.latest) else {
+            return self.set_aside(token, open);
+        };
+        (0..gap).for_each(|_| self.queue.push_back(None));
+        self.queue.push_back(Some(open));
+        self.latest = deadline;
+        // A request that takes long must not keep the places of all later ones.
+        while self.queue.len() > Self::MAX
+            && let Some(oldest) = self.queue[0].take()
+        {
+            self.set_aside(Token(self.first), oldest);
+            self.drop_gap();
+        }
+    }
+
+    fn set_aside(&mut self, token: Token, open: Open) {
+        self.others.insert(token, open);
+        self.deadlines.insert((open.deadline, token));
+    }
+
+    /// Lets the queue begin with a request again.
+    fn drop_gap(&mut self) {
+        while self.queue.pop_front_if(|open| open.is_none()).is_some() {
+            self.first = self.first.wrapping_add(1);
+        }
     }
 
     pub(super) fn set_kind(&mut self, token: Token, kind: Kind) {
-        if let Some(open) = self.open.get_mut(&token)
+        let queued = self.place(token).and_then(|place| self.queue.get_mut(place)?.as_mut());
+        if let Some(open) = queued.or_else(|| self.others.get_mut(&token))
             && open.kind != Kind::Uncertain
         {
             open.kind = kind;
@@ -75,13 +154,29 @@ impl Clients {
     }
 
     fn close(&mut self, token: Token) -> Option<Open> {
-        let open = self.open.remove(&token)?;
-        self.deadlines.remove(&(open.deadline, token));
+        let open = match self.place(token).and_then(|place| self.queue.get_mut(place)?.take()) {
+            Some(open) => {
+                self.drop_gap();
+                open
+            }
+            None => {
+                let open = self.others.remove(&token)?;
+                self.deadlines.remove(&(open.deadline, token));
+                open
+            }
+        };
+        self.counts[open.part.number()] -= 1;
         Some(open)
     }
 }
 
 impl Replica {
+    /// The number of open requests for the part that this command or query is for.
+    #[must_use]
+    pub fn open_requests_for(&self, data: &[u8]) -> usize {
+        self.clients.count(self.machine.part_of(data))
+    }
+
     /// Answers a client, unless the client has an answer already. After an attempt whose outcome was lost, a
     /// refusal proves nothing, so the client is told that the outcome is unknown.
     pub(super) fn answer(&mut self, token: Token, reply: Reply) {
@@ -97,18 +192,18 @@ impl Replica {
 
     /// Answers the requests whose deadline has passed.
     pub(super) fn expire_clients(&mut self) {
-        let before = self.clients.open.len();
-        while let Some(&(deadline, token)) = self.clients.deadlines.first()
+        let has_expired = self.clients.deadline().is_some_and(|deadline| deadline <= self.now);
+        while let Some((deadline, token)) = self.clients.next_due()
             && deadline <= self.now
         {
-            let refused = match self.clients.open.get(&token).map(|open| open.kind) {
+            let refused = match self.clients.get(token).map(|open| open.kind) {
                 Some(Kind::Routed | Kind::Uncertain) => Refused::Unknown,
                 Some(Kind::Read) if self.consensus.leader().is_some() => Refused::ReadTimeout,
                 _ => Refused::NoLeader,
             };
             self.answer(token, Reply::Refused(refused));
         }
-        if self.clients.open.len() < before {
+        if has_expired {
             // Without a leader, nothing else removes the expired requests from these queues.
             self.writes.forget_answered(&self.clients);
             self.reads.forget_answered(&self.clients);
@@ -119,12 +214,11 @@ impl Replica {
     /// Refuses all open requests. A command that is in the log or with the leader may still take effect, and
     /// its client is told so.
     pub(super) fn refuse_all(&mut self, reason: Refused) {
-        while let Some((token, open)) = self.clients.open.pop_first() {
+        for (token, open) in core::mem::take(&mut self.clients).all() {
             let may_take_effect = matches!(open.kind, Kind::Routed | Kind::Uncertain);
             let refused = if may_take_effect { Refused::Unknown } else { reason };
             self.actions.push(Action::Answer { token, reply: Reply::Refused(refused) });
         }
-        self.clients.deadlines.clear();
     }
 }
 
@@ -143,7 +237,8 @@ fn holds_for_all_attempts(reply: &Reply) -> bool {
 #[cfg(test)]
 mod tests {
     use alloc::boxed::Box;
-    use alloc::vec::Vec;
+
+    use proptest::prelude::*;
 
     use super::*;
     use crate::consensus::{Configuration, Timing};
@@ -169,12 +264,51 @@ mod tests {
 
     fn told(kind: Kind, reply: Reply) -> Reply {
         let mut replica = replica();
-        replica.clients.open(Token(1), Time::from_micros(1), kind);
+        replica.clients.open(Token(1), Time::from_micros(1), kind, Part::STORE);
         replica.answer(Token(1), reply);
         let answers: Vec<Action> = replica.actions;
         match answers.into_iter().next() {
             Some(Action::Answer { reply, .. }) => reply,
             other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_request_that_takes_long_keeps_the_queue_short() {
+        let mut clients = Clients::default();
+        for token in 0..3 * Clients::MAX as u64 {
+            clients.open(Token(token), Time::from_micros(token), Kind::Read, Part::STORE);
+            if token > 0 {
+                clients.close(Token(token));
+            }
+            assert!(clients.queue.len() <= Clients::MAX);
+        }
+        assert_eq!(clients.next_due(), Some((Time::ZERO, Token(0))));
+        assert!(clients.close(Token(0)).is_some() && clients.is_empty());
+    }
+
+    proptest! {
+        #[test]
+        fn requests_are_found_and_expire_in_order_however_they_came(
+            steps in proptest::collection::vec((0..100_u64, 0..8_u64), 0..200),
+        ) {
+            let mut clients = Clients::default();
+            let mut expected = BTreeMap::new();
+            for (token, deadline) in steps {
+                let token = Token(token);
+                let deadline = Time::from_micros(deadline);
+                match expected.remove(&token) {
+                    Some(was) => prop_assert_eq!(clients.close(token).map(|open| open.deadline), Some(was)),
+                    None => {
+                        prop_assert!(!clients.is_open(token));
+                        clients.open(token, deadline, Kind::Read, Part::STORE);
+                        expected.insert(token, deadline);
+                    }
+                }
+                prop_assert_eq!(clients.next_due(), expected.iter().map(|(token, at)| (*at, *token)).min());
+                prop_assert!(clients.all().keys().eq(expected.keys()));
+                prop_assert_eq!(clients.counts[0], expected.len());
+            }
         }
     }
 

@@ -125,6 +125,14 @@ pub enum Event {
     MachineHangs,
     /// That call has ended.
     MachineAnswers,
+    /// The peer's process reports its objects, after [`Event::Connected`]. A process that reports nothing has
+    /// none.
+    PeerObjects {
+        /// The peer.
+        peer: NodeId,
+        /// The name of each object, and the highest version that the peer supports.
+        objects: Vec<(String, u32)>,
+    },
 }
 
 /// The two RPCs of Figure 2 as they arrive over HTTP.

@@ -37,8 +37,9 @@ impl Replica {
     pub(super) fn make_way_for(&mut self, follower: &NodeId, applied: LogIndex) {
         let now = self.now;
         let patience = self.consensus.timing.election_timeout_max;
-        let Some((hung, submitted)) = self.hung_machine.as_mut().zip(self.submitted.as_ref()) else { return };
-        if !self.consensus.leads() || applied < submitted.last {
+        let Some(hung) = &mut self.hung_machine else { return };
+        let works_on = self.submitted.as_ref().map(|submitted| submitted.last).or(self.machine.work_on());
+        if !self.consensus.leads() || works_on.is_none_or(|last| applied < last) {
             return;
         }
         let since = *hung.ahead.entry(follower.clone()).or_insert(now);

@@ -8,6 +8,7 @@
 mod administration;
 mod apply;
 mod aside;
+mod backlog;
 mod calls;
 mod checkpoint;
 mod clients;
@@ -19,18 +20,19 @@ mod machine_health;
 mod membership;
 #[cfg(feature = "model")]
 pub mod model;
+mod naming;
 mod reads;
 mod recall;
 mod sessions;
 mod snapshots;
 mod storage;
+mod stored;
 #[cfg(test)]
 mod tests;
 mod timers;
 mod writes;
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -42,29 +44,33 @@ pub use crate::disk::DiskHealth;
 pub use crate::notice::{Divergence, Notice, Role};
 pub use crate::outcome::{CommandResult, Outcome};
 pub use crate::task::{Administered, Task, TaskRefused};
+pub use backlog::MAX_LEAD_BYTES;
 pub use checkpoint::{Beginning, Checkpoint, ResumeError};
 pub use event::*;
 pub use hash_chain::DIGEST_EVERY;
 pub use sessions::{MAX_ANSWER_BYTES, MAX_ANSWERS, MAX_SESSIONS};
 pub use snapshots::{SnapshotEvery, SnapshotPart, SnapshotProgress};
+pub use stored::Stored;
 
 use crate::access::{Guard, Tokens};
-use crate::consensus::{Configuration, Consensus, EntryLog, Start, Timing};
-use crate::disk::{FileName, Unrecorded};
-use crate::log::{Identity, Recovered, Writer};
+use crate::consensus::{Configuration, Consensus, Start, Timing};
+use crate::log::Identity;
 use crate::message::{BackedMessage, Message, Received};
-use crate::run::{DiskRecords, Writers};
+use crate::parts::Parts;
+use crate::run::DiskRecords;
 use crate::state_machine::StateMachine;
-use crate::types::{EntryId, HardState, Incarnation, Level, LogIndex, NodeId, Term, Time};
+use crate::types::{Incarnation, Level, LogIndex, NodeId, Term, Time};
 
 use administration::Administration;
 use apply::Submitted;
 use aside::Aside;
+use backlog::Backlog;
 use calls::PendingCall;
 use clients::Clients;
 use divergence::Comparison;
 use hash_chain::HashChain;
 use machine_health::HungMachine;
+use naming::Naming;
 use reads::Reads;
 use sessions::Sessions;
 use snapshots::Snapshots;
@@ -89,85 +95,6 @@ pub struct Options {
     pub now: Time,
 }
 
-/// The content of a disk, from which a replica starts.
-#[derive(Debug)]
-pub struct Stored {
-    identity: Identity,
-    writer: Writer,
-    hard_state: HardState,
-    log: EntryLog,
-    commit_hint: LogIndex,
-    admitted: bool,
-    peers: BTreeMap<NodeId, Incarnation>,
-    incarnation: Incarnation,
-    level: Level,
-    disks: DiskRecords,
-    writers: Writers,
-    /// The snapshots from which the log can continue, oldest first.
-    snapshots: VecDeque<EntryId>,
-    /// Files of newer snapshots that the log does not record.
-    later: Vec<Unrecorded>,
-    leftovers: Vec<FileName>,
-}
-
-impl Stored {
-    /// The content of a new data directory.
-    #[must_use]
-    pub fn fresh(identity: Identity, writer: Writer) -> Stored {
-        Stored {
-            incarnation: identity.incarnation,
-            level: Level::FIRST,
-            disks: DiskRecords::default(),
-            writers: Writers::default(),
-            identity,
-            writer,
-            hard_state: HardState::default(),
-            log: EntryLog::new(Vec::new()),
-            commit_hint: LogIndex::ZERO,
-            admitted: false,
-            peers: BTreeMap::new(),
-            snapshots: VecDeque::new(),
-            later: Vec::new(),
-            leftovers: Vec::new(),
-        }
-    }
-}
-
-impl Stored {
-    /// The server's incarnation.
-    #[must_use]
-    pub fn incarnation(&self) -> Incarnation {
-        self.incarnation
-    }
-
-    /// The cluster's level, as recorded on the disk.
-    #[must_use]
-    pub fn level(&self) -> Level {
-        self.level
-    }
-}
-
-impl From<Recovered> for Stored {
-    fn from(recovered: Recovered) -> Stored {
-        Stored {
-            identity: recovered.identity,
-            writer: recovered.writer,
-            hard_state: recovered.hard_state,
-            log: EntryLog::after(recovered.base, recovered.entries),
-            commit_hint: recovered.commit_hint,
-            admitted: recovered.admitted,
-            peers: recovered.peers,
-            incarnation: recovered.incarnation,
-            level: recovered.level,
-            disks: recovered.disks,
-            writers: recovered.writers,
-            snapshots: recovered.earlier.into_iter().chain(recovered.snapshot).collect(),
-            later: recovered.later,
-            leftovers: recovered.leftovers,
-        }
-    }
-}
-
 /// One server of the cluster, without its threads, files, sockets and clock.
 pub struct Replica {
     now: Time,
@@ -176,9 +103,12 @@ pub struct Replica {
     storage: Storage,
     aside: Aside,
     snapshots: Snapshots,
-    machine: Guard,
+    machine: Parts,
     sessions: Sessions,
-    last_applied: LogIndex,
+    /// The last entry that the store has applied, or that waits for its object.
+    handed_out: LogIndex,
+    backlog: Backlog,
+    naming: Naming,
     submitted: Option<Submitted>,
     hung_machine: Option<HungMachine>,
     /// The term in which this server, as the leader, started the state machine's timers.
@@ -198,12 +128,21 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Creates a replica from the content of its disk.
+    /// Creates a replica from the content of its disk. One state machine gets all commands and queries.
     ///
     /// # Panics
     /// When the disk's identity is not in the configuration.
     #[must_use]
     pub fn new(stored: Stored, machine: Box<dyn StateMachine>, options: Options) -> Replica {
+        Replica::with_parts(stored, Parts::single(Guard::new(machine)), options)
+    }
+
+    /// Creates a replica with a store and objects from the content of its disk.
+    ///
+    /// # Panics
+    /// When the disk's identity is not in the configuration.
+    #[must_use]
+    pub fn with_parts(stored: Stored, parts: Parts, options: Options) -> Replica {
         let mut consensus = Consensus::new(Start {
             id: stored.identity.node_id.clone(),
             incarnation: stored.incarnation,
@@ -232,9 +171,11 @@ impl Replica {
             storage: Storage::new(stored.writer, stored.commit_hint),
             aside: Aside::default(),
             snapshots: Snapshots::new(options.snapshot_every, stored.later),
-            machine: Guard::new(machine),
+            machine: parts,
             sessions: Sessions::new(),
-            last_applied: LogIndex::ZERO,
+            handed_out: LogIndex::ZERO,
+            backlog: Backlog::default(),
+            naming: Naming::default(),
             submitted: None,
             hung_machine: None,
             timers_of: Term::default(),
@@ -278,11 +219,14 @@ impl Replica {
             Event::Received { from, incarnation, message } => self.receive(&from, incarnation, message),
             Event::Connected { peer } if peer != self.consensus.id => {
                 self.forget_comparison_with(&peer);
+                self.naming.peers.remove(&peer);
                 self.consensus.peer_connected(&peer);
             }
             Event::Connected { .. } => {}
             Event::PeerLevel { peer, level } => self.consensus.peer_understands(&peer, level),
+            Event::PeerObjects { peer, objects } => drop(self.naming.peers.insert(peer, objects)),
             Event::Disconnected { peer, process_died } => {
+                self.naming.peers.remove(&peer);
                 let was_successor = self.consensus.transfer_target() == Some(&peer);
                 self.consensus.peer_disconnected(&peer, process_died);
                 if let Some(deadline) = self.stopping.filter(|_| was_successor) {
@@ -318,6 +262,7 @@ impl Replica {
             self.take_back_forwards();
             self.resume_writes();
             self.resume_tasks();
+            self.manage_objects();
             self.run_timers();
             self.start_reads();
             self.mark_snapshot();
@@ -345,7 +290,7 @@ impl Replica {
             self.renew();
             self.finish_stop();
             self.consensus.check_invariants();
-            assert!(self.last_applied <= self.consensus.commit_index, "only what is committed is applied");
+            assert!(self.handed_out <= self.consensus.commit_index, "only what is committed is applied");
         }
         let notices = self.consensus.take_notices().into_iter().map(Action::Notice);
         self.actions.extend(notices);
@@ -358,9 +303,9 @@ impl Replica {
         if self.failed.is_some() {
             return Time::from_micros(u64::MAX);
         }
-        let is_waiting = self.submitted.is_some() || self.is_restoring();
-        let may_apply = self.last_applied < self.consensus.commit_index && !is_waiting;
-        if may_apply || self.snapshots.has_more() {
+        let is_waiting = self.submitted.is_some() || self.backlog.holds_back || self.is_restoring();
+        let may_apply = self.handed_out < self.consensus.commit_index && !is_waiting;
+        if may_apply || self.can_settle() || self.snapshots.has_more() {
             return self.now;
         }
         let others = [
@@ -524,10 +469,15 @@ impl Replica {
         &self.consensus
     }
 
-    /// The highest log index applied to the state machine.
+    /// The highest log index that all parts have applied. [`Replica::handed_out`] may be further.
     #[must_use]
     pub fn last_applied(&self) -> LogIndex {
-        self.last_applied
+        self.chain.applied().index
+    }
+
+    /// Replaces [`MAX_ANSWER_BYTES`], for tests. All servers of a cluster need the same limit.
+    pub fn limit_answers(&mut self, bytes: usize) {
+        self.sessions.limit_answers(bytes);
     }
 
     /// How many client sessions and `Idempotency-Key`s are remembered, at most [`MAX_SESSIONS`].
@@ -545,18 +495,18 @@ impl Replica {
     /// Queries the state machine in its current state, without consensus.
     #[must_use]
     pub fn query_machine(&self, query: &Bytes) -> Bytes {
-        self.machine.query_as_member(query)
+        self.machine.store.query_as_member(query)
     }
 
     /// The access tokens after the last applied entry.
     #[must_use]
     pub fn tokens(&self) -> &Arc<Tokens> {
-        self.machine.tokens()
+        self.machine.store.tokens()
     }
 
-    /// The state machine, if it is of this type and lets itself be read.
+    /// The store or the only state machine, if it is of this type and lets itself be read.
     #[must_use]
     pub fn machine<T: 'static>(&self) -> Option<&T> {
-        self.machine.as_any()?.downcast_ref()
+        self.machine.store.as_any()?.downcast_ref()
     }
 }

@@ -8,11 +8,13 @@ use core::time::Duration;
 use super::Replica;
 use super::administration::{Administration, Handover};
 use super::aside::Aside;
+use super::backlog::Backlog;
 use super::reads::{InRound, Read, Reads};
 use super::snapshots::Snapshots;
 use super::storage::Storage;
 use super::writes::{Origin, Writes};
 use crate::consensus::model::Names;
+use crate::parts::Parts;
 use crate::state_machine::StateMachine;
 use crate::types::{NodeId, Time};
 
@@ -33,9 +35,11 @@ impl Replica {
             storage: self.storage.clone(),
             aside: self.aside.clone(),
             snapshots: self.snapshots.clone(),
-            machine: self.machine.fork(machine),
+            machine: Parts::single(self.machine.store.fork(machine)),
             sessions: self.sessions.clone(),
-            last_applied: self.last_applied,
+            handed_out: self.handed_out,
+            backlog: Backlog::default(),
+            naming: self.naming.clone(),
             submitted: None,
             hung_machine: None,
             timers_of: self.timers_of,
@@ -77,7 +81,7 @@ impl Replica {
     ///
     /// - what never changes
     /// - what [`Replica::forget_time`] makes equal
-    /// - the state machine, the sessions and the state hash, which follow from the log up to `last_applied`
+    /// - the state machine, the sessions and the state hash, which follow from the log up to `handed_out`
     /// - how many batches and frames were written and where they are: only their order and content matter
     /// - what only an operator reads
     pub fn project(&self, names: &dyn Fn(&NodeId) -> u8, mut out: &mut dyn Hasher) {
@@ -90,7 +94,10 @@ impl Replica {
             snapshots,
             machine: _,
             sessions: _,
-            last_applied,
+            handed_out,
+            // Models have no objects.
+            backlog: _,
+            naming: _,
             submitted: _,
             hung_machine: _,
             timers_of: _,
@@ -111,8 +118,8 @@ impl Replica {
         project_storage(storage, names, out);
         project_aside(aside, out);
         project_snapshots(snapshots, out);
-        (identity.cluster_id.is_some(), last_applied, stopping.is_some(), stopped).hash(&mut out);
-        for (token, open) in &clients.open {
+        (identity.cluster_id.is_some(), handed_out, stopping.is_some(), stopped).hash(&mut out);
+        for (token, open) in clients.all() {
             (token, open.kind).hash(&mut out);
         }
         project_writes(writes, names, out);
@@ -161,6 +168,7 @@ fn project_aside(aside: &Aside, mut out: &mut dyn Hasher) {
 fn project_snapshots(snapshots: &Snapshots, mut out: &mut dyn Hasher) {
     let Snapshots {
         marks: _,
+        frozen: _,
         taking: _,
         whole,
         recorded,
@@ -192,6 +200,7 @@ fn project_writes(writes: &Writes, names: Names<'_>, mut out: &mut dyn Hasher) {
         next_request,
         appended,
         appended_bytes: _,
+        awaited: _,
     } = writes;
     parked.hash(&mut out);
     for (request, forwarded) in forwarded {
@@ -229,7 +238,7 @@ fn project_administration(administration: &Administration, names: Names<'_>, mut
 }
 
 fn project_reads(reads: &Reads, names: Names<'_>, mut out: &mut dyn Hasher) {
-    let Reads { fresh, round, asked, next_request, ready, retry_at: _ } = reads;
+    let Reads { fresh, round, asked, next_request, ready, for_objects: _, retry_at: _ } = reads;
     let project = |reads: &[Read], mut out: &mut dyn Hasher| {
         for read in reads {
             match read {

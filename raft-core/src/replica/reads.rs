@@ -2,6 +2,7 @@
 //! heartbeats. A follower asks the leader for an index, and answers once it has applied the log up to that
 //! index. Reads that arrive during a round share the next round.
 
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use super::clients::Kind;
 use super::event::{Action, Consistency, Refused, Reply, Token};
 use super::{Clients, Replica};
 use crate::message::{Message, RequestId, Round};
-use crate::state_machine::StateMachine as _;
+use crate::parts::Part;
 use crate::types::{LogIndex, NodeId, Term, Time};
 
 /// Reads that are not answered yet.
@@ -24,8 +25,12 @@ pub(super) struct Reads {
     /// Reads that wait for the leader to send an index.
     pub(super) asked: Option<Asked>,
     pub(super) next_request: RequestId,
-    /// Reads that wait until the log is applied up to this index.
+    /// Reads that wait until the log is handed out up to this index.
     pub(super) ready: Vec<(LogIndex, Vec<Read>)>,
+    /// Reads that wait until their object has applied the log up to this index, oldest first. There are none
+    /// at a checkpoint.
+    #[serde(skip)]
+    pub(super) for_objects: BTreeMap<Part, VecDeque<(LogIndex, Read)>>,
     pub(super) retry_at: Option<(Time, Term)>,
 }
 
@@ -66,6 +71,10 @@ impl Reads {
             reads.retain(is_open);
         }
         self.ready.retain(|(_, reads)| !reads.is_empty());
+        // An object that hangs may have many. Searching all of them at each deadline would delay the store.
+        for reads in self.for_objects.values_mut() {
+            while reads.pop_front_if(|(_, read)| !is_open(read)).is_some() {}
+        }
     }
 
     pub(super) fn new(next_request: RequestId) -> Reads {
@@ -82,13 +91,14 @@ impl Reads {
 impl Replica {
     /// Handles a client's query.
     pub(super) fn query(&mut self, token: Token, deadline: Time, consistency: Consistency, query: Bytes) {
+        let part = self.machine.part_of(&query);
         let refused = match consistency {
             // The state is still being restored from a snapshot. Index 1 is applied once that is done.
             Consistency::Stale if self.is_restoring() => {
-                if self.clients.is_full() {
+                if self.clients.is_full(part) {
                     Refused::Overloaded
                 } else {
-                    self.clients.open(token, deadline, Kind::Read);
+                    self.clients.open(token, deadline, Kind::Read, part);
                     let reads = [Read::Client { token, query }].into();
                     return self.reads.ready.push((LogIndex(1), reads));
                 }
@@ -98,9 +108,9 @@ impl Replica {
                 return self.actions.push(Action::Answer { token, reply });
             }
             Consistency::Linearizable if self.stopping.is_some() || self.stopped => Refused::ShuttingDown,
-            Consistency::Linearizable if self.clients.is_full() => Refused::Overloaded,
+            Consistency::Linearizable if self.clients.is_full(part) => Refused::Overloaded,
             Consistency::Linearizable => {
-                self.clients.open(token, deadline, Kind::Read);
+                self.clients.open(token, deadline, Kind::Read, part);
                 return self.reads.fresh.push(Read::Client { token, query });
             }
         };
@@ -225,19 +235,44 @@ impl Replica {
         }
     }
 
-    /// Answers the reads whose round is confirmed and whose index is applied.
+    /// Answers the reads whose round is confirmed and whose part has applied their index.
     pub(super) fn finish_reads(&mut self) {
         self.confirm_round();
-        let applied = self.last_applied;
+        let applied = self.handed_out;
         if self.reads.ready.iter().any(|(index, _)| *index <= applied) {
             let (done, waiting) =
                 core::mem::take(&mut self.reads.ready).into_iter().partition(|(index, _)| *index <= applied);
             self.reads.ready = waiting;
             let done: Vec<(LogIndex, Vec<Read>)> = done;
-            for read in done.into_iter().flat_map(|(_, reads)| reads) {
-                self.answer_read(read);
+            for (index, reads) in done {
+                reads.into_iter().for_each(|read| self.pass_read_on(index, read));
             }
         }
+        if !self.reads.for_objects.is_empty() {
+            self.finish_reads_of_objects();
+        }
+    }
+
+    /// Answers a read of the store, or lets a read of an object wait for that object.
+    fn pass_read_on(&mut self, index: LogIndex, read: Read) {
+        let Read::Client { query, .. } = &read else { return };
+        match self.machine.part_of(query) {
+            Part::STORE => self.answer_read(read),
+            part => self.reads.for_objects.entry(part).or_default().push_back((index, read)),
+        }
+    }
+
+    fn finish_reads_of_objects(&mut self) {
+        let mut waiting = core::mem::take(&mut self.reads.for_objects);
+        waiting.retain(|part, reads| {
+            let applied =
+                self.machine.lane(*part).map_or(self.handed_out, |lane| lane.applied(self.handed_out));
+            while let Some((_, read)) = reads.pop_front_if(|(index, _)| *index <= applied) {
+                self.answer_read(read);
+            }
+            !reads.is_empty()
+        });
+        self.reads.for_objects = waiting;
     }
 
     fn answer_read(&mut self, read: Read) {

@@ -52,11 +52,12 @@ impl Replica {
     }
 
     pub(super) fn free_log(&mut self) {
-        self.consensus.log.free_needless(self.storage.log_room, self.last_applied);
+        let applied = self.last_applied();
+        self.consensus.log.free_needless(self.storage.log_room, applied);
     }
 
     pub(super) fn free_deadline(&self) -> Option<Time> {
-        let has_more = self.consensus.log.has_to_free(self.storage.log_room, self.last_applied);
+        let has_more = self.consensus.log.has_to_free(self.storage.log_room, self.last_applied());
         has_more.then(|| self.now + FREE_ON)
     }
 

@@ -33,6 +33,9 @@ pub const MAX_ANSWER_BYTES: usize = 256 << 20;
 /// What a remembered answer costs besides its bytes.
 const ANSWER_COST: usize = 64;
 
+/// The most sessions that forget their answers at one command of a leader.
+const FORGOTTEN_AT_ONCE: usize = 16_384;
+
 static FINGERPRINT: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_XZ);
 
 /// A command's checksum. It shows whether a repeated command is the same one, also if its caller has a new
@@ -78,6 +81,28 @@ impl Session {
         match self {
             Session::Only(executed) => executed.as_ref().map_or(0, Executed::cost),
             Session::Numbered { executed, .. } => executed.values().map(Executed::cost).sum(),
+        }
+    }
+
+    /// The command with this place in the session, if it was executed.
+    fn executed(&mut self, sequence: Sequence) -> Option<&mut Executed> {
+        match (self, sequence) {
+            (Session::Only(executed), Sequence::Only) => executed.as_mut(),
+            (Session::Numbered { executed, .. }, Sequence::Number { number, .. }) => {
+                executed.get_mut(&number)
+            }
+            _ => None,
+        }
+    }
+
+    /// Fills in the answer to the command at `index`. Returns false if the session has forgotten it.
+    fn fill_in(&mut self, sequence: Sequence, index: LogIndex, answer: &Bytes) -> bool {
+        match self.executed(sequence).map(|executed| &mut executed.outcome) {
+            Some(Outcome { index: at, result: CommandResult::Answer(place) }) if *at == index => {
+                *place = answer.clone();
+                true
+            }
+            _ => false,
         }
     }
 
@@ -139,6 +164,10 @@ impl Sessions {
         }
     }
 
+    pub(crate) fn limit_answers(&mut self, bytes: usize) {
+        self.max_answer_bytes = bytes;
+    }
+
     #[cfg(test)]
     pub(crate) fn with_limits(capacity: usize, max_answer_bytes: usize) -> Sessions {
         Sessions { capacity, max_answer_bytes, ..Sessions::new() }
@@ -189,7 +218,27 @@ impl Sessions {
         verdict
     }
 
-    /// Remembers a command's outcome.
+    /// The index at which a command was executed, if this step repeats one.
+    pub(crate) fn original_of(&mut self, step: &SessionStep) -> Option<LogIndex> {
+        let (_, session) = self.sessions.get_mut(&step.client)?;
+        session.executed(step.sequence).map(|executed| executed.outcome.index)
+    }
+
+    /// Fills in an object's answer to the command at `index`. A snapshot whose mark follows the command gets
+    /// the answer too.
+    pub(crate) fn answered(&mut self, step: &SessionStep, index: LogIndex, answer: &Bytes) {
+        if let Some((_, session)) = self.sessions.get_mut(&step.client)
+            && session.fill_in(step.sequence, index, answer)
+        {
+            self.answer_bytes += answer.len();
+        }
+        if let Some((_, frozen)) = self.saved(&step.client) {
+            frozen.fill_in(step.sequence, index, answer);
+        }
+    }
+
+    /// Remembers a command's outcome. If an object has yet to answer, the outcome has an empty answer until
+    /// [`Sessions::answered`].
     pub(crate) fn executed(&mut self, step: &SessionStep, command: &Bytes, outcome: &Outcome) {
         let entry = Executed { command: Fingerprint::of(command), outcome: outcome.clone() };
         let cost = entry.cost();
@@ -222,18 +271,47 @@ impl Sessions {
     /// Forgets old answers if all of them take too much memory. Every server must call this after the same
     /// commands.
     pub(crate) fn forget_old_answers(&mut self) {
-        while self.answer_bytes > self.max_answer_bytes {
-            let Some((used, client)) = self.by_use.range(self.forgotten_to..).next() else { return };
-            let client = client.clone();
-            self.forgotten_to = used.next();
-            if self.sessions.get(&client).is_some_and(|(_, session)| session.cost() > 0) {
-                self.save(&client);
-                if let Some((_, session)) = self.sessions.get_mut(&client) {
-                    self.answer_bytes -= session.cost();
-                    session.forget_answers();
-                }
+        while self.answer_bytes > self.max_answer_bytes && self.forget_next(LogIndex(u64::MAX)) {}
+    }
+
+    /// Forgets the answers of the sessions that were last used before an index.
+    pub(crate) fn forget_answers_before(&mut self, index: LogIndex) {
+        while self.forget_next(index) {}
+    }
+
+    /// If the answers take too much memory, returns an index for [`Sessions::forget_answers_before`] that
+    /// makes room for a while.
+    pub(crate) fn excess(&self) -> Option<LogIndex> {
+        if self.answer_bytes <= self.max_answer_bytes {
+            return None;
+        }
+        let mut excess = self.answer_bytes - (self.max_answer_bytes - self.max_answer_bytes / 64);
+        let mut before = None;
+        for (used, client) in self.by_use.range(self.forgotten_to..).take(FORGOTTEN_AT_ONCE) {
+            before = Some(used.next());
+            excess =
+                excess.saturating_sub(self.sessions.get(client).map_or(0, |(_, session)| session.cost()));
+            if excess == 0 {
+                break;
             }
         }
+        before
+    }
+
+    /// Forgets the answers of the next session. Returns false if no further one was used before this index.
+    fn forget_next(&mut self, before: LogIndex) -> bool {
+        let next = self.by_use.range(self.forgotten_to..).next().filter(|(used, _)| **used < before);
+        let Some((used, client)) = next else { return false };
+        let client = client.clone();
+        self.forgotten_to = used.next();
+        if self.sessions.get(&client).is_some_and(|(_, session)| session.cost() > 0) {
+            self.save(&client);
+            if let Some((_, session)) = self.sessions.get_mut(&client) {
+                self.answer_bytes -= session.cost();
+                session.forget_answers();
+            }
+        }
+        true
     }
 
     fn touch(&mut self, index: LogIndex, client: &ClientId) -> Option<&mut Session> {

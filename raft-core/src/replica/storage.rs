@@ -15,7 +15,6 @@ use super::recall::Recall;
 use crate::disk::{DiskBatch, DiskOp, WriteSeq};
 use crate::log::{FrameSeq, Record, Writer};
 use crate::message::Message;
-use crate::state_machine::StateMachine as _;
 use crate::types::{Level, LogIndex, NodeId, Time};
 
 /// The most bytes of entries in one batch, unless a single entry is larger.

@@ -1,12 +1,13 @@
 //! Tests of a single replica. The scenarios in `tests/scenarios/` run whole clusters.
 
+use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::*;
-use crate::consensus::Standing;
 use crate::consensus::progress::Pace;
+use crate::consensus::{EntryLog, Standing};
 use crate::disk::{AsideError, AsideErrorKind, AsideOp, AsideSeq, DiskOp};
 use crate::entry::{Command, Entry, Payload};
 use crate::kv::{self, Store};
@@ -15,12 +16,13 @@ use crate::message::{
     AppendEntries, AppendReply, AppendResult, ForwardOutcome, Hello, KnownBy, RequestId, RequestVote, Round,
     Unwelcome, VoteRefusal, VoteReply,
 };
-use crate::types::{Applied, StateHash};
+use crate::types::{Applied, EntryId, HardState, StateHash};
 
 mod applying;
 mod forwards;
 mod heard;
 mod levels;
+mod objects;
 mod strangers;
 mod tasks;
 

@@ -1,4 +1,4 @@
-//! Lets the leader act on the state machine's timers: it appends a command when one is due.
+//! Lets the leader act on the timers of the store and the objects: it appends a command when one is due.
 
 use bytes::Bytes;
 
@@ -6,47 +6,56 @@ use super::Replica;
 use crate::access::Caller;
 use crate::entry::{Command, Payload};
 use crate::state_machine::StateMachine as _;
-use crate::types::{Level, Term, Time};
+use crate::types::{Level, LogIndex, Time};
 
 impl Replica {
-    /// Appends the commands that are due if this server leads and has applied the log of earlier terms.
-    /// Timers start again with each leader, so that clients can reach it before anything happens.
+    /// Appends the commands that are due if this server leads, for each part that has applied the log of
+    /// earlier terms. Timers start again with each leader, so that clients can reach it before anything
+    /// happens.
     pub(super) fn run_timers(&mut self) {
-        if !self.may_run_timers() {
-            return;
-        }
+        let Some(term_start) = self.timers_begin().filter(|start| *start <= self.handed_out) else { return };
         let term = self.consensus.term();
         if self.timers_of != term {
             self.timers_of = term;
-            self.machine.restart_timers();
+            self.machine.store.restart_timers();
         }
-        while self.machine.next_due().is_some_and(|due| due <= self.now)
-            && let Some(data) = self.machine.due()
+        while self.machine.store.next_due().is_some_and(|due| due <= self.now)
+            && let Some(data) = self.machine.store.due()
         {
             self.append_own(data);
         }
+        for at in 0..self.machine.lanes.len() {
+            let lane = &self.machine.lanes[at];
+            let is_ready = lane.is_in_use() && term_start <= lane.applied(self.handed_out);
+            while is_ready && let Some(data) = self.machine.lanes[at].due(term, self.now) {
+                self.append_own(data);
+            }
+        }
     }
 
-    fn may_run_timers(&self) -> bool {
-        self.consensus.leads()
-            && self.consensus.has_applied_term_start()
-            && !self.consensus.is_transferring()
-            && !self.consensus.disk.is_full()
-            && !self.is_restoring()
+    /// The index that a part has to apply before its timers run. `None` if no timers may run.
+    fn timers_begin(&self) -> Option<LogIndex> {
+        let term_start = self.consensus.leadership()?.term_start;
+        let is_hindered =
+            self.consensus.is_transferring() || self.consensus.disk.is_full() || self.is_restoring();
+        (!is_hindered).then_some(term_start)
     }
 
-    fn append_own(&mut self, data: Bytes) {
+    /// Appends a command in the name of this leader.
+    pub(super) fn append_own(&mut self, data: Bytes) -> LogIndex {
         // This leader may have appended that clients need a token, and not have applied it yet. So it names
         // itself wherever the cluster can read that.
         let can_name = self.consensus.level() >= Level::TRANSACTIONS;
         let data = if can_name { Caller::Member.call(&data) } else { data };
-        self.consensus.append_own(Payload::Command(Command { session: None, data }));
+        self.consensus.append_own(Payload::Command(Command { session: None, data }))
     }
 
     /// When the next timer is due that this server acts on.
     pub(super) fn timers_deadline(&self) -> Option<Time> {
-        let is_started = self.timers_of == self.consensus.term() && self.timers_of != Term::default();
-        let is_ready = is_started && self.may_run_timers();
-        self.machine.next_due().filter(|_| is_ready).map(|due| due.max(self.now))
+        self.timers_begin()?;
+        let term = self.consensus.term();
+        let of_store = self.machine.store.next_due().filter(|_| self.timers_of == term);
+        let of_objects = self.machine.lanes.iter().filter_map(|lane| lane.next_due(term));
+        of_objects.chain(of_store).min().map(|due| due.max(self.now))
     }
 }

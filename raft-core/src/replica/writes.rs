@@ -13,14 +13,14 @@ use serde::{Deserialize, Serialize};
 use super::Replica;
 use super::clients::{Clients, Kind};
 use super::event::{Refused, Reply, Token};
-use crate::access::Guard;
 use crate::entry::{Command, Entry, Payload};
 use crate::message::{ForwardOutcome, LevelTooLow, Message, RequestId};
 use crate::outcome::Outcome;
-use crate::state_machine::StateMachine as _;
+use crate::parts::{Part, Parts};
 use crate::types::{Level, LogIndex, NodeId, Term, Time};
 
-/// The most bytes of commands that a leader's log may hold unapplied.
+/// The most bytes of commands that a leader's log may hold unapplied. What waits for an object counts only
+/// for that object.
 const MAX_PENDING_BYTES: usize = 64 << 20;
 
 /// Commands that are not answered yet.
@@ -41,6 +41,9 @@ pub(super) struct Writes {
     /// index and term.
     pub(super) appended: VecDeque<((LogIndex, Term), Appended)>,
     pub(super) appended_bytes: usize,
+    /// Those who wait for an object's answer to the command at this index. There are none at a checkpoint.
+    #[serde(skip)]
+    pub(super) awaited: BTreeMap<LogIndex, Appended>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -92,20 +95,20 @@ impl Writes {
 impl Replica {
     /// Handles a client's command.
     pub(super) fn propose(&mut self, token: Token, deadline: Time, command: Command) {
-        if self.accepts_request(token, deadline) {
+        if self.accepts_request(token, deadline, self.machine.part_of(&command.data)) {
             self.route_command(token, command);
         }
     }
 
     /// Accepts a request that the leader will handle. Returns false if the request was refused. A refused
     /// request has no effect.
-    pub(super) fn accepts_request(&mut self, token: Token, deadline: Time) -> bool {
+    pub(super) fn accepts_request(&mut self, token: Token, deadline: Time, part: Part) -> bool {
         let refused = if self.stopping.is_some() || self.stopped {
             Refused::ShuttingDown
-        } else if self.clients.is_full() {
+        } else if self.clients.is_full(part) {
             Refused::Overloaded
         } else {
-            self.clients.open(token, deadline, Kind::Parked);
+            self.clients.open(token, deadline, Kind::Parked, part);
             return true;
         };
         self.actions.push(super::Action::Answer { token, reply: Reply::Refused(refused) });
@@ -176,8 +179,7 @@ impl Replica {
     /// Appends a command to this leader's log. Returns false if too many commands are pending.
     fn append(&mut self, origin: Origin, command: Command) -> bool {
         let cost = Entry::OVERHEAD + command.data.len();
-        if self.writes.appended_bytes + cost > MAX_PENDING_BYTES || self.writes.appended.len() >= Clients::MAX
-        {
+        if !self.has_room_for(&command, cost) {
             return false;
         }
         let index = self.consensus.append_own(Payload::Command(command.clone()));
@@ -188,6 +190,18 @@ impl Replica {
         let at = appended.partition_point(|(other, _)| *other < place);
         appended.insert(at, (place, Appended { origin, command, cost }));
         true
+    }
+
+    /// Whether this leader may append a command.
+    fn has_room_for(&self, command: &Command, cost: usize) -> bool {
+        let lane = self.machine.lane(self.machine.part_of(&command.data));
+        let (waiting, waiting_bytes) = lane.map_or((0, 0), |lane| lane.waiting());
+        // An object that is far behind gets no more work, so that it catches up before the store has to wait.
+        let is_far_behind = waiting > 0 && self.backlog.is_half_full();
+        self.writes.appended_bytes + waiting_bytes + cost <= MAX_PENDING_BYTES
+            && self.writes.appended.len() + waiting < Clients::MAX
+            && !is_far_behind
+            && !self.machine.lacks_store_for(&command.data)
     }
 
     /// Routes the commands that waited for a leader, if there is one.
@@ -283,7 +297,7 @@ impl Replica {
         self.take_back_tasks(&leader);
     }
 
-    fn forget_forwards(&mut self, is_lost: impl Fn(&Forwarded, &Clients, &Guard) -> bool) {
+    fn forget_forwards(&mut self, is_lost: impl Fn(&Forwarded, &Clients, &Parts) -> bool) {
         let clients = &self.clients;
         let machine = &self.machine;
         let lost = self.writes.forwarded.extract_if(.., |_, forwarded| is_lost(forwarded, clients, machine));
@@ -297,24 +311,37 @@ impl Replica {
         }
     }
 
-    /// Answers the client or peer that waits for the entry at this index, which was just applied.
+    /// Answers the client or peer that waits for the entry at this index, which was just handed out. If an
+    /// object has yet to answer, they continue to wait.
     pub(super) fn settle(&mut self, index: LogIndex, term: Term, outcome: Option<&Outcome>) {
         while let Some(((at, appended_in), appended)) =
             self.writes.appended.pop_front_if(|((at, _), _)| *at <= index)
         {
             debug_assert_eq!(at, index, "every index is settled when it is applied");
             self.writes.appended_bytes -= appended.cost;
-            let took_effect = outcome.filter(|_| appended_in == term);
-            match (appended.origin, took_effect) {
-                (Origin::Client(token), Some(outcome)) => self.answer(token, Reply::Done(outcome.clone())),
-                (Origin::Client(token), None) => self.park(token, appended.command),
-                (Origin::Peer { id, request }, took_effect) => {
-                    let outcome = match took_effect {
-                        Some(outcome) => ForwardOutcome::Done(outcome.clone()),
-                        None => ForwardOutcome::NotLeader,
-                    };
-                    self.consensus.send(&id, Message::ForwardReply { request, outcome });
-                }
+            match outcome {
+                _ if appended_in != term => self.tell_origin(appended, None),
+                Some(_) => self.tell_origin(appended, outcome),
+                None => drop(self.writes.awaited.insert(index, appended)),
+            }
+        }
+    }
+
+    /// Answers the client or peer that waits for an object's answer to the command at this index.
+    pub(super) fn answer_awaited(&mut self, index: LogIndex, outcome: &Outcome) {
+        if let Some(appended) = self.writes.awaited.remove(&index) {
+            self.tell_origin(appended, Some(outcome));
+        }
+    }
+
+    /// Reports the outcome of a command. Without one, the command never took effect and may be sent again.
+    fn tell_origin(&mut self, appended: Appended, outcome: Option<&Outcome>) {
+        match (appended.origin, outcome) {
+            (Origin::Client(token), Some(outcome)) => self.answer(token, Reply::Done(outcome.clone())),
+            (Origin::Client(token), None) => self.park(token, appended.command),
+            (Origin::Peer { id, request }, outcome) => {
+                let outcome = outcome.cloned().map_or(ForwardOutcome::NotLeader, ForwardOutcome::Done);
+                self.consensus.send(&id, Message::ForwardReply { request, outcome });
             }
         }
     }
@@ -322,8 +349,12 @@ impl Replica {
     /// Handles the commands that this server appended up to `up_to`. A snapshot has replaced this part of the
     /// log, so the outcomes of the commands are unknown.
     pub(super) fn forget_outcomes(&mut self, up_to: LogIndex) {
+        let mut lost: Vec<Appended> = core::mem::take(&mut self.writes.awaited).into_values().collect();
         while let Some((_, appended)) = self.writes.appended.pop_front_if(|((at, _), _)| *at <= up_to) {
             self.writes.appended_bytes -= appended.cost;
+            lost.push(appended);
+        }
+        for appended in lost {
             match appended.origin {
                 Origin::Client(token) if appended.command.session.is_some() => {
                     self.clients.set_kind(token, Kind::Uncertain);
@@ -341,6 +372,6 @@ impl Replica {
 
 /// Whether a command may be sent again although an earlier attempt may take effect: its session prevents a
 /// second execution, or a second execution does no harm.
-fn is_repeatable(command: &Command, machine: &Guard) -> bool {
+fn is_repeatable(command: &Command, machine: &Parts) -> bool {
     command.session.is_some() || machine.is_repeatable(&command.data)
 }

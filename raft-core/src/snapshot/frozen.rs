@@ -60,6 +60,11 @@ impl<K: Ord + Clone, V: Clone> Frozen<K, V> {
         }
     }
 
+    /// The old value that was saved for a key.
+    pub(crate) fn saved_mut(&mut self, key: &K) -> Option<&mut V> {
+        self.before.get_mut(key)?.as_mut()
+    }
+
     /// Passes the next keys and their old values to `receive`, in order. Stops when it returns
     /// [`Wants::Enough`], or after `looks` keys. Returns whether any are left.
     pub(crate) fn read(

@@ -32,6 +32,10 @@ impl Log {
         self.disk.files()
     }
 
+    pub(crate) fn last_index(&self) -> LogIndex {
+        self.last.index
+    }
+
     /// Appends one frame and makes it durable.
     pub(crate) fn frame(&mut self, records: &[Record]) {
         let (frame, ops) = self.writer.append(records);
@@ -43,6 +47,14 @@ impl Log {
         self.last = EntryId { index: self.last.index.next(), term: Term(term) };
         let EntryId { index, term } = self.last;
         self.frame(&[Record::Entry(Entry { index, term, payload })]);
+    }
+
+    /// Appends empty entries up to an index, in one frame.
+    pub(crate) fn fill_to(&mut self, last: LogIndex) {
+        let term = self.last.term;
+        let noop = |index| Record::Entry(Entry { index: LogIndex(index), term, payload: Payload::Noop });
+        self.frame(&(self.last.index.0 + 1..=last.0).map(noop).collect::<Vec<Record>>());
+        self.last.index = last;
     }
 
     /// Removes the segments that a snapshot up to this index replaces.
@@ -67,12 +79,12 @@ pub(crate) fn step(client: &str, sequence: Sequence) -> Option<Box<SessionStep>>
     Some(Box::new(SessionStep { client: ClientId::new(client.as_bytes()).expect("a valid id"), sequence }))
 }
 
-fn command(session: Option<Box<SessionStep>>, data: Bytes) -> Payload {
+pub(crate) fn command(session: Option<Box<SessionStep>>, data: Bytes) -> Payload {
     Payload::Command(Command { session, data })
 }
 
-/// Builds the complete log of `node_0`.
-pub(crate) fn whole() -> Log {
+/// Builds the log of `node_0` up to its first entry.
+pub(crate) fn founded() -> Log {
     let mut identity = Identity::new(node(0), incarnation(0));
     let (writer, ops) = create(&identity, LOG);
     let mut log = Log { writer, disk: Disk::default(), last: EntryId::default() };
@@ -93,6 +105,12 @@ pub(crate) fn whole() -> Log {
     );
     identity.cluster_id = Some(CLUSTER);
     log.disk.apply_all(&[identity.store()]);
+    log
+}
+
+/// Builds the complete log of `node_0`.
+pub(crate) fn whole() -> Log {
+    let mut log = founded();
     log.entry(1, command(None, set("name", json("\"Raft Cluster\""))));
     log.entry(1, command(None, set("größe", json("{\"a\":1.50,\"b\":[null,true]}"))));
     log.entry(1, command(None, set("bytes", Value::Bytes(Bytes::from_static(&[0, 1, 0x7f, 0x80, 0xff])))));

@@ -15,6 +15,7 @@ mod data_directory;
 mod files;
 mod log;
 mod members;
+mod objects;
 mod recording;
 #[allow(dead_code, reason = "the other tests ask it for more")]
 #[path = "../scenario/mod.rs"]

@@ -46,7 +46,7 @@ struct Restoring {
 
 impl Sessions {
     /// Freezes the sessions: the following pieces hold their current state. Call this between two batches of
-    /// commands, when every command that was judged has its outcome.
+    /// commands. Read the pieces only once the objects have answered all commands up to here.
     pub(crate) fn freeze(&mut self) {
         self.snapshots.taking = Some(Frozen::new(&self.sessions));
         self.snapshots.piece.clear();
@@ -87,6 +87,11 @@ impl Sessions {
         if let Some(taking) = &mut self.snapshots.taking {
             taking.save(client, self.sessions.get(client));
         }
+    }
+
+    /// The frozen state of a session, if it has changed since.
+    pub(super) fn saved(&mut self, client: &ClientId) -> Option<&mut Used> {
+        self.snapshots.taking.as_mut()?.saved_mut(client)
     }
 
     /// Adds a piece of the sessions that will replace the current ones.

@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use super::super::clients::Clients;
 use super::super::{Origin, Replica};
 use crate::message::TaskOutcome;
-use crate::state_machine::StateMachine as _;
 use crate::task::{Administered, Task, TaskRefused};
 use crate::types::{EntryId, LogIndex, Time};
 
@@ -123,7 +122,7 @@ impl Replica {
         let leads_in = |at: EntryId| self.consensus.leads() && self.consensus.term() == at.term;
         match stage {
             Stage::Unmarked => false,
-            Stage::Marked { at, .. } => self.is_taking(at) || (leads_in(at) && at.index > self.last_applied),
+            Stage::Marked { at, .. } => self.is_taking(at) || (leads_in(at) && at.index > self.handed_out),
             Stage::Whole { .. } => true,
         }
     }

@@ -64,6 +64,9 @@ const REMOVE_AGAIN: Duration = Duration::from_secs(10);
 pub(super) struct Snapshots {
     /// Decides when to take a snapshot.
     pub(super) marks: Marks,
+    /// The state that is frozen for a snapshot, while an object has not reached the mark.
+    #[serde(skip)]
+    pub(super) frozen: Option<Frozen>,
     /// The snapshot that is being taken.
     #[serde(skip)]
     pub(super) taking: Option<Taking>,
@@ -115,7 +118,12 @@ impl Snapshots {
     /// in memory for that.
     pub(super) fn is_under_way(&self) -> bool {
         let is_checked = self.checking.is_some();
-        self.own.is_some() || self.receiving.is_some() || self.taking.is_some() || is_checked
+        self.own.is_some() || self.receiving.is_some() || self.is_frozen() || is_checked
+    }
+
+    /// Whether the state is frozen for a snapshot, or was so for the one that is being written.
+    fn is_frozen(&self) -> bool {
+        self.frozen.is_some() || self.taking.is_some()
     }
 }
 

@@ -304,12 +304,20 @@ impl Replica {
             Stage::Receiving(file) if receiving.is_last && !receiving.restoring.is_whole() => {
                 self.refuse(format!("{} ends before its end mark", file.file_name()));
             }
-            Stage::Receiving(_) if receiving.is_complete() => self.finish_file(),
+            // Replacing the state of an object that still works would block this server's thread.
+            Stage::Receiving(_) if receiving.is_complete() && self.machine.work_on().is_none() => {
+                self.finish_file()
+            }
             Stage::Receiving(_) if receiving.acceptable() >= receiving.reported + u64::from(CHUNK_BYTES) => {
                 self.report_received(None);
             }
             Stage::Found { .. } | Stage::Creating | Stage::Receiving(_) | Stage::Finishing => {}
         }
+    }
+
+    /// Whether a received snapshot is about to replace the state. The objects get no further commands then.
+    pub(in super::super) fn is_installing(&self) -> bool {
+        self.snapshots.receiving.as_ref().is_some_and(Receiving::is_complete)
     }
 
     fn finish_file(&mut self) {
@@ -335,6 +343,9 @@ impl Replica {
         if let Err(reason) = installed {
             self.remove_aside([SnapshotFile::Whole(snapshot.index).file_name()]);
             self.abandon_restoring();
+            if self.machine.is_torn() {
+                return self.fail(format!("a snapshot has replaced only a part of the state: {reason}"));
+            }
             self.consensus.report_received(&receiving.leader, snapshot, Received::Refused);
             return self.not_received(snapshot, reason);
         }

@@ -13,7 +13,6 @@ use super::sending::CHUNK_BYTES;
 use super::taking::Frozen;
 use crate::disk::{AsideError, AsideErrorKind, AsideOp, AsideOutcome, SnapshotFile};
 use crate::snapshot::Reader;
-use crate::state_machine::StateMachine as _;
 use crate::types::{EntryId, LogIndex, NodeId, Time};
 
 /// How long to wait before the first attempt. Each further one waits twice as long.
@@ -58,8 +57,10 @@ impl Replica {
     }
 
     fn may_replace(&self) -> bool {
-        let is_busy = self.snapshots.is_under_way() || self.submitted.is_some();
-        !is_busy && self.last_applied > LogIndex::ZERO && self.machine.takes_snapshots()
+        let awaits_answers =
+            self.submitted.is_some() || !(self.backlog.is_empty() || self.machine.run_apart());
+        let is_busy = self.snapshots.is_under_way() || awaits_answers;
+        !is_busy && self.handed_out > LogIndex::ZERO && self.machine.takes_snapshots()
     }
 
     /// Takes a snapshot of what is applied, if one is missing.
@@ -68,13 +69,12 @@ impl Replica {
             return;
         }
         self.snapshots.marks.replace_at = None;
-        let Some(term) = self.consensus.log.term_at(self.last_applied) else { return };
-        self.machine.freeze();
+        let Some(term) = self.consensus.log.term_at(self.handed_out) else { return };
+        self.machine.freeze(self.handed_out);
         self.sessions.freeze();
-        let at = EntryId { index: self.last_applied, term };
-        let state_hash = self.chain.applied().hash;
-        let level = self.consensus.level();
-        self.begin_taking(Frozen { at, state_hash, level });
+        let at = EntryId { index: self.handed_out, term };
+        self.snapshots.frozen = Some(Frozen { at, level: self.consensus.level() });
+        self.begin_taking();
     }
 
     /// Notes that the file of a snapshot is complete which this server has taken.

@@ -13,8 +13,8 @@ use super::super::hash_chain::HashChain;
 use super::super::sessions::Sessions;
 use crate::disk::{AsideOp, AsideOutcome, FileName, SnapshotFile};
 use crate::notice::Notice;
+use crate::parts::Parts;
 use crate::snapshot::{Header, Piece, Reader};
-use crate::state_machine::StateMachine;
 use crate::types::{Applied, EntryId};
 
 /// The most pieces restored in one turn, and the number of bytes after which a turn begins no further piece.
@@ -68,11 +68,7 @@ impl Restoring {
     }
 
     /// Restores the next few pieces.
-    pub(super) fn work(
-        &mut self,
-        machine: &mut dyn StateMachine,
-        sessions: &mut Sessions,
-    ) -> Result<(), Unusable> {
+    pub(super) fn work(&mut self, machine: &mut Parts, sessions: &mut Sessions) -> Result<(), Unusable> {
         let mut bytes = 0;
         for _ in 0..PIECES {
             if bytes >= TURN_BYTES {
@@ -232,11 +228,13 @@ impl Replica {
 
     fn take_over(&mut self, header: &Header) -> Result<(), String> {
         let applied = Applied { index: header.index, hash: header.state_hash };
-        self.machine.restored().map_err(|error| format!("the state machine refuses it: {error}"))?;
-        self.machine.restored_at(header.level);
+        self.machine
+            .restored(header.level)
+            .map_err(|error| format!("the state machine refuses it: {error}"))?;
         self.sessions.restored();
         self.chain = HashChain::after(applied);
-        self.last_applied = applied.index;
+        self.handed_out = applied.index;
+        self.backlog.clear();
         self.submitted = None;
         self.consensus.applied = applied;
         self.consensus.level_applied(header.level);

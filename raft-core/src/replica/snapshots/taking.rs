@@ -22,9 +22,8 @@ use crate::disk::{AsideOp, AsideOutcome, SnapshotFile};
 use crate::entry::{Entry, Payload};
 use crate::notice::Notice;
 use crate::snapshot::{Header, Piece, Writer};
-use crate::state_machine::StateMachine as _;
 use crate::task::Task;
-use crate::types::{EntryId, Level, LogIndex, StateHash, Term, Time};
+use crate::types::{EntryId, Level, LogIndex, Term, Time};
 
 /// The most bytes of pieces collected in one turn, unless a single piece is longer.
 const TURN_BYTES: usize = 128 << 10;
@@ -156,7 +155,6 @@ impl Marks {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in super::super) struct Frozen {
     pub(in super::super) at: EntryId,
-    pub(in super::super) state_hash: StateHash,
     pub(in super::super) level: Level,
 }
 
@@ -236,8 +234,8 @@ impl Replica {
     pub(in super::super) fn mark_snapshot(&mut self) {
         let leads = self.consensus.leads() && !self.consensus.is_transferring();
         let marks = &self.snapshots.marks;
-        let is_free = self.snapshots.taking.is_none() && !self.is_restoring();
-        let is_put = marks.is_put(self.consensus.term(), self.last_applied);
+        let is_free = !self.snapshots.is_frozen() && !self.is_restoring();
+        let is_put = marks.is_put(self.consensus.term(), self.handed_out);
         let is_due = marks.is_due() || self.is_snapshot_asked_for();
         if !leads || !is_free || is_put || !is_due || !self.machine.takes_snapshots() {
             return;
@@ -259,17 +257,27 @@ impl Replica {
 
     /// Whether the snapshot at this mark is being taken.
     pub(super) fn is_taking(&self, at: EntryId) -> bool {
-        self.snapshots.taking.as_ref().is_some_and(|taking| taking.at == at)
+        self.taking_at() == Some(at)
     }
 
-    /// Whether to freeze the state at the next mark.
+    fn taking_at(&self) -> Option<EntryId> {
+        let frozen = self.snapshots.frozen.map(|frozen| frozen.at);
+        self.snapshots.taking.as_ref().map(|taking| taking.at).or(frozen)
+    }
+
+    /// Whether the state can be frozen at the next mark.
     pub(in super::super) fn may_freeze(&self) -> bool {
-        self.snapshots.taking.is_none() && self.machine.takes_snapshots()
+        !self.snapshots.is_frozen()
     }
 
-    /// Begins to write a state that was just frozen.
-    pub(in super::super) fn begin_taking(&mut self, frozen: Frozen) {
-        let Frozen { at, state_hash, level } = frozen;
+    /// Begins to write the frozen state, if its mark has just been settled.
+    pub(in super::super) fn begin_taking(&mut self) {
+        let settled = self.last_applied();
+        let Some(Frozen { at, level }) = self.snapshots.frozen.take_if(|frozen| frozen.at.index <= settled)
+        else {
+            return;
+        };
+        let state_hash = self.chain.at(at.index).expect("the latest hashes are remembered");
         // This never happens, because entry 1 of every log names the cluster.
         let Some(cluster_id) = self.consensus.cluster_id else { return self.thaw() };
         let (configuration_index, configuration) = self.consensus.configuration_at(at.index);
@@ -380,6 +388,9 @@ impl Replica {
 
     /// Drops the snapshot that is being taken, if there is one.
     pub(in super::super) fn abandon_taking(&mut self) {
+        if self.snapshots.frozen.take().is_some() {
+            self.thaw();
+        }
         if let Some(taking) = self.snapshots.taking.take() {
             self.thaw();
             self.consensus.next_snapshot = None;
@@ -400,7 +411,7 @@ impl Replica {
         SnapshotProgress {
             index: self.consensus.snapshots.back().map_or(LogIndex::ZERO, |last| last.index),
             bytes: marks.bytes,
-            taking: self.snapshots.taking.as_ref().map(|taking| taking.at.index),
+            taking: self.taking_at().map(|at| at.index),
             taken: marks.taken,
             took: marks.took,
             problem: marks.problem.clone(),

@@ -41,7 +41,7 @@ fn a_long_log_is_applied_in_parts_without_a_pause() {
 #[test]
 fn a_follower_hears_at_once_that_its_command_is_committed() {
     let mut replica = leading();
-    replica.machine = Guard::new(Box::new(Slow));
+    replica.machine = Parts::single(Guard::new(Box::new(Slow)));
     let command = Command { session: None, data: Bytes::from_static(b"c") };
     let forward = Message::Forward { request: RequestId(1), command };
     happens(&mut replica, at(301), Event::Connected { peer: node("n2") });

@@ -196,7 +196,7 @@ fn a_snapshot_that_ends_too_early_is_refused() {
 #[test]
 fn little_is_taken_in_at_a_time() {
     let (_, file) = snapshot_file(40, 30_000);
-    let mut machine = Store::new();
+    let mut machine = crate::parts::Parts::new(alloc::boxed::Box::new(Store::new()));
     let mut sessions = Sessions::new();
     let mut restoring = Restoring::new("the snapshot".into());
     restoring.feed(file.into());

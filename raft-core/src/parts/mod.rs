@@ -1,0 +1,355 @@
+//! The parts of the replicated state: the store, and named objects beside it.
+//!
+//! Each part applies its commands in the order of the log. An object that works on another thread delays only
+//! its own commands and queries (`replica/backlog.rs`).
+//!
+//! | file | question that it answers |
+//! | --- | --- |
+//! | `address` | how does a command name its object? |
+//! | `lane` | how does an object get its work? |
+//! | `snapshot` | how do the parts share a snapshot? |
+//!
+//! A part counts in digests and snapshots only once it is *in use*. So a server with a further object agrees
+//! with one that lacks it, and a cluster with one part has the same bytes at every level:
+//!
+//! - A *founding* object is in use from the first entry of the log. A cluster has at most one, on all its
+//!   servers. Its store is in use from the store's first command, which needs [`Level::RIGHTS`].
+//! - In all other clusters, the store is in use from the first entry.
+//! - A *shared* object is in use once the log names it. The leader names it at [`Level::RIGHTS`], when all
+//!   members have it (`replica/naming.rs`).
+
+mod address;
+mod lane;
+mod snapshot;
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+pub use address::{Address, InvalidName, is_of_founding, is_unknown};
+pub(crate) use address::{Addressed, UNKNOWN, describe_with, forget};
+pub(crate) use lane::{Found, Lane};
+
+use crate::access::{Guard, REFUSED, machine_command};
+use crate::state_machine::StateMachine;
+use crate::types::{Level, LogIndex, Time};
+use address::Named;
+use lane::Step;
+
+/// Advice for a node that lacks an object.
+const SAME_OBJECTS: &str = "start it with the same objects as the other members";
+
+/// A state machine beside the store.
+pub struct Object {
+    /// Its name and kind.
+    pub address: Address,
+    /// The highest version that it supports, at least 1.
+    pub version: u32,
+    /// The empty state machine. It gets its commands, queries and pieces without the address.
+    pub machine: Box<dyn StateMachine>,
+}
+
+/// The state of an object on one server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ObjectStatus<'a> {
+    /// Its name and kind.
+    pub address: &'a Address,
+    /// The version that the cluster runs; 0 until the log names the object.
+    pub version: u32,
+    /// The highest version that this server supports.
+    pub latest: u32,
+    /// The object has applied all its commands up to this log index.
+    pub applied: LogIndex,
+    /// The number of its commands that were handed out and have no answer yet.
+    pub waiting: usize,
+}
+
+/// Identifies a part on one server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Part(u32);
+
+impl Part {
+    /// The store. It also stands for the tokens, and for the cluster itself.
+    pub(crate) const STORE: Part = Part(0);
+
+    /// Counts the parts from 0.
+    pub(crate) fn number(self) -> usize {
+        self.0 as usize
+    }
+}
+
+/// What became of a command that is not for the store.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Passed {
+    /// An object will answer it.
+    Waits,
+    Answer(Bytes),
+    /// The sessions that were last used before this index have to forget their answers.
+    Forget(LogIndex),
+}
+
+/// The store and the objects of a server.
+pub struct Parts {
+    /// The store, behind the access tokens.
+    pub(crate) store: Guard,
+    /// The objects in the order of their names.
+    pub(crate) lanes: Vec<Lane>,
+    /// If not, `store` gets all commands, whatever their first byte is.
+    pub(crate) reads_addresses: bool,
+    taking: snapshot::Taking,
+    restoring: snapshot::Restoring,
+    is_torn: bool,
+}
+
+impl Parts {
+    /// Begins with an empty store, which has to apply its commands at once. None of its commands, queries and
+    /// pieces may begin with a byte from `0xfd` on.
+    #[must_use]
+    pub fn new(store: Box<dyn StateMachine>) -> Parts {
+        Parts { reads_addresses: true, ..Parts::single(Guard::new(store)) }
+    }
+
+    /// Makes one state machine the whole state.
+    pub(crate) fn single(machine: Guard) -> Parts {
+        Parts {
+            store: machine,
+            lanes: Vec::new(),
+            reads_addresses: false,
+            taking: snapshot::Taking::default(),
+            restoring: snapshot::Restoring::default(),
+            is_torn: false,
+        }
+    }
+
+    /// Adds an object.
+    ///
+    /// # Panics
+    /// When its name is taken, its version is 0, or it is a second founding object.
+    #[must_use]
+    pub fn with(mut self, Object { address, version, machine }: Object) -> Parts {
+        assert!(version > 0, "versions begin with 1");
+        if address.is_founding() {
+            assert!(self.founding().is_none(), "a cluster is founded with one object");
+            self.store.make_dormant();
+        }
+        let place = self.lanes.binary_search_by(|lane| lane.address.name().cmp(address.name()));
+        let place = place.expect_err("each object has a name of its own");
+        self.lanes.insert(place, Lane::new(address, version, machine));
+        self
+    }
+
+    fn founding(&self) -> Option<usize> {
+        self.lanes.iter().position(|lane| lane.address.is_founding())
+    }
+
+    fn named(&self, name: &str) -> Option<usize> {
+        self.lanes.binary_search_by(|lane| lane.address.name().cmp(name)).ok()
+    }
+
+    fn find(&self, named: Named<'_>) -> Option<usize> {
+        self.named(named.name).filter(|at| self.lanes[*at].address.is_founding() == named.is_founding)
+    }
+
+    fn in_use(&self) -> impl Iterator<Item = &Lane> {
+        self.lanes.iter().filter(|lane| lane.is_in_use())
+    }
+
+    /// Names the first part in use, for messages.
+    fn founded_with(&self) -> &str {
+        self.founding().map_or("the key-value store", |at| self.lanes[at].address.name())
+    }
+
+    /// Decodes a command or a query. Returns `None` if it is for the store or the tokens.
+    pub(crate) fn addressed<'a>(&self, called: &'a [u8]) -> Option<Addressed<'a>> {
+        Addressed::decode(called).filter(|_| self.reads_addresses)
+    }
+
+    /// The object that has to answer, if this server has it.
+    fn receiver(&self, addressed: Addressed<'_>) -> Option<usize> {
+        match addressed {
+            Addressed::To(None, _) => self.founding(),
+            Addressed::To(Some(name), _) => {
+                self.named(name).filter(|at| !self.lanes[*at].address.is_founding())
+            }
+            Addressed::Nothing(name) => self.named(name),
+            Addressed::Version(_) | Addressed::Forget(_) | Addressed::Unreadable => None,
+        }
+    }
+
+    /// The part for which a command or a query waits.
+    pub(crate) fn part_of(&self, called: &[u8]) -> Part {
+        if self.lanes.is_empty() {
+            return Part::STORE;
+        }
+        let receiver = self.addressed(called).and_then(|addressed| self.receiver(addressed));
+        receiver.map_or(Part::STORE, |at| Part(at as u32 + 1))
+    }
+
+    /// The object that a part is. `None` for the store.
+    pub(crate) fn lane(&self, part: Part) -> Option<&Lane> {
+        self.lanes.get(part.number().checked_sub(1)?)
+    }
+
+    /// Whether the store may get commands. Old releases with a founding object have no store.
+    pub(crate) fn has_store(&self) -> bool {
+        !self.store.is_dormant()
+            || (self.store.level() >= Level::RIGHTS && self.in_use().all(|lane| lane.version > 0))
+    }
+
+    /// Whether this is a command for the store that comes too early.
+    pub(crate) fn lacks_store_for(&self, command: &Bytes) -> bool {
+        !self.has_store() && self.addressed(command).is_none() && machine_command(command).is_some()
+    }
+
+    /// Why this server cannot apply a log in which the store comes too early.
+    pub(crate) fn log_of_store(&self) -> String {
+        format!(
+            "the log belongs to the key-value store, and this node runs the state machine {}: start it with an \
+             empty data directory, or add the state machine as a shared object",
+            self.founded_with()
+        )
+    }
+
+    /// Whether the parts apply the log independently. Every server decides the same at each place in the log.
+    pub(crate) fn run_apart(&self) -> bool {
+        self.store.level() >= Level::RIGHTS && self.in_use().next().is_some()
+    }
+
+    /// Hands out a command that is not for the store. The store has to have applied the earlier ones, because
+    /// they may change the tokens.
+    ///
+    /// # Errors
+    /// Why this server cannot apply the log any further.
+    pub(crate) fn pass_on(
+        &mut self,
+        index: LogIndex,
+        called: &Bytes,
+        addressed: Addressed<'_>,
+    ) -> Result<Passed, String> {
+        if !self.store.admits(called) {
+            return Ok(Passed::Answer(Bytes::from_static(REFUSED)));
+        }
+        let receiver = self.receiver(addressed).filter(|at| self.lanes[*at].is_in_use());
+        match (addressed, receiver) {
+            (Addressed::To(_, command), Some(at)) => {
+                self.lanes[at].add_command(index, called.slice_ref(command));
+                Ok(Passed::Waits)
+            }
+            (Addressed::To(None, _), None) => Err(self.log_of("a state machine of somebody's own")),
+            (Addressed::Version(named), _) => {
+                self.switch(index, named).map(|()| Passed::Answer(Bytes::new()))
+            }
+            (Addressed::Forget(before), _) => Ok(Passed::Forget(before)),
+            _ => Ok(Passed::Answer(Bytes::from_static(UNKNOWN))),
+        }
+    }
+
+    /// Why this server cannot apply the log of another founding object.
+    fn log_of(&self, owner: &str) -> String {
+        format!(
+            "the log belongs to {owner}, and this node runs {}: start it with the other state machine, or with \
+             an empty data directory",
+            self.founded_with()
+        )
+    }
+
+    /// Puts an object in use, or raises its version.
+    fn switch(&mut self, index: LogIndex, named: Named<'_>) -> Result<(), String> {
+        let Named { name, is_founding, version } = named;
+        if !is_founding && !self.has_store() {
+            return Err(self.log_of_store());
+        }
+        let lane = match self.find(named) {
+            Some(at) => &mut self.lanes[at],
+            None if is_founding => return Err(self.log_of(&format!("the state machine {name}"))),
+            None => {
+                return Err(format!(
+                    "the cluster has the object {name}, and this node does not: {SAME_OBJECTS}"
+                ));
+            }
+        };
+        if version > lane.latest {
+            return Err(format!(
+                "the cluster runs version {version} of the state machine {name}, and this node supports \
+                 versions up to {}: install the code of the other members",
+                lane.latest
+            ));
+        }
+        if version > lane.version.max(1) {
+            lane.add(index, Step::Version(version));
+        }
+        lane.version = lane.version.max(version);
+        Ok(())
+    }
+
+    /// Lets the objects work. Returns what they have found, each object's in the order of the log.
+    pub(crate) fn work(&mut self, may_begin: bool) -> Vec<(LogIndex, Found)> {
+        let mut found = Vec::new();
+        self.lanes.iter_mut().for_each(|lane| lane.work(may_begin, &mut found));
+        found
+    }
+
+    /// The index up to which all objects have done their work.
+    pub(crate) fn applied(&self, handed_out: LogIndex) -> LogIndex {
+        self.lanes.iter().map(|lane| lane.applied(handed_out)).min().unwrap_or(handed_out)
+    }
+
+    /// The end of the oldest batch on which an object works.
+    pub(crate) fn work_on(&self) -> Option<LogIndex> {
+        self.lanes.iter().filter_map(Lane::works_on).min()
+    }
+
+    /// Returns the sum of the parts' digests after the entry that was handed out last. An object that is
+    /// behind is left out: [`Parts::work`] reports its digest when it gets there.
+    pub(crate) fn digest(&mut self, index: LogIndex) -> u64 {
+        let in_use = self.lanes.iter_mut().filter(|lane| lane.is_in_use());
+        let digests = in_use.filter_map(|lane| lane.add(index, Step::Digest));
+        digests.fold(self.store.digest(), u64::wrapping_add)
+    }
+
+    pub(crate) fn level_raised(&mut self, index: LogIndex, level: Level) {
+        self.store.level_raised(level);
+        for lane in &mut self.lanes {
+            lane.add(index, Step::Level(level));
+        }
+    }
+
+    pub(crate) fn time_is(&mut self, now: Time) {
+        self.store.time_is(now);
+        self.lanes.iter_mut().for_each(|lane| lane.machine.time_is(now));
+    }
+
+    pub(crate) fn query(&self, called: &Bytes) -> Bytes {
+        let Some(addressed) = self.addressed(called) else { return self.store.query(called) };
+        match (addressed, self.receiver(addressed)) {
+            _ if !self.store.admits(called) => Bytes::from_static(REFUSED),
+            (Addressed::To(_, query), Some(at)) => self.lanes[at].machine.query(&called.slice_ref(query)),
+            (_, Some(_)) => Bytes::new(),
+            (_, None) => Bytes::from_static(UNKNOWN),
+        }
+    }
+
+    /// The level that the cluster must run at before this command may enter the log.
+    pub(crate) fn level_of(&self, command: &Bytes) -> Level {
+        let is_further_part = match self.addressed(command) {
+            Some(addressed) => !addressed.is_of_founding(),
+            None => self.founding().is_some() && machine_command(command).is_some(),
+        };
+        self.store.level_of(command).max(if is_further_part { Level::RIGHTS } else { Level::FIRST })
+    }
+
+    /// Whether executing this command twice does no harm.
+    pub(crate) fn is_repeatable(&self, called: &Bytes) -> bool {
+        let Some(addressed) = self.addressed(called) else { return self.store.is_repeatable(called) };
+        match (addressed, self.receiver(addressed)) {
+            (Addressed::To(_, command), Some(at)) => {
+                self.lanes[at].machine.is_repeatable(&called.slice_ref(command))
+            }
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! Puts the pieces of all parts into one snapshot, and passes them to the parts again.
+//!
+//! The tokens and the store come first, with their pieces as they are. The objects follow in the order of
+//! their names, those on disk last. The flags are 1 for the founding object, plus 2 for the last object:
+//!
+//! ```text
+//! head     fd 00 · flags u8 · version u32 · name
+//! piece    fd 01 · the object's piece
+//! ```
+//!
+//! If the founding object is the only part in use, its pieces stay as they are, after a shorter head:
+//!
+//! ```text
+//! head     ff · version u32 · name
+//! ```
+
+use alloc::collections::VecDeque;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::Parts;
+use super::address::{Named, OBJECTS};
+use super::lane::{Lane, Step};
+use crate::state_machine::{PiecesWanted, RestoreError, StateMachine as _};
+use crate::types::{Level, LogIndex};
+
+/// The first byte of the objects' pieces if several parts are in use.
+const TAGGED: u8 = 0xfd;
+const HEAD: u8 = 0;
+const PIECE: u8 = 1;
+
+/// The flags of a head.
+const FOUNDING: u8 = 1;
+const LAST: u8 = 2;
+
+/// The snapshot that is being taken.
+#[derive(Debug, Default)]
+pub(super) struct Taking {
+    is_tagged: bool,
+    has_store_ended: bool,
+    /// The objects that have further pieces. Each has its head until that is asked for.
+    objects: VecDeque<(usize, Option<Bytes>)>,
+}
+
+/// The snapshot that is being restored.
+#[derive(Debug, Default)]
+pub(super) struct Restoring {
+    is_tagged: bool,
+    /// Whether the last head has come.
+    is_at_last: bool,
+    /// The objects whose heads have come, with their versions.
+    objects: Vec<(usize, u32)>,
+}
+
+fn head(lane: &Lane, is_tagged: bool, is_last: bool) -> Bytes {
+    let flags = if lane.address.is_founding() { FOUNDING } else { 0 } | if is_last { LAST } else { 0 };
+    let tagged = [TAGGED, HEAD, flags];
+    let start: &[u8] = if is_tagged { &tagged } else { &[OBJECTS] };
+    [start, &lane.version.to_le_bytes(), lane.address.name().as_bytes()].concat().into()
+}
+
+impl Parts {
+    /// Whether all parts in use take snapshots.
+    pub(crate) fn takes_snapshots(&self) -> bool {
+        self.store.takes_snapshots() && self.in_use().all(|lane| lane.machine.takes_snapshots())
+    }
+
+    /// Freezes each part once it has applied the log up to `mark`, which was handed out last.
+    pub(crate) fn freeze(&mut self, mark: LogIndex) {
+        self.store.freeze();
+        let is_tagged = !self.store.is_dormant() || self.in_use().count() > 1;
+        self.taking = Taking { is_tagged, ..Taking::default() };
+        let mut order: Vec<usize> = (0..self.lanes.len()).filter(|at| self.lanes[*at].is_in_use()).collect();
+        order.sort_by_key(|at| self.lanes[*at].machine.is_on_disk());
+        for at in &order {
+            let lane = &mut self.lanes[*at];
+            self.taking.objects.push_back((*at, Some(head(lane, is_tagged, order.last() == Some(at)))));
+            lane.add(mark, Step::Freeze);
+        }
+    }
+
+    /// Returns the next piece, once all parts are frozen.
+    pub(crate) fn next_piece(&mut self) -> Option<Bytes> {
+        let Taking { is_tagged, has_store_ended, objects } = &mut self.taking;
+        if !*has_store_ended && let Some(piece) = self.store.next_piece() {
+            return Some(piece);
+        }
+        *has_store_ended = true;
+        while let Some((at, head)) = objects.front_mut() {
+            if let Some(head) = head.take() {
+                return Some(head);
+            }
+            match self.lanes[*at].machine.next_piece() {
+                Some(piece) if piece.is_empty() || !*is_tagged => return Some(piece),
+                Some(piece) => return Some([&[TAGGED, PIECE], &piece[..]].concat().into()),
+                None => drop(objects.pop_front()),
+            }
+        }
+        None
+    }
+
+    /// Whether another thread still works on the next piece.
+    pub(crate) fn is_busy(&self) -> bool {
+        match self.taking.objects.front().filter(|_| self.taking.has_store_ended) {
+            Some((at, _)) => self.lanes[*at].machine.is_busy(),
+            None => self.store.is_busy(),
+        }
+    }
+
+    /// Why the frozen state cannot become a snapshot.
+    pub(crate) fn snapshot_problem(&self) -> Option<String> {
+        let mut frozen = self.lanes.iter().filter(|lane| lane.is_frozen);
+        let of_object = frozen.find_map(|lane| {
+            let problem = lane.machine.snapshot_problem()?;
+            Some(if self.taking.is_tagged { format!("{}: {problem}", lane.address.name()) } else { problem })
+        });
+        of_object.or_else(|| self.store.snapshot_problem())
+    }
+
+    pub(crate) fn thaw(&mut self) {
+        self.taking = Taking::default();
+        self.store.thaw();
+        self.lanes.iter_mut().for_each(Lane::thaw);
+    }
+
+    /// Passes the next piece of a snapshot to its part.
+    pub(crate) fn restore_piece(&mut self, piece: &Bytes) -> Result<(), RestoreError> {
+        if !self.reads_addresses {
+            return self.store.restore_piece(piece);
+        }
+        let object = self.restoring.objects.last().map(|(at, _)| *at);
+        match (&piece[..], object) {
+            (_, Some(at)) if !self.restoring.is_tagged => self.lanes[at].machine.restore_piece(piece),
+            ([TAGGED, PIECE, ..], Some(at)) => self.lanes[at].machine.restore_piece(&piece.slice(2..)),
+            ([TAGGED, HEAD, flags @ 0..4, named @ ..], _) if !self.restoring.is_at_last => {
+                self.restoring.is_tagged = true;
+                self.restoring.is_at_last = flags & LAST != 0;
+                self.restore_head(Named::decode(flags & FOUNDING != 0, named))
+            }
+            ([OBJECTS, named @ ..], None) => {
+                self.restoring.is_at_last = true;
+                self.restore_head(Named::decode(true, named))
+            }
+            (_, None) => self.store.restore_piece(piece),
+            (_, Some(_)) => Err(RestoreError::new("a piece of an object cannot be read")),
+        }
+    }
+
+    /// Whether the part that got the last piece wants the next one. Only the last part may end the reading.
+    pub(crate) fn pieces_wanted(&self) -> PiecesWanted {
+        let (wanted, is_last) = match self.restoring.objects.last() {
+            Some((at, _)) => (self.lanes[*at].machine.pieces_wanted(), self.restoring.is_at_last),
+            None => (self.store.pieces_wanted(), !self.reads_addresses),
+        };
+        if wanted == PiecesWanted::None && !is_last { PiecesWanted::Next } else { wanted }
+    }
+
+    fn restore_head(&mut self, named: Option<Named<'_>>) -> Result<(), RestoreError> {
+        let named = named.ok_or_else(|| RestoreError::new("the name of an object cannot be read"))?;
+        let Named { name, version, .. } = named;
+        let at = self.find(named).ok_or_else(|| {
+            RestoreError::new(if named.is_founding {
+                format!(
+                    "it is a snapshot of the state machine {name}, and this node runs {}",
+                    self.founded_with()
+                )
+            } else {
+                format!("it has the object {name}, and this node does not: {}", super::SAME_OBJECTS)
+            })
+        })?;
+        let latest = self.lanes[at].latest;
+        if version > latest {
+            return Err(RestoreError::new(format!(
+                "it was taken at version {version} of the state machine {name}, and this node supports \
+                 versions up to {latest}: install the code of the other members"
+            )));
+        }
+        if self.restoring.objects.iter().any(|(found, _)| *found == at) {
+            return Err(RestoreError::new(format!("it has the object {name} twice")));
+        }
+        self.restoring.objects.push((at, version));
+        Ok(())
+    }
+
+    /// Replaces the state of all parts by the one in the pieces, which was taken at this level. After an
+    /// error, the old state remains unless [`Parts::is_torn`].
+    pub(crate) fn restored(&mut self, level: Level) -> Result<(), RestoreError> {
+        let objects = core::mem::take(&mut self.restoring).objects;
+        let is_missing = |at: usize| objects.iter().all(|(found, _)| *found != at);
+        let mut in_use = self.lanes.iter().enumerate().filter(|(_, lane)| lane.is_in_use());
+        if let Some((_, lane)) = in_use.find(|(at, _)| is_missing(*at)) {
+            let name = lane.address.name();
+            return Err(RestoreError::new(if lane.address.is_founding() {
+                format!(
+                    "it is a snapshot of the key-value store, and this node runs the state machine {name}"
+                )
+            } else {
+                format!("it lacks the object {name}")
+            }));
+        }
+        // The objects come first: users' code refuses more often than the store.
+        for (at, version) in objects {
+            self.lanes[at].machine.restored()?;
+            self.lanes[at].restored(version);
+            self.is_torn = true;
+        }
+        self.store.restored()?;
+        self.store.restored_at(level);
+        self.is_torn = false;
+        self.taking = Taking::default();
+        for lane in self.lanes.iter_mut().filter(|lane| !lane.is_in_use()) {
+            lane.machine.level_raised(level);
+        }
+        Ok(())
+    }
+
+    /// Whether one part has refused a snapshot that another has accepted. The state is then useless.
+    pub(crate) fn is_torn(&self) -> bool {
+        self.is_torn
+    }
+
+    pub(crate) fn abandon_restore(&mut self) {
+        self.restoring = Restoring::default();
+        self.store.abandon_restore();
+        self.lanes.iter_mut().for_each(|lane| lane.machine.abandon_restore());
+    }
+}

@@ -1,0 +1,88 @@
+//! Hands out the commands that are not for the store, and decides when the log has to wait for an object.
+
+use bytes::Bytes;
+
+use super::{Batch, Flow};
+use crate::entry::{Command, Entry, Payload};
+use crate::outcome::{CommandResult, Outcome};
+use crate::parts::{Addressed, Passed};
+use crate::replica::hash_chain::HashChain;
+use crate::replica::sessions::Verdict;
+use crate::types::LogIndex;
+
+impl Batch<'_> {
+    /// Whether this entry has to wait until the backlog, which is not empty, has shrunk.
+    pub(super) fn must_wait(&mut self, entry: &Entry) -> bool {
+        if self.backlog.is_full() {
+            return true;
+        }
+        if self.machine.run_apart() {
+            return false;
+        }
+        // Do what older releases do. Their sessions forget answers where a digest is due, and look at the
+        // answer to a command when it is repeated.
+        let Payload::Command(command) = &entry.payload else { return true };
+        let original = command.session.as_deref().and_then(|step| self.sessions.original_of(step));
+        HashChain::is_digest_due(LogIndex(entry.index.0 - 1))
+            || original.is_some_and(|original| self.backlog.awaits(original))
+    }
+
+    /// Hands out a command that is not for the store.
+    pub(super) fn add_addressed(
+        &mut self,
+        entry: &Entry,
+        command: &Command,
+        addressed: Addressed<'_>,
+    ) -> Flow {
+        self.run()?;
+        let step = command.session.as_deref();
+        if let Some(step) = step
+            && let Verdict::Answer(outcome) = self.sessions.judge(entry.index, step, &command.data)
+        {
+            self.not_executed(entry, outcome);
+            return Flow::Continue(());
+        }
+        let answer = match self.machine.pass_on(entry.index, &command.data, addressed) {
+            Ok(Passed::Waits) => None,
+            Ok(Passed::Answer(answer)) => Some(answer),
+            Ok(Passed::Forget(before)) => {
+                self.sessions.forget_answers_before(before);
+                Some(Bytes::new())
+            }
+            Err(reason) => {
+                self.failure = Some(reason);
+                return Flow::Break(());
+            }
+        };
+        let is_answered = answer.is_some();
+        let outcome =
+            Outcome { index: entry.index, result: CommandResult::Answer(answer.unwrap_or_default()) };
+        if let Some(step) = step {
+            self.sessions.executed(step, &command.data, &outcome);
+        }
+        if is_answered {
+            self.done(entry, Some(outcome));
+        } else {
+            self.defer(entry, None);
+        }
+        Flow::Continue(())
+    }
+
+    /// Completes a command that its session has answered. If it repeats one that an object has not answered
+    /// yet, it gets that answer later.
+    pub(super) fn not_executed(&mut self, entry: &Entry, outcome: Outcome) {
+        if matches!(outcome.result, CommandResult::Answer(_)) && self.backlog.awaits(outcome.index) {
+            self.backlog.repeats(entry.index, outcome.index);
+            self.defer(entry, None);
+        } else {
+            self.done(entry, Some(outcome));
+        }
+    }
+
+    /// Completes an entry that cannot be settled yet.
+    pub(super) fn defer(&mut self, entry: &Entry, outcome: Option<Outcome>) {
+        let digest = self.digest_after(entry);
+        self.backlog.push(entry, outcome.clone(), digest);
+        self.applied.push((entry.index, entry.term, outcome));
+    }
+}

@@ -1,0 +1,302 @@
+//! A lone server with objects whose threads the test controls.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+
+use super::super::*;
+use crate::entry::{ClientId, Sequence, SessionStep};
+use crate::hash;
+use crate::parts::{Address, Object};
+use crate::state_machine::{Committed, RestoreError};
+
+/// Stops an object's thread while it is set.
+#[derive(Clone, Default)]
+pub(super) struct Brake(Arc<AtomicBool>);
+
+impl Brake {
+    pub(super) fn set(&self, is_on: bool) {
+        self.0.store(is_on, Ordering::Relaxed);
+    }
+}
+
+/// Counts its commands in steps of its version, and answers each with the command itself. Its timer sends
+/// `tick` once in each term.
+#[derive(Default)]
+pub(super) struct Tally {
+    pub(super) brake: Brake,
+    pub(super) takes_no_snapshots: bool,
+    pub(super) refuses_snapshots: bool,
+    pub(super) has_timer: bool,
+    count: u64,
+    version: u32,
+    is_due: bool,
+    submitted: Option<Vec<Bytes>>,
+    frozen: Option<u64>,
+    restoring: u64,
+}
+
+impl Tally {
+    fn count_in(&mut self, commands: Vec<Bytes>) -> Vec<Bytes> {
+        self.count += commands.len() as u64 * u64::from(self.version.max(1));
+        commands
+    }
+}
+
+impl StateMachine for Tally {
+    fn apply(&mut self, _: &[Committed<'_>]) -> Vec<Bytes> {
+        unreachable!("commands are submitted")
+    }
+
+    fn submit(&mut self, batch: &[Committed<'_>]) -> Option<Vec<Bytes>> {
+        assert!(self.submitted.is_none(), "one batch at a time");
+        self.submitted = Some(batch.iter().map(|committed| committed.command.clone()).collect());
+        self.answers()
+    }
+
+    fn answers(&mut self) -> Option<Vec<Bytes>> {
+        let commands = self.submitted.take_if(|_| !self.brake.0.load(Ordering::Relaxed))?;
+        Some(self.count_in(commands))
+    }
+
+    fn query(&self, _: &Bytes) -> Bytes {
+        alloc::format!("{}", self.count).into()
+    }
+
+    fn version_raised(&mut self, version: u32) {
+        assert!(self.submitted.is_none(), "no batch is under way");
+        self.version = version;
+    }
+
+    fn restart_timers(&mut self) {
+        self.is_due = self.has_timer;
+    }
+
+    fn next_due(&self) -> Option<Time> {
+        self.is_due.then_some(at(400))
+    }
+
+    fn due(&mut self) -> Option<Bytes> {
+        core::mem::take(&mut self.is_due).then_some(Bytes::from_static(b"tick"))
+    }
+
+    fn digest(&self) -> u64 {
+        assert!(self.submitted.is_none(), "no batch is under way");
+        hash::of_words([self.count])
+    }
+
+    fn takes_snapshots(&self) -> bool {
+        !self.takes_no_snapshots
+    }
+
+    fn freeze(&mut self) {
+        assert!(self.submitted.is_none(), "no batch is under way");
+        self.frozen = Some(self.count);
+    }
+
+    fn next_piece(&mut self) -> Option<Bytes> {
+        self.frozen.take().map(|count| count.to_le_bytes().to_vec().into())
+    }
+
+    fn restore_piece(&mut self, piece: &Bytes) -> Result<(), RestoreError> {
+        self.restoring = u64::from_le_bytes(piece[..].try_into().unwrap());
+        Ok(())
+    }
+
+    fn restored(&mut self) -> Result<(), RestoreError> {
+        assert!(self.submitted.is_none(), "no batch is under way");
+        if self.refuses_snapshots {
+            return Err(RestoreError::new("as planned"));
+        }
+        self.count = self.restoring;
+        Ok(())
+    }
+}
+
+/// The object `bank` is a founding one. All others are shared.
+pub(super) fn address(name: &str) -> Address {
+    if name == "bank" { Address::founding(name) } else { Address::shared(name) }.unwrap()
+}
+
+pub(super) fn object(name: &str, version: u32, change: impl FnOnce(&mut Tally)) -> Object {
+    let mut tally = Tally::default();
+    change(&mut tally);
+    Object { address: address(name), version, machine: Box::new(tally) }
+}
+
+pub(super) fn with(objects: impl IntoIterator<Item = Object>) -> Parts {
+    objects.into_iter().fold(Parts::new(Box::new(Store::new())), Parts::with)
+}
+
+/// A store and objects that answer at once.
+pub(super) fn quick(names: &[&str]) -> Parts {
+    with(names.iter().map(|name| object(name, 1, |_| {})))
+}
+
+/// As [`quick`], with a brake for the first object.
+pub(super) fn braked(names: &[&str]) -> (Parts, Brake) {
+    let brake = Brake::default();
+    (quick(&names[1..]).with(object(names[0], 1, |tally| tally.brake = brake.clone())), brake)
+}
+
+pub(super) fn set(key: &str) -> Bytes {
+    let value = kv::Value::Json(Bytes::from_static(b"1"));
+    kv::Command::Set { key: kv::Key::new(key).unwrap(), value }.encode()
+}
+
+pub(super) struct Server {
+    pub(super) replica: Replica,
+    pub(super) now: Time,
+    requests: u64,
+    replies: BTreeMap<Token, Reply>,
+    /// All entries, also those that a snapshot has replaced.
+    pub(super) log: Vec<Entry>,
+    /// The bytes of all snapshots that were written.
+    pub(super) written: Vec<u8>,
+}
+
+impl Server {
+    pub(super) fn start(members: &[&str], stored: Stored, parts: Parts, level: Level) -> Server {
+        let options = Options {
+            level,
+            configuration: Configuration::new(members.iter().map(|name| node(name))),
+            timing: Timing::default(),
+            seed: 1,
+            snapshot_every: SnapshotEvery::default(),
+            now: Time::ZERO,
+        };
+        let replica = Replica::with_parts(stored, parts, options);
+        Server {
+            replica,
+            now: Time::ZERO,
+            requests: 0,
+            replies: BTreeMap::new(),
+            log: vec![],
+            written: vec![],
+        }
+    }
+
+    /// The only member of a cluster, once it has raised the level and named its objects.
+    pub(super) fn leading_at(level: Level, parts: Parts) -> Server {
+        let mut server = Server::start(&["n1"], stored(&["n1"]), parts, level);
+        server.now = at(300);
+        server.happens(Event::Tick);
+        server
+    }
+
+    pub(super) fn leading(parts: Parts) -> Server {
+        Server::leading_at(Level::LATEST, parts)
+    }
+
+    /// Another server that has this one's log as committed, and has not applied it yet.
+    pub(super) fn follower(&self, start: impl FnOnce(Stored) -> Replica) -> Server {
+        let log = EntryLog::new(self.log.clone());
+        let hard_state = HardState { term: Term(1), voted_for: None };
+        let replica = start(Stored { commit_hint: log.last_index(), log, hard_state, ..stored(&["n1"]) });
+        Server {
+            replica,
+            now: Time::ZERO,
+            requests: 0,
+            replies: BTreeMap::new(),
+            log: vec![],
+            written: vec![],
+        }
+    }
+
+    /// Lets another server apply this one's log in strict order.
+    pub(super) fn in_strict_order(&self, parts: Parts) -> Server {
+        let mut other = self.follower(|stored| Server::start(&["n1"], stored, parts, Level::LATEST).replica);
+        other.replica.limit_lead(0);
+        other.happens(Event::Tick);
+        other
+    }
+
+    /// Feeds in an event, and carries out all that follows.
+    pub(super) fn happens(&mut self, event: Event) {
+        self.replica.step(self.now, event);
+        let mut quiet = 0;
+        while quiet < 2 && self.replica.failed().is_none() {
+            let actions = self.replica.drain();
+            quiet = if actions.is_empty() && self.replica.deadline() > self.now { quiet + 1 } else { 0 };
+            let log = self.replica.consensus().log();
+            self.log.extend(log.range(LogIndex(self.log.len() as u64 + 1)..=log.last_index()).cloned());
+            actions.into_iter().for_each(|action| self.carry_out(action));
+        }
+    }
+
+    fn carry_out(&mut self, action: Action) {
+        match action {
+            Action::Disk(batch) if batch.sync => self.replica.step(self.now, Event::Persisted(batch.seq)),
+            Action::Aside { seq, op } => {
+                if let AsideOp::Write { data, .. } = op {
+                    self.written.extend_from_slice(&data);
+                }
+                self.replica.step(self.now, Event::AsideDone { seq, outcome: Ok(Bytes::new()) });
+            }
+            Action::Answer { token, reply } => assert!(self.replies.insert(token, reply).is_none()),
+            _ => {}
+        }
+    }
+
+    /// Makes a request, without carrying out what follows.
+    pub(super) fn request(&mut self, event: impl FnOnce(Token, Time) -> Event) -> Token {
+        self.requests += 1;
+        self.replica.step(self.now, event(Token(self.requests), at(60_000)));
+        Token(self.requests)
+    }
+
+    fn ask(&mut self, event: impl FnOnce(Token, Time) -> Event) -> Token {
+        let token = self.request(event);
+        self.happens(Event::Tick);
+        token
+    }
+
+    pub(super) fn propose(&mut self, data: Bytes) -> Token {
+        self.ask(|token, deadline| Event::Propose {
+            token,
+            deadline,
+            command: Command { session: None, data },
+        })
+    }
+
+    pub(super) fn propose_in(&mut self, client: &str, sequence: Sequence, data: Bytes) -> Token {
+        let client = ClientId::new(client.as_bytes()).unwrap();
+        let command = Command { session: Some(Box::new(SessionStep { client, sequence })), data };
+        self.ask(|token, deadline| Event::Propose { token, deadline, command })
+    }
+
+    pub(super) fn query(&mut self, query: Bytes) -> Token {
+        self.ask(|token, deadline| Event::Query {
+            token,
+            deadline,
+            consistency: Consistency::Linearizable,
+            query,
+        })
+    }
+
+    pub(super) fn snapshot(&mut self) -> Token {
+        self.ask(|token, deadline| Event::Administer { token, deadline, task: Task::Snapshot })
+    }
+
+    pub(super) fn reply(&self, token: Token) -> Option<&Reply> {
+        self.replies.get(&token)
+    }
+
+    /// The answer of a part to a command or a query, if it has come.
+    pub(super) fn answer(&self, token: Token) -> Option<&[u8]> {
+        match self.reply(token)? {
+            Reply::Done(Outcome { result: CommandResult::Answer(answer), .. }) | Reply::Found(answer) => {
+                Some(answer)
+            }
+            other => panic!("no answer: {other:?}"),
+        }
+    }
+
+    pub(super) fn state(&self) -> (LogIndex, StateHash) {
+        (self.replica.last_applied(), self.replica.applied_hash())
+    }
+}
