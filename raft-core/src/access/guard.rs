@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::{CHANGE, Caller, Change, Changed, MARK, REFUSED, Token, Tokens, decode, marked};
 use crate::hash;
 use crate::kv;
-use crate::state_machine::{Committed, RestoreError, StateMachine};
+use crate::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine};
 use crate::types::{Level, LogIndex, Time};
 
 /// The byte after [`MARK`] in the piece of a snapshot that has the tokens. It comes first, and only if there
@@ -382,6 +382,14 @@ impl StateMachine for Guard {
         self.restoring = None;
         self.has_pieces = false;
         self.machine.abandon_restore();
+    }
+
+    fn pieces_wanted(&self) -> PiecesWanted {
+        self.machine.pieces_wanted()
+    }
+
+    fn is_on_disk(&self) -> bool {
+        self.machine.is_on_disk()
     }
 }
 

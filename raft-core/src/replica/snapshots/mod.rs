@@ -109,8 +109,8 @@ impl Snapshots {
 
     /// Whether work on a snapshot can continue at once, without waiting for the disk or a peer.
     pub(super) fn has_more(&self) -> bool {
-        self.own.as_ref().is_some_and(OwnRestoring::has_more)
-            || self.receiving.as_ref().is_some_and(Receiving::has_more)
+        self.own.as_ref().is_some_and(OwnRestoring::can_work)
+            || self.receiving.as_ref().is_some_and(Receiving::can_work)
             || self.taking.as_ref().is_some_and(Taking::has_more)
     }
 

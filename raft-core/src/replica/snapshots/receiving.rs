@@ -79,8 +79,12 @@ impl Receiving {
         self.stage = Stage::Receiving(file);
     }
 
-    pub(super) fn has_more(&self) -> bool {
+    fn has_more(&self) -> bool {
         self.restoring.has_more()
+    }
+
+    pub(super) fn can_work(&self) -> bool {
+        self.restoring.can_work()
     }
 
     /// How much of the snapshot has arrived.

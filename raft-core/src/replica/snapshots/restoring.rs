@@ -15,6 +15,7 @@ use crate::disk::{AsideOp, AsideOutcome, FileName, SnapshotFile};
 use crate::notice::Notice;
 use crate::parts::Parts;
 use crate::snapshot::{Header, Piece, Reader};
+use crate::state_machine::PiecesWanted;
 use crate::types::{Applied, EntryId};
 
 /// The most pieces restored in one turn, and the number of bytes after which a turn begins no further piece.
@@ -49,6 +50,10 @@ pub(in super::super) struct Restoring {
     reader: Reader,
     /// Whether the bytes fed so far may have another piece.
     has_more: bool,
+    /// Whether the rest of the file may stay unread if the state machine does not need it.
+    may_skip: bool,
+    /// What the state machine said before the last piece, or in place of it.
+    wanted: PiecesWanted,
 }
 
 impl fmt::Debug for Restoring {
@@ -59,7 +64,7 @@ impl fmt::Debug for Restoring {
 
 impl Restoring {
     pub(super) fn new(file: FileName) -> Restoring {
-        Restoring { reader: Reader::new(file), has_more: false }
+        Restoring { reader: Reader::new(file), has_more: false, may_skip: false, wanted: PiecesWanted::Next }
     }
 
     pub(super) fn feed(&mut self, bytes: Bytes) {
@@ -71,7 +76,8 @@ impl Restoring {
     pub(super) fn work(&mut self, machine: &mut Parts, sessions: &mut Sessions) -> Result<(), Unusable> {
         let mut bytes = 0;
         for _ in 0..PIECES {
-            if bytes >= TURN_BYTES {
+            self.wanted = machine.pieces_wanted();
+            if bytes >= TURN_BYTES || self.wanted == PiecesWanted::Later || self.skips_rest() {
                 break;
             }
             let piece = self.reader.next_piece().map_err(|error| Unusable::Damaged(error.to_string()))?;
@@ -94,6 +100,16 @@ impl Restoring {
         self.has_more
     }
 
+    /// Whether work can continue without waiting for the disk, the leader or the state machine.
+    pub(super) fn can_work(&self) -> bool {
+        self.has_more && self.wanted != PiecesWanted::Later
+    }
+
+    /// Whether the state machine has all that it needs. The sessions come before its pieces.
+    fn skips_rest(&self) -> bool {
+        self.may_skip && self.wanted == PiecesWanted::None
+    }
+
     /// The number of bytes from the start that are known to be undamaged.
     pub(super) fn verified(&self) -> u64 {
         self.reader.verified()
@@ -110,8 +126,12 @@ impl Restoring {
     }
 
     /// Returns the snapshot's header, once all pieces were restored.
-    pub(super) fn finish(self, expected: EntryId) -> Result<Header, String> {
-        let header = self.reader.finish().map_err(|error| error.to_string())?;
+    pub(super) fn finish(mut self, expected: EntryId) -> Result<Header, String> {
+        let skips_rest = self.skips_rest();
+        let header = match self.reader.header() {
+            Ok(Some(header)) if skips_rest => header.clone(),
+            _ => self.reader.finish().map_err(|error| error.to_string())?,
+        };
         if (EntryId { index: header.index, term: header.term }) != expected {
             return Err(format!(
                 "it holds the state up to entry {} of term {}, and {expected} was to come",
@@ -133,8 +153,8 @@ pub(in super::super) struct OwnRestoring {
 }
 
 impl OwnRestoring {
-    pub(super) fn has_more(&self) -> bool {
-        self.restoring.has_more()
+    pub(super) fn can_work(&self) -> bool {
+        self.restoring.can_work()
     }
 }
 
@@ -148,7 +168,7 @@ impl Replica {
     pub(in super::super) fn begin_restoring(&mut self) {
         let Some(snapshot) = self.consensus.snapshots.back().copied() else { return };
         let file = SnapshotFile::Whole(snapshot.index).file_name();
-        let restoring = Restoring::new(file);
+        let restoring = Restoring { may_skip: true, ..Restoring::new(file) };
         self.snapshots.own = Some(OwnRestoring { snapshot, restoring, offset: 0, is_read: false });
         self.read_own(0);
     }
@@ -181,6 +201,7 @@ impl Replica {
         }
         let result = own.restoring.work(&mut self.machine, &mut self.sessions);
         let done = match result {
+            Ok(()) if own.restoring.skips_rest() => Some(own.restoring.clone().finish(own.snapshot)),
             Ok(()) if own.restoring.has_more() => None,
             Ok(()) if own.is_read => Some(own.restoring.clone().finish(own.snapshot)),
             Ok(()) => {

@@ -89,7 +89,15 @@ pub(super) struct Server {
 
 impl Server {
     /// Starts a server from the files on its disk.
-    pub(super) fn start(id: &NodeId, mut files: BTreeMap<FileName, Vec<u8>>) -> Server {
+    pub(super) fn start(id: &NodeId, files: BTreeMap<FileName, Vec<u8>>) -> Server {
+        Server::start_with(id, files, Box::new(Store::new()))
+    }
+
+    pub(super) fn start_with(
+        id: &NodeId,
+        mut files: BTreeMap<FileName, Vec<u8>>,
+        machine: Box<dyn StateMachine>,
+    ) -> Server {
         let found = match recover(&files, id, LOG) {
             Ok(Recovery::Found(found)) => found,
             other => panic!("{id} has a log: {other:?}"),
@@ -106,7 +114,7 @@ impl Server {
             snapshot_every: SnapshotEvery::default(),
             now: Time::ZERO,
         };
-        let replica = Replica::new(Stored::from(*found), Box::new(Store::new()), options);
+        let replica = Replica::new(Stored::from(*found), machine, options);
         Server {
             id: id.clone(),
             replica,
