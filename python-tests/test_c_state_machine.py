@@ -127,6 +127,15 @@ def test_every_use(dialect: tuple[str, str], tmp_path: Path) -> None:
     assert run(executable, str(port), tmp_path, timeout=200) == "every use\n"
 
 
+def test_state_on_disk(tmp_path: Path) -> None:
+    """A copy beside commands, a restart with the folder and without it, and one `close` for each `open`."""
+    (port,) = free_ports(1)
+    executable = prefix().compile(
+        USES.with_name("on_disk.c"), tmp_path / "on_disk", "gcc", "-std=c99", "-pthread"
+    )
+    assert run(executable, str(port), tmp_path / "data") == "on disk\n"
+
+
 def test_most_uses_under_valgrind(tmp_path: Path) -> None:
     need("valgrind")
     (port,) = free_ports(1)

@@ -1,5 +1,7 @@
 //! Calls the callbacks of a host program's state machine.
 
+mod on_disk;
+
 use std::ffi::c_void;
 use std::mem::offset_of;
 use std::sync::Arc;
@@ -8,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use raft_fork::sync::Mutex;
 use raft_node::core::state_machine::Committed;
-use raft_node::machine::Hosted;
+use raft_node::machine::{Hosted, Machine};
 
 use crate::caller;
 use crate::handle::Home;
@@ -24,6 +26,27 @@ type Apply = unsafe extern "C" fn(*mut c_void, *const raft_command, usize);
 type Query = unsafe extern "C" fn(*mut c_void, *const c_void, usize, *mut raft_reply);
 type Snapshot = unsafe extern "C" fn(*mut c_void, *mut raft_reply);
 
+/// Where a state machine keeps its state, with the callbacks for that.
+#[derive(Clone, Copy, Debug)]
+enum Keeps {
+    /// `snapshot`, and `restore`, which has the same parameters as `query`.
+    InMemory(Snapshot, Query),
+    OnDisk(on_disk::Callbacks),
+}
+
+impl Keeps {
+    /// Looks at the later callbacks only if it must: a program from before them may have left them unset, and
+    /// have been compiled with today's header.
+    fn of(machine: &raft_state_machine) -> Result<Keeps, Problem> {
+        match (machine.snapshot, machine.restore) {
+            (Some(snapshot), Some(restore)) => Ok(Keeps::InMemory(snapshot, restore)),
+            (Some(_), None) => Err(missing("restore")),
+            (None, None) if machine.open.is_some() => on_disk::Callbacks::of(machine).map(Keeps::OnDisk),
+            (None, _) => Err(missing("snapshot")),
+        }
+    }
+}
+
 /// A state machine of the host program. `destroy` runs in [`Host::end`], or when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Host {
@@ -32,21 +55,21 @@ pub(crate) struct Host {
     user_data: *mut c_void,
     apply: Apply,
     query: Query,
-    snapshot: Snapshot,
-    /// `restore` has the same parameters as `query`.
-    restore: Query,
+    keeps: Keeps,
     run_version: Option<unsafe extern "C" fn(*mut c_void, u32, *mut raft_reply)>,
     destroy: Option<unsafe extern "C" fn(*mut c_void)>,
     home: Home,
     /// Counts the starts of the node, and the ends after which nothing may call back.
     runs: AtomicU64,
-    /// Locked during each callback.
+    /// Locked during each callback but `copy`.
     state: Mutex<State>,
+    /// Locked during `copy`.
+    copying: Mutex<()>,
 }
 
 // SAFETY: the pointer is only passed to the host's callbacks, and the header says on which threads they run.
 unsafe impl Send for Host {}
-// SAFETY: likewise; a lock allows only one call at a time.
+// SAFETY: likewise; locks allow only those calls at the same time that the header names.
 unsafe impl Sync for Host {}
 
 /// What the state machine holds.
@@ -58,6 +81,8 @@ struct State {
     first: Option<Bytes>,
     /// The version that was passed to `run_version` last; 0 if none was.
     version: u32,
+    /// Whether a call of `close` is due.
+    is_open: bool,
     is_destroyed: bool,
 }
 
@@ -78,19 +103,25 @@ impl Host {
             user_data: machine.user_data,
             apply: machine.apply.ok_or_else(|| missing("apply"))?,
             query: machine.query.ok_or_else(|| missing("query"))?,
-            snapshot: machine.snapshot.ok_or_else(|| missing("snapshot"))?,
-            restore: machine.restore.ok_or_else(|| missing("restore"))?,
+            keeps: Keeps::of(&machine)?,
             run_version: machine.run_version,
             destroy: machine.destroy,
             home: Home::here(),
             runs: AtomicU64::new(0),
             state: Mutex::default(),
+            copying: Mutex::default(),
         })
     }
 
     /// Returns the state machine for another start of the node.
-    pub(crate) fn run(self: &Arc<Host>) -> Box<dyn Hosted> {
-        Box::new(Run { host: Arc::clone(self), number: self.runs.fetch_add(1, Ordering::SeqCst) + 1 })
+    pub(crate) fn run(self: &Arc<Host>) -> Machine {
+        let run = self.next_run();
+        let Keeps::OnDisk(callbacks) = self.keeps else { return (Box::new(run) as Box<dyn Hosted>).into() };
+        Machine::on_disk(&self.name, on_disk::DiskRun { run, callbacks }).with_version(self.version)
+    }
+
+    fn next_run(self: &Arc<Host>) -> Run {
+        Run { host: Arc::clone(self), number: self.runs.fetch_add(1, Ordering::SeqCst) + 1 }
     }
 
     /// Lets no run of the node begin another callback. Does not wait for the one that is running.
@@ -109,6 +140,7 @@ impl Host {
     }
 
     fn destroy_once(&self, state: &mut State) {
+        self.close(state);
         let is_first = !std::mem::replace(&mut state.is_destroyed, true);
         if let Some(destroy) = self.destroy.filter(|_| is_first && self.home.is_here()) {
             // SAFETY: this is the only call, and no other callback can follow.
@@ -139,8 +171,14 @@ impl Host {
     }
 
     fn take_snapshot(&self) -> Result<Bytes, String> {
+        let Keeps::InMemory(snapshot, _) = self.keeps else { return Ok(Bytes::new()) };
         // SAFETY: the host allows the call on this thread, and the reply lives until it returns.
-        self.reply(|user_data, reply| unsafe { (self.snapshot)(user_data, reply) })
+        self.reply(|user_data, reply| unsafe { snapshot(user_data, reply) })
+    }
+
+    fn restore(&self, snapshot: &Bytes) -> Result<(), String> {
+        let Keeps::InMemory(_, restore) = self.keeps else { return Ok(()) };
+        self.pass(restore, snapshot).map(drop)
     }
 
     /// Calls `query` or `restore`.
@@ -217,18 +255,22 @@ struct Run {
 }
 
 impl Run {
+    fn check_current(&self) -> Result<(), String> {
+        let is_current = self.host.runs.load(Ordering::SeqCst) == self.number;
+        if is_current { Ok(()) } else { Err("the node was stopped".to_owned()) }
+    }
+
     /// Runs a callback on the state of this run.
     fn with<T>(&self, work: impl FnOnce(&Host, &mut State) -> Result<T, String>) -> Result<T, String> {
         let host = &*self.host;
         let mut state = host.state.lock();
-        if host.runs.load(Ordering::SeqCst) != self.number {
-            return Err("the node was stopped".to_owned());
-        }
-        if state.run < self.number {
+        self.check_current()?;
+        // A state on disk begins anew with `open`.
+        if state.run < self.number && matches!(host.keeps, Keeps::InMemory(..)) {
             match state.first.clone() {
                 None => state.first = Some(host.take_snapshot()?),
                 Some(first) => {
-                    host.pass(host.restore, &first)?;
+                    host.restore(&first)?;
                     if state.version > 1 {
                         host.switch(&mut state, 1)?;
                     }
@@ -262,7 +304,7 @@ impl Hosted for Run {
     }
 
     fn restore(&mut self, snapshot: &Bytes) -> Result<(), String> {
-        self.with(|host, _| host.pass(host.restore, snapshot).map(drop))
+        self.with(|host, _| host.restore(snapshot))
     }
 
     fn run_version(&mut self, version: u32) -> Result<(), String> {
@@ -309,16 +351,20 @@ mod tests {
             restore: Some(pass),
             run_version: None,
             destroy: Some(destroy),
+            open: None,
+            save: None,
+            copy: None,
+            close: None,
         };
         // SAFETY: the description is complete, and its callbacks may be called with `calls`.
         let host = Arc::new(unsafe { Host::read(&raw const description) }.unwrap());
         let command = Bytes::new();
         let batch = [Committed { index: LogIndex(1), command: &command }];
-        let mut given_up = host.run();
+        let mut given_up = host.next_run();
         assert!(given_up.apply(&batch).is_ok());
         host.end_run();
         assert!(given_up.apply(&batch).is_err());
-        let mut last = host.run();
+        let mut last = host.next_run();
         assert!(last.apply(&batch).is_ok());
         host.end();
         assert!(last.apply(&batch).is_err() && last.snapshot().is_err());

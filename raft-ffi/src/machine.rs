@@ -34,6 +34,11 @@ use crate::status::raft_status::RAFT_TOO_LARGE;
 /// Errors: after raft_reply_fail() in `query`, only that question fails. In `restore`, the old state remains.
 /// In all other callbacks, the node stops for good with this reason, which its status and log show. A command
 /// that must be refused, such as a transfer without cover, is no error: answer it with a refusal.
+///
+/// State on disk: leave `snapshot` and `restore` NULL, and set `open`, `save`, `copy` and `close`. The state
+/// may then be larger than the memory. Its changes must not become durable until `save`, because after a
+/// restart the node applies all commands since the last snapshot again. The folder is only a cache: unless
+/// `open` returns the mark in the snapshot, the node unpacks the snapshot's copy.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct raft_state_machine {
@@ -86,6 +91,24 @@ pub struct raft_state_machine {
     /// freed, or if the configuration was never used for a node, when that is freed or gets another state
     /// machine. It runs on the thread that does so. In a forked child, it does not run.
     pub destroy: Option<unsafe extern "C" fn(user_data: *mut c_void)>,
+    /// Opens the state that was saved in `folder`, and writes its mark to `reply`, without a NUL. In an empty
+    /// folder, it begins the first state, and writes nothing. Either way the state machine runs version 1
+    /// until `run_version`. After an error, the node unpacks its snapshot, and stops if that does not help.
+    /// This callback and the next three are ignored unless `snapshot` and `restore` are NULL.
+    pub open:
+        Option<unsafe extern "C" fn(user_data: *mut c_void, folder: *const c_char, reply: *mut raft_reply)>,
+    /// Commits all changes since the last `save`, together with `mark`, in one transaction. The mark has 32
+    /// characters. The node calls this at each snapshot.
+    pub save:
+        Option<unsafe extern "C" fn(user_data: *mut c_void, mark: *const c_char, reply: *mut raft_reply)>,
+    /// Writes the saved state, with its mark, to the empty `folder`. Unlike all other callbacks, it runs on a
+    /// further thread, at the same time as `apply`, `query` and `run_version`. After an error, the node keeps
+    /// its log, and tries again at the next snapshot.
+    pub copy:
+        Option<unsafe extern "C" fn(user_data: *mut c_void, folder: *const c_char, reply: *mut raft_reply)>,
+    /// Closes the files, and drops the changes since the last `save`. One call follows each `open`, also one
+    /// that has failed. It may run on the thread that frees the node.
+    pub close: Option<unsafe extern "C" fn(user_data: *mut c_void)>,
 }
 
 /// A command to apply. This struct never grows, because `apply` gets an array of them. If later versions of

@@ -72,7 +72,7 @@ impl raft_node {
         let started = match &self.machine {
             None => Node::start_by(self.config.clone(), call),
             Some(machine) => {
-                let started = Node::start_hosting(self.config.clone(), machine.run(), call);
+                let started = Node::start_with(self.config.clone(), machine.run(), call);
                 // The start may go on by itself for a while.
                 started.inspect_err(|_| machine.end_run())
             }

@@ -13,6 +13,7 @@ mod leases;
 mod logging;
 mod machine;
 mod node;
+mod on_disk;
 mod process;
 mod results;
 mod settings;

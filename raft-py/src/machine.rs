@@ -26,6 +26,7 @@ pub(crate) fn keep_interrupt(py: Python<'_>, raised: &Raised, error: &PyErr) {
 /// A `raft_py._machine.Host`. Each method takes the GIL once.
 pub(crate) struct Machine {
     pub(crate) raised: Raised,
+    pub(crate) is_on_disk: bool,
     host: Py<PyAny>,
     name: String,
     version: u32,
@@ -36,13 +37,14 @@ impl Machine {
     pub(crate) fn new(host: &Bound<'_, PyAny>) -> PyResult<Machine> {
         let name = host.getattr("name")?.extract()?;
         let version = host.getattr("version")?.extract()?;
+        let is_on_disk = host.getattr("is_on_disk")?.extract()?;
         let raised = Raised::default();
         let complaint = Complaint::default();
-        Ok(Machine { raised, host: host.clone().unbind(), name, version, complaint })
+        Ok(Machine { raised, is_on_disk, host: host.clone().unbind(), name, version, complaint })
     }
 
     /// Calls Python. The text of an exception is the reason why the node stops.
-    fn call<R>(&self, work: impl FnOnce(&Bound<'_, PyAny>) -> PyResult<R>) -> Result<R, String> {
+    pub(crate) fn call<R>(&self, work: impl FnOnce(&Bound<'_, PyAny>) -> PyResult<R>) -> Result<R, String> {
         let done = ending::attach(|py| {
             work(self.host.bind(py)).map_err(|error| {
                 keep_interrupt(py, &self.raised, &error);

@@ -53,7 +53,7 @@ impl Node {
         };
         let machine = host.map(Machine::new).transpose()?;
         let node = blocking_while(py, options, check, |call| match machine {
-            Some(machine) => blocking::Node::start_hosting(config, Box::new(machine), call),
+            Some(machine) => blocking::Node::start_with(config, machine.into_machine(), call),
             None => blocking::Node::start_by(config, call),
         })?;
         let node = Arc::new(node);

@@ -1,11 +1,12 @@
 //! Runs a state machine that is written in Python on simulated clusters. `raft_py.testing` is what users see.
 
 use std::panic::resume_unwind;
+use std::path::Path;
 
 use bytes::Bytes;
 use pyo3::exceptions::PyAssertionError;
 use pyo3::prelude::*;
-use raft_node::machine::{Hosted, StateMachine};
+use raft_node::machine::StateMachine;
 use raft_sim::Dice;
 use raft_sim::own::{Failure, Trial};
 
@@ -38,7 +39,7 @@ fn result_of<T>(run: Result<T, Failure>, raised: &Raised) -> PyResult<T> {
 /// Runs these seeds. `make` returns a new `Host`; `draw` and `ask` return an encoded command and question.
 /// Returns how many commands were answered, and a number that depends on all answers.
 #[pyfunction]
-#[pyo3(signature = (make, draw, ask, version, seeds))]
+#[pyo3(signature = (make, draw, ask, version, seeds, on_disk=false))]
 pub(crate) fn simulate(
     py: Python<'_>,
     make: Py<PyAny>,
@@ -46,19 +47,26 @@ pub(crate) fn simulate(
     ask: Option<Py<PyAny>>,
     version: u32,
     seeds: Vec<u64>,
+    on_disk: bool,
 ) -> PyResult<(u64, u64)> {
     let raised = Raised::default();
     let kept = raised.clone();
-    let machine = move || -> Box<dyn StateMachine> {
+    let machine = move |folder: &Path| -> Box<dyn StateMachine> {
         let made = Python::attach(|py| {
             let made = make.bind(py).call0().and_then(|host| Machine::new(&host));
             made.inspect_err(|error| keep_interrupt(py, &kept, error))
         });
         let mut made = made.unwrap_or_else(|error| fail(format!("the class raised {error}")));
         made.raised = kept.clone();
-        made.into_state_machine()
+        made.into_simulated(folder)
     };
-    let mut trial = Trial::new(machine, drawn_by(draw, raised.clone())).with_version(version);
+    let draw = drawn_by(draw, raised.clone());
+    let trial = if on_disk {
+        Trial::on_disk(machine, draw)
+    } else {
+        Trial::new(move || machine(Path::new("")), draw)
+    };
+    let mut trial = trial.with_version(version);
     if let Some(ask) = ask {
         trial = trial.with_queries(drawn_by(ask, raised.clone()));
     }

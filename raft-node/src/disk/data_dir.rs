@@ -14,7 +14,7 @@ use rustix::io::Errno;
 use super::exchange::{self, names};
 use super::files::Files;
 use super::names::{
-    LOCK_FILE, RECORDING, RESERVE_FILE, UNFINISHED, is_log_file, is_saved_recording, is_unfinished,
+    DATABASE, LOCK_FILE, RECORDING, RESERVE_FILE, UNFINISHED, is_log_file, is_saved_recording, is_unfinished,
 };
 use super::prepare::prepare;
 use super::{DiskFailure, rights};
@@ -271,9 +271,10 @@ fn check_ours(path: &Path) -> Result<(), DataDirError> {
     Err(DataDirError::Foreign { path: path.to_owned(), found })
 }
 
-/// Whether a data directory may contain this name. Recordings may remain after a log was deleted.
+/// Whether a data directory may contain this name. Recordings and databases may remain after a log was
+/// deleted. The folder of a database is closed to others, so the rights of its files do not matter.
 fn is_known(name: &str) -> bool {
-    is_ours(name) || name == FOUND
+    is_ours(name) || name == FOUND || name.starts_with(DATABASE)
 }
 
 /// The root of a file system contains this from the start.

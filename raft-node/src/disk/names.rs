@@ -15,6 +15,9 @@ pub(super) const UNFINISHED: &str = ".tmp";
 /// The directory with the present and the previous recording.
 pub(crate) const RECORDING: &str = "recording";
 
+/// The prefix of the folder in which a state machine keeps its state. Its name follows.
+pub(crate) const DATABASE: &str = "database-";
+
 /// The prefix of a recording that a user has saved.
 pub(crate) const REQUESTED_RECORDING: &str = "recording-";
 

@@ -3,16 +3,24 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raft_core::state_machine::{Committed, RestoreError, StateMachine};
+use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine};
 use raft_core::types::{Level, LogIndex, Time};
 use raft_fork::sync::Mutex;
 
 use super::envelope::Stop;
 use super::{Questions, Said};
 use crate::system::threads::{JobThread, panic_text};
+
+/// The most bytes of a snapshot that wait for the thread, besides one piece. The whole state may be larger than
+/// the memory.
+const QUEUED_BYTES: usize = 1 << 20;
+
+/// How often to ask for a piece on which yet another thread works.
+const ASK_AGAIN: Duration = Duration::from_millis(5);
 
 /// Work for the state machine's thread.
 enum Job {
@@ -44,6 +52,15 @@ struct Timers {
     command: Option<Bytes>,
 }
 
+/// How the thread gets on with the snapshot that is being restored.
+#[derive(Debug, Default)]
+struct Intake {
+    /// The bytes of the pieces that wait for it.
+    queued: usize,
+    /// Whether the state machine needs no more pieces.
+    has_all: bool,
+}
+
 /// A result that the replica's thread waits for.
 enum Done {
     Applied {
@@ -68,7 +85,9 @@ pub(super) struct Beside {
     done: Receiver<Done>,
     now: Time,
     timers: Arc<Mutex<Timers>>,
+    intake: Arc<Mutex<Intake>>,
     takes_snapshots: bool,
+    is_on_disk: bool,
     /// The digest after the last result.
     digest: u64,
     answers: Option<Vec<Bytes>>,
@@ -91,13 +110,22 @@ impl Beside {
     ) -> std::io::Result<Beside> {
         let (report, done) = channel();
         let takes_snapshots = machine.takes_snapshots();
+        let is_on_disk = machine.is_on_disk();
         let digest = machine.digest();
         let timers = Arc::<Mutex<Timers>>::default();
-        let mut worker = Worker { machine, questions, report, refused: None, timers: Arc::clone(&timers) };
+        let intake = Arc::<Mutex<Intake>>::default();
+        let mut worker = Worker {
+            machine,
+            questions,
+            report,
+            refused: None,
+            timers: Arc::clone(&timers),
+            intake: Arc::clone(&intake),
+            awaited: None,
+        };
         let thread = JobThread::spawn("raft-machine", move |queue| {
             let ended = catch_unwind(AssertUnwindSafe(|| {
-                for (now, job) in queue {
-                    worker.machine.time_is(now);
+                while let Some(job) = worker.next_job(&queue) {
                     if worker.carry_out(job) {
                         tell(Said::Ready);
                     }
@@ -116,7 +144,9 @@ impl Beside {
             done,
             now: Time::ZERO,
             timers,
+            intake,
             takes_snapshots,
+            is_on_disk,
             digest,
             answers: None,
             frozen: 0,
@@ -261,6 +291,7 @@ impl StateMachine for Beside {
     }
 
     fn restore_piece(&mut self, piece: &Bytes) -> Result<(), RestoreError> {
+        self.intake.lock().queued += piece.len();
         self.give(Job::RestorePiece(piece.clone()));
         Ok(())
     }
@@ -285,6 +316,18 @@ impl StateMachine for Beside {
     fn abandon_restore(&mut self) {
         self.give(Job::AbandonRestore);
     }
+
+    fn pieces_wanted(&self) -> PiecesWanted {
+        match *self.intake.lock() {
+            Intake { queued, .. } if queued > QUEUED_BYTES => PiecesWanted::Later,
+            Intake { has_all: true, .. } => PiecesWanted::None,
+            _ => PiecesWanted::Next,
+        }
+    }
+
+    fn is_on_disk(&self) -> bool {
+        self.is_on_disk
+    }
 }
 
 /// The state machine's thread.
@@ -295,9 +338,32 @@ struct Worker {
     /// Why the state machine refused a piece of the snapshot that is being restored.
     refused: Option<RestoreError>,
     timers: Arc<Mutex<Timers>>,
+    intake: Arc<Mutex<Intake>>,
+    /// The snapshot whose next piece was not ready, and when to ask for it again.
+    awaited: Option<(u64, Instant)>,
 }
 
 impl Worker {
+    /// Waits for the next job, and tells the state machine its time. Returns `None` once the node has ended.
+    fn next_job(&mut self, queue: &Receiver<(Time, Job)>) -> Option<Job> {
+        let (now, job) = match self.awaited {
+            None => queue.recv().ok()?,
+            Some((frozen, at)) => {
+                let left = at.checked_duration_since(Instant::now()).ok_or(RecvTimeoutError::Timeout);
+                match left.and_then(|left| queue.recv_timeout(left)) {
+                    Ok(job) => job,
+                    Err(RecvTimeoutError::Timeout) => return Some(Job::Piece(frozen)),
+                    Err(RecvTimeoutError::Disconnected) => return None,
+                }
+            }
+        };
+        if matches!(job, Job::Freeze | Job::Thaw) {
+            self.awaited = None;
+        }
+        self.machine.time_is(now);
+        Some(job)
+    }
+
     /// Carries out a job. Returns whether the replica has to do something now.
     fn carry_out(&mut self, job: Job) -> bool {
         let done = match job {
@@ -327,19 +393,15 @@ impl Worker {
             }
             Job::Piece(frozen) => {
                 let piece = self.next_piece();
+                let is_late = piece.as_ref().is_some_and(Bytes::is_empty);
+                self.awaited = is_late.then(|| (frozen, Instant::now() + ASK_AGAIN));
+                if is_late {
+                    return false;
+                }
                 let problem = if piece.is_none() { self.machine.snapshot_problem() } else { None };
                 Done::Piece(frozen, piece, problem)
             }
-            Job::Restored => {
-                let result = match self.refused.take() {
-                    None => self.machine.restored(),
-                    Some(refused) => {
-                        self.machine.abandon_restore();
-                        Err(refused)
-                    }
-                };
-                Done::Restored { result, digest: self.machine.digest() }
-            }
+            Job::Restored => Done::Restored { result: self.restored(), digest: self.machine.digest() },
             Job::Freeze => {
                 self.machine.freeze();
                 return false;
@@ -348,14 +410,10 @@ impl Worker {
                 self.machine.thaw();
                 return false;
             }
-            Job::RestorePiece(piece) => {
-                if self.refused.is_none() {
-                    self.refused = self.machine.restore_piece(&piece).err();
-                }
-                return false;
-            }
+            Job::RestorePiece(piece) => return self.restore_piece(&piece),
             Job::AbandonRestore => {
                 self.refused = None;
+                self.intake.lock().has_all = false;
                 self.machine.abandon_restore();
                 return false;
             }
@@ -377,11 +435,30 @@ impl Worker {
         lasts
     }
 
-    /// Returns the next piece that is not empty, however long it takes.
+    /// Passes a piece on. Returns whether the replica may have waited for that.
+    fn restore_piece(&mut self, piece: &Bytes) -> bool {
+        if self.refused.is_none() {
+            self.refused = self.machine.restore_piece(piece).err();
+        }
+        let has_all = self.machine.pieces_wanted() == PiecesWanted::None;
+        let mut intake = self.intake.lock();
+        let was_full = intake.queued > QUEUED_BYTES;
+        *intake = Intake { queued: intake.queued - piece.len(), has_all };
+        was_full
+    }
+
+    fn restored(&mut self) -> Result<(), RestoreError> {
+        self.intake.lock().has_all = false;
+        let Some(refused) = self.refused.take() else { return self.machine.restored() };
+        self.machine.abandon_restore();
+        Err(refused)
+    }
+
+    /// Returns the next piece, however long the search takes. It is empty only if another thread works on it.
     fn next_piece(&mut self) -> Option<Bytes> {
         loop {
             match self.machine.next_piece() {
-                Some(piece) if piece.is_empty() => {}
+                Some(piece) if piece.is_empty() && !self.machine.is_busy() => {}
                 piece => return piece,
             }
         }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use raft_core::describe;
-use raft_core::state_machine::{Committed, RestoreError, StateMachine};
+use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine};
 use raft_core::types::{Level, LogIndex, Time};
 
 use super::calls::{Lookout, Work};
@@ -298,5 +298,13 @@ impl StateMachine for Envelope {
     fn abandon_restore(&mut self) {
         self.restoring = None;
         self.machine.abandon_restore();
+    }
+
+    fn pieces_wanted(&self) -> PiecesWanted {
+        self.machine.pieces_wanted()
+    }
+
+    fn is_on_disk(&self) -> bool {
+        self.machine.is_on_disk()
     }
 }

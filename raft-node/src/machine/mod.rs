@@ -1,12 +1,13 @@
 //! State machines of your own, which the cluster replicates in place of the key-value store.
 //!
-//! There are three ways to write one:
+//! There are four ways to write one:
 //!
 //! | implement | if |
 //! | --- | --- |
 //! | [`App`] | serde can serialize the state |
 //! | [`StateMachine`] | the state is large, or commands have an encoding of their own |
 //! | [`Hosted`] | the program is written in another language, or a call may take long |
+//! | [`OnDisk`] | the state is in a database, or in other files |
 //!
 //! [`Replicated`](crate::Replicated) runs an [`App`].
 //!
@@ -27,6 +28,7 @@ mod beside;
 mod calls;
 mod envelope;
 mod hosted;
+mod on_disk;
 mod questions;
 mod running;
 
@@ -38,7 +40,8 @@ use raft_core::entry::{Entry, Payload};
 pub use app::App;
 pub use bytes::Bytes;
 pub use hosted::{Complaint, Hosted};
-pub use raft_core::state_machine::{Committed, RestoreError, StateMachine};
+pub use on_disk::{Copying, OnDisk};
+pub use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine};
 
 pub(crate) use app::{Since, decode, encode};
 pub(crate) use calls::{ADVICE, describe};
@@ -49,6 +52,8 @@ pub(crate) use running::{Running, compare};
 use envelope::is_own_command;
 use running::check_name;
 
+use crate::settings::config::Storage;
+
 /// A state machine with its name and version, ready to start a node with.
 pub struct Machine {
     name: String,
@@ -57,6 +62,8 @@ pub struct Machine {
     since: Option<Since>,
     has_thread: bool,
     complaint: Complaint,
+    /// Where it keeps its files, if it has any.
+    place: on_disk::Place,
 }
 
 impl std::fmt::Debug for Machine {
@@ -74,7 +81,16 @@ impl Machine {
     pub fn new(name: impl Into<String>, machine: impl StateMachine + 'static) -> Machine {
         let machine = Box::new(machine);
         let complaint = Complaint::default();
-        Machine { name: name.into(), version: 1, machine, since: None, has_thread: false, complaint }
+        let place = on_disk::Place::default();
+        Machine { name: name.into(), version: 1, machine, since: None, has_thread: false, complaint, place }
+    }
+
+    /// Names a state machine that keeps its state in the folder `database-NAME` of the data directory.
+    #[must_use]
+    pub fn on_disk(name: impl Into<String>, machine: impl OnDisk) -> Machine {
+        let place = on_disk::Place::default();
+        let machine = Machine::new(name, on_disk::Runner::new(machine, place.clone())).on_its_own_thread();
+        Machine { place, ..machine }
     }
 
     /// Sets the highest version that the state machine supports. Without this, it is 1.
@@ -173,12 +189,19 @@ impl Replicates {
         }
     }
 
+    /// Tells a state machine on disk where its folder is.
+    pub(crate) fn place_in(&self, storage: &Storage) {
+        if let (Replicates::Own(machine), Storage::Directory(data_dir)) = (self, storage) {
+            machine.place.choose(data_dir, &machine.name);
+        }
+    }
+
     /// Makes the state machine for the replica. `tell` wakes the event loop.
     pub(crate) fn build(
         self,
         tell: impl Fn(Said) + Send + Sync + 'static,
     ) -> std::io::Result<(Box<dyn StateMachine>, Option<Own>)> {
-        let Machine { name, version, machine, since, has_thread, complaint } = match self {
+        let Machine { name, version, machine, since, has_thread, complaint, .. } = match self {
             Replicates::Store(store) => return Ok((store, None)),
             Replicates::Own(machine) => machine,
         };

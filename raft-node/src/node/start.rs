@@ -86,6 +86,7 @@ fn complete(config: &mut Config, replicates: &Replicates) -> Result<Option<TcpLi
     config.validate()?;
     replicates.check().map_err(StartError::Machine)?;
     config.fix_data_dir();
+    replicates.place_in(&config.storage);
     Ok(early)
 }
 

@@ -48,7 +48,7 @@ from raft_py._items import AsyncItems, Items
 from raft_py._lease import AsyncLease, Lease
 from raft_py._native import VERSION
 from raft_py._node import RaftNode
-from raft_py._replicated import replicated
+from raft_py._replicated import latest, replicated
 from raft_py._requests import Condition, Key, KeyValue, Operation, Prefix, Transacted
 from raft_py._types import (
     Consistency,
@@ -149,6 +149,7 @@ __all__ = [
     "Value",
     "Watch",
     "__version__",
+    "latest",
     "replicated",
 ]
 

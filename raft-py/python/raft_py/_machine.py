@@ -35,6 +35,8 @@ class Host:
     A method that raises stops the node. The text of the exception is the reason that the node gives.
     """
 
+    is_on_disk = False
+
     def __init__(self, machine: object) -> None:
         self.machine = machine
         self._parts = dict(sorted(parts_of(machine).items()))

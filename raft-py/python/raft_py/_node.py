@@ -25,8 +25,8 @@ from raft_py._errors import (
     RaftError,
     RaftTimeoutError,
 )
-from raft_py._machine import Host
 from raft_py._messages import Messages
+from raft_py._on_disk import host_of
 from raft_py._replicated import connect
 from raft_py._store import Store, addresses
 from raft_py._types import Tls
@@ -183,7 +183,7 @@ class RaftNode(Store):
         given["allow_origin"] = ",".join(allow_origin or ())
         self._settings = _native.Settings(given)
         self._timeout = 5.0 if request_timeout is None else request_timeout
-        self._host = None if state_machine is None else Host(state_machine)
+        self._host = None if state_machine is None else host_of(state_machine)
         self._messages = Messages(None) if self._host is None else self._host.messages
         self._was_started = False
         if self._host is not None:

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from raft_py._node import RaftNode
 
 _Method = TypeVar("_Method", bound=Callable[..., Any])
+_Shared = TypeVar("_Shared")
 # How long a call waits until this node has applied it too, once the cluster has.
 _LOCAL_SECONDS = 5.0
 # Methods that only the node calls.
@@ -68,9 +69,9 @@ def replicated(method: Any = None, *, since: int = 1) -> Any:
     """Marks a method that changes the object. If a node replicates the object, a call goes through the log:
     every node runs the method on its own copy, and the caller gets the result or the exception.
 
-    Other methods read this node's copy at once, even if it is old, as right after a start; `RaftNode.query`
-    waits until it is not. A call returns only after this node has applied it, so later reads here see it. If
-    the node is far behind, the call waits for it for 5 seconds.
+    Other methods read this node's copy at once, even if it is old, as right after a start; `latest` waits
+    until it is not. A call returns only after this node has applied it, so later reads here see it. If the
+    node is far behind, the call waits for it for 5 seconds.
 
     The method must be deterministic, and its arguments and result are copied. Before a node replicates the
     object, the method runs here only. Once the node is gone, it raises NotRunningError.
@@ -112,6 +113,45 @@ def replicated(method: Any = None, *, since: int = 1) -> Any:
     return call
 
 
+def latest(shared: _Shared, *, timeout: float | None = None) -> _Shared:
+    """Returns a replicated object, once this node's copy has every change that was acknowledged before the
+    call, on whichever node. Later commands go on changing it, so two reads can see two states.
+
+    It blocks its thread: a coroutine writes `await asyncio.to_thread(latest, users)`.
+
+    >>> from raft_py import latest
+    >>> from raft_py.batteries import ReplDict
+    >>> from raft_py.testing import RaftCluster
+    >>> with RaftCluster(ReplDict) as cluster:
+    ...     here, there, _ = cluster.state_machines
+    ...     there["ann"] = 30
+    ...     latest(here)["ann"]
+    30
+
+    Args:
+        shared: an object that a `RaftNode` of this process replicates.
+        timeout: the time limit in seconds; the node's `request_timeout` by default.
+
+    Raises:
+        NoLeaderError, RaftTimeoutError: the node cannot reach a majority, or its copy has not caught up in
+            time. The copy may be old.
+        NotRunningError, FailedError: the node does not run.
+        ConfigError: no node replicates the object.
+    """
+    check_may_wait("latest")
+    link = _links.get(id(shared))
+    if link is None and id(shared) not in _left:
+        raise ConfigError(
+            f"no RaftNode replicates this {type(shared).__name__}: use the object that the node was given, "
+            "not a part or a copy of it"
+        )
+    node = None if link is None else link.node()
+    if link is None or node is None:
+        raise _gone(shared, "brought up to date")
+    link.catch_up(node, timeout)
+    return shared
+
+
 AT_ONCE = "nodes need its result at once, so write it without async and yield"
 
 
@@ -140,9 +180,9 @@ def _run_alone(method: Callable[..., Any], self: Any, arguments: Any, named: Any
         here.is_changing = before
 
 
-def _gone(part: object) -> NotRunningError:
+def _gone(part: object, wanted: str = "changed") -> NotRunningError:
     return NotRunningError(
-        f"the RaftNode that replicated this {type(part).__name__} is gone, so it cannot be changed: keep a "
+        f"the RaftNode that replicated this {type(part).__name__} is gone, so it cannot be {wanted}: keep a "
         "reference to the node, such as self.node = RaftNode(…)"
     )
 
@@ -220,6 +260,11 @@ class Link:
             ) from None
         self.host.wait_for(done["index"], _LOCAL_SECONDS, lambda: node.is_running)
         return done["answer"]
+
+    def catch_up(self, node: RaftNode, timeout: float | None) -> None:
+        """Waits until this node's copy has all acknowledged commands."""
+        # The question waits for them. No codec can read an empty one, so it never reaches the object.
+        node._calls().query(b"", "linearizable", timeout)
 
 
 _links: dict[int, Link] = {}
@@ -341,7 +386,8 @@ class Calls:
         """Calls a method that reads."""
         method, arguments, named = self._read(question)
         name = question["call"]
-        if name.startswith("_") or name in _OWN_USE or hasattr(method, "_raft_parameters"):
+        own_use = getattr(type(getattr(method, "__self__", None)), "_raft_own_use", _OWN_USE)
+        if name.startswith("_") or name in own_use or hasattr(method, "_raft_parameters"):
             raise BadRequestError(f"{name} is not a method that reads: use propose to call a @replicated one")
         return method(*arguments, **named)
 

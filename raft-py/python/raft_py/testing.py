@@ -15,6 +15,7 @@ from raft_py import _native
 from raft_py._errors import BadRequestError
 from raft_py._machine import Host
 from raft_py._node import RaftNode
+from raft_py._on_disk import DiskHost, host_of
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -72,7 +73,7 @@ def simulate(
         SimulationError: servers differ. The message names the command and the seed.
         ValueError: the state machine refused every command with BadRequestError, so nothing was tested.
     """
-    host = Host(make())
+    host = host_of(make())
     encode = host.messages.codec.encode
 
     def draw(what: str, choose: Callable[[random.Random], object]) -> Callable[[int], bytes]:
@@ -81,10 +82,10 @@ def simulate(
     ask = None if question is None else draw("the question", question)
     wanted = list(range(seeds)) if isinstance(seeds, int) else list(seeds)
     answers = _Answers()
+    kind = _ObservedOnDisk if host.is_on_disk else _Observed
+    commands = draw("the command", command)
     try:
-        _native.simulate(
-            lambda: _Observed(make(), answers), draw("the command", command), ask, host.version, wanted
-        )
+        _native.simulate(lambda: kind(make(), answers), commands, ask, host.version, wanted, host.is_on_disk)
     except AssertionError as error:
         if len(error.args) != 2:
             raise
@@ -119,6 +120,10 @@ class _Observed(Host):
             else:
                 self._answers.are_useful = True
         return answers
+
+
+class _ObservedOnDisk(_Observed, DiskHost):  # type: ignore[misc]
+    """The same for a state on disk."""
 
 
 class RaftCluster:

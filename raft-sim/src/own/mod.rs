@@ -16,6 +16,7 @@ mod words;
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,7 +27,7 @@ use raft_core::state_machine::StateMachine;
 use crate::dice::Dice;
 use crate::plan::Plan;
 use crate::report::Counts;
-use crate::tested::{Flaw, Instance, Ledger, Maker, Tested, UNSUITABLE};
+use crate::tested::{Flaw, Folders, Instance, Ledger, Make, Maker, Tested, UNSUITABLE};
 use crate::world::World;
 use crate::{Options, words_of};
 
@@ -77,8 +78,25 @@ impl Trial {
         make: impl Fn() -> Box<dyn StateMachine> + 'static,
         draw: impl FnMut(&mut Dice) -> Bytes + 'static,
     ) -> Trial {
-        let maker = Maker { make: Rc::new(make), version: 1, queries: Arc::new([]) };
-        Trial { maker, draw: Box::new(draw), draw_query: None, options: Options::default(), first: None }
+        Trial::of(Rc::new(move |_: &Path| make()), None, Box::new(draw))
+    }
+
+    /// Prepares a trial of a state machine that keeps its state in the given folder, such as
+    /// `OnDisk::into_state_machine` of `raft_node` makes. A server that crashes goes on with a copy of its
+    /// folder as `kill -9` would leave it, or sometimes with an empty one.
+    ///
+    /// The files of equal states may differ, so the trial compares no snapshots. A digest makes up for that.
+    #[must_use]
+    pub fn on_disk(
+        make: impl Fn(&Path) -> Box<dyn StateMachine> + 'static,
+        draw: impl FnMut(&mut Dice) -> Bytes + 'static,
+    ) -> Trial {
+        Trial::of(Rc::new(make), Some(Arc::new(Folders::new())), Box::new(draw))
+    }
+
+    fn of(make: Make, folders: Option<Arc<Folders>>, draw: Draw) -> Trial {
+        let maker = Maker { make, folders, version: 1, queries: Arc::new([]) };
+        Trial { maker, draw, draw_query: None, options: Options::default(), first: None }
     }
 
     /// Also asks the state machine queries. Servers with the same state must answer them alike, and a query
@@ -132,6 +150,9 @@ impl Trial {
         if let Some(draw) = &mut self.draw_query {
             let mut dice = Dice::stream(seed, "queries");
             self.maker.queries = (0..QUERIES).map(|_| draw(&mut dice)).collect();
+        }
+        if let Some(folders) = &self.maker.folders {
+            folders.clear();
         }
         let ledger = Ledger::default();
         let tested = Tested::new(self.maker.clone(), commands, ledger.clone());

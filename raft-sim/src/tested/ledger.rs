@@ -113,6 +113,11 @@ impl Ledger {
         }
     }
 
+    /// Returns the first snapshot of the same state, without comparing them.
+    pub(crate) fn first_snapshot(&self, by: Instance, at: Moment, pieces: Vec<Bytes>) -> Vec<Bytes> {
+        self.pages().snapshots.entry(at).or_insert((by, pieces)).1.clone()
+    }
+
     pub(crate) fn level_raised(&self, at: Moment) {
         self.pages().levels.insert(at.applied, at.level);
     }

@@ -1,9 +1,11 @@
 //! A user's state machine on the simulated servers, in place of the key-value store.
 
+mod folders;
 mod ledger;
 mod watched;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -13,13 +15,19 @@ use raft_core::types::LogIndex;
 
 use crate::fault::Fault;
 
+pub(crate) use folders::Folders;
 pub(crate) use ledger::{Flaw, Instance, Ledger, Pair, Step};
 pub(crate) use watched::Watched;
+
+/// Makes a state machine, which gets a folder if it keeps its state on disk.
+pub(crate) type Make = Rc<dyn Fn(&Path) -> Box<dyn StateMachine>>;
 
 /// Makes the state machines of a run.
 #[derive(Clone)]
 pub(crate) struct Maker {
-    pub(crate) make: Rc<dyn Fn() -> Box<dyn StateMachine>>,
+    pub(crate) make: Make,
+    /// `None` if the state is in memory.
+    pub(crate) folders: Option<Arc<Folders>>,
     /// The highest version to which the cluster raises the state machine.
     pub(crate) version: u32,
     /// What the state machines are asked between commands. There may be none.
@@ -29,13 +37,19 @@ pub(crate) struct Maker {
 impl Maker {
     /// Makes an empty state machine.
     pub(crate) fn make(&self, instance: Instance, ledger: &Ledger) -> Watched {
-        let made = catch_unwind(AssertUnwindSafe(|| (self.make)()));
-        let own = made.unwrap_or_else(|panic| {
-            let by = instance;
-            let words = crate::words_of(panic.as_ref());
-            Flaw::Panic { by, after: LogIndex::ZERO, doing: "being made", words, steps: Vec::new() }.raise()
-        });
-        Watched::new(own, self.version, self.queries.clone(), instance, ledger.clone())
+        let flaw = |words| Flaw::Panic {
+            by: instance,
+            after: LogIndex::ZERO,
+            doing: "being made",
+            words,
+            steps: Vec::new(),
+        };
+        let folder = self.folders.as_ref().map(|folders| folders.open(instance)).transpose();
+        let folder = folder.unwrap_or_else(|error| flaw(format!("no temporary folder: {error}")).raise());
+        let path = folder.as_ref().map_or(Path::new(""), |folder| &folder.path);
+        let made = catch_unwind(AssertUnwindSafe(|| (self.make)(path)));
+        let own = made.unwrap_or_else(|panic| flaw(crate::words_of(panic.as_ref())).raise());
+        Watched::new(own, self.version, self.queries.clone(), instance, ledger.clone()).in_folder(folder)
     }
 
     pub(crate) fn without_queries(&self) -> Maker {

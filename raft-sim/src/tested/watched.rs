@@ -5,11 +5,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raft_core::state_machine::{Committed, RestoreError, StateMachine};
+use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine};
 use raft_core::types::{Level, LogIndex, Time};
 
 use crate::dice::Dice;
 
+use super::folders::Folder;
 use super::ledger::{Flaw, Instance, Ledger, Moment, Step};
 
 /// A snapshot that takes more calls than this counts as endless.
@@ -24,6 +25,8 @@ const VERSION_EVERY: u64 = 25;
 /// Its snapshots begin with a piece of its own, which has the [`Moment`] of the state.
 pub(crate) struct Watched {
     own: Box<dyn StateMachine>,
+    /// Its files, if it keeps its state on disk. They are removed after it has closed them.
+    folder: Option<Folder>,
     /// The highest version.
     latest: u32,
     /// The version that the state machine runs.
@@ -45,6 +48,16 @@ struct Taking {
     /// How often the next piece was asked for.
     calls: usize,
     pieces: Vec<Bytes>,
+    /// The remaining pieces of a state on disk.
+    rest: Option<std::vec::IntoIter<Bytes>>,
+}
+
+impl Drop for Watched {
+    fn drop(&mut self) {
+        if let Some(folder) = &self.folder {
+            folder.leave();
+        }
+    }
 }
 
 impl Watched {
@@ -57,6 +70,7 @@ impl Watched {
     ) -> Watched {
         Watched {
             own,
+            folder: None,
             latest,
             version: 1,
             queries,
@@ -67,6 +81,11 @@ impl Watched {
             taking: None,
             restoring: None,
         }
+    }
+
+    pub(super) fn in_folder(mut self, folder: Option<Folder>) -> Watched {
+        self.folder = folder;
+        self
     }
 
     /// Takes these steps, one command at a time.
@@ -82,7 +101,7 @@ impl Watched {
 
     /// Takes a snapshot at once, and compares it and the digest with the others of the same state.
     pub(crate) fn compare_state(&mut self) {
-        if self.takes_snapshots() {
+        if self.takes_snapshots() && self.folder.is_none() {
             self.freeze();
             while self.next_piece().is_some() {}
             self.thaw();
@@ -100,6 +119,21 @@ impl Watched {
         }
         other.thaw();
         self.restored().expect("a flaw ends the run instead");
+    }
+
+    /// Takes a whole snapshot of a state on disk, but returns the first server's. So the simulator can still
+    /// check that all servers have the same file.
+    fn pieces_on_disk(&mut self, at: Moment) -> Vec<Bytes> {
+        let pieces = std::iter::from_fn(|| self.call("taking a snapshot", next_piece)).take(MOST_CALLS);
+        let pieces = pieces.collect();
+        self.check_snapshot();
+        self.ledger.first_snapshot(self.instance, at, pieces)
+    }
+
+    fn check_snapshot(&self) {
+        if let Some(problem) = self.own.snapshot_problem() {
+            self.breaks_rule(format!("there is no snapshot: {problem}"));
+        }
     }
 
     fn compare_digest(&self) {
@@ -238,7 +272,7 @@ impl StateMachine for Watched {
 
     fn freeze(&mut self) {
         self.call("freezing its state", |own| own.freeze());
-        self.taking = Some(Taking { at: self.now, calls: 0, pieces: Vec::new() });
+        self.taking = Some(Taking { at: self.now, calls: 0, pieces: Vec::new(), rest: None });
     }
 
     fn next_piece(&mut self) -> Option<Bytes> {
@@ -249,11 +283,11 @@ impl StateMachine for Watched {
         }
         let piece = if taking.calls == 1 {
             Bytes::from(postcard::to_allocvec(&taking.at).expect("a moment can always be encoded"))
+        } else if self.folder.is_some() {
+            taking.rest.get_or_insert_with(|| self.pieces_on_disk(taking.at).into_iter()).next()?
         } else {
             let Some(piece) = self.call("taking a snapshot", next_piece) else {
-                if let Some(problem) = self.own.snapshot_problem() {
-                    self.breaks_rule(format!("there is no snapshot: {problem}"));
-                }
+                self.check_snapshot();
                 self.ledger.snapshot(self.instance, taking.at, taking.pieces);
                 return None;
             };
@@ -294,6 +328,18 @@ impl StateMachine for Watched {
     fn abandon_restore(&mut self) {
         self.restoring = None;
         self.call("abandoning a snapshot", |own| own.abandon_restore());
+    }
+
+    fn pieces_wanted(&self) -> PiecesWanted {
+        match self.ask("saying which pieces it wants", |own| own.pieces_wanted()) {
+            // Nothing would wake the server.
+            PiecesWanted::Later => PiecesWanted::Next,
+            wanted => wanted,
+        }
+    }
+
+    fn is_on_disk(&self) -> bool {
+        self.folder.is_some()
     }
 }
 

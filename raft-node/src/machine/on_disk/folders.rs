@@ -1,0 +1,117 @@
+//! The folders of a state on disk. They lie in `database-NAME` in the data directory.
+//!
+//! A folder gets the name `current` only when it is complete and durable, and loses that name before any of
+//! its files is removed. So a mark in `current` always belongs to a whole state.
+
+use std::fs;
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::SystemTime;
+
+use raft_fork::File;
+
+use crate::disk::names::DATABASE;
+use crate::disk::rights::create_dir;
+
+/// The state that the state machine works on.
+pub(super) const CURRENT: &str = "current";
+/// Its copy, while a snapshot is taken.
+pub(super) const COPY: &str = "copy";
+/// The state from a snapshot, until it is complete.
+pub(super) const UNPACKED: &str = "unpacked";
+/// A former state, while it is being removed.
+const DISCARDED: &str = "discarded";
+
+/// Where a state keeps its folders. The node says so when it starts. Clones share the place.
+#[derive(Clone, Debug, Default)]
+pub(in super::super) struct Place(Arc<OnceLock<PathBuf>>);
+
+impl Place {
+    /// Chooses the folder of the state machine with this name in a data directory.
+    pub(in super::super) fn choose(&self, data_dir: &Path, name: &str) {
+        self.0.get_or_init(|| data_dir.join(format!("{DATABASE}{name}")));
+    }
+}
+
+/// The folders of one state machine.
+pub(super) struct Folders {
+    place: Place,
+    /// Stands in for the place if the node has no data directory.
+    temporary: PathBuf,
+}
+
+impl Folders {
+    pub(super) fn new(place: Place) -> Folders {
+        Folders { place, temporary: std::env::temp_dir().join(format!("raft-{DATABASE}{}", random_text())) }
+    }
+
+    /// The folder that has all others.
+    pub(super) fn root(&self) -> &Path {
+        self.place.0.get().unwrap_or(&self.temporary)
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.root().join(name)
+    }
+
+    /// Removes what an earlier process has left unfinished.
+    pub(super) fn tidy(&self) -> io::Result<()> {
+        [COPY, UNPACKED, DISCARDED].into_iter().try_for_each(|name| remove(&self.path(name)))
+    }
+
+    /// Creates an empty folder, in place of one with this name.
+    pub(super) fn empty(&self, name: &str) -> io::Result<PathBuf> {
+        let path = self.path(name);
+        create_dir(self.root())?;
+        remove(&path)?;
+        create_dir(&path)?;
+        Ok(path)
+    }
+
+    /// Removes the current state, if there is one.
+    pub(super) fn discard(&self) -> io::Result<()> {
+        let discarded = self.path(DISCARDED);
+        remove(&discarded)?;
+        match self.rename(CURRENT, DISCARDED) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            renamed => renamed.and_then(|()| remove(&discarded)),
+        }
+    }
+
+    /// Renames a folder durably.
+    pub(super) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        fs::rename(self.path(from), self.path(to))?;
+        File::open(self.root())?.sync_all()
+    }
+}
+
+impl Drop for Folders {
+    fn drop(&mut self) {
+        tidy_away(&self.temporary);
+    }
+}
+
+/// Removes a folder or a file, if it exists.
+fn remove(path: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        Err(error) if error.kind() == ErrorKind::NotADirectory => fs::remove_file(path),
+        removed => removed,
+    }
+}
+
+/// Removes a folder that only takes up room.
+pub(super) fn tidy_away(path: &Path) {
+    if let Err(error) = remove(path) {
+        tracing::warn!(path = %path.display(), %error, "cannot remove a folder that is no longer needed");
+    }
+}
+
+/// Returns 32 hexadecimal digits that no other call returns.
+pub(super) fn random_text() -> String {
+    // The operating system's random numbers are in each `RandomState`. A forked child has the same ones.
+    let half = || RandomState::new().hash_one((SystemTime::now(), std::process::id()));
+    format!("{:016x}{:016x}", half(), half())
+}

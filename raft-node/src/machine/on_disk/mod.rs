@@ -1,0 +1,143 @@
+//! State machines whose state is in files, such as a database.
+//!
+//! | file | answers |
+//! | --- | --- |
+//! | `runner` | when is the state opened, saved, copied and replaced? |
+//! | `folders` | where are its files? |
+//! | `pieces` | how does a folder become the pieces of a snapshot, and a folder again? |
+
+mod folders;
+mod pieces;
+mod runner;
+
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use raft_core::state_machine::{Committed, StateMachine};
+
+pub(super) use folders::Place;
+pub(super) use runner::Runner;
+
+/// Writes a copy of the saved state. See [`OnDisk::copy`].
+pub type Copying = Box<dyn FnOnce() -> Result<(), String> + Send>;
+
+/// A state machine that keeps its state in a folder, for example in a database. The state may be larger than
+/// the memory, and a restart applies only the log after the last snapshot. Start it with
+/// [`Machine::on_disk`](super::Machine::on_disk). It works on a thread of its own.
+///
+/// Changes must not become durable until [`save`](OnDisk::save), which the node calls at each snapshot. After
+/// a restart, the node needs the answers to all later commands, and so applies them again.
+///
+/// Each `save` has a random mark, which the snapshot contains too, with a copy of the folder. If
+/// [`open`](OnDisk::open) returns that mark after a restart, the node keeps the folder. Otherwise it unpacks
+/// the copy. So the folder is only a cache, and may be deleted while the node is stopped.
+///
+/// A node without a data directory uses a temporary folder, and keeps its snapshots in memory.
+///
+/// ```
+/// use std::fs;
+/// use std::path::{Path, PathBuf};
+///
+/// use raft_node::machine::{Bytes, Committed, Copying, OnDisk};
+///
+/// /// Counts commands. Its file has the count and the mark.
+/// #[derive(Default)]
+/// struct Counter {
+///     file: PathBuf,
+///     count: u64,
+/// }
+///
+/// impl OnDisk for Counter {
+///     fn open(&mut self, folder: &Path) -> Result<Option<String>, String> {
+///         *self = Counter { file: folder.join("count"), count: 0 };
+///         let saved = fs::read_to_string(&self.file).unwrap_or_default();
+///         let Some((count, mark)) = saved.split_once(' ') else { return Ok(None) };
+///         self.count = count.parse().map_err(|_| format!("{count:?} is no number"))?;
+///         Ok(Some(mark.to_owned()))
+///     }
+///
+///     fn apply(&mut self, batch: &[Committed<'_>]) -> Result<Vec<Bytes>, String> {
+///         self.count += batch.len() as u64;
+///         Ok(vec![Bytes::new(); batch.len()])
+///     }
+///
+///     fn query(&mut self, _: &Bytes) -> Result<Bytes, String> {
+///         Ok(self.count.to_string().into())
+///     }
+///
+///     fn save(&mut self, mark: &str) -> Result<(), String> {
+///         fs::write(&self.file, format!("{} {mark}", self.count)).map_err(|error| error.to_string())
+///     }
+///
+///     fn copy(&mut self, folder: PathBuf) -> Copying {
+///         let file = self.file.clone();
+///         Box::new(move || fs::copy(file, folder.join("count")).map(drop).map_err(|error| error.to_string()))
+///     }
+/// }
+/// ```
+pub trait OnDisk: Send + 'static {
+    /// Opens the state that was saved in a folder, and returns its mark. In an empty folder, it begins the
+    /// first state, and returns `None`. Either way it runs version 1 until [`OnDisk::run_version`].
+    ///
+    /// # Errors
+    /// Why the files cannot be used. The node then unpacks its snapshot, and stops if that does not help.
+    fn open(&mut self, folder: &Path) -> Result<Option<String>, String>;
+
+    /// Applies commands in order and returns one answer for each.
+    ///
+    /// # Errors
+    /// The reason why the node must stop. A failure of this machine, such as a full disk, must be an error
+    /// and not an answer: the other nodes would answer differently.
+    fn apply(&mut self, batch: &[Committed<'_>]) -> Result<Vec<Bytes>, String>;
+
+    /// Answers a query without changing the state. It sees the changes that are not saved yet.
+    ///
+    /// # Errors
+    /// Why there is no answer. Only the query fails.
+    fn query(&mut self, question: &Bytes) -> Result<Bytes, String>;
+
+    /// Commits all changes since the last `save`, together with the mark, in one transaction. The mark has 32
+    /// hexadecimal digits. A power failure may undo the transaction, but only as a whole.
+    ///
+    /// # Errors
+    /// The reason why the node must stop.
+    fn save(&mut self, mark: &str) -> Result<(), String>;
+
+    /// Returns the work that writes the saved state, with its mark, to an empty folder. It may create files
+    /// and folders there, but no symbolic links.
+    ///
+    /// The work runs on another thread, while commands and queries go on. `save` and `close` wait for its
+    /// end. If it fails, the node keeps its log, and tries again at the next snapshot.
+    fn copy(&mut self, folder: PathBuf) -> Copying;
+
+    /// Closes the files, and drops the changes since the last `save`. One call follows each `open`, also one
+    /// that has failed.
+    fn close(&mut self) {}
+
+    /// The cluster runs this version from the next command on. The call comes again after `open`: the state
+    /// is then that of the version already, so do not convert it twice.
+    ///
+    /// # Errors
+    /// The reason why the node must stop.
+    fn run_version(&mut self, version: u32) -> Result<(), String> {
+        let _ = version;
+        Ok(())
+    }
+
+    /// A digest of the current state, as [`StateMachine::digest`]. Without it, only answers are compared.
+    fn digest(&self) -> u64 {
+        0
+    }
+
+    /// Returns what a node runs, for tests with `raft_sim::own::Trial::on_disk`. It keeps its files in this
+    /// folder, and uses neither threads nor random numbers. Errors are panics with the reason.
+    fn into_state_machine(self, folder: &Path) -> Box<dyn StateMachine>
+    where
+        Self: Sized,
+    {
+        Box::new(Runner::simulated(self, folder))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,357 @@
+//! Runs an [`OnDisk`] state machine as a [`StateMachine`].
+//!
+//! After a start, the node either restores its snapshot, or applies its log from the first entry. So the
+//! runner opens nothing until the first call shows which of the two happens.
+
+use std::cell::RefCell;
+use std::io;
+use std::path::Path;
+use std::sync::mpsc::{Receiver, TryRecvError, channel};
+use std::thread::JoinHandle;
+
+use bytes::Bytes;
+use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine};
+use raft_core::types::LogIndex;
+
+use super::super::envelope::stop;
+use super::super::hosted::fail;
+use super::OnDisk;
+use super::folders::{COPY, CURRENT, Folders, Place, UNPACKED, random_text, tidy_away};
+use super::pieces::{Head, Packer, Unpacker};
+use crate::system::threads;
+
+const OTHER_FORM: &str = "it has a state that was in memory, and this state machine keeps its state on \
+    disk. A state machine cannot change that under the same name: start the earlier code";
+
+type Copied = Result<Packer, String>;
+
+/// How far a snapshot is that is being taken.
+enum Taking {
+    /// Another thread writes the copy.
+    Copying(Receiver<Copied>),
+    /// In a simulation, the copy is written when its first piece is due. Commands may come before that.
+    Deferred(Box<dyn FnOnce() -> Copied + Send>),
+    Packing(Packer),
+    Failed(String),
+}
+
+/// Where the files are of a snapshot that is being restored.
+enum Restoring {
+    /// The current folder has its mark, and is open.
+    Current,
+    /// That folder had to make way for the first state, and is now the unpacked one.
+    Moved,
+    Unpacking(Unpacker),
+}
+
+/// The state machine and its files.
+struct State<S: OnDisk> {
+    machine: S,
+    folders: Folders,
+    /// Whether a call of `close` is due.
+    is_open: bool,
+    /// Whether the open state is the one that the replica has applied.
+    is_live: bool,
+    /// The log index of the last command.
+    applied: LogIndex,
+    /// The thread that writes a copy, or did so last.
+    copier: Option<JoinHandle<()>>,
+    restoring: Option<(Head, Restoring)>,
+}
+
+impl<S: OnDisk> State<S> {
+    /// Returns the state machine for a command or a query. Without a snapshot, it begins in an empty folder.
+    fn live(&mut self) -> Result<&mut S, String> {
+        if !self.is_live {
+            self.close();
+            self.make_way().map_err(|error| self.unusable(&error))?;
+            self.open()?;
+            self.is_live = true;
+        }
+        Ok(&mut self.machine)
+    }
+
+    /// Leaves the current folder empty.
+    fn make_way(&mut self) -> io::Result<()> {
+        match &mut self.restoring {
+            None => self.folders.tidy()?,
+            Some((_, restoring @ Restoring::Current)) => {
+                self.folders.rename(CURRENT, UNPACKED)?;
+                *restoring = Restoring::Moved;
+            }
+            Some(_) => {}
+        }
+        self.folders.discard()?;
+        self.folders.empty(CURRENT).map(drop)
+    }
+
+    fn open(&mut self) -> Result<Option<String>, String> {
+        self.is_open = true;
+        self.machine.open(&self.folders.path(CURRENT))
+    }
+
+    fn close(&mut self) {
+        self.await_copy();
+        if std::mem::take(&mut self.is_open) {
+            self.machine.close();
+        }
+    }
+
+    fn await_copy(&mut self) {
+        if let Some(copier) = self.copier.take() {
+            // Ignore a panic: the snapshot fails with it.
+            let _ = copier.join();
+        }
+    }
+
+    fn unusable(&self, error: &io::Error) -> String {
+        format!("cannot use the folder {}: {error}", self.folders.root().display())
+    }
+
+    /// Finds out whether the files of a snapshot are needed.
+    fn begin_restoring(&mut self, mark: &str) -> io::Result<Restoring> {
+        if !self.is_live {
+            self.close();
+            self.folders.tidy()?;
+            let Err(reason) = self.open_at(mark) else { return Ok(Restoring::Current) };
+            tracing::info!(folder = %self.folders.root().display(), reason, "unpacking the snapshot");
+            self.close();
+            self.folders.discard()?;
+        }
+        Ok(Restoring::Unpacking(Unpacker::new(self.folders.empty(UNPACKED)?)))
+    }
+
+    /// Opens the current folder. Fails unless it has this mark.
+    fn open_at(&mut self, mark: &str) -> Result<(), String> {
+        if !self.folders.path(CURRENT).exists() {
+            return Err("the folder has no state".to_owned());
+        }
+        match self.open()? {
+            Some(found) if found == mark => Ok(()),
+            Some(found) => Err(format!("`open` returns the mark {found:?}, and the snapshot has {mark:?}")),
+            None => Err(format!("`open` returns no mark, and the snapshot has {mark:?}")),
+        }
+    }
+
+    /// Replaces the current state by the unpacked one.
+    fn install(&mut self, mark: &str) -> Result<(), String> {
+        self.close();
+        let moved = self.folders.discard().and_then(|()| self.folders.rename(UNPACKED, CURRENT));
+        moved.map_err(|error| self.unusable(&error))?;
+        self.open_at(mark).map_err(|reason| {
+            format!(
+                "the copy of the state in a snapshot cannot be opened: {reason}. `copy` must write all that \
+                 the last `save` has committed, with the mark"
+            )
+        })
+    }
+}
+
+impl<S: OnDisk> Drop for State<S> {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+/// An [`OnDisk`] state machine as the replica sees it.
+pub(in super::super) struct Runner<S: OnDisk> {
+    /// The first piece of the snapshot that is being taken, until it is asked for.
+    head: Option<Bytes>,
+    taking: Option<Taking>,
+    /// A query may have to open the state.
+    state: RefCell<State<S>>,
+    is_simulated: bool,
+}
+
+impl<S: OnDisk> Runner<S> {
+    pub(in super::super) fn new(machine: S, place: Place) -> Runner<S> {
+        let state = State {
+            machine,
+            folders: Folders::new(place),
+            is_open: false,
+            is_live: false,
+            applied: LogIndex::ZERO,
+            copier: None,
+            restoring: None,
+        };
+        Runner { head: None, taking: None, state: RefCell::new(state), is_simulated: false }
+    }
+
+    pub(super) fn simulated(machine: S, folder: &Path) -> Runner<S> {
+        let place = Place::default();
+        place.choose(folder, "simulated");
+        Runner { is_simulated: true, ..Runner::new(machine, place) }
+    }
+
+    /// Changes the state. An error ends everything.
+    fn change<T>(&mut self, change: impl FnOnce(&mut State<S>) -> Result<T, String>) -> T {
+        let end: fn(String) -> ! = if self.is_simulated { fail } else { stop };
+        change(self.state.get_mut()).unwrap_or_else(|reason| end(reason))
+    }
+
+    /// Begins to copy the saved state.
+    fn begin_copy(&mut self) -> Result<Taking, String> {
+        let state = self.state.get_mut();
+        let folder = state.folders.empty(COPY).map_err(|error| state.unusable(&error))?;
+        let mut packer = Packer::new(folder.clone());
+        let write = state.machine.copy(folder);
+        let copy = move || {
+            write()?;
+            packer.list().map_err(|error| error.to_string())?;
+            Ok(packer)
+        };
+        if self.is_simulated {
+            return Ok(Taking::Deferred(Box::new(copy)));
+        }
+        let (report, copied) = channel();
+        // If the snapshot was abandoned, the packer is dropped here, and removes the copy.
+        let copier = threads::spawn_inside("raft-copy", move || drop(report.send(copy())));
+        state.copier = Some(copier.map_err(|error| format!("cannot start a thread: {error}"))?);
+        Ok(Taking::Copying(copied))
+    }
+
+    /// Goes on to packing if the copy is complete.
+    fn look_at_copy(&mut self) {
+        let copied = match self.taking.take() {
+            Some(Taking::Deferred(copy)) => copy(),
+            Some(Taking::Copying(copied)) => match copied.try_recv() {
+                Ok(copied) => copied,
+                Err(TryRecvError::Disconnected) => Err("`copy` panicked".to_owned()),
+                Err(TryRecvError::Empty) => return self.taking = Some(Taking::Copying(copied)),
+            },
+            other => return self.taking = other,
+        };
+        self.taking = Some(copied.map_or_else(Taking::Failed, Taking::Packing));
+    }
+}
+
+impl<S: OnDisk> StateMachine for Runner<S> {
+    fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
+        self.change(|state| {
+            let answers = state.live()?.apply(batch)?;
+            state.applied = batch.last().map_or(state.applied, |last| last.index);
+            Ok(answers)
+        })
+    }
+
+    fn query(&self, query: &Bytes) -> Bytes {
+        let answer = self.state.borrow_mut().live().and_then(|machine| machine.query(query));
+        answer.unwrap_or_else(|reason| fail(reason))
+    }
+
+    fn version_raised(&mut self, version: u32) {
+        self.change(|state| state.live()?.run_version(version));
+    }
+
+    /// Before the first command, only some servers have opened their state.
+    fn digest(&self) -> u64 {
+        let state = self.state.borrow();
+        if state.applied == LogIndex::ZERO { 0 } else { state.machine.digest() }
+    }
+
+    fn takes_snapshots(&self) -> bool {
+        true
+    }
+
+    fn freeze(&mut self) {
+        let applied = self.state.get_mut().applied;
+        // A simulation has one history, in which the index determines the state.
+        let mark = if self.is_simulated { format!("{:032x}", applied.0) } else { random_text() };
+        self.change(|state| {
+            state.await_copy();
+            state.live()?.save(&mark)
+        });
+        self.head = Some(Head { applied, mark }.encode());
+        self.taking = Some(self.begin_copy().unwrap_or_else(Taking::Failed));
+    }
+
+    fn next_piece(&mut self) -> Option<Bytes> {
+        if let Some(head) = self.head.take() {
+            return Some(head);
+        }
+        self.look_at_copy();
+        match self.taking.as_mut()? {
+            Taking::Copying(_) | Taking::Deferred(_) => Some(Bytes::new()),
+            Taking::Packing(packer) => packer.next_piece().unwrap_or_else(|error| {
+                self.taking = Some(Taking::Failed(error.to_string()));
+                None
+            }),
+            Taking::Failed(_) => None,
+        }
+    }
+
+    fn is_busy(&self) -> bool {
+        matches!(self.taking, Some(Taking::Copying(_)))
+    }
+
+    fn snapshot_problem(&self) -> Option<String> {
+        let Some(Taking::Failed(reason)) = &self.taking else { return None };
+        Some(format!(
+            "the state in {} cannot be copied: {reason}. If its files are damaged or gone, restart the node, \
+             which makes them anew",
+            self.state.borrow().folders.root().display()
+        ))
+    }
+
+    fn thaw(&mut self) {
+        self.head = None;
+        self.taking = None;
+    }
+
+    fn restore_piece(&mut self, piece: &Bytes) -> Result<(), RestoreError> {
+        let state = self.state.get_mut();
+        // Wait here, and not in `restored`, for which the node's thread waits.
+        state.await_copy();
+        let added = match &mut state.restoring {
+            Some((_, Restoring::Unpacking(unpacker))) => unpacker.add(piece),
+            Some((_, Restoring::Current | Restoring::Moved)) => Ok(()),
+            None => {
+                let head = Head::decode(piece).ok_or_else(|| RestoreError::new(OTHER_FORM))?;
+                state.begin_restoring(&head.mark).map(|restoring| state.restoring = Some((head, restoring)))
+            }
+        };
+        added.map_err(|error| {
+            RestoreError::new(format!("it cannot be unpacked in {}: {error}", state.folders.root().display()))
+        })
+    }
+
+    fn restored(&mut self) -> Result<(), RestoreError> {
+        let (head, is_open) = match self.state.get_mut().restoring.take() {
+            Some((head, Restoring::Current)) => (head, true),
+            Some((head, Restoring::Moved)) => (head, false),
+            Some((head, Restoring::Unpacking(unpacker))) if unpacker.is_complete() => (head, false),
+            _ => {
+                self.abandon_restore();
+                return Err(RestoreError::new("it ends before its last file"));
+            }
+        };
+        self.thaw();
+        // The old state cannot remain after an error here: closing it has dropped its unsaved changes.
+        self.change(|state| {
+            if !is_open {
+                state.install(&head.mark)?;
+            }
+            state.is_live = true;
+            state.applied = head.applied;
+            Ok(())
+        });
+        Ok(())
+    }
+
+    fn abandon_restore(&mut self) {
+        let state = self.state.get_mut();
+        state.restoring = None;
+        tidy_away(&state.folders.path(UNPACKED));
+    }
+
+    fn pieces_wanted(&self) -> PiecesWanted {
+        match self.state.borrow().restoring {
+            Some((_, Restoring::Current | Restoring::Moved)) => PiecesWanted::None,
+            _ => PiecesWanted::Next,
+        }
+    }
+
+    fn is_on_disk(&self) -> bool {
+        true
+    }
+}

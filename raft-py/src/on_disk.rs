@@ -1,0 +1,85 @@
+//! A state machine in Python that keeps its state on disk. `raft_py._on_disk.DiskHost` is its other half.
+
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use pyo3::prelude::*;
+use raft_node::machine::{self, Committed, Copying, Hosted, OnDisk, StateMachine};
+
+use crate::ending;
+use crate::machine::Machine;
+
+impl Machine {
+    /// Returns what a node runs.
+    pub(crate) fn into_machine(self) -> machine::Machine {
+        if !self.is_on_disk {
+            return (Box::new(self) as Box<dyn Hosted>).into();
+        }
+        let name = self.name();
+        let version = self.version();
+        machine::Machine::on_disk(name, Files { host: self, has_digest: false }).with_version(version)
+    }
+
+    /// Returns what a simulated server runs. Only a state on disk uses the folder.
+    pub(crate) fn into_simulated(self, folder: &Path) -> Box<dyn StateMachine> {
+        if !self.is_on_disk {
+            return self.into_state_machine();
+        }
+        Files { host: self, has_digest: true }.into_state_machine(folder)
+    }
+}
+
+/// A `DiskHost`.
+struct Files {
+    host: Machine,
+    /// A digest reads the whole state, so only simulations have one.
+    has_digest: bool,
+}
+
+impl OnDisk for Files {
+    fn open(&mut self, folder: &Path) -> Result<Option<String>, String> {
+        self.host.call(|host| host.call_method1("open", (folder,))?.extract())
+    }
+
+    fn apply(&mut self, batch: &[Committed<'_>]) -> Result<Vec<Bytes>, String> {
+        self.host.apply(batch)
+    }
+
+    fn query(&mut self, question: &Bytes) -> Result<Bytes, String> {
+        self.host.query(question)
+    }
+
+    fn save(&mut self, mark: &str) -> Result<(), String> {
+        self.host.call(|host| host.call_method1("save", (mark,)).map(drop))
+    }
+
+    fn copy(&mut self, folder: PathBuf) -> Copying {
+        let host = self.host.call(|host| Ok(host.clone().unbind()));
+        Box::new(move || {
+            let host = host?;
+            let copy = |py: Python<'_>| {
+                let copied = host.into_bound(py).call_method1("copy", (folder,));
+                copied.map(drop).map_err(|error| error.value(py).to_string())
+            };
+            ending::attach(copy).unwrap_or_else(|| Err("the Python interpreter has ended".to_owned()))
+        })
+    }
+
+    fn close(&mut self) {
+        if let Err(reason) = self.host.call(|host| host.call_method0("close").map(drop)) {
+            tracing::warn!(reason, "the state on disk was not closed");
+        }
+    }
+
+    fn run_version(&mut self, version: u32) -> Result<(), String> {
+        self.host.run_version(version)
+    }
+
+    fn digest(&self) -> u64 {
+        if !self.has_digest {
+            return 0;
+        }
+        let digest = self.host.call(|host| host.call_method0("digest")?.extract());
+        digest.unwrap_or_else(|reason| std::panic::resume_unwind(Box::new(reason)))
+    }
+}
