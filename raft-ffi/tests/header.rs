@@ -123,6 +123,10 @@ fn written_out(source: &str, name: &str, write: impl Fn(&str, &str) -> String) -
 fn copy_source(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a folder for the copy");
     for file in fs::read_dir(from).expect("the source").flatten() {
+        if file.path().is_dir() {
+            copy_source(&file.path(), &to.join(file.file_name()));
+            continue;
+        }
         let source = written_out(&fs::read_to_string(file.path()).expect("a file"), "exported", declaration);
         let source = written_out(&source, "both", |comment, signature| {
             ["Node", "Client"].map(|handle| declaration_for(handle, comment, signature)).concat()
