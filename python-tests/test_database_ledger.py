@@ -68,7 +68,7 @@ def test_each_payment_is_there_once(make_cluster: MakeCluster, capsys: pytest.Ca
             for done in work:
                 done.result()
     cluster.wait_settled(60)
-    for node in cluster:
+    for node in cluster.ledgers:
         _check(node, PAYMENTS)
     seconds = [took for took, _ in restarts]
     with capsys.disabled():

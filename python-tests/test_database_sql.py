@@ -259,14 +259,17 @@ class Stamping(Bank):
 class Sum(OnDisk):
     """Keeps a sum and the mark in a file."""
 
+    sum: int
+    mark: str | None
+
     def open(self, folder: Path) -> str | None:
         self.file = folder / "sum"
         self.sum, self.mark = json.loads(self.file.read_text()) if self.file.exists() else (0, None)
-        return None if self.mark is None else str(self.mark)
+        return self.mark
 
     def apply(self, number: int) -> int:
         self.sum += number
-        return int(self.sum)
+        return self.sum
 
     def save(self, mark: str) -> None:
         self.mark = mark

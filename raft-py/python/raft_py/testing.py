@@ -122,7 +122,7 @@ class _Observed(Host):
         return answers
 
 
-class _ObservedOnDisk(_Observed, DiskHost):  # type: ignore[misc]
+class _ObservedOnDisk(_Observed, DiskHost):
     """The same for a state on disk."""
 
 
