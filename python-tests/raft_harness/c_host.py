@@ -11,6 +11,7 @@ import sys
 import tempfile
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from raft_harness.libraft import STATUS, Library
@@ -59,7 +60,30 @@ def client_side(raft: Library, _port: int) -> None:
 
 
 def stop_during_start(raft: Library, port: int) -> None:
-    """A thread that waits for SIGTERM stops the node while another one reads a log without an end."""
+    """A thread that waits for SIGTERM stops the node while another one reads a log that is a pipe."""
+
+    def interrupt_a_start() -> None:
+        for file in files():
+            if file.name.startswith("log-"):
+                file.unlink()
+                os.mkfifo(file)
+        with ThreadPoolExecutor() as pool:
+            starting = pool.submit(raft.raft_node_start, node)
+            time.sleep(0.3)
+            raft.ok("raft_node_stop", node, 0)
+            assert starting.result() == STATUS["RAFT_SHUTTING_DOWN"]
+
+    def end_the_log() -> None:
+        pipes = [os.open(file, os.O_RDWR) for file in files() if file.is_fifo()]
+        for file in files():
+            file.unlink()
+        for pipe in pipes:
+            os.write(pipe, bytes(60_000))
+            os.close(pipe)
+
+    def files() -> list[Path]:
+        return [file for file in Path(directory).iterdir() if not file.is_dir()]
+
     with tempfile.TemporaryDirectory() as directory:
         config = raft.made("raft_node_config_new", b"n", port)
         raft.ok("raft_node_config_set_peers", config, b"n=127.0.0.1:%d" % port)
@@ -67,13 +91,15 @@ def stop_during_start(raft: Library, port: int) -> None:
         node = raft.made("raft_node_open", config)
         raft.ok("raft_node_start", node)
         raft.ok("raft_node_stop", node, 0)
-        (log,) = Path(directory).glob("log-*")
-        log.unlink()
-        os.mkfifo(log)
-        stopping = threading.Timer(0.3, raft.ok, ["raft_node_stop", node, 0])
-        stopping.start()
-        assert raft.raft_node_start(node) == STATUS["RAFT_SHUTTING_DOWN"], raft.message()
-        stopping.join()
+        # The stop does not wait for a log without an end. The next start does.
+        interrupt_a_start()
+        threading.Timer(0.3, end_the_log).start()
+        raft.ok("raft_node_start", node)
+        raft.ok("raft_node_stop", node, 0)
+        # The stop waits for a start that ends soon.
+        threading.Timer(0.5, end_the_log).start()
+        interrupt_a_start()
+        socket.create_server(("127.0.0.1", port)).close()
         raft.raft_node_free(node)
         raft.raft_node_config_free(config)
 

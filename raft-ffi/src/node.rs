@@ -1,7 +1,6 @@
 //! Nodes in this process.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ::raft_node::Config;
@@ -21,6 +20,11 @@ use crate::output::Out;
 use crate::problem::{Outcome, Problem};
 use crate::status::raft_status::{RAFT_SHUTTING_DOWN, RAFT_TIMEOUT};
 
+/// How long raft_node_stop() lets a start go on. A node that has started can be stopped, and a start cannot.
+const GRACE: Duration = Duration::from_secs(1);
+/// How often a start tries again while an earlier one has the port or the data directory.
+const AGAIN: Duration = Duration::from_millis(50);
+
 /// A node in this process. It is a member of a cluster, with its own threads, port and data directory. Free
 /// it with raft_node_free().
 #[derive(Debug)]
@@ -31,10 +35,10 @@ pub struct raft_node {
     /// The state machine of the host program. `None` for the key-value store.
     machine: Option<Arc<Host>>,
     home: Home,
-    /// Locked while the node is being started or stopped.
-    changing: Mutex<()>,
-    /// raft_node_stop() clears this to end a start that is in progress.
-    is_wanted: AtomicBool,
+    /// Locked while the node is being started or stopped. Has the time at which a start was last given up.
+    changing: Mutex<Option<Instant>>,
+    /// raft_node_stop() sets this to end a start that is in progress.
+    give_up_at: Mutex<Option<Instant>>,
     running: RwLock<Option<Arc<Node>>>,
 }
 
@@ -51,44 +55,65 @@ impl raft_node {
 
     fn start(&self) -> Outcome {
         self.check()?;
-        let _changing = self.changing.lock();
-        self.is_wanted.store(true, Ordering::SeqCst);
-        let given_up = || !self.is_wanted.load(Ordering::SeqCst);
+        let mut abandoned = self.changing.lock();
+        *self.give_up_at.lock() = None;
+        let started = self.start_anew(&mut abandoned);
+        if self.give_up_at.lock().is_none() {
+            return Ok(started?);
+        }
+        if let Some(node) = self.running() {
+            // raft_node_stop() waits for the end, unless its time is up already.
+            let _ = node.stop(Call { timeout: Some(Duration::from_millis(1)), ..Call::default() });
+        }
+        Err(Problem::new(RAFT_SHUTTING_DOWN, "raft_node_stop() was called during the start"))
+    }
+
+    /// Starts the node unless it runs. Tries again while a start that was given up may still read the log.
+    fn start_anew(&self, abandoned: &mut Option<Instant>) -> Result<(), Failure> {
+        let given_up = || self.give_up_at.lock().is_some_and(|at| at <= Instant::now());
         let call = Call { interrupted: Some(&given_up), ..Call::default() };
-        let explained = |failure: Failure| match failure.code {
-            FailureCode::Interrupted => {
-                Problem::new(RAFT_SHUTTING_DOWN, "raft_node_stop() was called during the start")
-            }
-            _ => failure.into(),
-        };
         if let Some(node) = self.running() {
             if node.inner().is_running() {
                 return Ok(());
             }
             // It has failed, or raft_node_stop() did not wait for its end.
-            node.stop(call).map_err(explained)?;
+            node.stop(call)?;
             *self.running.write() = None;
         }
-        let started = match &self.machine {
+        let mut started = self.open(call);
+        while let Err(Failure { code: FailureCode::Listen | FailureCode::DataDirectory, .. }) = started
+            && abandoned.is_some_and(|at| at.elapsed() < STOP)
+            && !given_up()
+        {
+            std::thread::sleep(AGAIN);
+            started = self.open(call);
+        }
+        if let Err(Failure { code: FailureCode::Interrupted, .. }) = started {
+            *abandoned = Some(Instant::now());
+        }
+        *self.running.write() = Some(Arc::new(started?));
+        Ok(())
+    }
+
+    fn open(&self, call: Call<'_>) -> Result<Node, Failure> {
+        match &self.machine {
             None => Node::start_by(self.config.clone(), call),
             Some(machine) => {
                 let started = Node::start_with(self.config.clone(), machine.run(), call);
                 // The start may go on by itself for a while.
                 started.inspect_err(|_| machine.end_run())
             }
-        };
-        *self.running.write() = Some(Arc::new(started.map_err(explained)?));
-        Ok(())
+        }
     }
 
     fn stop(&self, timeout_ms: u32) -> Outcome {
         self.check()?;
-        self.is_wanted.store(false, Ordering::SeqCst);
         let began = Instant::now();
         let limit = input::call(timeout_ms).timeout.unwrap_or(STOP);
+        self.give_up_at.lock().get_or_insert(began + GRACE.min(limit / 2));
         // Another call may be stopping the node, with more patience.
         let Some(changing) = self.changing.try_lock_for(limit) else {
-            return Err(Problem::new(RAFT_TIMEOUT, "another call is still stopping the node"));
+            return Err(Problem::new(RAFT_TIMEOUT, "another call is still starting or stopping the node"));
         };
         if let Some(node) = self.running() {
             let timeout = limit.saturating_sub(began.elapsed()).max(Duration::from_millis(1));
@@ -170,8 +195,8 @@ exported!(
             background: Background::default(),
             machine,
             home: Home::here(),
-            changing: Mutex::new(()),
-            is_wanted: AtomicBool::new(false),
+            changing: Mutex::default(),
+            give_up_at: Mutex::default(),
             running: RwLock::new(None),
         });
         Ok(())
@@ -181,8 +206,9 @@ exported!(
     /// as the node runs. It may have no leader yet; later calls wait for one.
     ///
     /// Returns RAFT_LISTEN, RAFT_DATA_DIRECTORY, RAFT_DAMAGED or RAFT_SYSTEM if the node cannot start;
-    /// nothing is left running then. Returns RAFT_SHUTTING_DOWN if another thread stops it meanwhile. It may
-    /// then go on reading its log for a while, and keep its port and data directory until that ends.
+    /// nothing is left running then. Returns RAFT_SHUTTING_DOWN if another thread stops it meanwhile.
+    /// raft_node_stop() waits up to a second for the start. A longer log is read to its end in the
+    /// background, which keeps the port and the data directory. The next start waits up to 10 seconds for it.
     ///
     /// Does nothing if the node already runs. A node that was stopped or has failed may be started again. If
     /// it has not ended yet, this waits for that, and returns RAFT_TIMEOUT after 10 seconds.
