@@ -24,7 +24,6 @@ def test_a_lock_lasts_when_the_given_endpoints_are_gone(shared_cluster: Cluster)
         client = RaftClient(endpoints)
         lock = Lock(client, "cut-off/lock", ttl=3)
         assert lock.acquire()
-        time.sleep(0.5)  # The client asks for the members in the background.
     with client:
         time.sleep(4)
         assert lock.is_held
@@ -32,11 +31,18 @@ def test_a_lock_lasts_when_the_given_endpoints_are_gone(shared_cluster: Cluster)
         lock.release()
 
 
+def test_a_client_knows_the_members_after_its_first_write(shared_cluster: Cluster) -> None:
+    with endpoints_that_go_away(shared_cluster) as endpoints:
+        client = RaftClient(endpoints)
+        client.set("cut-off/written", 1)
+    with client:
+        assert client.get("cut-off/written") == 1
+
+
 def test_a_client_that_only_watches_learns_the_members(shared_cluster: Cluster) -> None:
     with endpoints_that_go_away(shared_cluster) as endpoints:
         client = RaftClient(endpoints)
         watch = client.watch("cut-off/watched")
-        assert watch.next(1) is None
     with client:
         shared_cluster[0].set_eventually("cut-off/watched", 1)
         change = watch.next(20)

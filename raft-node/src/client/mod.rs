@@ -15,6 +15,7 @@ mod error;
 mod events;
 mod journey;
 mod line;
+mod looking;
 mod probe;
 mod relay;
 mod reports;
@@ -55,6 +56,7 @@ use bytes::Bytes;
 use hyper::Method;
 use raft_fork::sync::Mutex;
 use serde::de::DeserializeOwned;
+use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -68,9 +70,6 @@ use ask::Ask;
 use call::{Arrival, Endpoints};
 use connection::{BYTES, Endpoint, JSON};
 use journey::Journey;
-
-/// How often the client looks for the leader, so that nodes need not forward its requests.
-const LOOK_FOR_LEADER: Duration = Duration::from_secs(2);
 
 /// The settings of a client. `Debug` shows no token.
 #[derive(Clone)]
@@ -170,6 +169,8 @@ struct Shared {
     is_opening: AtomicBool,
     /// When to look for the leader again.
     look_at: Mutex<Instant>,
+    /// Set once a call has waited for the members.
+    first_look: OnceCell<()>,
 }
 
 impl Client {
@@ -501,37 +502,6 @@ impl Client {
         twin.look_for_leader();
         twin
     }
-
-    /// Looks for the leader from time to time, in the background. If the leader is a known endpoint, the
-    /// client asks it first.
-    fn look_for_leader(&self) {
-        if self.shared.endpoints.all().len() < 2 {
-            return;
-        }
-        let now = Instant::now();
-        {
-            let mut look_at = self.shared.look_at.lock();
-            if now < *look_at {
-                return;
-            }
-            *look_at = now + LOOK_FOR_LEADER;
-        }
-        let client = self.with_timeout(LOOK_FOR_LEADER);
-        tokio::spawn(async move {
-            let endpoints = &client.shared.endpoints;
-            let journey = Journey::new(endpoints, client.timeout);
-            let arrival = endpoints.call(&Ask::report("/api/status"), &journey).await;
-            let Ok(Arrival::Answer(answer)) = arrival else { return };
-            let Ok(status) = wire::report::<Status>(&answer) else { return };
-            if status.leader_id.is_some() && !status.members.is_empty() {
-                endpoints.learn(status.members.iter().map(|member| member.address.as_str()));
-            }
-            let leader = status.leader_address;
-            if let Some(position) = leader.and_then(|address| endpoints.position(&address)) {
-                endpoints.prefer(position);
-            }
-        });
-    }
 }
 
 impl Shared {
@@ -542,6 +512,7 @@ impl Shared {
             sessions: Sessions::default(),
             is_opening: AtomicBool::new(false),
             look_at: Mutex::new(Instant::now()),
+            first_look: OnceCell::new(),
         }
     }
 }

@@ -71,6 +71,11 @@ impl Sessions {
         self.open.lock().push(Numbers::new(client));
     }
 
+    /// Whether a session is open.
+    pub(crate) fn has_one(&self) -> bool {
+        !self.open.lock().is_empty()
+    }
+
     fn next(&self) -> Option<Ticket> {
         self.open.lock().iter().find_map(Numbers::next)
     }

@@ -71,10 +71,12 @@ impl Client {
     /// See [`ClientError`].
     pub async fn watch(&self, request: WatchRequest) -> Result<Watcher, ClientError> {
         let revision = Arc::new(AtomicU64::new(request.since.unwrap_or_default().0));
-        let next = match (&request.keys, request.since) {
-            // The caller has read a key and waits for its change, as for a lock. The node that gets this
+        let deadline = Instant::now() + self.timeout;
+        let takes_part = matches!(request.keys, Keys::One(_)) || self.shared.sessions.has_one();
+        let next = match request.since {
+            // The caller has read keys and waits for their change, as for a lock. The node that gets this
             // client's writes hears of each commit at once. Other followers hear a millisecond later.
-            (Keys::One(_), Some(_)) => self.shared.endpoints.preferred(),
+            Some(_) if takes_part => self.shared.endpoints.preferred(),
             // Other watchers begin at different nodes, to share the work.
             _ => getrandom::u32().unwrap_or_default() as usize,
         };
@@ -92,6 +94,7 @@ impl Client {
         };
         watcher.connect(self.timeout).await?;
         watcher.has_begun = true;
+        self.know_members(deadline).await;
         // A short limit was for the beginning. When a node fails later, others need time to elect a leader.
         watcher.client.timeout = watcher.client.timeout.max(self.shared.timeout);
         Ok(watcher)
@@ -230,12 +233,12 @@ impl Watcher {
                 is_extended = true;
                 deadline = Instant::now() + *FIRST_ATTEMPTS.end();
             }
-            let all_forgot = endpoints.iter().all(|endpoint| self.cannot_serve(endpoint));
-            if all_forgot || Instant::now() >= deadline {
+            let none_can_serve = endpoints.iter().all(|endpoint| self.cannot_serve(endpoint));
+            if none_can_serve || Instant::now() >= deadline {
                 // If one endpoint hangs, the next attempt begins with another.
                 self.next = self.next.wrapping_add(1);
                 self.foreign.clear();
-                let has_forgotten = !std::mem::take(&mut self.forgetful).is_empty() || all_forgot;
+                let has_forgotten = !std::mem::take(&mut self.forgetful).is_empty() || none_can_serve;
                 return Err(match last {
                     Some(error) if !has_forgotten => error,
                     _ => self.compacted(),
