@@ -17,6 +17,8 @@ const LOOK: usize = 4096;
 const WAKING: Duration = Duration::from_micros(15);
 /// The node spends at most one part in so many on waking watchers. Under load, they get more changes at once.
 const SHARE: u32 = 20;
+/// The node may be this far ahead of its share. So a change does not wait because a few came just before it.
+const AHEAD: Duration = Duration::from_millis(2);
 /// The longest time that changes wait for more of them.
 const LONGEST_WAIT: Duration = Duration::from_millis(250);
 
@@ -63,10 +65,10 @@ impl Herald {
         if self.watchers.is_empty() {
             self.seen = store.revision();
         } else if store.revision() != self.seen {
-            self.has_more = now < self.next;
+            self.has_more = now + AHEAD < self.next;
             if !self.has_more {
                 let woken = u32::try_from(self.hand_out_now(store)).unwrap_or(u32::MAX);
-                self.next = now + (WAKING * SHARE).saturating_mul(woken).min(LONGEST_WAIT);
+                self.next = self.next.max(now) + (WAKING * SHARE).saturating_mul(woken).min(LONGEST_WAIT);
             }
         }
     }
@@ -370,6 +372,17 @@ mod tests {
         assert_eq!(due.since(now), WAKING * SHARE * 100);
         shown.herald.hand_out(&shown.store, due);
         assert_eq!((shown.take_all(&watchers[0]).len(), shown.herald.due()), (1, None));
+    }
+
+    #[test]
+    fn a_few_changes_in_a_row_are_handed_out_at_once() {
+        let mut shown = Shown::new();
+        let watched = shown.watch(Keys::all(), false, 0);
+        for _ in 0..20 {
+            shown.set("a", 1);
+            shown.herald.hand_out(&shown.store, Time::from_micros(1000));
+        }
+        assert!((3..10).contains(&shown.take_all(&watched).len()));
     }
 
     #[test]
