@@ -219,6 +219,30 @@ def test_a_start_waits_for_one_that_was_given_up(endless_log: str) -> None:
     assert (done.returncode, done.stdout) == (0, "True\n"), done.stderr
 
 
+def test_stop_keeps_its_time_limit_beside_another_stop() -> None:
+    done = run(
+        """
+    class Hangs:
+        def apply(self, _):
+            began.set()
+            over.wait()
+    began, over = threading.Event(), threading.Event()
+    node = solo(state_machine=Hangs()).start()
+    threading.Thread(target=node.propose, args=[1], daemon=True).start()
+    began.wait()
+    threading.Thread(target=node.stop, kwargs={"timeout": 50}, daemon=True).start()
+    time.sleep(0.2)
+    try:
+        node.stop(timeout=0.1)
+    except RaftTimeoutError as error:
+        print(error)
+    os._exit(0)
+    """,
+        timeout=20,
+    )
+    assert done.stdout == "another call is still starting or stopping solo\n", done.stderr
+
+
 def test_the_threads_of_the_module_take_no_signals() -> None:
     """So that sigwait and signalfd get them, in whichever thread the program calls these."""
     done = run("""

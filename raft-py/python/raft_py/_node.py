@@ -38,6 +38,8 @@ if TYPE_CHECKING:
 _REPORT_SECONDS = 1.0
 # How long `stop` lets a start go on. A node that has started can be stopped, and a start cannot.
 _GRACE_SECONDS = 1.0
+# The default time limit of `stop`.
+_STOP_SECONDS = 10.0
 # How long a start that was given up may keep the port and the data directory before that is an error.
 _ABANDONED_SECONDS = 10.0
 # How the advice begins that nodes give if their copies of a state machine differ.
@@ -289,15 +291,22 @@ class RaftNode(Store):
                 be called again.
         """
         self._check_process()
+        began = time.monotonic()
+        limit = min(timeout, threading.TIMEOUT_MAX) if timeout and timeout > 0 else _STOP_SECONDS
         if self._is_wanted and self._node is None:
-            self._grace_until = time.monotonic() + min(_GRACE_SECONDS, timeout or _GRACE_SECONDS)
+            self._grace_until = began + min(_GRACE_SECONDS, limit / 2)
         self._is_wanted = False
-        with self._lock:
+        if not self._lock.acquire(timeout=limit):
+            raise RaftTimeoutError(f"another call is still starting or stopping {self._node_id}")
+        try:
             node = self._node
             if node is not None:
-                node.stop(timeout)
+                # The native module checks an invalid time limit.
+                node.stop(max(began + limit - time.monotonic(), limit / 4) if limit == timeout else timeout)
                 if self._node is node:
                     self._node = None
+        finally:
+            self._lock.release()
 
     def _check_process(self) -> None:
         if self._process.is_here():
