@@ -182,6 +182,13 @@ impl AsyncClient {
         Ok(kept)
     }
 
+    /// Ends a lease in the background, once the cluster answers.
+    fn revoke_later(&self, lease: u64) {
+        self.running.if_open(|running| {
+            running.runtime.spawn(running.leases.revoke(lease, running.client.clone()));
+        });
+    }
+
     /// Whether it keeps any lease.
     #[getter]
     fn is_keeping(&self) -> bool {

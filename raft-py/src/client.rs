@@ -56,6 +56,11 @@ impl Client {
         connection.close();
     }
 
+    /// Ends a lease in the background, once the cluster answers.
+    fn revoke_later(&self, lease: u64) {
+        self.connection.if_open(|here| here.keeping.revoke_later(lease));
+    }
+
     /// Keeps a lease. Calls `lost` if it is lost while the program relies on it.
     fn keep(&self, py: Python<'_>, lease: Granted, lost: Py<PyAny>) -> PyResult<Kept> {
         let here = self.connection.with(|here| here.clone());

@@ -129,6 +129,13 @@ impl<C: Keep + Clone> Keeping<C> {
         Ok(())
     }
 
+    /// Ends a lease in the background, once the cluster answers.
+    pub(crate) fn revoke_later(&self, lease: u64) {
+        if let Keeps::By(keeper, cluster) = &*self.0.lock() {
+            keeper.revoke(lease, cluster.clone());
+        }
+    }
+
     /// Ends all leases, and keeps no others. Waits for the cluster for `limit` at most.
     pub(crate) fn close(&self, py: Python<'_>, limit: Duration) {
         let keeps = std::mem::replace(&mut *self.0.lock(), Keeps::Closed);

@@ -80,6 +80,11 @@ impl Node {
         py.detach(|| self.node().stop(Call::default())).map_err(|failure| raised(py, failure))
     }
 
+    /// Ends a lease in the background, once the cluster answers.
+    fn revoke_later(&self, lease: u64) {
+        self.keeping.revoke_later(lease);
+    }
+
     /// Keeps a lease. Calls `lost` if it is lost while the program relies on it.
     fn keep(&self, py: Python<'_>, lease: Granted, lost: Py<PyAny>) -> PyResult<Kept> {
         self.keeping.keep(py, lease, lost, |_| self.node().inner().clone())

@@ -34,6 +34,9 @@ const CLOCK: ClockId = ClockId::Monotonic;
 /// How long whoever is done with a node or client waits for the cluster to end its leases.
 pub const GOODBYE: Duration = Duration::from_secs(2);
 
+/// How often to tell a cluster that is away of the end of a lease.
+const AGAIN: Duration = Duration::from_millis(500);
+
 /// Returns the time since an arbitrary moment, including the time that the machine has slept.
 #[must_use]
 pub fn now() -> Duration {
@@ -293,7 +296,27 @@ impl Leases {
         }
     }
 
-    /// Whether any lease is kept.
+    /// Ends a lease once the cluster answers again. A new leader would let it last its full time. The last
+    /// attempt begins when the program is done with the node or client.
+    pub fn revoke(&self, lease: u64, cluster: impl Keep) -> impl Future<Output = ()> + Send + 'static {
+        use FailureCode::{DiskFull, NoLeader, OutcomeUnknown, Overloaded, Timeout, Unreachable};
+        let mut closed = self.0.subscribe();
+        async move {
+            loop {
+                let is_last = *closed.borrow_and_update();
+                let code = cluster.revoke(lease, GOODBYE).await.map_err(|failure| failure.code);
+                let is_away = matches!(
+                    code,
+                    Err(DiskFull | NoLeader | OutcomeUnknown | Overloaded | Timeout | Unreachable)
+                );
+                if is_last || !is_away || matches!(timeout(AGAIN, closed.changed()).await, Ok(Err(_))) {
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Whether any lease is kept, or still has to be revoked.
     #[must_use]
     pub fn are_kept(&self) -> bool {
         self.0.receiver_count() > 0
@@ -348,6 +371,13 @@ impl Keeper {
     pub fn keep(&self, lease: Arc<Kept>, cluster: impl Keep, over: impl FnOnce() + Send + 'static) {
         if let Some((_, leases, _)) = &self.thread {
             self.runtime.spawn(leases.keep(lease, cluster, over));
+        }
+    }
+
+    /// As [`Leases::revoke`], on this thread.
+    pub fn revoke(&self, lease: u64, cluster: impl Keep) {
+        if let Some((_, leases, _)) = &self.thread {
+            self.runtime.spawn(leases.revoke(lease, cluster));
         }
     }
 

@@ -5,16 +5,17 @@ from __future__ import annotations
 import _thread
 import asyncio
 import contextlib
+import inspect
 import math
 import sys
 import threading
 import time
 import warnings
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from contextvars import Context, copy_context
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
 from raft_py import _native, _requests
 from raft_py._calls import run
@@ -38,13 +39,12 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 # How long whoever gives up waits for the cluster to notice.
 GOODBYE = 2.0
-# The shortest time limit of a call. A recipe with less time still tries once, and finds a new leader.
+# The shortest time limit of a call. A recipe with less time still tries once, and finds a new leader. A wait
+# may also take this much longer than its time limit to leave its queue.
 _LEAST = 0.5
-# How often to tell a cluster that is away of the end of a lease.
-_AGAIN = 0.5
-# What event loops do later. They only have weak references to it.
-_later: set[asyncio.Task[None]] = set()
-# A watch needs a time limit above zero.
+# The tasks of `on_lost`. Event loops only have weak references to them.
+_hearing: set[asyncio.Task[object]] = set()
+# A call needs a time limit above zero.
 _SHORTEST = 0.001
 # A clock that also counts the time that the machine sleeps.
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
@@ -69,6 +69,23 @@ class Clock:
         """Returns the longest time limit of a call that begins now."""
         return max(_LEAST, self.left())
 
+    def grace(self) -> float:
+        """Returns how long a wait that ends now may take to leave its queue."""
+        return max(_SHORTEST, min(_LEAST, self._until + _LEAST - now()))
+
+
+class Awaited(NamedTuple):
+    """The changes after a revision that end a wait. `prefix` or `key` selects them, as for a watch."""
+
+    since: int
+    prefix: str = ""
+    key: str | None = None
+    only_deletions: bool = False
+
+    def is_among(self, changes: list[Change]) -> bool:
+        """Whether one of these changes ends the wait."""
+        return any(change.deleted or not self.only_deletions for change in changes)
+
 
 class Io(Protocol):
     """Makes calls and waits, with or without blocking the thread. What uses it is written once for both."""
@@ -83,9 +100,9 @@ class Io(Protocol):
     async def take(self, request: Request[T], back: Request[Any], /) -> T:
         """Sends a request that takes something away. If the caller is cancelled meanwhile, sends `back`."""
 
-    async def change(self, prefix: str, key: str | None, since: int, seconds: float) -> Change | None:
-        """Waits until a key has changed after a revision. `prefix` or `key` selects it, as for a watch.
-        Returns None if there was no change in time."""
+    async def changes(self, awaited: Awaited, seconds: float) -> list[Change]:
+        """Waits for a revision with an awaited change, and returns its changes. Returns none if the time is
+        up."""
 
     def keep(self, lease: _Lease, ago: float) -> _native.Kept:
         """Begins to keep a lease that was requested so many seconds ago."""
@@ -97,8 +114,8 @@ class Io(Protocol):
     def tell(self, on_lost: Callable[[], object]) -> None:
         """Calls what a program wants to hear when a lease is lost."""
 
-    def later(self, work: Coroutine[Any, Any, None]) -> None:
-        """Does something while the program goes on."""
+    def revoke_later(self, lease: _Lease) -> None:
+        """Lets a thread of Rust end a lease once the cluster answers again."""
 
 
 def _start_thread(work: Callable[[], object]) -> None:
@@ -120,8 +137,15 @@ def _lost(_store: Store | AsyncRaftClient, on_lost: Callable[[], object] | None)
         _start_thread(on_lost)
 
 
+def _goes_on(store: Store, is_wanted: Callable[[], bool]) -> bool:
+    if not store._is_open:
+        raise NotRunningError("the node or client was closed during the wait")
+    return is_wanted()
+
+
 class Blocking:
-    """Blocks the thread, until `is_wanted` returns False. Then calls raise CallInterruptedError."""
+    """Blocks the thread. With `is_wanted`, calls raise CallInterruptedError once that returns False, and
+    NotRunningError once the node or client is closed."""
 
     def __init__(self, store: Store, is_wanted: Callable[[], bool] | None = None) -> None:
         if not hasattr(store, "_calls"):  # `Store` itself comes from a module that imports this one
@@ -130,15 +154,16 @@ class Blocking:
                 "AsyncLock and the like"
             )
         self._store, self._is_wanted = store, is_wanted
+        self._check = None if is_wanted is None else partial(_goes_on, store, is_wanted)
 
     async def send(self, request: Request[T], most: float = math.inf) -> T:
         """Sends a request."""
         limit = min(most, self._store._timeout)
-        return self._store._send(request, limit, "linearizable", self._is_wanted)
+        return self._store._send(request, limit, "linearizable", self._check)
 
     async def take(self, request: Request[T], _back: Request[Any], /) -> T:
         """Sends a request. If a signal handler raises an exception meanwhile, nobody knows the outcome."""
-        return await self.send(request)
+        return await Blocking(self._store).send(request)
 
     async def pause(self, seconds: float) -> None:
         """Waits."""
@@ -150,13 +175,15 @@ class Blocking:
         while (left := clock.left()) and self._store._is_open and (not self._is_wanted or self._is_wanted()):
             time.sleep(min(left, PAUSE))
 
-    async def change(self, prefix: str, key: str | None, since: int, seconds: float) -> Change | None:
-        """Waits for a change."""
+    async def changes(self, awaited: Awaited, seconds: float) -> list[Change]:
+        """Waits for changes."""
         clock = Clock(seconds)
-        what = path(prefix, key, since, False)
-        watch = Watch(self._store._calls().watch(what, max(seconds, _SHORTEST), self._is_wanted))
-        left = clock.left()
-        return watch.next(left) if left else None
+        what = path(awaited.prefix, awaited.key, awaited.since, False)
+        watch = Watch(self._store._calls().watch(what, max(seconds, _SHORTEST), self._check))
+        while left := clock.left():
+            if awaited.is_among(changes := watch._with_the_rest(watch.next(left))):
+                return changes
+        return []
 
     def keep(self, lease: _Lease, ago: float) -> _native.Kept:
         """Lets a thread of Rust keep a lease, whatever gevent and eventlet replace."""
@@ -181,9 +208,17 @@ class Blocking:
         """Calls it in another thread."""
         _start_thread(on_lost)
 
-    def later(self, work: Coroutine[Any, Any, None]) -> None:
-        """Does it in another thread."""
-        _start_thread(partial(run, work))
+    def revoke_later(self, lease: _Lease) -> None:
+        """Ends a lease in the background."""
+        self._store._calls().revoke_later(lease.id)
+
+
+class _Steady(asyncio.Task):  # type: ignore[type-arg]
+    """A task that cannot be cancelled. At its end, `asyncio.run` cancels all tasks and waits for them."""
+
+    def cancel(self, *_given: object, **_named: object) -> bool:
+        """Does nothing."""
+        return False
 
 
 class Asynchronous:
@@ -200,14 +235,14 @@ class Asynchronous:
 
     async def take(self, request: Request[T], back: Request[Any], /) -> T:
         """Sends a request. If the caller is cancelled meanwhile and it succeeds, sends `back`. The caller
-        waits for this for `GOODBYE` seconds. Then it goes on in the background."""
-        sending = asyncio.ensure_future(self.send(request))
+        waits for this for a moment. Then it goes on in the background."""
+        sending: asyncio.Task[T] = _Steady(self.send(request))
         try:
             return await asyncio.shield(sending)
         except asyncio.CancelledError:
-            returning = asyncio.ensure_future(self._return(sending, back))
+            returning = _Steady(self._return(sending, back))
             self.finish(returning)
-            await asyncio.wait({returning}, timeout=GOODBYE)
+            await asyncio.wait({returning}, timeout=_LEAST)
             raise
 
     def finish(self, work: asyncio.Future[None]) -> None:
@@ -223,15 +258,16 @@ class Asynchronous:
         """Waits."""
         await asyncio.sleep(seconds)
 
-    async def change(self, prefix: str, key: str | None, since: int, seconds: float) -> Change | None:
-        """Waits for a change."""
+    async def changes(self, awaited: Awaited, seconds: float) -> list[Change]:
+        """Waits for changes."""
         clock = Clock(seconds)
-        watch = await self._client.watch(prefix, key=key, since=since, timeout=max(seconds, _SHORTEST))
-        try:
-            left = clock.left()
-            return await watch.next(left) if left else None
-        finally:
-            watch.close()
+        async with await self._client.watch(
+            awaited.prefix, key=awaited.key, since=awaited.since, timeout=max(seconds, _SHORTEST)
+        ) as watch:
+            while left := clock.left():
+                if awaited.is_among(changes := watch._with_the_rest(await watch.next(left))):
+                    return changes
+        return []
 
     def keep(self, lease: _Lease, ago: float) -> _native.Kept:
         """Lets the client's thread keep a lease, even if the event loop is busy."""
@@ -247,7 +283,7 @@ class Asynchronous:
         """Ends a lease."""
         if lease._kept is not None:
             lease._kept.end()  # now, because the loop may end before the task begins
-        ending = asyncio.ensure_future(lease._end(self, limit))
+        ending = _Steady(lease._end(self, limit))
         self.finish(ending)
         await asyncio.shield(ending)
 
@@ -255,11 +291,25 @@ class Asynchronous:
         """Calls it in the event loop."""
         asyncio.get_running_loop().call_soon(on_lost)
 
-    def later(self, work: Coroutine[Any, Any, None]) -> None:
-        """Does it in a task."""
-        task = asyncio.get_running_loop().create_task(work)
-        _later.add(task)
-        task.add_done_callback(_later.discard)
+    def revoke_later(self, lease: _Lease) -> None:
+        """Ends a lease in the background, also after the end of the event loop."""
+        self._client._native.revoke_later(lease.id)
+
+
+def _hear(on_lost: Callable[[], object]) -> None:
+    """Calls `on_lost`. If that makes a coroutine, runs it in this thread's event loop, or in a new one."""
+    work = on_lost()
+    if not inspect.iscoroutine(work):
+        return
+    loop = None
+    with contextlib.suppress(RuntimeError):
+        loop = asyncio.get_running_loop()
+    if loop is None:
+        asyncio.run(work)
+    else:
+        task = loop.create_task(work)
+        _hearing.add(task)
+        task.add_done_callback(_hearing.discard)
 
 
 def _call_in_or_here(loop: asyncio.AbstractEventLoop, context: Context, call: Callable[[], object]) -> None:
@@ -289,7 +339,8 @@ class _Lease:
 
     def __init__(self, ttl: float, on_lost: Callable[[], object] | None) -> None:
         self._kept: _native.Kept | None = None
-        self._ttl, self._on_lost = ttl, on_lost
+        self._ttl = ttl
+        self._on_lost = None if on_lost is None else partial(_hear, on_lost)
         self._id = 0
         self._is_relied_on = self._is_revoked = False
         self._process = _native.Process()
@@ -357,23 +408,13 @@ class _Lease:
         try:
             is_gone = not await self._remove(io, min(self._ttl, limit))
         except AWAY:
-            io.later(self._remove_later(io))
+            with contextlib.suppress(NotRunningError):
+                io.revoke_later(self)
         except RaftError:
             pass
         else:
             if is_gone and was_there and self._on_lost is not None:
                 io.tell(self._on_lost)
-
-    async def _remove_later(self, io: Io) -> None:
-        """Removes the lease once the cluster answers again. A new leader would let it last its full time."""
-        with contextlib.suppress(RaftError):
-            while True:
-                await io.pause(_AGAIN)
-                try:
-                    await self._remove(io, GOODBYE)
-                    return
-                except AWAY:
-                    continue
 
     async def _remove(self, io: Io, limit: float) -> bool:
         """Removes the lease from the cluster, which may still have one that is lost here. Returns False if it
@@ -394,7 +435,8 @@ class _Lease:
         return True
 
     def __del__(self) -> None:
-        if self._kept is not None and not self._kept.is_over and not sys.is_finalizing():
+        # Ctrl-C may have interrupted `__init__`.
+        if hasattr(self, "_kept") and not self._is_over and not sys.is_finalizing():
             what = self._what or f"the lease {self._id}"
             warnings.warn(
                 f"{what} was not released, and its object is gone: it lasts until its client is closed",

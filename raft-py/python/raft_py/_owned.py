@@ -92,9 +92,9 @@ class _Turn:
         place = self._places.get("")
         return place is not None and place.has_turn()
 
-    def _claim(self, endings: int | None) -> _Place:
+    def _claim(self, place: _Place) -> None:
         """Begins to wait. Only one thread at a time can do so."""
-        place, other = _Place(endings), self._places.get("")
+        other = self._places.get("")
         if other is not None and ((other.token and not other.has_turn()) or not other.process.is_here()):
             self._leave()  # The turn ended too early, or is the parent's.
         if self._places.setdefault("", place) is not place:
@@ -102,7 +102,6 @@ class _Turn:
                 f"this object has its turn already, or waits for it: {self._name}. {self._advice}Other "
                 "threads and tasks need an object of their own"
             )
-        return place
 
     def _is_wanted(self, place: _Place) -> bool:
         """Whether the program has not given back the turn, or the wait for it."""
@@ -130,7 +129,7 @@ class _Turn:
                 self._earlier.append(lease)
                 raise
 
-    async def _take(self, place: _Place, io: Io, value: Any, timeout: float | None) -> bool:
+    async def _take(self, place: _Place, io: Io, value: Any, clock: Clock) -> bool:
         """Waits for the turn.
 
         Raises:
@@ -139,7 +138,7 @@ class _Turn:
         try:
             if not self._is_wanted(place):
                 raise self._interrupted()
-            token = await self._queue(place, io, value, Clock(timeout))
+            token = await self._queue(place, io, value, clock)
             if not self._is_wanted(place):
                 raise self._interrupted()
             place.token = token
@@ -154,7 +153,7 @@ class _Turn:
                 if self._places.get("") is place:
                     self._leave()
                 if place.lease is not None and not is_ended:
-                    await io.end(place.lease, GOODBYE)
+                    await io.end(place.lease, clock.grace())
         return place.token != 0
 
     async def _queue(self, place: _Place, io: Io, value: Any, clock: Clock) -> int:
@@ -219,8 +218,21 @@ class _BlockingTurn(_Turn):
 
     def _wait(self, value: Any, timeout: float | None, endings: int | None = None) -> bool:
         io = Blocking(self._client, lambda: self._is_wanted(place))
-        place = self._claim(endings)
-        return run(self._take(place, io, value, timeout))
+        clock = Clock(timeout)
+        place = _Place(endings)
+        try:
+            self._claim(place)
+            return run(self._take(place, io, value, clock))
+        except BaseException:
+            self._abandon(place)
+            raise
+
+    def _abandon(self, place: _Place) -> None:
+        """Leaves a place unless that is done. A signal handler can raise an exception at any moment."""
+        if self._places.get("") is place:
+            self._leave()
+        if place.lease is not None and not place.lease._is_over:
+            run(Blocking(self._client).end(place.lease, GOODBYE))
 
     def _end(self) -> None:
         """Gives the turn back, or the wait for it, because the program wants that."""
@@ -228,7 +240,13 @@ class _BlockingTurn(_Turn):
         self._return()
 
     def _return(self) -> None:
-        run(self._give_back(Blocking(self._client)))
+        place = self._places.get("")
+        try:
+            run(self._give_back(Blocking(self._client)))
+        except BaseException:
+            if place is not None:
+                self._abandon(place)
+            raise
 
 
 class _AsyncTurn(_Turn):
@@ -251,9 +269,12 @@ class _AsyncTurn(_Turn):
         return AsyncLease(self._client, self._ttl, self._on_lost)
 
     async def _wait(self, value: Any, timeout: float | None, endings: int | None = None) -> bool:
-        io, place = Asynchronous(self._client), self._claim(endings)
+        io = Asynchronous(self._client)
+        clock = Clock(timeout)
+        place = _Place(endings)
+        self._claim(place)
         try:
-            return await self._unless_ended(self._take(place, io, value, timeout))
+            return await self._unless_ended(self._take(place, io, value, clock))
         except asyncio.CancelledError:
             if self._places.get("") is place:  # it had not begun, or has just succeeded
                 await self._return()

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import math
+import secrets
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
@@ -473,7 +474,11 @@ def items(
 
 def grant(ttl: float) -> Request[int]:
     """Creates a lease. Returns its id."""
-    return Request("POST", "/api/leases", _object(ttl_ms=_milliseconds(ttl)), lambda answer: answer["lease"])
+    # The cluster would choose a log index, which a new cluster at the same address gives to another lease.
+    # Every reader of JSON can represent 53 bits.
+    lease = secrets.randbits(52) | 1 << 52
+    body = _object(lease=str(lease), ttl_ms=_milliseconds(ttl))
+    return Request("POST", "/api/leases", body, lambda answer: answer["lease"])
 
 
 def revoke(lease: int) -> Request[None]:

@@ -21,7 +21,7 @@ from raft_py._errors import (
     QueueEmptyError,
     RaftTimeoutError,
 )
-from raft_py._lease import Clock, Io, _Lease, now
+from raft_py._lease import Awaited, Clock, Io, _Lease, now
 from raft_py._requests import Key, KeyValue
 from raft_py._watch import Change
 
@@ -50,21 +50,18 @@ async def patiently(io: Io, clock: Clock, attempt: Callable[[], Awaitable[T]]) -
         await io.pause(min(PAUSE, clock.left()))
 
 
-async def _changed(
-    io: Io, since: int, seconds: float, lease: _Lease | None, *, prefix: str = "", key: str | None = None
-) -> Change | None:
-    """Waits until `key`, or a key that starts with `prefix`, may have changed after a revision. Returns the
-    change if it has seen one.
+async def _changed(io: Io, awaited: Awaited, seconds: float, lease: _Lease | None) -> list[Change]:
+    """Waits until an awaited change may have happened. Returns the changes of its revision if it has seen it.
 
     With a lease, this takes no longer than the pause between two keeps of the lease. So a node that hangs
     does not hide that a turn has ended.
     """
     look = _LOOK if lease is None else lease.ttl / 3
     try:
-        return await io.change(prefix, key, since, min(seconds, look))
+        return await io.changes(awaited, min(seconds, look))
     except (CompactedError, *AWAY):
         await io.pause(min(seconds, PAUSE))
-        return None
+        return []
 
 
 async def _listed(io: Io, prefix: str, values: bool, limit: float = math.inf) -> tuple[list[KeyValue], int]:
@@ -108,7 +105,7 @@ async def _places(
         return await _listed(io, prefix, values, clock.limit())
 
     items, revision = await patiently(io, clock, look)
-    if all(item.created != token for item in items):
+    if all((item.lease, item.created) != (lease.id, token) for item in items):
         raise lease._gone(prefix)
     return items, revision
 
@@ -126,13 +123,15 @@ async def take_turn(io: Io, lease: _Lease, prefix: str, value: Any, clock: Clock
             return 0
         if not earlier:
             await io.pause(PAUSE)  # after an outage, the lease has to be kept first
-            continue
-        # Far from the front, wait for the place before the previous one. The list is then read again during
-        # the turn of the previous place, and its end needs no further request. Each end wakes two waiters.
-        awaited = earlier[-2:][0]
-        change = await _changed(io, revision, clock.left(), lease, key=awaited.key)
-        if len(earlier) == 1 and change is not None and change.deleted and lease._rely():
-            return token
+        elif len(earlier) > 1:
+            # Wait for the place before the previous one. The list is then read again during the turn of the
+            # previous place, and its end needs no further request. Each end wakes two waiters.
+            await _changed(io, Awaited(revision, key=earlier[-2].key), clock.left(), lease)
+        else:
+            # Watch all places, because somebody may delete the own one.
+            changes = await _changed(io, Awaited(revision, prefix, only_deletions=True), clock.left(), lease)
+            if [change.key for change in changes] == [earlier[0].key] and lease._rely():
+                return token
 
 
 def _created(item: KeyValue) -> int:
@@ -161,12 +160,19 @@ async def pass_barrier(io: Io, lease: _Lease, prefix: str, parties: int, clock: 
             numbers = [Key(item.key).set(n, lease=item.lease) for n, item in enumerate(waiting)]
             try:
                 await io.send(_requests.transact(conditions, numbers, ()), clock.limit())
-            except (LeaseNotFoundError, *AWAY):
+            except LeaseNotFoundError:  # a party has left
                 await io.pause(PAUSE)
-        elif clock.left() <= 0:
-            raise RaftTimeoutError(f"{len(waiting)} of {parties} have arrived in time: {prefix}")
+            except AWAY:
+                if clock.left() <= 0:
+                    raise
+                await io.pause(PAUSE)
+        elif clock.left() > 0:
+            await _changed(io, Awaited(revision, prefix), clock.left(), lease)
         else:
-            await _changed(io, revision, clock.left(), lease, prefix=prefix)
+            # Another party may count this one at the last moment.
+            own = Key(f"{prefix}{lease.id}")
+            if await io.send(_requests.transact([own.revision == token], [own.delete()], ()), clock.limit()):
+                raise RaftTimeoutError(f"{len(waiting)} of {parties} have arrived in time: {prefix}")
 
 
 async def put(io: Io, name: str, value: Any) -> None:
@@ -197,4 +203,4 @@ async def get(io: Io, name: str, clock: Clock) -> Any:
         elif clock.left() <= 0:
             raise QueueEmptyError(f"the queue {name} stayed empty")
         else:
-            await _changed(io, page.revision, clock.left(), None, prefix=prefix)
+            await _changed(io, Awaited(page.revision, prefix), clock.left(), None)

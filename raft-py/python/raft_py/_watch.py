@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import time
 from collections import deque
 from collections.abc import Callable
-from types import TracebackType
+from types import BuiltinFunctionType, TracebackType
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import quote
 
@@ -19,6 +20,11 @@ if TYPE_CHECKING:
     from typing_extensions import Self
 
     from raft_py._async_client import AsyncRaftClient
+
+
+# With greenlets, a watch waits for the first time, and then lets the others run for the second, in seconds.
+_TURN = 0.001
+_OTHERS = 0.01
 
 
 class Change(NamedTuple):
@@ -44,6 +50,14 @@ def path(prefix: str, key: str | None, since: int | None, previous: bool) -> str
     return f"/api/watch?{keys}{since_}{'&previous=true' * previous}"
 
 
+def _change(change: Any, revision: int) -> Change:
+    now = key_value(change.get("set") or change["delete"])
+    before = change.get("previous")
+    return Change(
+        now.key, now.value, revision, "delete" in change, None if before is None else key_value(before)
+    )
+
+
 class _Watch:
     __slots__ = ("_ready",)
 
@@ -63,12 +77,16 @@ class _Watch:
         return f"<{type(self).__name__} after revision {self.revision}>"
 
     def _take(self, answer: Any) -> Change:
-        for change in answer["changes"]:
-            now = key_value(change.get("set") or change["delete"])
-            before = change.get("previous")
-            previous = None if before is None else key_value(before)
-            self._ready.append(Change(now.key, now.value, answer["revision"], "delete" in change, previous))
-        return self._ready.popleft()
+        """Returns the first change of an answer, and keeps the others for the next calls."""
+        first, *others = [_change(change, answer["revision"]) for change in answer["changes"]]
+        self._ready.extend(others)
+        return first
+
+    def _with_the_rest(self, first: Change | None) -> list[Change]:
+        """Returns a change that `next` has returned, and takes the others of its revision."""
+        changes = [] if first is None else [first, *self._ready]
+        self._ready.clear()
+        return changes
 
 
 class Watch(_Watch):
@@ -99,14 +117,22 @@ class Watch(_Watch):
                 than the time limit of the node or client. The next call tries again, and misses nothing.
             CompactedError: the nodes have forgotten the next changes, or belong to another cluster now.
         """
-        if self._ready:
+        with contextlib.suppress(IndexError):  # Another thread may take the last one at any time.
             return self._ready.popleft()
+        end = time.monotonic() + (math.inf if timeout is None else timeout)
         if self._has_ended and (again := self._again) is not None:
             self._native = again(self._native.revision, timeout)
             self._has_ended = False
             if self._again is None:  # it was closed meanwhile
                 self._native.close()
+            timeout = max(end - time.monotonic(), _TURN)
         try:
+            # gevent and eventlet replace `sleep`. The greenlet that will make the change has to run, too.
+            while not isinstance(time.sleep, BuiltinFunctionType) and end - time.monotonic() > _TURN:
+                if (answer := self._native.next(_TURN)) is not None:
+                    return self._take(answer)
+                time.sleep(_OTHERS)
+                timeout = max(end - time.monotonic(), _TURN)
             answer = self._native.next(timeout)
         except PASSING:
             self._has_ended = True

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from raft_py import _turns
 from raft_py._calls import run
 from raft_py._errors import RaftError
-from raft_py._lease import GOODBYE, Asynchronous, AsyncLease, Blocking, Clock, Io, Lease, _Lease, now
+from raft_py._lease import Asynchronous, AsyncLease, Blocking, Clock, Io, Lease, _Lease, now
 from raft_py._owned import _AsyncTurn, _BlockingTurn
 
 if TYPE_CHECKING:
@@ -66,7 +66,7 @@ class Lock(_BlockingTurn):
     def acquire(self, timeout: float | None = None) -> bool:
         """Waits for the lock, also through outages of the cluster. Returns False if the time is up; 0 seconds
         means one try, which takes up to half a second. Call `release` at the end, not `with`: that waits for
-        the lock itself. If the cluster does not answer, giving up takes up to 3 seconds more.
+        the lock itself. If the cluster does not answer, giving up takes up to half a second more.
 
         Raises:
             NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError, DiskFullError: the time is up,
@@ -150,8 +150,8 @@ class Election(_BlockingTurn):
         while True:
             Blocking(self._client, lambda: self._endings == endings).rest(pause)
             self._wait(value, None, endings)
-            began = now()
             try:
+                began = now()
                 done = work(self)
                 if self.is_leader or self._endings != endings:
                     return done
@@ -192,10 +192,10 @@ class AsyncElection(_AsyncTurn):
         while True:
             await self._unless_ended(asyncio.sleep(pause))
             await self._wait(value, None, endings)
-            working, began = asyncio.ensure_future(work(self)), now()
+            began = now()
             try:
-                await self._until_lost(working)
-                if working.done():
+                working = asyncio.ensure_future(work(self))
+                if await self._until_lost(working):
                     done = working.result()
                     if self.is_leader or self._endings != endings:
                         return done
@@ -205,22 +205,24 @@ class AsyncElection(_AsyncTurn):
                     raise
                 pause = after
             finally:
-                if working.cancel():
-                    await asyncio.wait({working})
                 await self._return()
 
-    async def _until_lost(self, working: asyncio.Future[T]) -> None:
-        """Waits for the end of some work, or of the turn."""
+    async def _until_lost(self, working: asyncio.Future[T]) -> bool:
+        """Waits for some work, and cancels it if the turn ends first. Returns whether it ended by itself."""
         place = self._places.get("")
-        if place is None or place.lease is None:
-            await asyncio.wait({working})
-            return
-        ended = asyncio.ensure_future(self._client._wait(self._client._native.ended, place.lease._kept))
+        waits: set[asyncio.Future[Any]] = {working}
+        if place is not None and place.lease is not None:
+            ended = asyncio.ensure_future(self._client._wait(self._client._native.ended, place.lease._kept))
+            # A closed client is no news.
+            ended.add_done_callback(lambda done: done.cancelled() or done.exception())
+            waits.add(ended)
         try:
-            await asyncio.wait({working, ended}, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+            return working.done()
         finally:
-            if not ended.cancel():
-                ended.exception()  # a closed client is no news
+            for wait in waits:
+                wait.cancel()
+            await asyncio.wait({working})
 
     async def resign(self) -> None:
         """As `Election.resign`."""
@@ -271,10 +273,11 @@ class _Meeting(_Named):
     _parties: int
 
     async def _meet(self, io: Io, lease: _Lease, timeout: float | None) -> int:
+        clock = Clock(timeout)
         try:
-            return await _turns.pass_barrier(io, lease, f"{self._name}/", self._parties, Clock(timeout))
+            return await _turns.pass_barrier(io, lease, f"{self._name}/", self._parties, clock)
         finally:
-            await io.end(lease, GOODBYE)
+            await io.end(lease, clock.grace())
 
 
 class Barrier(_Meeting):
@@ -304,7 +307,7 @@ class Barrier(_Meeting):
                 may have gone on.
         """
         lease = Lease(self._client, self._ttl)
-        return run(self._meet(Blocking(self._client), lease, timeout))
+        return run(self._meet(Blocking(self._client, lambda: True), lease, timeout))
 
 
 class AsyncBarrier(_Meeting):
@@ -330,7 +333,8 @@ class Queue(_Named):
         run(_turns.put(Blocking(self._client), self._name, value))
 
     def get(self, timeout: float | None = None) -> Any:
-        """Removes the oldest item and returns it. Waits if the queue is empty, or the cluster is away.
+        """Removes the oldest item and returns it. Waits if the queue is empty, or the cluster is away. A
+        removal that has begun gets the time limit of the node or client, so that its item is not lost.
 
         Raises:
             QueueEmptyError: the queue stayed empty.
@@ -339,7 +343,7 @@ class Queue(_Named):
             OutcomeUnknownError: an item may have been removed, and is then lost. This is a RaftTimeoutError,
                 too.
         """
-        return run(_turns.get(Blocking(self._client), self._name, Clock(timeout)))
+        return run(_turns.get(Blocking(self._client, lambda: True), self._name, Clock(timeout)))
 
 
 class AsyncQueue(_Named):

@@ -4,6 +4,7 @@
 //! Whoever waits has a key `NAME/LEASE` with a lease of its own. The oldest key holds the lock, so the
 //! order is fair. The revision that created the key is the fencing token.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::sync::Arc;
@@ -118,7 +119,11 @@ fn lost(name: &str) -> Failure {
 /// Creates a lease, and keeps it alive in the background.
 async fn keep_lease(client: &Client, ttl: Duration) -> Result<Arc<Kept>, Failure> {
     let began = now();
-    let body = json!({ "ttl_ms": u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX) }).to_string();
+    // The cluster would choose a log index, which a new cluster at the same address gives to another lease.
+    // Every reader of JSON can represent 53 bits.
+    let id = (RandomState::new().hash_one(()) >> 12) | (1 << 52);
+    let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+    let body = json!({ "lease": id, "ttl_ms": ttl_ms }).to_string();
     let Leased { lease } = read(&client.request(Request::Post { path: "/api/leases", json: &body }).await?)?;
     let lease = Arc::new(Kept::new(lease, ttl, now() - began));
     let kept = Arc::clone(&lease);
@@ -140,8 +145,9 @@ async fn ends(lease: &Kept, margin: Duration) {
 /// outage: only a leader ends leases, and a new one starts their time anew.
 async fn wait_for_turn(client: &Client, lease: &Kept, name: &str, value: &Value) -> Result<u64, Failure> {
     let prefix = format!("{name}/");
+    let key = format!("{prefix}{}", lease.id());
     let place = json!({
-        "key": format!("{prefix}{}", lease.id()),
+        "key": key,
         "value": value,
         "lease": lease.id(),
         "if": { "absent": true },
@@ -161,7 +167,7 @@ async fn wait_for_turn(client: &Client, lease: &Kept, name: &str, value: &Value)
             found => found?,
         };
         is_away = false;
-        if items.iter().all(|place| place.created != token) {
+        if items.iter().all(|place| place.key != key) {
             return Err(lost(name));
         }
         let before =
