@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import random
+import resource
 import sqlite3
 import threading
 import time
@@ -206,6 +207,19 @@ def test_a_forked_child_leaves_the_transaction_alone(bank: Opened) -> None:
         os._exit(0)
     os.waitpid(child, 0)
     assert bank.column("n", "large") == list(range(1, 2001))
+
+
+def test_a_save_without_room_says_what_to_do_and_leaves_the_last_one(bank: Opened) -> None:
+    bank.host.save("before")
+    bank.call("run", "INSERT INTO notes (text) VALUES (zeroblob(500000))")
+    limits = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (200_000, limits[1]))
+    try:
+        with pytest.raises(Stop, match="Make room or repair the disk, and restart the node"):
+            bank.host.save("too large")
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+    assert (bank.reopen(), bank.column("text", "notes")) == ("before", [])
 
 
 class Later(Bank):

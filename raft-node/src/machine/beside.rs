@@ -15,8 +15,8 @@ use super::envelope::Stop;
 use super::{Questions, Said};
 use crate::system::threads::{JobThread, panic_text};
 
-/// The most bytes of a snapshot that wait for the thread, besides one piece. The whole state may be larger than
-/// the memory.
+/// The most bytes of a snapshot that wait for the thread, besides one piece. The whole state may be larger
+/// than the memory.
 const QUEUED_BYTES: usize = 1 << 20;
 
 /// How often to ask for a piece on which yet another thread works.

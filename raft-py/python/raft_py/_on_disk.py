@@ -92,8 +92,11 @@ class DiskHost(Host):
 
     def save(self, mark: str) -> None:
         """Commits the state."""
-        with self._calling("save"):
-            self.machine.save(f"{mark} {self.index} {self.running}")
+        try:
+            with self._calling("save"):
+                self.machine.save(f"{mark} {self.index} {self.running}")
+        finally:
+            self._check_files()
 
     def copy(self, folder: str | Path) -> None:
         """Copies the saved state. Another thread calls this."""

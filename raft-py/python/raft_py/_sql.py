@@ -178,11 +178,12 @@ class Connection:
 
     def _note(self, error: Exception) -> None:
         """Remembers a failure that other nodes do not have. No answer may depend on it."""
+        is_local = isinstance(error, MemoryError) or _OF_THIS_MACHINE.match(str(error))
         if _DAMAGED.match(str(error)) and self._file is not None:
             self._problem = f"{self._file} was damaged: {error}. Restart the node, which makes it anew"
             with contextlib.suppress(OSError):
                 self._file.unlink()
-        elif self._is_command and (isinstance(error, MemoryError) or _OF_THIS_MACHINE.match(str(error))):
+        elif is_local and (self._is_command or self._is_own):
             self._problem = (
                 f"cannot write {self._file}: {str(error) or 'out of memory'}. No command is lost. Make room "
                 "or repair the disk, and restart the node"

@@ -71,7 +71,8 @@ pub type Copying = Box<dyn FnOnce() -> Result<(), String> + Send>;
 ///
 ///     fn copy(&mut self, folder: PathBuf) -> Copying {
 ///         let file = self.file.clone();
-///         Box::new(move || fs::copy(file, folder.join("count")).map(drop).map_err(|error| error.to_string()))
+///         let target = folder.join("count");
+///         Box::new(move || fs::copy(file, target).map(drop).map_err(|error| error.to_string()))
 ///     }
 /// }
 /// ```
