@@ -1,7 +1,7 @@
 """Each function of raft.h with what it must not be given: a status, never a crash.
 
 The calls are made in processes of their own, so that a crash is seen. This file is also their program.
-raft_harness/c_abuse.py has the cases, and the rows for all functions but those of state machines.
+raft_harness/c_abuse.py has the cases, and the rows for all functions but those of state machines and queues.
 """
 
 import ctypes
@@ -14,8 +14,9 @@ from typing import Any
 
 import pytest
 from raft_harness import c_abuse, c_header
-from raft_harness.c_abuse import Abuse, Row
+from raft_harness.c_abuse import BAD, LARGE, OK, UTF8, Abuse, Row
 from raft_harness.c_door import prefix
+from raft_harness.libraft import Event
 from raft_harness.ports import free_ports
 
 pytestmark = pytest.mark.deadline(300)
@@ -36,6 +37,37 @@ REPLIES = {"raft_reply_write": Row(), "raft_reply_fail": Row()}
 c_abuse.ROWS.update({"raft_node_config_set_state_machine": Row(), **REQUESTS, **REPLIES})
 
 
+def _queued(text: str = "", empty: int = BAD) -> Row:
+    """A call of a queue that has at most one text."""
+    optional = frozenset({"on", "data", "command", "question", "user_data"})
+    return Row(optional=optional, empty={text: empty}, too_long={text: BAD}, not_utf8={text: UTF8})
+
+
+c_abuse.ROWS.update(
+    {
+        "raft_node_queue": Row(),
+        "raft_client_queue": Row(),
+        "raft_queue_fd": Row(for_null=-1),
+        "raft_queue_next": Row(),
+        "raft_queue_set": _queued("key"),
+        "raft_queue_get": _queued("key"),
+        "raft_queue_propose": _queued("on"),
+        "raft_queue_query": _queued("on"),
+        "raft_queue_request": Row(
+            optional=frozenset({"json", "user_data"}),
+            empty={"request": BAD, "json": OK},
+            too_long={"request": BAD, "json": LARGE},
+            not_utf8={"request": UTF8, "json": UTF8},
+        ),
+        "raft_queue_watch": _queued("query", empty=OK),
+        "raft_queue_leadership": _queued(),
+        "raft_queue_unwatch": _queued(),
+        "raft_queue_free": Row(),
+    }
+)
+c_abuse.GOOD_TEXTS.update({"on": b"nothing", "request": b"POST /api/txn"})
+
+
 class Machine(ctypes.Structure):
     """raft_state_machine."""
 
@@ -49,7 +81,7 @@ class Machine(ctypes.Structure):
 
 
 class AbuseWithMachine(Abuse):
-    """Also has a node with a state machine that does nothing, and a client of it."""
+    """Also has a node with a state machine that does nothing, a client of it, and a queue."""
 
     def __init__(self, library: Path, port: int) -> None:
         super().__init__(library, port)
@@ -75,6 +107,14 @@ class AbuseWithMachine(Abuse):
         }
         raft.raft_node_config_free(config)
         raft.ok("raft_node_start", self._own["raft_node *"])
+        self.handles["raft_queue"] = raft.made("raft_node_queue", self.node)
+        self._event = Event(size=ctypes.sizeof(Event))
+        self.handles["raft_event"] = ctypes.addressof(self._event)
+
+    def fresh(self, function: c_header.Function) -> int | None:
+        if function.name == "raft_queue_free":
+            return self.raft.made("raft_node_queue", self.node)
+        return super().fresh(function)
 
     def good(self, function: c_header.Function, parameter: c_header.Parameter) -> Any:
         if parameter.type == "raft_done_callback":
@@ -116,7 +156,7 @@ def test_what_each_function_says_about_threads_and_pointers() -> None:
 
 def test_one_bad_argument_at_a_time() -> None:
     said = abuse("one-by-one")
-    assert re.search(r"^10\d\d cases, 11\d functions$", said, re.MULTILINE), said[-200:]
+    assert re.search(r"^1[1-4]\d\d cases, 1[2-4]\d functions$", said, re.MULTILINE), said[-200:]
 
 
 def test_from_eight_threads() -> None:

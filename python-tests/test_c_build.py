@@ -20,6 +20,22 @@ DIALECTS = [
     ("g++", "-std=c++17"),
     ("clang++", "-std=c++17"),
 ]
+CMAKE_LISTS = f"""
+cmake_minimum_required(VERSION 3.19)
+project(user C)
+foreach(unfit 99 0.1...0.2)
+  find_package(raft ${{unfit}} QUIET)
+  if(raft_FOUND)
+    message(FATAL_ERROR "${{raft_VERSION}} was taken for ${{unfit}}")
+  endif()
+endforeach()
+find_package(raft 0.3 REQUIRED)
+find_package(raft REQUIRED)
+foreach(target raft static)
+  add_executable(with_${{target}} "{EXAMPLES}/quickstart.c")
+  target_link_libraries(with_${{target}} raft::${{target}})
+endforeach()
+"""
 QUICK_START_SAYS = re.compile(
     r"set name at revision (\d+)\n"
     r'name is Raft Cluster, in JSON "Raft Cluster"\n'
@@ -72,6 +88,23 @@ def test_programs_that_need_no_shared_library(tmp_path: Path) -> None:
         needed = run("readelf", "-d", executable)
         assert "libraft" not in needed, f"{name}: {needed}"
         run_quick_start(executable, tmp_path)
+
+
+def build_with_cmake(top: Path, directory: Path) -> None:
+    """Builds the quick start with each target of find_package(raft), and runs it."""
+    need("cc", "cmake", "make", "readelf")
+    (directory / "CMakeLists.txt").write_text(CMAKE_LISTS)
+    build = directory / "build"
+    run("cmake", "-S", directory, "-B", build, f"-DCMAKE_PREFIX_PATH={top}")
+    run("cmake", "--build", build, timeout=120)
+    assert "[libraft.so.1]" in run("readelf", "-d", build / "with_raft")
+    assert "libraft" not in run("readelf", "-d", build / "with_static")
+    run_quick_start(build / "with_raft", directory)
+    run_quick_start(build / "with_static", directory)
+
+
+def test_cmake_finds_the_installed_library(tmp_path: Path) -> None:
+    build_with_cmake(prefix().directory, tmp_path)
 
 
 def test_ldconfig_takes_the_version_that_was_installed_last(tmp_path: Path) -> None:
@@ -163,6 +196,7 @@ def test_where_things_are_installed(tmp_path: Path) -> None:
     real = f"libraft.so.1.{version}"
     shared = {f"lib/{real}", "lib/libraft.so.1", "lib/libraft.so"}
     described = {"lib/pkgconfig/raft.pc", "lib/pkgconfig/raft-static.pc"}
+    described |= {"lib/cmake/raft/raft-config.cmake", "lib/cmake/raft/raft-config-version.cmake"}
     assert files == {*shared, *described, "lib/libraft.a", "include/raft.h"}
     assert (installed.lib / "libraft.so").resolve().name == real
     assert installed.pkg_config("--modversion") == [version]

@@ -14,6 +14,7 @@ from raft_harness.left_out import not_installed
 from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY, Process, server_binary
 from raft_harness.shell import raft_server
+from test_c_build import build_with_cmake
 
 PACKAGING = REPOSITORY / "packaging"
 UNIT = PACKAGING / "debian/raft-server.service"
@@ -92,6 +93,7 @@ def test_a_program_finds_the_packed_library(tmp_path: Path) -> None:
     flags = ["-Wl,--no-as-needed", f"-L{top}/lib", "-lraft", f"-Wl,-rpath,{top}/lib"]
     subprocess.run(["cc", source, f"-I{top}/include", *flags, "-o", tmp_path / "program"], check=True)
     subprocess.run([tmp_path / "program"], check=True)
+    build_with_cmake(top, tmp_path)
 
 
 def test_the_node_has_what_the_files_use() -> None:

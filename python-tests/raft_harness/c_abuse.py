@@ -49,6 +49,8 @@ class Row:
     """What a function answers: to good arguments, and to texts that are not."""
 
     good: int = OK
+    # The result for NULL, if it is no status.
+    for_null: int = 0
     optional: frozenset[str] = frozenset()
     empty: dict[str, int] = field(default_factory=dict)
     too_long: dict[str, int] = field(default_factory=dict)
@@ -391,7 +393,7 @@ def cases(abuse: Abuse, function: Function) -> Iterator[Case]:
         for n in pointers:
             arguments[n] = None
         needed = {function.parameters[n].name for n in pointers} - row.optional
-        yield "all NULL", arguments, NULL if status and needed else 0
+        yield "all NULL", arguments, NULL if status and needed else row.for_null
     for n, parameter in enumerate(function.parameters):
         if parameter.type.endswith("*") and not function.name.endswith("_free"):
             arguments = abuse.arguments(function)
@@ -558,7 +560,8 @@ def _in_the_child(abuse: Abuse) -> None:
     raft = abuse.raft
     for function in raft.functions.values():
         kinds = [p.type for p in function.parameters[:1]]
-        if function.result == "raft_status" and kinds in (["raft_node *"], ["raft_client *"]):
+        is_bound = kinds in (["raft_node *"], ["raft_client *"], ["raft_queue *"])
+        if function.result == "raft_status" and is_bound:
             _say(f"{function.name}: in a child")
             assert abuse.call(function, abuse.arguments(function)) == FORKED, function.name
             assert "forked" in raft.message()

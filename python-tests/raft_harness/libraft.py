@@ -11,6 +11,7 @@ STATUS = constants("raft_status")
 SCALARS: dict[str, Any] = {
     "raft_status": ctypes.c_int32,
     "raft_kind": ctypes.c_int32,
+    "int": ctypes.c_int,
     "int32_t": ctypes.c_int32,
     "uint8_t": ctypes.c_uint8,
     "uint16_t": ctypes.c_uint16,
@@ -21,6 +22,20 @@ SCALARS: dict[str, Any] = {
     "bool": ctypes.c_bool,
     "void": None,
 }
+
+
+class Event(ctypes.Structure):
+    """raft_event."""
+
+    _fields_ = (
+        ("size", ctypes.c_size_t),
+        ("user_data", ctypes.c_void_p),
+        ("value", ctypes.c_void_p),
+        ("revision", ctypes.c_uint64),
+        ("status", ctypes.c_int32),
+        ("more", ctypes.c_bool),
+        ("is_leader", ctypes.c_bool),
+    )
 
 
 def ctype(text: str) -> Any:

@@ -24,6 +24,7 @@ macro_rules! both {
                 handle: $crate::input::Object<$handle>,
                 $($argument: $type),*
             ) -> $crate::status::raft_status {
+                #[allow(unused_imports, reason = "all arguments may be out-parameters")]
                 use $crate::output::NoOut as _;
                 $($argument.clear();)*
                 $crate::problem::status_of(|| {

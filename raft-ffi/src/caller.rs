@@ -9,6 +9,7 @@
 use std::any::Any;
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
+use std::mem::MaybeUninit;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::ptr::{null, null_mut};
 
@@ -92,15 +93,16 @@ struct Errand<F, T> {
 /// need values of the calling thread.
 fn on_another_thread<T, F: FnOnce() -> T>(work: F) -> T {
     let mut errand = Errand { job: Job::Waits(work), machine: INSIDE.get() };
-    let mut thread = 0;
+    // It is a number in glibc, and a pointer in musl.
+    let mut thread = MaybeUninit::uninit();
     // SAFETY: `start` gets the errand that it expects. The errand lives until that thread has ended, and
     // nobody else uses it meanwhile.
     let started = threads::without_signals(|| unsafe {
-        libc::pthread_create(&raw mut thread, null(), start::<T, F>, (&raw mut errand).cast())
+        libc::pthread_create(thread.as_mut_ptr(), null(), start::<T, F>, (&raw mut errand).cast())
     });
     if started == 0 {
         // SAFETY: the thread was started just now, and is joined only here.
-        unsafe { libc::pthread_join(thread, null_mut()) };
+        unsafe { libc::pthread_join(thread.assume_init(), null_mut()) };
     }
     match errand.job {
         Job::Done(Ok(result)) => result,

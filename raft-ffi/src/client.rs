@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use raft_node::blocking::queue::Queue;
 use raft_node::blocking::{Client, Cluster};
 
 use crate::background::Background;
@@ -34,6 +35,11 @@ impl Handle for raft_client {
 
     fn background(&self) -> Result<(Arc<dyn Cluster>, &Background), Problem> {
         Ok((self.cluster()?, &self.background))
+    }
+
+    fn queue(&self) -> Result<Queue, Problem> {
+        self.home.check()?;
+        Ok(Queue::of_client(&self.client)?)
     }
 
     fn name(&self) -> &'static str {

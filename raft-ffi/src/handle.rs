@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use raft_fork::Process;
+use raft_node::blocking::queue::Queue;
 use raft_node::blocking::{Cluster, Failure};
 
 use crate::background::Background;
@@ -17,12 +18,15 @@ pub(crate) trait Handle {
     /// Returns the cluster, and the threads for calls that return at once. Fails in a forked child.
     fn background(&self) -> Result<(Arc<dyn Cluster>, &Background), Problem>;
 
+    /// Creates a queue. Fails in a forked child.
+    fn queue(&self) -> Result<Queue, Problem>;
+
     /// Returns the name of the handle in error messages.
     fn name(&self) -> &'static str;
 }
 
-/// Frees a node, a client or a watch. Does nothing with NULL, and nothing in a forked child, where the parent
-/// still uses its threads and connections.
+/// Frees a node, a client, a watch or a queue. Does nothing with NULL, and nothing in a forked child, where
+/// the parent still uses its threads and connections.
 ///
 /// # Safety
 /// As [`free`].

@@ -35,6 +35,8 @@ pub(crate) const JSON: Limit = Limit { what: "the JSON text", bytes: 2 * MAX_VAL
 pub(crate) const CONDITION: Limit = Limit { what: "the value of the condition", ..JSON };
 pub(crate) const TRANSACTION: Limit = Limit { what: "the transaction", ..JSON };
 pub(crate) const QUERY: Limit = Limit { what: "the query", bytes: 32_768, too_long: RAFT_BAD_REQUEST };
+pub(crate) const REQUEST: Limit = Limit { what: "the request", ..QUERY };
+pub(crate) const MACHINE: Limit = Limit { what: "the name of the state machine", ..KEY };
 
 /// A text argument of a configuration.
 pub(crate) const fn setting(what: &'static str) -> Limit {
@@ -147,6 +149,29 @@ pub(crate) unsafe fn bytes(data: *const c_void, size: usize, what: &str) -> Resu
 /// No version of a struct that begins with its size will be larger than this.
 const MOST: usize = 4096;
 
+fn wrong_size(what: &str, size: usize, why: &str) -> Problem {
+    Problem::new(RAFT_BAD_REQUEST, format!("the field `size` of {what} is {size}, {why}"))
+}
+
+/// Reads and checks the size with which a struct begins. `least` is the size of its first version.
+///
+/// # Safety
+/// If it is not NULL, it points at a struct whose first field is a `usize`.
+pub(crate) unsafe fn size_of_versioned<T>(
+    pointer: *const T,
+    least: usize,
+    what: &str,
+) -> Result<usize, Problem> {
+    // SAFETY: guaranteed by the caller.
+    let size = *unsafe { borrow(pointer.cast::<usize>(), what)? };
+    if !(least..=MOST).contains(&size) {
+        let name = std::any::type_name::<T>().rsplit(':').next().unwrap_or_default();
+        let why = format!("which no version of raft.h has: set it to sizeof({name})");
+        return Err(wrong_size(what, size, &why));
+    }
+    Ok(size)
+}
+
 /// Copies a struct that begins with its size. Fields that the program does not know are zero. `least` is the
 /// size of its first version.
 ///
@@ -154,20 +179,14 @@ const MOST: usize = 4096;
 /// If it is not NULL, it points at as many bytes as its first field says. That is a `usize`, and all fields
 /// of a `T` may be zero.
 pub(crate) unsafe fn versioned<T: Copy>(pointer: *const T, least: usize, what: &str) -> Result<T, Problem> {
-    // SAFETY: guaranteed by the caller. The size is the first field.
-    let size = *unsafe { borrow(pointer.cast::<usize>(), what)? };
-    let refuse = |why: &str| {
-        Err(Problem::new(RAFT_BAD_REQUEST, format!("the field `size` of {what} is {size}, {why}")))
-    };
-    if !(least..=MOST).contains(&size) {
-        let name = std::any::type_name::<T>().rsplit(':').next().unwrap_or_default();
-        return refuse(&format!("which no version of raft.h has: set it to sizeof({name})"));
-    }
+    // SAFETY: guaranteed by the caller.
+    let size = unsafe { size_of_versioned(pointer, least, what) }?;
     let known = size.min(size_of::<T>());
     // SAFETY: the caller guarantees that the struct has this size. Without further fields, no byte is read.
     let further = unsafe { std::slice::from_raw_parts(pointer.cast::<u8>().add(known), size - known) };
     if further.iter().any(|byte| *byte != 0) {
-        return refuse("and it has fields that this libraft does not know: install a later one");
+        let why = "and it has fields that this libraft does not know: install a later one";
+        return Err(wrong_size(what, size, why));
     }
     let mut copy = MaybeUninit::<T>::zeroed();
     // SAFETY: both sides have this many bytes. Every field may be zero, and the program has set the others.

@@ -51,6 +51,8 @@ pub mod machine;
 
 pub mod proposals;
 
+pub mod queue;
+
 pub mod value;
 
 pub mod keys;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ::raft_node::Config;
+use ::raft_node::blocking::queue::Queue;
 use ::raft_node::blocking::{Call, Cluster, Failure, FailureCode, Node, STOP};
 use ::raft_node::threads;
 use parking_lot::Mutex;
@@ -39,7 +40,8 @@ pub struct raft_node {
     changing: Mutex<Option<Instant>>,
     /// raft_node_stop() sets this to end a start that is in progress.
     give_up_at: Mutex<Option<Instant>>,
-    running: RwLock<Option<Arc<Node>>>,
+    /// Queues share this, and may outlive the node.
+    running: Arc<RwLock<Option<Arc<Node>>>>,
 }
 
 impl raft_node {
@@ -128,7 +130,7 @@ impl raft_node {
 
 impl Drop for raft_node {
     fn drop(&mut self) {
-        let running = self.running.get_mut().take();
+        let running = self.running.write().take();
         let was_running = running.is_some();
         if let Some(node) = running {
             if self.check().is_ok() {
@@ -151,8 +153,8 @@ impl Drop for raft_node {
     }
 }
 
-fn not_running() -> Problem {
-    Problem::new(RAFT_SHUTTING_DOWN, "the node was not started, or has been stopped")
+fn not_running() -> Failure {
+    Failure::new(FailureCode::ShuttingDown, "the node was not started, or has been stopped")
 }
 
 impl Named for raft_node {
@@ -168,6 +170,12 @@ impl Handle for raft_node {
     fn background(&self) -> Result<(Arc<dyn Cluster>, &Background), Problem> {
         self.home.check()?;
         Ok((self.running().ok_or_else(not_running)?, &self.background))
+    }
+
+    fn queue(&self) -> Result<Queue, Problem> {
+        self.home.check()?;
+        let running = Arc::clone(&self.running);
+        Ok(Queue::of_node(move || running.read().clone().ok_or_else(not_running))?)
     }
 
     fn name(&self) -> &'static str {
@@ -197,7 +205,7 @@ exported!(
             home: Home::here(),
             changing: Mutex::default(),
             give_up_at: Mutex::default(),
-            running: RwLock::new(None),
+            running: Arc::default(),
         });
         Ok(())
     }

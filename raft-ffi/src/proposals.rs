@@ -26,8 +26,8 @@ fn value_of(answer: Bytes) -> raft_value {
 /// failure, the answer is NULL, and raft_last_error_message() returns the reason during the callback.
 ///
 /// The callback runs on a thread of the library, and several callbacks may run at a time. It may call any
-/// function, but further calls may have to wait until it returns. So an event loop should only be told here
-/// that there is a result. The callback must not throw an exception or leave by longjmp().
+/// function, but further calls may have to wait until it returns. An event loop uses a raft_queue
+/// instead. The callback must not throw an exception or leave by longjmp().
 pub type raft_done_callback =
     Option<unsafe extern "C" fn(status: raft_status, answer: *mut raft_value, user_data: *mut c_void)>;
 

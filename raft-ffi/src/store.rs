@@ -2,6 +2,7 @@
 
 use std::ffi::c_void;
 
+use bytes::Bytes;
 use raft_node::blocking::{Failure, Value};
 use raft_node::value::{from_json, string_to_json};
 
@@ -12,7 +13,8 @@ use crate::input::{self, JSON, KEY, PREFIX, TEXT, Text};
 use crate::keys::raft_keys;
 use crate::output::Out;
 use crate::problem::{Outcome, Problem};
-use crate::status::raft_status::RAFT_NOT_FOUND;
+use crate::status::raft_status::{RAFT_BAD_REQUEST, RAFT_INVALID_UTF8, RAFT_NOT_FOUND};
+use crate::value::raft_kind::{RAFT_KIND_BYTES, RAFT_KIND_JSON, RAFT_KIND_TEXT};
 use crate::value::raft_value;
 
 /// Reads a value that C passes as a text.
@@ -23,6 +25,25 @@ pub(crate) fn text_value(text: Text) -> Result<Value, Problem> {
 /// Reads a value that C passes as JSON.
 pub(crate) fn json_value(json: Text) -> Result<Value, Problem> {
     Ok(from_json(json.read(JSON)?).map_err(Failure::from)?)
+}
+
+/// Reads a value that C passes with its `raft_kind`.
+pub(crate) fn value_of_kind(kind: i32, data: Bytes) -> Result<Value, Problem> {
+    let no_text = |error| Problem::new(RAFT_INVALID_UTF8, format!("the value is not UTF-8: {error}"));
+    let text = || std::str::from_utf8(&data).map_err(no_text);
+    match kind {
+        _ if kind == RAFT_KIND_BYTES as i32 => Ok(Value::Bytes(data)),
+        _ if kind == RAFT_KIND_TEXT as i32 => Ok(Value::Json(string_to_json(text()?).into())),
+        _ if kind == RAFT_KIND_JSON as i32 => Ok(from_json(text()?).map_err(Failure::from)?),
+        _ => {
+            let message = format!("{kind} is no kind of value: use RAFT_KIND_BYTES, _TEXT or _JSON");
+            Err(Problem::new(RAFT_BAD_REQUEST, message))
+        }
+    }
+}
+
+pub(crate) fn not_set(key: &str) -> Problem {
+    Problem::new(RAFT_NOT_FOUND, format!("the key {key:?} is not set"))
 }
 
 fn set_value(handle: &dyn Handle, key: &str, value: Value, timeout_ms: u32, revision: Out<u64>) -> Outcome {
@@ -103,7 +124,7 @@ both!(
         let key = key.read(KEY)?;
         let call = consistency::call(consistency, timeout_ms)?;
         let item = handle.cluster()?.get(key, call)?;
-        let item = item.ok_or_else(|| Problem::new(RAFT_NOT_FOUND, format!("the key {key:?} is not set")))?;
+        let item = item.ok_or_else(|| not_set(key))?;
         value.give(item.into());
         Ok(())
     }

@@ -24,7 +24,8 @@ const PREAMBLE: &str = "\
  * needs from your arguments, so you may free or change them once the call has returned.
  *
  * Threads: any thread may call any function at any time, with one exception: free a handle only once, when no
- * other call uses it. A call blocks its thread until it is done, at most until its timeout.
+ * other call uses it. A call blocks its thread until it is done, at most until its timeout. For event loops,
+ * a raft_queue has calls that return at once.
  *
  * fork(): a child has to open its own handles. Calls with the parent's handles return RAFT_FORKED there. The
  * child has no copy of the parent's ports, connections and files. A program that becomes a daemon should

@@ -21,7 +21,7 @@ use crate::cluster::named;
 use crate::connection::{ClientSettings, Connection};
 use crate::errors::raised;
 use crate::leases::{self, Granted, Kept};
-use crate::results::Results;
+use crate::results::{Results, Translate};
 use crate::text::Text;
 use crate::values::{from_item, loads, read, to_value};
 use crate::watch::{AsyncWatcher, changes};
@@ -122,11 +122,11 @@ impl AsyncClient {
         let arrived = results.get().arrived();
         let (work, abort) = abortable(async move {
             let result = work.await.map_err(Failure::from);
-            let translate = Box::new(move |py: Python<'_>| match result {
+            let translate: Translate = Box::new(move |py: Python<'_>| match result {
                 Ok(found) => translate(py, found),
                 Err(failure) => Err(raised(py, failure)),
             });
-            if arrived.add(future, translate) {
+            if arrived.add((future, translate)) {
                 // The other calls whose answers are there end first.
                 tokio::spawn(async move {
                     tokio::task::yield_now().await;

@@ -13,7 +13,7 @@ use crate::client::{self, ClientConfig, ClientTls, CreatedToken, Credentials, Ne
 #[derive(Debug)]
 pub struct Client {
     client: AtHome<client::Client>,
-    waiter: Arc<Waiter>,
+    pub(super) waiter: Arc<Waiter>,
 }
 
 impl Client {

@@ -7,7 +7,9 @@
 mod client;
 mod cluster;
 pub mod leases;
+mod mailbox;
 mod node;
+pub mod queue;
 mod replicated;
 mod requests;
 mod wait;
@@ -24,6 +26,7 @@ pub use crate::node::{
 };
 pub use client::Client;
 pub use cluster::Cluster;
+pub use mailbox::Mailbox;
 pub use node::{Node, STOP};
 pub use replicated::{AppClient, Replicated};
 pub use requests::{Requests, watch_request};

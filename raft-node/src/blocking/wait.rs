@@ -144,6 +144,28 @@ impl Waiter {
         }
     }
 
+    /// Refuses a call after [`Waiter::stop`].
+    pub(super) fn check_running(&self) -> Result<(), Failure> {
+        if self.crowd.as_ref().is_some_and(|crowd| crowd.stopped.is_closed()) {
+            return Err(Failure::new(FailureCode::ShuttingDown, "the client was stopped"));
+        }
+        Ok(())
+    }
+
+    /// Gives up `work` when [`Waiter::stop`] is called.
+    pub(super) async fn unless_stopped<T>(
+        &self,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        tokio::select! {
+            biased;
+            done = work => done,
+            () = self.stopped() => {
+                Err(Failure::new(FailureCode::Interrupted, "the client was stopped during the call"))
+            }
+        }
+    }
+
     /// Waits for the end of a call.
     pub(super) fn wait<T>(
         &self,
@@ -153,18 +175,8 @@ impl Waiter {
         if !self.is_at_home() {
             return Err(Failure::forked());
         }
-        if self.crowd.as_ref().is_some_and(|crowd| crowd.stopped.is_closed()) {
-            return Err(Failure::new(FailureCode::ShuttingDown, "the client was stopped"));
-        }
-        let work = async {
-            tokio::select! {
-                biased;
-                done = work => done,
-                () = self.stopped() => {
-                    Err(Failure::new(FailureCode::Interrupted, "the client was stopped during the call"))
-                }
-            }
-        };
+        self.check_running()?;
+        let work = self.unless_stopped(work);
         let way = Way::here()?;
         let runtime = self.runtime.as_ref().expect("it is there until it is dropped");
         let _place = self.crowd.as_ref().map(|crowd| crowd.enter(runtime));

@@ -46,19 +46,24 @@ impl std::fmt::Debug for Watcher {
 }
 
 impl Source {
-    fn progress(&self) -> Box<dyn Fn() -> LogIndex + Send + Sync> {
+    pub(super) fn progress(&self) -> Box<dyn Fn() -> LogIndex + Send + Sync> {
         match self {
             Source::Node(watcher) => Box::new(watcher.progress()),
             Source::Client(watcher) => Box::new(watcher.progress()),
         }
     }
 
+    /// Waits for the next change.
+    pub(super) async fn changes(&mut self) -> Result<Changes, Failure> {
+        match self {
+            Source::Node(watcher) => watcher.next().await.map_err(Failure::from),
+            Source::Client(watcher) => watcher.next().await.map_err(Failure::from),
+        }
+    }
+
     fn next(mut self) -> Pending {
         Pending(Box::pin(async move {
-            let next = match &mut self {
-                Source::Node(watcher) => watcher.next().await.map_err(Failure::from),
-                Source::Client(watcher) => watcher.next().await.map_err(Failure::from),
-            };
+            let next = self.changes().await;
             (self, next)
         }))
     }

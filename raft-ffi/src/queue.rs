@@ -1,0 +1,366 @@
+//! Queues: calls that return at once, and a descriptor for the program's event loop.
+
+use std::ffi::{c_int, c_void};
+use std::mem::offset_of;
+use std::os::fd::{AsFd as _, AsRawFd as _};
+use std::ptr::null_mut;
+
+use raft_node::blocking::queue::{self, Event, Job, Queue};
+use raft_node::blocking::{Item, Value, watch_request};
+use raft_node::core::types::LogIndex;
+use serde_json::json;
+
+use crate::both::both;
+use crate::exported::exported;
+use crate::handle::{self, Handle, Home};
+use crate::input::{self, JSON, KEY, MACHINE, Named, Object, QUERY, REQUEST, Text};
+use crate::output::Out;
+use crate::problem::{Outcome, Problem, status_of};
+use crate::status::raft_status;
+use crate::status::raft_status::RAFT_OK;
+use crate::store::{not_set, value_of_kind};
+use crate::value::raft_value;
+
+/// The calls of an event loop on a node or a client. They return at once, one thread of the library carries
+/// them out, and their results come as events. Free it with raft_queue_free().
+///
+/// A call that returns RAFT_OK has exactly one last event. A call that returns another status has no event.
+/// The time limit, which includes the time in the queue, and the consistency are those of the node or client.
+///
+/// Order: raft_queue_set() and raft_queue_get() on the same key take effect in the order of the calls, except
+/// for a write whose outcome is unknown. All other calls that are under way together may take effect in any
+/// order. To order two of them, make the second when the first has its event.
+///
+/// Limits: calls return RAFT_OVERLOADED while 10,000 are under way or unread, or their arguments hold 64 MiB.
+/// Up to 256 run at a time, and none begins while unread events hold 64 MiB. Watches pause while 1,000 events
+/// or 4 MiB are unread.
+#[derive(Debug)]
+pub struct raft_queue {
+    queue: Queue,
+    home: Home,
+}
+
+impl Named for raft_queue {
+    const NAME: &'static str = "the queue";
+}
+
+impl raft_queue {
+    /// Returns the queue. Fails in a forked child.
+    fn here(&self) -> Result<&Queue, Problem> {
+        self.home.check().map(|()| &self.queue)
+    }
+
+    fn begin(&self, job: Job, user_data: *mut c_void) -> Outcome {
+        Ok(self.here()?.begin(job, user_data.expose_provenance())?)
+    }
+}
+
+/// The result of a call of a queue, or a change that a watch reports. Set `size`, and raft_queue_next() fills
+/// in the rest.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct raft_event {
+    /// sizeof(raft_event). Later versions of the library may add fields at the end. This tells them which
+    /// ones your program knows.
+    pub size: usize,
+    /// What was passed to the call.
+    pub user_data: *mut c_void,
+    /// What the call has brought, to be freed with raft_value_free(). NULL after a failure, and for
+    /// raft_queue_set().
+    pub value: *mut raft_value,
+    /// The revision of the key that was set or read, or of the changes that a watch reports; otherwise 0.
+    pub revision: u64,
+    /// What the blocking form of the call would have returned.
+    pub status: raft_status,
+    /// Whether further events of this call follow, as for a watch. If not, you may free `user_data`.
+    pub more: bool,
+    /// For raft_queue_leadership(): whether the queue's node leads.
+    pub is_leader: bool,
+}
+
+/// The size of the struct in the first version that had it. Later fields must not change this, or programs
+/// that were compiled before would be refused.
+const LEAST: usize = offset_of!(raft_event, is_leader) + size_of::<bool>();
+
+impl raft_event {
+    /// Fills in the event. Returns its failure, if it reports one.
+    fn fill(&mut self, event: Event) -> Outcome {
+        self.user_data = std::ptr::with_exposed_provenance_mut(event.tag);
+        self.more = event.more;
+        let none = LogIndex::ZERO;
+        let item = match event.outcome? {
+            queue::Outcome::Written(revision) => {
+                self.revision = revision.0;
+                return Ok(());
+            }
+            queue::Outcome::NotSet(key) => return Err(not_set(&key)),
+            queue::Outcome::Found(item) => item,
+            queue::Outcome::Answer(answer) => Item { value: Value::Bytes(answer), revision: none },
+            queue::Outcome::Json(json) => Item { value: Value::Json(json.into()), revision: none },
+            queue::Outcome::Changes(revision, json) => Item { value: Value::Json(json.into()), revision },
+            queue::Outcome::Leadership(now) => {
+                self.is_leader = now.is_leader;
+                let json = json!({ "leader_id": now.leader_id.map(|id| id.to_string()), "term": now.term.0 });
+                Item { value: Value::Json(json.to_string().into()), revision: none }
+            }
+        };
+        self.revision = item.revision.0;
+        self.value = Box::into_raw(Box::new(item.into()));
+        Ok(())
+    }
+
+    /// Writes the fields after `size` to the program's struct. Fields that this library does not know become
+    /// zero.
+    ///
+    /// # Safety
+    /// `place` points at `self.size` bytes that may be written to, and these are at least [`LEAST`].
+    unsafe fn write_to(&self, place: *mut raft_event) {
+        let first = offset_of!(raft_event, user_data);
+        // SAFETY: guaranteed by the caller. The fields up to `LEAST` are all that this version has.
+        unsafe {
+            let place = place.cast::<u8>();
+            place.add(LEAST).write_bytes(0, self.size - LEAST);
+            let ours = std::ptr::from_ref(self).cast::<u8>();
+            place.add(first).copy_from_nonoverlapping(ours.add(first), LEAST - first);
+        }
+    }
+}
+
+both!(
+    /// Creates a queue, with one thread. `*queue` receives it, or NULL on failure. The two may be freed in
+    /// either order.
+    ///
+    /// Node: The node need not run yet, and may be stopped and started again. When it stops or is freed, the
+    /// calls under way and the watches end with an event. While it does not run, calls return
+    /// RAFT_SHUTTING_DOWN.
+    ///
+    /// Client: The queue has connections of its own, and goes on if the client is freed. After
+    /// raft_client_stop(), its calls and watches end with RAFT_INTERRUPTED, and later calls return
+    /// RAFT_SHUTTING_DOWN.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `queue` is NULL or may be written to.
+    fn queue(handle: &dyn Handle, queue: Out<*mut raft_queue>) -> Outcome {
+        queue.require(raft_queue::NAME)?;
+        queue.give(raft_queue { queue: handle.queue()?, home: Home::here() });
+        Ok(())
+    }
+);
+
+/// The descriptor for poll(), epoll, libuv or glib. It becomes readable when there is an event, and stays so
+/// until raft_queue_next() returns false. With EPOLLET, call that until it does. -1 for NULL, and in a forked
+/// child, which should stop watching it.
+///
+/// The descriptor belongs to the queue: do not read or close it. It is above 2, and exec() closes it.
+///
+/// Threads: any, at any time.
+///
+/// # Safety
+/// `queue` is NULL, or came from this library and was not freed.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn raft_queue_fd(queue: *const raft_queue) -> c_int {
+    // SAFETY: guaranteed by the caller.
+    let queue = unsafe { queue.as_ref() };
+    queue.filter(|queue| queue.home.is_here()).map_or(-1, |queue| queue.queue.as_fd().as_raw_fd())
+}
+
+/// Takes the oldest event, without waiting. Returns false if there is none. If the event's status is not
+/// RAFT_OK, raft_last_error_message() and raft_last_error_current() return the details, as after a call.
+///
+/// Also returns false for NULL, for a `size` that no version of raft.h has, and in a forked child. It takes
+/// no event then, and raft_last_error_message() says why.
+///
+/// Threads: any, at any time. Each event goes to one of them.
+///
+/// # Safety
+/// `queue` is NULL, or came from this library and was not freed; `event` is NULL, or points at a struct of
+/// the size that its first field says.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn raft_queue_next(queue: *const raft_queue, event: *mut raft_event) -> bool {
+    let mut taken = None;
+    let status = status_of(|| {
+        // SAFETY: guaranteed by the caller.
+        let size = unsafe { input::size_of_versioned(event.cast_const(), LEAST, "the event") }?;
+        // SAFETY: guaranteed by the caller.
+        let queue = unsafe { input::borrow(queue, raft_queue::NAME) }?;
+        let Some(next) = queue.here()?.take() else { return Ok(()) };
+        let empty = raft_event {
+            size,
+            user_data: null_mut(),
+            value: null_mut(),
+            revision: 0,
+            status: RAFT_OK,
+            more: false,
+            is_leader: false,
+        };
+        taken.insert(empty).fill(next)
+    });
+    let Some(taken) = taken else { return false };
+    // SAFETY: the size was checked above, and the caller guarantees that the struct has it.
+    unsafe { raft_event { status, ..taken }.write_to(event) };
+    true
+}
+
+/// Reads the name of a state machine.
+fn name(on: Text) -> Result<Option<String>, Problem> {
+    if on.is_null() { Ok(None) } else { Ok(Some(on.read(MACHINE)?.to_owned())) }
+}
+
+exported!(
+    /// Sets a key, like raft_node_set(). The event has the new revision.
+    ///
+    /// `kind`: RAFT_KIND_BYTES, RAFT_KIND_TEXT or RAFT_KIND_JSON, for what the `size` bytes at `data` are.
+    /// `data` may be NULL if `size` is 0.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `queue` is NULL, or came from this library and was not freed; `key` is NULL or a NUL-terminated text;
+    /// `data` is NULL or points at `size` bytes; `user_data` is only passed on.
+    fn raft_queue_set(
+        queue: Object<raft_queue>,
+        key: Text,
+        kind: i32,
+        data: *const c_void,
+        size: usize,
+        user_data: *mut c_void,
+    ) -> Outcome {
+        let key = key.read(KEY)?.to_owned();
+        // SAFETY: guaranteed by the caller.
+        let value = value_of_kind(kind, unsafe { input::bytes(data, size, "the value") }?)?;
+        queue.get()?.begin(Job::Set { key, value }, user_data)
+    }
+
+    /// Reads a key, like raft_node_get(). The event has the value, or the status RAFT_NOT_FOUND.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `queue` is NULL, or came from this library and was not freed; `key` is NULL or a NUL-terminated text;
+    /// `user_data` is only passed on.
+    fn raft_queue_get(queue: Object<raft_queue>, key: Text, user_data: *mut c_void) -> Outcome {
+        queue.get()?.begin(Job::Get { key: key.read(KEY)?.to_owned() }, user_data)
+    }
+
+    /// Proposes a command, like raft_node_propose(). The event's value is the answer.
+    ///
+    /// `on`: the name of the state machine, or NULL for the only one. `command` may be NULL if `size` is 0.
+    ///
+    /// Threads: any, at any time, also from a callback of the state machine.
+    ///
+    /// # Safety
+    /// `queue` is NULL, or came from this library and was not freed; `on` is NULL or a NUL-terminated text;
+    /// `command` is NULL or points at `size` bytes; `user_data` is only passed on.
+    fn raft_queue_propose(
+        queue: Object<raft_queue>,
+        on: Text,
+        command: *const c_void,
+        size: usize,
+        user_data: *mut c_void,
+    ) -> Outcome {
+        // SAFETY: guaranteed by the caller.
+        let command = unsafe { input::bytes(command, size, "the command") }?;
+        queue.get()?.begin(Job::Propose { on: name(on)?, command }, user_data)
+    }
+
+    /// Asks a question, like raft_node_query(). Otherwise like raft_queue_propose().
+    ///
+    /// Threads: any, at any time, also from a callback of the state machine.
+    ///
+    /// # Safety
+    /// `queue` is NULL, or came from this library and was not freed; `on` is NULL or a NUL-terminated text;
+    /// `question` is NULL or points at `size` bytes; `user_data` is only passed on.
+    fn raft_queue_query(
+        queue: Object<raft_queue>,
+        on: Text,
+        question: *const c_void,
+        size: usize,
+        user_data: *mut c_void,
+    ) -> Outcome {
+        // SAFETY: guaranteed by the caller.
+        let question = unsafe { input::bytes(question, size, "the question") }?;
+        queue.get()?.begin(Job::Query { on: name(on)?, question }, user_data)
+    }
+
+    /// Sends a request of the HTTP API: a write with a condition, a deletion, a transaction, a listing, a
+    /// call on leases or members, or one for the status. A write is executed only once. The event's value is
+    /// the answer, in JSON.
+    ///
+    /// `request`: the method and the path, such as "POST /api/txn" or "GET /api/keys?prefix=jobs/". `json`:
+    /// the body, or NULL for none.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `queue` is NULL, or came from this library and was not freed; `request` and `json` are NULL or
+    /// NUL-terminated texts; `user_data` is only passed on.
+    fn raft_queue_request(
+        queue: Object<raft_queue>,
+        request: Text,
+        json: Text,
+        user_data: *mut c_void,
+    ) -> Outcome {
+        let line = request.read(REQUEST)?.to_owned();
+        let json = if json.is_null() { "" } else { json.read(JSON)? };
+        queue.get()?.begin(Job::Request { line, json: json.to_owned() }, user_data)
+    }
+
+    /// Watches keys, with a `query` as for raft_node_watch(). Each event has the changes at one revision as
+    /// its value, in the JSON of raft_watch_next(). The first one has an empty list of changes: the watch has
+    /// begun, and reports everything after that revision.
+    ///
+    /// An event with a failure and with `more` reports an outage. The watch then goes on, and misses nothing.
+    /// It ends with a failure without `more`, such as RAFT_COMPACTED if it was paused for too long.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `queue` is NULL, or came from this library and was not freed; `query` is NULL or a NUL-terminated
+    /// text; `user_data` is only passed on.
+    fn raft_queue_watch(queue: Object<raft_queue>, query: Text, user_data: *mut c_void) -> Outcome {
+        let request = watch_request(&format!("/api/watch?{}", query.read(QUERY)?))?;
+        Ok(queue.get()?.here()?.watch(request, user_data.expose_provenance())?)
+    }
+
+    /// Reports which node leads now, and then each change. An event's value is a JSON text such as
+    /// {"leader_id":"node_0","term":3}, with null while no leader is known. Changes that follow each other
+    /// quickly may be reported as one. A client's queue asks the nodes four times a second.
+    ///
+    /// For a moment, two nodes can both believe that they lead. So `is_leader` is no lock.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `queue` is NULL, or came from this library and was not freed; `user_data` is only passed on.
+    fn raft_queue_leadership(queue: Object<raft_queue>, user_data: *mut c_void) -> Outcome {
+        Ok(queue.get()?.here()?.watch_leadership(user_data.expose_provenance())?)
+    }
+
+    /// Ends the calls of raft_queue_watch() and raft_queue_leadership() that have this `user_data`, if there
+    /// are any. Their last event has the status RAFT_INTERRUPTED, and others may come before it.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `queue` is NULL, or came from this library and was not freed; `user_data` is only compared.
+    fn raft_queue_unwatch(queue: Object<raft_queue>, user_data: *mut c_void) -> Outcome {
+        queue.get()?.here()?.unwatch(user_data.expose_provenance());
+        Ok(())
+    }
+);
+
+/// Frees a queue with its unread events, ends its watches, and closes its descriptor: remove that from your
+/// event loop first. It does not wait for calls under way. They get no event, and a write may still happen.
+/// Does nothing with NULL, and nothing in a forked child.
+///
+/// Threads: any, once no other thread uses the queue.
+///
+/// # Safety
+/// `queue` is NULL, or came from this library and was not freed; no other thread uses it.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn raft_queue_free(queue: *mut raft_queue) {
+    // SAFETY: guaranteed by the caller.
+    unsafe { handle::close(queue, |queue| queue.home) }
+}

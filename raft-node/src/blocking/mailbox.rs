@@ -1,0 +1,96 @@
+//! Brings results from a thread of the library to an event loop, which watches a descriptor.
+
+use std::collections::VecDeque;
+use std::io::{self, Read as _, Write as _};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::net::UnixStream;
+
+use raft_fork::Opening;
+use raft_fork::sync::Mutex;
+
+use super::{Failure, FailureCode};
+
+/// A list, and a descriptor that is readable from [`Mailbox::ring`] until the event loop finds the list
+/// empty. The socket behind it holds one byte at most, so nothing ever waits for it.
+#[derive(Debug)]
+pub struct Mailbox<T> {
+    state: Mutex<State<T>>,
+    ringing: UnixStream,
+    heard: UnixStream,
+}
+
+#[derive(Debug)]
+struct State<T> {
+    items: VecDeque<T>,
+    /// Whether the byte is in the socket. It changes only under the lock, so no wake-up is lost.
+    is_rung: bool,
+}
+
+impl<T> Mailbox<T> {
+    /// Creates an empty one. Its descriptors are none of the three standard ones, and `exec` closes them.
+    ///
+    /// # Errors
+    /// `System` if the process has no more descriptors.
+    pub fn new() -> Result<Mailbox<T>, Failure> {
+        let failed =
+            |error| Failure::new(FailureCode::System, format!("cannot create a socket pair: {error}"));
+        let (ringing, heard) = socket_pair().map_err(failed)?;
+        Ok(Mailbox { state: Mutex::new(State { items: VecDeque::new(), is_rung: false }), ringing, heard })
+    }
+
+    /// Adds an item. Returns whether the caller has to call [`Mailbox::ring`], at once or after adding more.
+    #[must_use]
+    pub fn add(&self, item: T) -> bool {
+        let mut state = self.state.lock();
+        state.items.push_back(item);
+        state.items.len() == 1 && !state.is_rung
+    }
+
+    /// Makes the descriptor readable, if there are items.
+    pub fn ring(&self) {
+        let mut state = self.state.lock();
+        if !state.is_rung && !state.items.is_empty() {
+            state.is_rung = (&self.ringing).write(&[0]).is_ok();
+        }
+    }
+
+    /// Takes the oldest item. After `None`, the descriptor is not readable until the next ring.
+    pub fn take(&self) -> Option<T> {
+        let mut state = self.state.lock();
+        let item = state.items.pop_front();
+        if item.is_none() {
+            self.silence(&mut state);
+        }
+        item
+    }
+
+    /// Takes all items. The descriptor is not readable until the next ring.
+    pub fn take_all(&self) -> VecDeque<T> {
+        let mut state = self.state.lock();
+        self.silence(&mut state);
+        std::mem::take(&mut state.items)
+    }
+
+    fn silence(&self, state: &mut State<T>) {
+        if std::mem::take(&mut state.is_rung) {
+            // This fails only if the program has read the byte itself.
+            let _ = (&self.heard).read(&mut [0]);
+        }
+    }
+}
+
+impl<T> AsFd for Mailbox<T> {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.heard.as_fd()
+    }
+}
+
+/// Forked children keep the pair open: their copy of the event loop may still watch its number.
+fn socket_pair() -> io::Result<(UnixStream, UnixStream)> {
+    let opening = Opening::begin();
+    let (ringing, heard) = UnixStream::pair()?;
+    drop(opening);
+    ringing.set_nonblocking(true)?;
+    heard.set_nonblocking(true)?;
+    Ok((ringing, heard))
+}

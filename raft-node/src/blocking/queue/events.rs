@@ -1,0 +1,181 @@
+//! The events of a queue, and the limits on its memory.
+
+use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raft_core::types::LogIndex;
+use tokio::sync::watch;
+
+use crate::blocking::{Failure, FailureCode, Item, Leadership, Mailbox};
+
+/// A queue refuses further calls while so many are under way or unread,
+const MOST_CALLS: usize = 10_000;
+/// or while its calls under way hold so many bytes. Calls wait while unread events hold as many.
+const MOST_BYTES: usize = 64 << 20;
+/// Watches pause while so many events are unread,
+const PAUSE_AT_EVENTS: usize = 1000;
+/// or while these hold so many bytes. This is less than [`MOST_BYTES`], so that watches do not delay calls.
+const PAUSE_AT_BYTES: usize = 4 << 20;
+
+/// The result of a call, or a change that a watch reports.
+#[derive(Debug)]
+pub struct Event {
+    /// The tag of the call.
+    pub tag: usize,
+    /// What has happened.
+    pub outcome: Result<Outcome, Failure>,
+    /// Whether the call has further events. Each call has exactly one last event.
+    pub more: bool,
+}
+
+/// What a call has brought.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// The key was set at this revision.
+    Written(LogIndex),
+    /// The key has this value.
+    Found(Item),
+    /// The key with this name is not set.
+    NotSet(String),
+    /// The answer of a state machine.
+    Answer(Bytes),
+    /// The answer to a request, in JSON.
+    Json(String),
+    /// The changes at a revision, in JSON, as in an event of `GET /api/watch`.
+    Changes(LogIndex, String),
+    /// The leader has changed.
+    Leadership(Leadership),
+}
+
+impl Event {
+    /// About how much memory it holds.
+    fn bytes(&self) -> usize {
+        match &self.outcome {
+            Ok(Outcome::Written(_) | Outcome::Leadership(_)) => 0,
+            Ok(Outcome::Found(item)) => item.value.len(),
+            Ok(Outcome::Answer(answer)) => answer.len(),
+            Ok(Outcome::NotSet(text) | Outcome::Json(text) | Outcome::Changes(_, text)) => text.len(),
+            Err(failure) => failure.message.len() + failure.current.as_ref().map_or(0, String::len),
+        }
+    }
+}
+
+/// What a queue holds.
+#[derive(Debug, Default)]
+struct Load {
+    /// The calls whose last event was not taken.
+    calls: usize,
+    /// The arguments of the calls under way.
+    argument_bytes: usize,
+    unread: usize,
+    unread_bytes: usize,
+}
+
+/// The events that the program has not taken.
+pub(super) struct Events {
+    mailbox: Mailbox<Event>,
+    load: watch::Sender<Load>,
+}
+
+impl Events {
+    pub(super) fn new() -> Result<Events, Failure> {
+        Ok(Events { mailbox: Mailbox::new()?, load: watch::Sender::default() })
+    }
+
+    /// Counts a new call whose arguments have this many bytes, unless the queue is full.
+    pub(super) fn admit(self: &Arc<Self>, tag: usize, bytes: usize) -> Result<Reporter, Failure> {
+        let mut refusal = None;
+        self.load.send_if_modified(|load| {
+            if load.calls >= MOST_CALLS {
+                refusal = Some(format!("{MOST_CALLS} calls of this queue are under way or unread"));
+            } else if load.argument_bytes >= MOST_BYTES {
+                refusal = Some(format!("the calls of this queue hold {} MiB", MOST_BYTES >> 20));
+            } else {
+                load.calls += 1;
+                load.argument_bytes += bytes;
+            }
+            // No task waits for more load.
+            false
+        });
+        match refusal {
+            Some(why) => {
+                Err(Failure::new(FailureCode::Overloaded, format!("{why}: take their events first")))
+            }
+            None => Ok(Reporter { events: Arc::clone(self), tag, bytes, last: None }),
+        }
+    }
+
+    pub(super) fn take(&self) -> Option<Event> {
+        let event = self.mailbox.take()?;
+        self.load.send_modify(|load| {
+            load.calls -= usize::from(!event.more);
+            load.unread -= 1;
+            load.unread_bytes -= event.bytes();
+        });
+        Some(event)
+    }
+
+    #[cfg(test)]
+    pub(super) fn unread(&self) -> usize {
+        self.load.borrow().unread
+    }
+
+    /// Adds an event. Its call no longer holds `released` bytes of arguments.
+    fn add(&self, event: Event, released: usize) {
+        self.load.send_if_modified(|load| {
+            load.argument_bytes -= released;
+            load.unread += 1;
+            load.unread_bytes += event.bytes();
+            false
+        });
+        if self.mailbox.add(event) {
+            self.mailbox.ring();
+        }
+    }
+
+    async fn until(&self, has_room: impl Fn(&Load) -> bool) {
+        // It cannot fail, because `self` has the sender.
+        let _ = self.load.subscribe().wait_for(has_room).await;
+    }
+}
+
+impl AsFd for Events {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.mailbox.as_fd()
+    }
+}
+
+/// Adds the events of one call. Dropping it adds the last one, so the call has that even after a panic.
+pub(super) struct Reporter {
+    events: Arc<Events>,
+    tag: usize,
+    bytes: usize,
+    last: Option<Result<Outcome, Failure>>,
+}
+
+impl Reporter {
+    /// Waits until the program has taken enough events for another call to begin.
+    pub(super) async fn room_for_answer(&self) {
+        self.events.until(|load| load.unread_bytes < MOST_BYTES).await;
+    }
+
+    /// Adds an event of a watch, once the program has taken enough of the earlier ones.
+    pub(super) async fn report(&self, outcome: Result<Outcome, Failure>) {
+        self.events.until(|load| load.unread < PAUSE_AT_EVENTS && load.unread_bytes < PAUSE_AT_BYTES).await;
+        self.events.add(Event { tag: self.tag, outcome, more: true }, 0);
+    }
+
+    /// Adds the last event.
+    pub(super) fn finish(mut self, outcome: Result<Outcome, Failure>) {
+        self.last = Some(outcome);
+    }
+}
+
+impl Drop for Reporter {
+    fn drop(&mut self) {
+        let lost = || Err(Failure::new(FailureCode::OutcomeUnknown, "the call ended without a result"));
+        let outcome = self.last.take().unwrap_or_else(lost);
+        self.events.add(Event { tag: self.tag, outcome, more: false }, self.bytes);
+    }
+}

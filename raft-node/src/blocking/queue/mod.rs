@@ -1,0 +1,239 @@
+//! Calls that return at once, for the event loops of other languages. One thread carries out all calls of a
+//! [`Queue`]. Their results are events, and a descriptor is readable while events wait.
+
+mod events;
+mod order;
+mod target;
+#[cfg(test)]
+mod tests;
+mod watches;
+
+use std::fmt;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use raft_fork::Opening;
+use raft_fork::sync::Mutex;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::{Instant, timeout_at};
+
+use super::{Client, Failure, FailureCode, Node, WatchRequest};
+use crate::system::threads;
+use events::{Events, Reporter};
+use order::{Order, Turn};
+use target::Target;
+
+pub use events::{Event, Outcome};
+pub use target::Job;
+
+/// The most calls that run at a time. Together with the limit on unread events, this bounds the memory for
+/// answers.
+const MOST_RUNNING: usize = 256;
+
+/// The calls of an event loop on a node or a client. Each call has a tag, which its events repeat.
+///
+/// Dropping it gives up the calls under way, and waits for its thread. A forked child must neither use nor
+/// drop it.
+pub struct Queue {
+    target: Box<dyn Fn() -> Result<Target, Failure> + Send + Sync>,
+    events: Arc<Events>,
+    order: Arc<Order>,
+    slots: Arc<Semaphore>,
+    /// The tags of the watches. Dropping a sender ends its watch.
+    watches: Mutex<Vec<(usize, oneshot::Sender<()>)>>,
+    worker: Worker,
+}
+
+impl Queue {
+    /// Creates a queue for the node that `running` returns at each call. So the node may be restarted.
+    ///
+    /// # Errors
+    /// `System` if there is no thread or no descriptor.
+    pub fn of_node(
+        running: impl Fn() -> Result<Arc<Node>, Failure> + Send + Sync + 'static,
+    ) -> Result<Queue, Failure> {
+        Queue::new(Worker::start()?, move || Ok(Target::Node(running()?.calls.clone())))
+    }
+
+    /// Creates a queue with the settings of a client, and connections of its own. It may outlive the client.
+    /// [`Client::stop`] ends its calls, too.
+    ///
+    /// # Errors
+    /// As [`Queue::of_node`]; `ShuttingDown` if the client was stopped.
+    pub fn of_client(client: &Client) -> Result<Queue, Failure> {
+        let waiter = Arc::clone(&client.waiter);
+        waiter.check_running()?;
+        let worker = Worker::start()?;
+        let inside = worker.runtime.enter();
+        let target = Target::Client(client.inner().twin(), Arc::clone(&waiter));
+        drop(inside);
+        Queue::new(worker, move || waiter.check_running().map(|()| target.clone()))
+    }
+
+    fn new(
+        worker: Worker,
+        target: impl Fn() -> Result<Target, Failure> + Send + Sync + 'static,
+    ) -> Result<Queue, Failure> {
+        Ok(Queue {
+            target: Box::new(target),
+            events: Arc::new(Events::new()?),
+            order: Arc::default(),
+            slots: Arc::new(Semaphore::new(MOST_RUNNING)),
+            watches: Mutex::default(),
+            worker,
+        })
+    }
+
+    /// Begins a call, which has one event. Sets and gets of one key take effect in the order of their calls.
+    /// All other calls under way together may take effect in any order.
+    ///
+    /// # Errors
+    /// `BadRequest`, `ShuttingDown`, or `Overloaded` if the queue is full. There is no event then.
+    pub fn begin(&self, job: Job, tag: usize) -> Result<(), Failure> {
+        let key = job.key()?;
+        let target = (self.target)()?;
+        let deadline = Instant::now() + target.time_limit();
+        let reporter = self.events.admit(tag, job.bytes())?;
+        let turn = key.map(|key| self.order.line_up(key, matches!(job, Job::Get { .. })));
+        let slots = Arc::clone(&self.slots);
+        self.worker.runtime.spawn(async move {
+            let work = async {
+                let _slot = wait_to_begin(turn.as_ref(), &slots, &reporter, deadline).await?;
+                target.carry_out(job, deadline.saturating_duration_since(Instant::now()).max(MOMENT)).await
+            };
+            // Boxed, because the work is large and `unless_stopped` would hold it twice.
+            let outcome = target.unless_stopped(Box::pin(work)).await;
+            reporter.finish(outcome);
+            drop(turn);
+        });
+        Ok(())
+    }
+
+    /// Begins to watch keys. The first event has no changes: it says that the watch has begun. After an
+    /// event that reports an outage, the watch goes on and misses nothing. It pauses while many events are
+    /// unread.
+    ///
+    /// # Errors
+    /// As [`Queue::begin`].
+    pub fn watch(&self, request: WatchRequest, tag: usize) -> Result<(), Failure> {
+        self.follow(Some(request), tag)
+    }
+
+    /// Reports which node leads now, and then each change. A client asks four times a second.
+    ///
+    /// # Errors
+    /// As [`Queue::begin`].
+    pub fn watch_leadership(&self, tag: usize) -> Result<(), Failure> {
+        self.follow(None, tag)
+    }
+
+    /// Follows keys, or the leadership without a request.
+    fn follow(&self, request: Option<WatchRequest>, tag: usize) -> Result<(), Failure> {
+        let target = (self.target)()?;
+        let reporter = self.events.admit(tag, 0)?;
+        let (wanted, unwanted) = oneshot::channel();
+        let mut watches = self.watches.lock();
+        watches.retain(|(_, wanted)| !wanted.is_closed());
+        watches.push((tag, wanted));
+        self.worker.runtime.spawn(async move {
+            let follow = async {
+                Err(match request {
+                    Some(request) => watches::follow_keys(&target, request, &reporter).await,
+                    None => watches::follow_leadership(&target, &reporter).await,
+                })
+            };
+            let end = tokio::select! {
+                biased;
+                _ = unwanted => Err(Failure::new(FailureCode::Interrupted, "the watch was stopped")),
+                end = target.unless_stopped(Box::pin(follow)) => end,
+            };
+            reporter.finish(end);
+        });
+        Ok(())
+    }
+
+    /// Ends the watches of keys and of leadership that have this tag. Their last event is `Interrupted`.
+    pub fn unwatch(&self, tag: usize) {
+        self.watches.lock().retain(|(other, _)| *other != tag);
+    }
+
+    /// Takes the oldest event, without waiting. The descriptor stays readable until this returns `None`.
+    pub fn take(&self) -> Option<Event> {
+        self.events.take()
+    }
+}
+
+/// A call needs at least this much time to begin.
+const MOMENT: Duration = Duration::from_millis(1);
+
+/// Waits for earlier calls on the same key, for a slot, and for room for the answer. Returns the slot.
+async fn wait_to_begin<'a>(
+    turn: Option<&Turn>,
+    slots: &'a Semaphore,
+    reporter: &Reporter,
+    deadline: Instant,
+) -> Result<tokio::sync::SemaphorePermit<'a>, Failure> {
+    // This has no time limit, or later calls could overtake. The earlier calls have earlier deadlines.
+    if let Some(turn) = turn {
+        turn.wait().await;
+    }
+    let slot = timeout_at(deadline, async {
+        let slot = slots.acquire().await;
+        reporter.room_for_answer().await;
+        slot
+    });
+    match slot.await {
+        Ok(Ok(slot)) if Instant::now() < deadline => Ok(slot),
+        _ => Err(Failure::new(
+            FailureCode::Timeout,
+            "the call was not begun in time: earlier calls of the queue took too long, or their events were \
+             not taken",
+        )),
+    }
+}
+
+impl AsFd for Queue {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.events.as_fd()
+    }
+}
+
+impl fmt::Debug for Queue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Queue").finish_non_exhaustive()
+    }
+}
+
+/// The queue's thread. Dropping it drops the calls, and waits for the thread.
+struct Worker {
+    runtime: Handle,
+    /// `None` only while it is being dropped.
+    thread: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
+}
+
+impl Worker {
+    fn start() -> Result<Worker, Failure> {
+        let failed = |error| Failure::new(FailureCode::System, format!("cannot start a queue: {error}"));
+        let opening = Opening::begin();
+        let runtime = Builder::new_current_thread().enable_io().enable_time().build().map_err(failed)?;
+        drop(opening);
+        let handle = runtime.handle().clone();
+        let (wanted, unwanted) = oneshot::channel();
+        let thread =
+            threads::spawn("raft-queue", move || drop(runtime.block_on(unwanted))).map_err(failed)?;
+        Ok(Worker { runtime: handle, thread: Some((wanted, thread)) })
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        if let Some((wanted, thread)) = self.thread.take() {
+            drop(wanted);
+            // Ignore a panic, which was reported.
+            let _ = thread.join();
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Keeps the calls on each key in their order. A cluster does not: after a change of leader, it may apply a
+//! repeated write later than one that was sent after it.
+//!
+//! The calls on a key form groups: one write, or reads that follow each other. A group begins when the group
+//! before it has ended.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use raft_fork::sync::Mutex;
+use tokio::sync::watch;
+
+use crate::node::Key;
+
+/// The last group of each key that has calls under way.
+#[derive(Default)]
+pub(super) struct Order(Mutex<HashMap<Key, Arc<Group>>>);
+
+struct Group {
+    is_reads: bool,
+    /// Closes when the group before this one has ended.
+    earlier: Option<watch::Receiver<()>>,
+    /// Dropped with the last call of this group.
+    running: watch::Sender<()>,
+}
+
+/// The place of a call. Drop it when the call has ended.
+pub(super) struct Turn {
+    order: Arc<Order>,
+    key: Key,
+    /// `None` only while it is being dropped.
+    group: Option<Arc<Group>>,
+}
+
+impl Order {
+    /// Puts a call behind the earlier ones on its key.
+    pub(super) fn line_up(self: &Arc<Self>, key: Key, is_read: bool) -> Turn {
+        let mut groups = self.0.lock();
+        let group = match groups.get(&key) {
+            Some(last) if last.is_reads && is_read => Arc::clone(last),
+            last => {
+                let earlier = last.map(|last| last.running.subscribe());
+                Arc::new(Group { is_reads: is_read, earlier, running: watch::Sender::default() })
+            }
+        };
+        groups.insert(key.clone(), Arc::clone(&group));
+        Turn { order: Arc::clone(self), key, group: Some(group) }
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+}
+
+impl Turn {
+    /// Waits until the earlier groups have ended.
+    pub(super) async fn wait(&self) {
+        if let Some(mut earlier) = self.group.as_ref().and_then(|group| group.earlier.clone()) {
+            // Nothing is ever sent, so this returns when the channel closes.
+            let _ = earlier.changed().await;
+        }
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        let mut groups = self.order.0.lock();
+        self.group = None;
+        if groups.get(&self.key).is_some_and(|last| Arc::strong_count(last) == 1) {
+            groups.remove(&self.key);
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! `raft-ffi/tests/queue.c` tests the descriptor and the ends of queues, nodes and clients.
+
+use std::time::Instant;
+
+use super::*;
+use crate::blocking::{Call, Store as _, Value, watch_request};
+use crate::client::ClientConfig;
+use crate::settings::config::Config;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+fn node() -> Arc<Node> {
+    let config = Config { request_timeout: PATIENCE, ..Config::for_tests("solo".parse().unwrap()) };
+    Arc::new(Node::start(config).unwrap())
+}
+
+fn queue_of(node: &Arc<Node>) -> Queue {
+    let node = Arc::clone(node);
+    Queue::of_node(move || Ok(Arc::clone(&node))).unwrap()
+}
+
+fn until<T>(mut found: impl FnMut() -> Option<T>) -> T {
+    let begun = Instant::now();
+    loop {
+        if let Some(found) = found() {
+            return found;
+        }
+        assert!(begun.elapsed() < PATIENCE, "it did not happen in time");
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+fn value(bytes: usize) -> Value {
+    Value::Bytes(vec![b'x'; bytes].into())
+}
+
+fn set(key: &str, bytes: usize) -> Job {
+    Job::Set { key: key.to_owned(), value: value(bytes) }
+}
+
+fn get(key: &str) -> Job {
+    Job::Get { key: key.to_owned() }
+}
+
+/// A client sends long values over other connections than short ones, so they would arrive in any order.
+#[test]
+fn the_calls_on_a_key_keep_their_order() {
+    let node = node();
+    let endpoints = vec![node.inner().config().advertised()];
+    let client =
+        Client::new(ClientConfig { endpoints, timeout: PATIENCE, ..ClientConfig::default() }).unwrap();
+    for queue in [queue_of(&node), Queue::of_client(&client).unwrap()] {
+        for round in 0..30 {
+            let bytes = if round % 2 == 0 { 200_000 + round } else { round };
+            for job in [set("k", bytes), get("k"), get("k")] {
+                queue.begin(job, bytes).unwrap();
+            }
+        }
+        for _ in 0..90 {
+            let event = until(|| queue.take());
+            match event.outcome.unwrap() {
+                Outcome::Found(item) => assert_eq!(item.value.len(), event.tag),
+                other => assert!(matches!(other, Outcome::Written(_)), "{other:?}"),
+            }
+        }
+        until(|| queue.order.is_empty().then_some(()));
+    }
+}
+
+#[test]
+fn a_full_queue_refuses_calls_until_events_are_taken() {
+    let queue = queue_of(&node());
+    let admitted: Vec<Reporter> = (0..10_000).map(|tag| queue.events.admit(tag, 0).unwrap()).collect();
+    drop(admitted);
+    assert_eq!(queue.begin(get("k"), 0).unwrap_err().code, FailureCode::Overloaded, "unread events count");
+    assert_eq!(std::iter::from_fn(|| queue.take()).count(), 10_000);
+
+    let large = queue.events.admit(0, 64 << 20).unwrap();
+    assert!(queue.begin(get("k"), 0).unwrap_err().message.contains("64 MiB"));
+    drop(large);
+    queue.begin(get("k"), 0).unwrap();
+}
+
+#[test]
+fn calls_wait_while_large_answers_are_unread() {
+    let queue = queue_of(&node());
+    queue.events.admit(0, 0).unwrap().finish(Ok(Outcome::Answer(vec![0; 64 << 20].into())));
+    queue.begin(get("k"), 1).unwrap();
+    std::thread::sleep(Duration::from_millis(500));
+    assert_eq!(queue.events.unread(), 1);
+    assert_eq!(queue.take().unwrap().tag, 0);
+    assert_eq!(until(|| queue.take()).outcome, Ok(Outcome::NotSet("k".to_owned())));
+}
+
+#[test]
+fn a_watch_that_is_not_read_pauses_and_misses_nothing() {
+    let node = node();
+    let queue = queue_of(&node);
+    queue.watch(watch_request("/api/watch").unwrap(), 7).unwrap();
+    until(|| queue.take()).outcome.unwrap();
+    let write = |_| node.set("k", value(500_000), Call::default()).unwrap().revision;
+    let revisions: Vec<_> = (0..12).map(write).collect();
+    until(|| (queue.events.unread() >= 7).then_some(()));
+    std::thread::sleep(Duration::from_millis(300));
+    assert_eq!(queue.events.unread(), 7, "4 MiB in base64");
+    for revision in revisions {
+        let event = until(|| queue.take());
+        assert!(event.more && matches!(event.outcome, Ok(Outcome::Changes(at, _)) if at == revision));
+    }
+}

@@ -1,0 +1,105 @@
+//! The calls of a queue that have an event for each change. Each function returns why its watch has ended.
+
+use std::time::Duration;
+
+use raft_core::kv::Changes;
+use raft_core::types::Term;
+use tokio::time::sleep;
+
+use super::events::{Outcome, Reporter};
+use super::target::Target;
+use crate::api::error::RequestError;
+use crate::blocking::watch::Source;
+use crate::blocking::{Failure, FailureCode, Leadership, WatchRequest};
+use crate::client::{Client, Status};
+use crate::node::Node;
+use crate::server::store_json::changes_to_json;
+
+/// How long a watch pauses after an outage, and between a client's questions for the leader.
+const PAUSE: Duration = Duration::from_millis(250);
+/// How long a client waits for a node to name the leader.
+const GLANCE: Duration = Duration::from_secs(2);
+
+/// Whether a failure can pass by itself.
+fn is_outage(failure: &Failure) -> bool {
+    use FailureCode::{NoLeader, Overloaded, Timeout, Unreachable};
+    matches!(failure.code, NoLeader | Overloaded | Timeout | Unreachable)
+}
+
+fn outcome_of(changes: &Changes) -> Outcome {
+    Outcome::Changes(changes.revision, changes_to_json(changes))
+}
+
+pub(super) async fn follow_keys(target: &Target, request: WatchRequest, reporter: &Reporter) -> Failure {
+    let mut source = match target.watch(request.clone()).await {
+        Ok(source) => source,
+        Err(failure) => return failure,
+    };
+    let revision = source.progress()();
+    reporter.report(Ok(outcome_of(&Changes { revision, changes: Vec::new() }))).await;
+    loop {
+        match source.changes().await {
+            Ok(changes) => reporter.report(Ok(outcome_of(&changes))).await,
+            Err(failure) if is_outage(&failure) => {
+                reporter.report(Err(failure)).await;
+                sleep(PAUSE).await;
+                // A client's watcher goes on by itself. A node's has ended, and repeats its failure.
+                let Source::Node(ended) = &source else { continue };
+                let since = Some(ended.revision());
+                match target.watch(WatchRequest { since, ..request.clone() }).await {
+                    Ok(resumed) => source = resumed,
+                    Err(failure) if is_outage(&failure) => {}
+                    Err(failure) => return failure,
+                }
+            }
+            Err(failure) => return failure,
+        }
+    }
+}
+
+pub(super) async fn follow_leadership(target: &Target, reporter: &Reporter) -> Failure {
+    match target {
+        Target::Node(calls) => follow_node(calls.node(), reporter).await,
+        Target::Client(client, _) => follow_cluster(&client.with_timeout(GLANCE), reporter).await,
+    }
+}
+
+async fn follow_node(node: &Node, reporter: &Reporter) -> Failure {
+    let mut changes = node.leadership();
+    while let Some(leadership) = changes.next().await {
+        reporter.report(Ok(Outcome::Leadership(leadership))).await;
+    }
+    node.failure().unwrap_or(RequestError::ShuttingDown).into()
+}
+
+async fn follow_cluster(client: &Client, reporter: &Reporter) -> Failure {
+    let mut reported: Option<Leadership> = None;
+    loop {
+        let known = reported.as_ref().map_or(Term(0), |reported| reported.term);
+        let now = match ask_for_leader(client, known).await {
+            Ok(status) => {
+                let leader_id = status.leader_id.and_then(|id| id.parse().ok());
+                Leadership { term: Term(status.term), leader_id, is_leader: false }
+            }
+            Err(failure) if is_outage(&failure) => Leadership { term: known, ..Leadership::default() },
+            Err(failure) => return failure,
+        };
+        if reported.as_ref() != Some(&now) {
+            reported = Some(now.clone());
+            reporter.report(Ok(Outcome::Leadership(now))).await;
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Returns the status of a node that knows a leader of the term `known` or a later one, or else the best.
+async fn ask_for_leader(client: &Client, known: Term) -> Result<Status, Failure> {
+    let status = client.status().await?;
+    if status.leader_id.is_some() && status.term >= known.0 {
+        return Ok(status);
+    }
+    // This node may be cut off from the others.
+    let others = client.status_of_all().await.into_iter().filter_map(|view| view.status.ok());
+    let rank = |status: &Status| (status.term, status.leader_id.is_some());
+    Ok(others.fold(status, |best, other| if rank(&other) > rank(&best) { other } else { best }))
+}
