@@ -116,6 +116,9 @@ faults! {
     SnapshotCut = "disk.snapshot-cut", one in 10, "a snapshot's file is made shorter while a server is down";
     SnapshotGone = "disk.snapshot-gone", one in 10, "a snapshot's file is removed while a server is down";
     GoneBack = "disk.gone-back", one in 2, "a server that is down gets an earlier copy of its disk";
+    SlowObject = "object.slow", one in 4, "an object of a process takes up to 200 ms for each batch";
+    HungObject = "object.hung", one in 30, "an object of a process stands still for up to 3 s";
+    HungEverywhere = "object.hung-everywhere", one in 90, "an object stands still in all processes";
 }
 
 impl Fault {

@@ -4,6 +4,8 @@
 //! An operation is identified by its position in the history. A write uses this position as its value, so no
 //! two writes have the same value.
 
+mod objects;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -50,6 +52,15 @@ pub(crate) enum Kind {
     Own {
         protected: bool,
     },
+    /// A command for an object beside the store.
+    Tell {
+        object: usize,
+        protected: bool,
+    },
+    /// A query of such an object.
+    Ask {
+        object: usize,
+    },
     /// Opens a session.
     Open,
     /// Sets a value under an idempotency key that was used for another command. This must not take effect.
@@ -70,6 +81,7 @@ impl Kind {
                 | Kind::Delete { protected: false, .. }
                 | Kind::Command { protected: false }
                 | Kind::Own { protected: false }
+                | Kind::Tell { protected: false, .. }
         )
     }
 }
@@ -131,6 +143,8 @@ pub(crate) struct History {
     watchers: BTreeMap<usize, Watcher>,
     /// Counts requests and answers, to put them in order.
     now: u64,
+    /// Whether sessions remember so few answers that a client may miss one.
+    pub(crate) may_forget: bool,
 }
 
 /// The log index of each executed write. Its value and its key identify the write.
@@ -216,6 +230,10 @@ impl History {
             {
                 return Verdict::Done;
             }
+            Reply::Done(Outcome { result: CommandResult::SequenceReused, .. }) if self.may_forget => {
+                return Verdict::Unknown;
+            }
+            Reply::Found(answer) if matches!(kind, Kind::Ask { .. }) => (Told::Own(answer.clone()), 0),
             Reply::Done(outcome) => (told_by(kind, outcome), outcome.index.0),
             Reply::Found(answer) if matches!(kind, Kind::Range | Kind::Watch { .. }) => {
                 if self.is_answered(operation) {
@@ -246,13 +264,24 @@ impl History {
             // outcome, however often the client sends it.
             let is_write = matches!(
                 kind,
-                Kind::Set { .. } | Kind::Delete { .. } | Kind::Command { .. } | Kind::Own { .. }
+                Kind::Set { .. }
+                    | Kind::Delete { .. }
+                    | Kind::Command { .. }
+                    | Kind::Own { .. }
+                    | Kind::Tell { .. }
             );
             let same = known.told.as_ref() == Some(&told) && known.index == index;
             assert!(!is_write || same, "Exactly Once: {known:?} is now {told:?} at {index}");
             return Verdict::Done;
         }
-        match (kind, &told) {
+        self.learn(operation, told, index);
+        Verdict::Done
+    }
+
+    /// Records the first answer to an operation, and what clients know from it.
+    fn learn(&mut self, operation: usize, told: Told, index: u64) {
+        let known = &mut self.operations[operation];
+        match (known.kind, &told) {
             (Kind::Get { key }, Told::Found(Some(value))) => {
                 self.last_seen.insert(key, (*value, index));
             }
@@ -267,7 +296,6 @@ impl History {
         }
         self.latest_revision = self.latest_revision.max(index);
         (known.told, known.index, known.answered) = (Some(told), index, Some(self.now));
-        Verdict::Done
     }
 
     /// Checks all answers against the commands that the log executed, and checks that each key behaved like
@@ -387,7 +415,8 @@ impl History {
             let is_write = matches!(operation.told, Some(Told::Set | Told::Deleted(_) | Told::Did(_)));
             let is_latest = matches!(operation.query, Some(Query::Range { revision: None, .. }));
             let is_look = is_latest && matches!(operation.told, Some(Told::Looked(_)));
-            is_write || is_look || matches!(operation.told, Some(Told::Listed(_)))
+            let is_for_object = matches!(operation.kind, Kind::Tell { .. }) && operation.told.is_some();
+            is_write || is_for_object || is_look || matches!(operation.told, Some(Told::Listed(_)))
         };
         let ordered: Vec<&Operation> = self.operations.iter().filter(is_ordered).collect();
         let mut answered: Vec<(u64, u64)> =
@@ -487,7 +516,7 @@ fn told_by(kind: Kind, outcome: &Outcome) -> Told {
     match (&outcome.result, kind) {
         (CommandResult::SessionOpen, Kind::Open) => Told::Opened,
         (CommandResult::CommandDiffers, Kind::Misuse) => Told::Differs,
-        (CommandResult::Answer(answer), Kind::Own { .. }) => Told::Own(answer.clone()),
+        (CommandResult::Answer(answer), Kind::Own { .. } | Kind::Tell { .. }) => Told::Own(answer.clone()),
         (CommandResult::Answer(answer), _) => match (Answer::decode(answer), kind) {
             (Answer::Set | Answer::Written(_), Kind::Set { .. }) => Told::Set,
             (Answer::Deleted(existed), Kind::Delete { .. }) => Told::Deleted(existed),

@@ -7,6 +7,7 @@
 //! - Disks are slow, hang, fail, tear writes, lose unflushed data, and go back in time.
 //! - Clocks drift and jump. Processes and machines die, sometimes all at once.
 //! - Servers run different releases, and change them. Clients repeat their requests.
+//! - Objects beside the store are slow, hang, and are added later.
 //!
 //! After every step, `checks` verifies what must always hold. At the end, all faults stop, and the cluster
 //! must work again. Then `history` and [`linearizable`] check the answers that clients received.
@@ -33,6 +34,7 @@ pub mod linearizable;
 mod machine;
 pub mod minimise;
 mod model;
+mod objects;
 pub mod own;
 mod past;
 mod plan;
@@ -52,6 +54,7 @@ pub use fault::{Fault, Faults, Tally};
 pub use plan::{Plan, Releases};
 pub use report::Counts;
 
+use objects::Objects;
 use world::World;
 
 /// How to run a seed.
@@ -90,7 +93,9 @@ pub struct Run {
 /// Runs a seed.
 #[must_use]
 pub fn run(seed: u64, options: &Options) -> Run {
-    let mut world = World::new(seed, Plan::draw(seed), options, None);
+    let mut plan = Plan::draw(seed);
+    let objects = Objects::draw(seed, &mut plan);
+    let mut world = World::new(seed, plan, options, None).with(objects);
     let result = catch_unwind(AssertUnwindSafe(|| world.run()));
     let failure = result.err().map(|panic| Failure::from_panic(panic.as_ref()));
     Run { seed, counts: world.counts(), failure, story: world.take_story() }

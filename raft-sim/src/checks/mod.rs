@@ -19,19 +19,23 @@
 //! | a snapshot is the same on all servers, and durable before the log is removed | §7 | `snapshots` |
 //! | a leader's disk answers | – | `hung_disk` |
 //! | recovery notices damage to the log and to snapshots | – | `damage`, `snapshot_damage` |
+//! | running ahead of an object gives the hashes and snapshots of strict order | – | `strict_order` |
 //! | the first release can read what it receives | – | `first_release` |
 //!
 //! A failed check panics. The message begins with the name of the property and a colon. "Assertion" means
 //! that one of the replica's own assertions failed.
 //!
-//! Other modules check the following, the first three during a run and the others at its end:
+//! Other modules check the following, the first six during a run and the others at its end:
 //!
 //! | property | it fails when |
 //! | --- | --- |
 //! | Went Back | a server was told that its disk went back in time, and takes part as before |
 //! | Level | a leader raises the level before every member has said that it understands it |
 //! | Replay | a recording, replayed from a checkpoint, ends in another state than its process |
-//! | Linearizability | no order of operations on one register explains what clients saw of a key |
+//! | Naming | the log names an object, or a version, that a member lacks |
+//! | Object | an object gets a call that its contract rules out |
+//! | Progress | the store waits for an object; or other parts do not answer while an object hangs |
+//! | Linearizability | no order of operations explains what clients saw of a key or an object |
 //! | Exactly Once | a write ran twice, or its repetition got another answer |
 //! | Nothing Acknowledged Is Lost | an acknowledged write is not where it was acknowledged |
 //! | Without Effect | a write or a transaction ran although it was refused "without effect" |
@@ -63,6 +67,7 @@ pub(crate) mod snapshot_damage;
 mod snapshots;
 mod state_hash;
 mod state_machine_safety;
+mod strict_order;
 pub(crate) mod unchanged;
 
 use raft_core::consensus::Configuration;

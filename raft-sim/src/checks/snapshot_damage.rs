@@ -3,18 +3,24 @@
 
 use raft_core::consensus::{Configuration, Timing};
 use raft_core::disk::SnapshotFile;
-use raft_core::kv::Store;
 use raft_core::log::{LogOptions, Recovered, Recovery, recover};
-use raft_core::replica::{Action, Event, Options, Replica, SnapshotEvery, Stored};
+use raft_core::replica::{Action, Event, Options, SnapshotEvery, Stored};
 use raft_core::types::{Applied, NodeId, Time};
 
 use crate::dice::Dice;
 use crate::disk::Files;
 use crate::fault::{Fault, Faults};
+use crate::objects::Objects;
 
 /// Damages the snapshot in copies of the disk of a stopped server, and checks how a replica starts from
 /// them. `whole` is the result of recovery from the undamaged disk.
-pub(crate) fn check(seen: &Files, whole: &Recovered, log: LogOptions, faults: &mut Faults) {
+pub(crate) fn check(
+    seen: &Files,
+    whole: &Recovered,
+    log: LogOptions,
+    objects: &Objects,
+    faults: &mut Faults,
+) {
     let Some(snapshot) = whole.snapshot else { return };
     let file = SnapshotFile::Whole(snapshot.index).file_name();
     for fault in [Fault::RotSnapshot, Fault::SnapshotCut, Fault::SnapshotGone] {
@@ -22,7 +28,7 @@ pub(crate) fn check(seen: &Files, whole: &Recovered, log: LogOptions, faults: &m
             let mut damaged = seen.clone();
             let content = damaged.remove(&file).expect("recovery has seen it");
             damaged.extend(damage(content, fault, faults.dice(fault)).map(|content| (file.clone(), content)));
-            judge(seen, damaged, &whole.identity.node_id, log, fault);
+            judge(seen, damaged, (&whole.identity.node_id, log, objects), fault);
         }
     }
 }
@@ -38,11 +44,11 @@ fn damage(mut content: Vec<u8>, fault: Fault, dice: &mut Dice) -> Option<Vec<u8>
     Some(content)
 }
 
-fn judge(seen: &Files, damaged: Files, id: &NodeId, log: LogOptions, fault: Fault) {
+fn judge(seen: &Files, damaged: Files, (id, log, objects): (&NodeId, LogOptions, &Objects), fault: Fault) {
     // Without this file, a server may start from an earlier snapshot if its log still has all entries after
     // that.
-    if let Ok(state) = start(damaged, id, log) {
-        let sound = start(seen.clone(), id, log);
+    if let Ok(state) = start(damaged, id, log, objects) {
+        let sound = start(seen.clone(), id, log, objects);
         assert!(
             sound.as_ref() == Ok(&state),
             "Snapshot Damage: {} went unnoticed on {id}: its state is {state:?} instead of {sound:?}",
@@ -52,25 +58,30 @@ fn judge(seen: &Files, damaged: Files, id: &NodeId, log: LogOptions, fault: Faul
 }
 
 /// Starts a replica from these files. Returns the state that it reaches by itself, or why it fails.
-fn start(mut files: Files, id: &NodeId, log: LogOptions) -> Result<Applied, String> {
+fn start(mut files: Files, id: &NodeId, log: LogOptions, objects: &Objects) -> Result<Applied, String> {
     let found = match recover(&files, id, log).map_err(|error| error.to_string())? {
         Recovery::Found(found) => *found,
         Recovery::Empty => return Err("nothing is there".to_owned()),
     };
+    run_alone(found, &mut files, objects)
+}
+
+/// As [`start`], with a log that was recovered already.
+pub(super) fn run_alone(found: Recovered, files: &mut Files, objects: &Objects) -> Result<Applied, String> {
     let options = Options {
         level: raft_core::types::Level::LATEST,
-        configuration: Configuration::new([id.clone()]),
+        configuration: Configuration::new([found.identity.node_id.clone()]),
         timing: Timing::default(),
         seed: 0,
         snapshot_every: SnapshotEvery { bytes: u64::MAX, entries: u64::MAX },
         now: Time::ZERO,
     };
-    let mut replica = Replica::new(Stored::from(found), Box::new(Store::new()), options);
+    let mut replica = objects.strict_replica(Stored::from(found), options);
     loop {
         let mut is_answered = false;
         for action in replica.drain() {
             if let Action::Aside { seq, op } = action {
-                let outcome = op.carry_out(&mut files);
+                let outcome = op.carry_out(files);
                 replica.step(Time::ZERO, Event::AsideDone { seq, outcome });
                 is_answered = true;
             }

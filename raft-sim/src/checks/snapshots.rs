@@ -68,6 +68,11 @@ impl Snapshots {
         self.first.contains_key(&index)
     }
 
+    /// Whether a file equals the servers' files for this index, if they had any.
+    pub(crate) fn may_be(&self, index: LogIndex, file: &[u8]) -> bool {
+        self.first.get(&index).is_none_or(|first| *first == xxh3_64(file))
+    }
+
     /// Records that a file was removed.
     pub(crate) fn is_gone(&mut self, at: usize, index: LogIndex) {
         self.on_disk[at].remove(&index);

@@ -52,7 +52,7 @@ impl StateMachineSafety {
     pub(crate) fn check(&mut self, server: &Server<'_>) {
         let id = server.id;
         let done = &mut self.done[server.at];
-        let applied = server.replica.last_applied();
+        let applied = server.replica.handed_out();
         if server.memory.restored() != done.restored {
             // The next executed command shows where the snapshot ends. The check of the state hash would
             // notice an error.

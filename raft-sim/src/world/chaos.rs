@@ -56,6 +56,7 @@ impl World {
             // damage.
             F::TakeSnapshot => self.plan.snapshot_every.is_some(),
             F::StateBit => self.memory_may_fail(),
+            F::HungObject | F::HungEverywhere => !self.objects.is_empty(),
             _ => false,
         }
     }
@@ -108,6 +109,8 @@ impl World {
                 (0..self.clients.count()).for_each(|client| self.ask(client));
             }
             F::StateBit => self.flip_state_bit(somebody),
+            F::HungObject => self.hang_object(fault, somebody..=somebody),
+            F::HungEverywhere => self.hang_object(fault, 0..self.nodes.len()),
             F::Burst => (0..self.clients.count()).for_each(|client| self.ask(client)),
             _ => {}
         }

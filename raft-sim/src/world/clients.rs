@@ -16,6 +16,7 @@ use super::node::Node;
 use crate::dice::Dice;
 use crate::fault::Fault;
 use crate::history::{Kind, Verdict};
+use crate::objects::journal;
 use crate::values::{key_name, value_of};
 
 /// How a client prevents a repeated write from taking effect twice.
@@ -160,6 +161,9 @@ impl World {
         if known.answered.is_some() && self.faults.strikes(Fault::KeyReused) {
             return Kind::Misuse;
         }
+        if let Some(kind) = self.choose_object(protected) {
+            return kind;
+        }
         if self.clients.has_transactions && self.clients.dice.one_in(3) {
             return Kind::Command { protected };
         }
@@ -212,6 +216,15 @@ impl World {
                 self.history.commands(operation, command.encode())
             }
             Kind::Own { .. } => self.tested.as_mut().expect("chosen because of it").next_command(),
+            Kind::Tell { object, .. } => {
+                self.objects.all[object].address.command(&journal::command(operation as u64))
+            }
+            Kind::Ask { object } => {
+                return Question::Query(
+                    Consistency::Linearizable,
+                    self.objects.all[object].address.query(&[]),
+                );
+            }
             Kind::Open => Bytes::new(),
             Kind::Misuse => {
                 let (_, used) = self.clients.clients[client].answered.clone().expect("chosen because of it");
@@ -251,9 +264,14 @@ impl World {
     pub(super) fn request(&mut self, number: u64) {
         let attempt = self.clients.attempts[index(number)].clone();
         let node = &self.nodes[attempt.at];
-        // The first release has no such requests.
-        let is_new = self.history.kind(attempt.operation).needs_transactions();
-        if !node.is_up() || is_new && node.release < Level::TRANSACTIONS {
+        // A process takes no requests that its release lacks, nor any for an object that it lacks.
+        let is_unknown = match self.history.kind(attempt.operation) {
+            Kind::Tell { object, .. } | Kind::Ask { object } => {
+                node.copies.iter().all(|copy| copy.object != object)
+            }
+            kind => kind.needs_transactions() && node.release < Level::TRANSACTIONS,
+        };
+        if !node.is_up() || is_unknown {
             let back = self.micros(self.plan.latency);
             return self
                 .queue

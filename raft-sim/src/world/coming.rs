@@ -22,6 +22,8 @@ pub(crate) enum Coming {
     AsideDone { at: usize, life: u64, seq: AsideSeq, op: AsideOp },
     /// A full disk has room again.
     DiskHasRoom { at: usize, life: u64 },
+    /// The objects of a process stop hanging.
+    ObjectsAnswer { at: usize, life: u64 },
     /// A server starts.
     Start { at: usize, life: u64 },
     /// A process is killed.

@@ -21,10 +21,7 @@ impl World {
         self.now_tell(|| "everything heals".to_owned());
         self.heal();
         self.pass_until("agrees", |world| world.clients.are_done() && world.agrees());
-        self.clients.once_more();
-        for client in 0..self.clients.count() {
-            self.queue.put(self.now, Coming::Ask { client });
-        }
+        self.ask_once_more();
         self.pass_until("serves its clients and agrees", |world| world.clients.are_done() && world.agrees());
         if self.tested.is_none() {
             self.see_leases_end();
@@ -40,6 +37,9 @@ impl World {
             return;
         }
         self.pass_until("runs at one level", World::is_at_one_level);
+        if !self.objects.is_empty() {
+            self.end_objects();
+        }
         self.pass_until("remembers how far its members' disks have come", World::know_their_disks);
         self.pass_until("notices that a member's disk went back in time", World::knows_all_losses);
         let raised = self.checks.raised_to(Level::TRANSACTIONS);
@@ -48,13 +48,21 @@ impl World {
         (0..self.nodes.len()).for_each(|at| self.end_recording(at));
     }
 
+    /// Lets each client request a few more operations.
+    pub(super) fn ask_once_more(&mut self) {
+        self.clients.once_more();
+        for client in 0..self.clients.count() {
+            self.queue.put(self.now, Coming::Ask { client });
+        }
+    }
+
     fn heal(&mut self) {
         self.healed_at = Some(self.now);
         self.faults.heal();
         self.clients.retire();
         self.network.heal();
         for at in 0..self.nodes.len() {
-            let is_left_behind = self.is_left_behind(at);
+            let is_left_behind = self.is_left_behind(at) || self.lacks_objects(at);
             let node = &mut self.nodes[at];
             node.paused_until = self.now;
             node.clock.run_at(self.now, Clock::TRUE_RATE);
@@ -62,6 +70,7 @@ impl World {
                 self.crash(at, Death::Process);
             } else if node.is_up() {
                 self.comes_in(at, raft_core::replica::Event::Tick);
+                self.objects_answer(at, self.nodes[at].life);
                 self.dial_all(at);
             } else if node.is_in_use {
                 self.queue.put(self.now, Coming::Start { at, life: node.life });
@@ -69,7 +78,7 @@ impl World {
         }
     }
 
-    fn pass_until(&mut self, what: &str, holds: impl Fn(&World) -> bool) {
+    pub(super) fn pass_until(&mut self, what: &str, holds: impl Fn(&World) -> bool) {
         let patience = PATIENCE + self.plan.timing.election_timeout_max * 20;
         let deadline = self.now + patience;
         let mut look_at = self.now;
@@ -115,7 +124,7 @@ impl World {
     /// pending. The leader must be a voter, because any other leader is about to transfer leadership. A
     /// server with a damaged log is left out once the others have noticed. The others must have noticed
     /// every server with a wrong state.
-    fn agrees(&self) -> bool {
+    pub(super) fn agrees(&self) -> bool {
         let Some(leader) = self.latest_leader().and_then(|node| node.replica.as_ref()) else { return false };
         let consensus = leader.consensus();
         let term = consensus.term();

@@ -44,7 +44,7 @@ impl World {
 
     /// The lease that must end first.
     fn next_lease(&self) -> Option<(LeaseInfo, Duration)> {
-        let applied = |node: &&Node| node.replica.as_ref().map(|replica| replica.last_applied());
+        let applied = |node: &&Node| node.replica.as_ref().map(|replica| replica.handed_out());
         let leases = self.nodes.iter().max_by_key(applied)?.memory.leases();
         let length = |lease: LeaseInfo| {
             let ttl = Duration::from_millis(lease.ttl_ms);

@@ -218,7 +218,9 @@ impl World {
         // A leader may learn only now that its disk went back in time. It must then step down.
         let went_back = |node: &Node| {
             let admission = node.replica.as_ref().map(|replica| replica.consensus().admission());
-            leader.as_ref() == Some(&node.id) && admission.is_some_and(|admission| !admission.is_admitted())
+            node.ever_went_back
+                && leader.as_ref() == Some(&node.id)
+                && admission.is_some_and(|admission| !admission.is_admitted())
         };
         let removed = self.removed_in_touch();
         let until = self.now + self.plan.timing.election_timeout_max * QUIET;

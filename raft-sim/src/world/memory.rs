@@ -33,10 +33,10 @@ impl World {
     /// Whether memory may be damaged in this world. It may not if the members can change, because the others
     /// might then need the damaged server. It may not if servers take snapshots either, because a snapshot
     /// of damaged memory could become the only copy of the state. A leader with a full disk also has a
-    /// snapshot taken.
+    /// snapshot taken. Worlds with objects have enough else to go wrong.
     pub(super) fn memory_may_fail(&self) -> bool {
         let takes_snapshots = self.plan.snapshot_every.is_some() || self.faults.may_strike(Fault::FullDisk);
-        let may = self.plan.spares == 0 && !takes_snapshots;
+        let may = self.plan.spares == 0 && !takes_snapshots && self.objects.is_empty();
         may && self.plan.servers > 2 && self.all_are_sound()
     }
 

@@ -12,6 +12,7 @@ mod members;
 mod memory;
 mod network;
 mod node;
+mod objects;
 mod operators;
 mod process;
 mod queue;
@@ -21,6 +22,7 @@ mod rollback;
 mod traffic;
 mod transactions;
 
+use raft_core::replica::MAX_ANSWER_BYTES;
 use raft_core::types::{NodeId, Time};
 
 use crate::Options;
@@ -30,6 +32,7 @@ use crate::disk::Death;
 use crate::fault::Faults;
 use crate::history::History;
 use crate::leases::Times;
+use crate::objects::Objects;
 use crate::plan::Plan;
 use crate::report::Counts;
 use crate::tested::Tested;
@@ -53,6 +56,9 @@ pub(crate) struct World {
     clients: Clients,
     /// A user's state machine. `None` if the servers have the key-value store.
     tested: Option<Tested>,
+    objects: Objects,
+    /// The object that hangs everywhere at the end of the run. Clients leave it alone.
+    outrun: Option<usize>,
     operators: Operators,
     history: History,
     faults: Faults,
@@ -92,6 +98,8 @@ impl World {
             queue: Queue::new(),
             network: Network::new(machines),
             clients: Clients::new(seed, plan.clients, options.operations.unwrap_or(plan.operations)),
+            objects: Objects::none(),
+            outrun: None,
             operators: Operators::default(),
             history: History::default(),
             faults: Faults::draw(seed, &options.without),
@@ -112,6 +120,13 @@ impl World {
             plan,
             tested,
         }
+    }
+
+    /// Puts objects beside the store. Recordings do not contain their answers.
+    pub(crate) fn with(mut self, objects: Objects) -> World {
+        self.is_recorded &= objects.is_empty();
+        self.history.may_forget = objects.answer_bytes < MAX_ANSWER_BYTES;
+        World { objects, ..self }
     }
 
     fn begin(&mut self) {
@@ -162,6 +177,7 @@ impl World {
             Coming::DiskDone { at, life, seq } => self.disk_done(at, life, seq),
             Coming::AsideDone { at, life, seq, op } => self.aside_done(at, life, seq, &op),
             Coming::DiskHasRoom { at, life } => self.disk_has_room(at, life),
+            Coming::ObjectsAnswer { at, life } => self.objects_answer(at, life),
             Coming::Start { at, life } if self.nodes[at].life == life && !self.nodes[at].is_up() => {
                 self.start(at)
             }

@@ -12,6 +12,7 @@ use super::recording::Recording;
 use crate::checks::{Copied, Server};
 use crate::disk::Disk;
 use crate::machine::Memory;
+use crate::objects::journal::Thread;
 
 pub(crate) struct Node {
     pub(crate) at: usize,
@@ -72,6 +73,21 @@ pub(crate) struct Node {
     pub(crate) is_full: bool,
     /// The recording of the process, if one is being made.
     pub(crate) recording: Option<Recording>,
+    /// For each object of the world, the highest version that the server supports; 0 if it lacks the object.
+    pub(crate) installed: Vec<u32>,
+    /// The objects of the present or last process.
+    pub(crate) copies: Vec<ObjectCopy>,
+    /// Whether the process lets its store run ahead of an object only a little, or not at all.
+    pub(crate) has_short_lead: bool,
+}
+
+/// An object in a process.
+#[derive(Debug)]
+pub(crate) struct ObjectCopy {
+    pub(super) object: usize,
+    /// The highest version that it supports.
+    pub(super) version: u32,
+    pub(super) thread: Thread,
 }
 
 /// A copy of a server's disk, with the release that was installed.
@@ -123,6 +139,9 @@ impl Node {
             told_levels: BTreeMap::new(),
             is_full: false,
             recording: None,
+            installed: Vec::new(),
+            copies: Vec::new(),
+            has_short_lead: false,
         }
     }
 

@@ -7,13 +7,14 @@ use raft_core::describe;
 use raft_core::disk::{DiskBatch, DiskOp, WriteSeq};
 use raft_core::log::{Identity, Record as LogRecord, create};
 use raft_core::message::Message;
+use raft_core::parts::Parts;
 use raft_core::replica::{Action, Event, Notice, Options, Replica, Role, SnapshotEvery, Stored};
-use raft_core::state_machine::StateMachine;
 use raft_core::types::{Incarnation, NodeId, Time};
 
 use super::World;
 use super::clock::Clock;
 use super::coming::Coming;
+use super::objects::UNHEARD;
 use super::operators::Operators;
 use crate::checks::{damage, hung_disk, snapshot_damage, unchanged::Unchanged};
 use crate::disk::Death;
@@ -67,10 +68,6 @@ impl World {
         node.memory = Memory::answering_late(self.plan.answers_late);
         node.owes_since = None;
         node.is_full = false;
-        let machine: Box<dyn StateMachine> = match &self.tested {
-            Some(tested) => tested.machine(at, life),
-            None => Box::new(RecordedStore::new(&node.memory)),
-        };
         let options = Options {
             level: node.release,
             configuration,
@@ -82,10 +79,17 @@ impl World {
             },
             now: node.clock.read(self.now),
         };
-        let mut replica = Replica::new(stored, machine, options);
+        let store = Box::new(RecordedStore::new(&node.memory));
+        let mut replica = match &self.tested {
+            Some(tested) => Replica::new(stored, tested.machine(at, life), options),
+            None if !self.objects.is_empty() => self.replica_with_objects(at, stored, options),
+            None if self.plan.answers_late > 0 => Replica::new(stored, store, options),
+            None => Replica::with_parts(stored, Parts::new(store), options),
+        };
         if has_short_log {
             replica.limit_log_memory(SHORT_LOG);
         }
+        let node = &mut self.nodes[at];
         node.replica = Some(replica);
         let server = node.server().expect("just started");
         self.checks.after_step(&server);
@@ -106,7 +110,7 @@ impl World {
         let found = damage::found(&seen, &node.id, self.plan.log);
         if let Some(whole) = &found {
             damage::check(&node.disk, &seen, whole, self.plan.log, &mut self.faults);
-            snapshot_damage::check(&seen, whole, self.plan.log, &mut self.faults);
+            snapshot_damage::check(&seen, whole, self.plan.log, &self.objects, &mut self.faults);
         }
         let (ops, fresh) = match &found {
             Some(found) => (found.repairs.clone(), None),
@@ -187,14 +191,15 @@ impl World {
         for event in std::mem::replace(&mut node.inbox, rest) {
             self.trace.note_event(self.now, at, &event);
             let level = self.hears_level(at, &event);
-            self.take_in(at, now, event);
-            if let Some(level) = level {
-                self.take_in(at, now, level);
+            let objects = self.hears_objects(&event);
+            for event in [Some(event), level, objects].into_iter().flatten() {
+                self.take_in(at, now, event);
             }
         }
         let early = self.faults.strikes(Fault::EarlyTick);
         let replica = self.nodes[at].replica.as_ref().expect("it is up");
-        if replica.deadline() <= now || early {
+        let has_answers = self.object_wakes_at(at).is_some_and(|done| done <= now);
+        if replica.deadline() <= now || early || has_answers {
             self.take_in(at, now, Event::Tick);
         }
         self.drain(at);
@@ -229,6 +234,7 @@ impl World {
         }
         self.times.have_run(self.checks.executed().len(), self.now);
         self.check_told(at);
+        self.check_progress(at);
         self.note_return(at);
         let node = &self.nodes[at];
         hung_disk::check(
@@ -252,7 +258,8 @@ impl World {
         }
         self.follow_members(at);
         let Some(replica) = &self.nodes[at].replica else { return };
-        let deadline = replica.deadline();
+        let answers_at = self.object_wakes_at(at).filter(|_| replica.failed().is_none());
+        let deadline = answers_at.into_iter().fold(replica.deadline(), Time::min);
         let mut when = self.nodes[at].clock.when(deadline, self.now + Duration::from_micros(1));
         if self.faults.strikes(Fault::LateTick) {
             when = when + Duration::from_micros(self.faults.dice(Fault::LateTick).between(1000, 50_000));
@@ -290,6 +297,7 @@ impl World {
                     self.disk_begins(at);
                 }
             }
+            Action::Answer { token, .. } if UNHEARD.contains(&token) => {}
             Action::Answer { token, reply } if Operators::own(token) => {
                 self.operator_hears(at, token, &reply);
             }
@@ -315,7 +323,10 @@ impl World {
                 (self.counts.leaders, self.leads_since) = (self.counts.leaders + 1, self.now);
             }
             Notice::SnapshotInstalled { .. } => self.counts.installed += 1,
-            Notice::Failed { .. } => self.operator_restarts(at),
+            Notice::Failed { reason } => {
+                self.check_failure(at, reason);
+                self.operator_restarts(at);
+            }
             Notice::Diverged(_) => self.found_out(at),
             Notice::WentBack { .. } => {
                 let went_back = self.nodes[at].ever_went_back;

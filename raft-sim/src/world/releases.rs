@@ -14,7 +14,7 @@ use crate::plan::Releases;
 /// How long a refused process waits before it connects again.
 const REFUSED: Duration = Duration::from_millis(400);
 
-/// A server of the first release is upgraded at one in this many starts.
+/// A server of the older release is upgraded at one in this many starts.
 const UPGRADED: u64 = 3;
 
 /// A server of the latest release returns to the first one at one in this many starts, if that is possible.
@@ -23,13 +23,14 @@ const TAKEN_BACK: u64 = 8;
 impl World {
     /// Draws the release that each server runs at first.
     pub(super) fn draw_releases(&mut self) {
+        let old = if self.plan.releases == Releases::Mixed { self.objects.old_release } else { Level::FIRST };
         for node in &mut self.nodes {
             let is_latest = match self.plan.releases {
                 Releases::First => false,
                 Releases::Latest => true,
                 Releases::Mixed => self.release_dice.one_in(2),
             };
-            node.release = if is_latest { Level::LATEST } else { Level::FIRST };
+            node.release = if is_latest { Level::LATEST } else { old };
         }
     }
 
@@ -42,7 +43,7 @@ impl World {
             return;
         }
         let before = self.nodes[at].release;
-        let release = if before == Level::FIRST {
+        let release = if before < Level::LATEST {
             if is_well || self.release_dice.one_in(UPGRADED) { Level::LATEST } else { before }
         } else {
             let is_unwanted = !is_well && self.release_dice.one_in(TAKEN_BACK);
@@ -60,7 +61,9 @@ impl World {
         let is_beyond = |node: &Node| {
             node.replica.as_ref().is_some_and(|replica| replica.consensus().level() > Level::FIRST)
         };
-        !self.nodes.iter().any(is_beyond) && first_release::reads_disk(&self.nodes[at].disk.seen())
+        self.objects.old_release == Level::FIRST
+            && !self.nodes.iter().any(is_beyond)
+            && first_release::reads_disk(&self.nodes[at].disk.seen())
     }
 
     /// Whether a server must be upgraded because all faults have stopped.

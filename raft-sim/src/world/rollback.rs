@@ -126,7 +126,11 @@ impl World {
         let node = &mut self.nodes[at];
         node.ever_went_back = true;
         node.missing = Some(known.unwrap_or(node.incarnation)).filter(|_| is_noticed);
-        (node.disk, node.release) = (copy.disk.copy(true), copy.release);
+        node.disk = copy.disk.copy(true);
+        // Only of the first release does the simulator know what it cannot read.
+        if copy.release == Level::FIRST || copy.release > node.release {
+            node.release = copy.release;
+        }
         node.restored = Some(Restored { copy, restarts: 0 }).filter(|_| loss == Loss::Remembered);
     }
 

@@ -211,6 +211,36 @@ bugs! {
     /// A server accepts a snapshot whose checksums do not match.
     SnapshotChecksumsIgnored,
 
+    // Objects beside the store.
+    /// A read of an object is answered before the object has applied what was acknowledged.
+    ObjectReadBeforeApplied,
+    /// An object that is behind gives its digest before it has reached the index.
+    DigestBeforeObject,
+    /// An object that is behind is frozen before it has reached the mark.
+    ObjectFrozenEarly,
+    /// An object that is behind runs earlier commands at a later version.
+    VersionRaisedEarly,
+    /// A session does not get an object's answer that comes late.
+    SessionLacksAnswer,
+    /// The sessions that are frozen for a snapshot do not get an object's answer that comes late.
+    FrozenSessionLacksAnswer,
+    /// A repeated command is answered before the object has answered the first one.
+    RepetitionBeforeAnswer,
+    /// Sessions forget answers by their size, although some have not come yet.
+    SessionsForgetByPace,
+    /// A leader names an object, or raises its version, without asking the other members.
+    ObjectNamedEarly,
+    /// An object counts in digests and snapshots before the log names it.
+    UnnamedObjectCounts,
+    /// A restored object runs its first version.
+    SnapshotLosesObjectVersion,
+    /// A received snapshot replaces the state of an object that still works.
+    InstalledWhileObjectWorks,
+    /// The store waits for an object that is behind.
+    StoreWaitsForObject,
+    /// A new leader ends no lease while an object is behind.
+    LeasesWaitForObject,
+
     // The disk.
     /// The commit index on disk includes uncommitted entries, and recovery trusts it (PySyncObj #202).
     CommitIndexAheadOfLog,

@@ -1,0 +1,235 @@
+//! Objects beside the store. Servers get them, and later versions of them, when they start. Each copy works
+//! at its own pace, and may hang. The store must go on meanwhile.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft_core::entry::Command;
+use raft_core::kv;
+use raft_core::parts::Parts;
+use raft_core::replica::{Event, MAX_LEAD_BYTES, Options, Replica, Stored, Task, Token};
+use raft_core::types::{Level, Time};
+
+use super::World;
+use super::coming::Coming;
+use super::node::{Node, ObjectCopy};
+use crate::fault::Fault;
+use crate::history::Kind;
+use crate::machine::RecordedStore;
+use crate::objects::journal::{self, Thread};
+use crate::plan::Releases;
+
+/// The tokens of the commands whose answers nobody waits for.
+pub(super) const UNHEARD: [Token; 2] = [Token(u64::MAX - 1), Token(u64::MAX - 2)];
+
+/// The longest time that a batch of a quick object takes, and of a slow one, in microseconds.
+const QUICK: u64 = 300;
+const SLOW: u64 = 200_000;
+
+/// How often clients may try until all their requests are answered while an object hangs. A disk may still
+/// hang from the time of the faults.
+const ROUNDS: usize = 20;
+
+impl World {
+    /// Creates the replica of a process with the store and the objects that its server has by now.
+    pub(super) fn replica_with_objects(&mut self, at: usize, stored: Stored, options: Options) -> Replica {
+        self.install_objects(at);
+        let mut parts = Parts::new(Box::new(RecordedStore::new(&self.nodes[at].memory)));
+        let mut copies = Vec::new();
+        for (object, version) in self.nodes[at].installed.clone().into_iter().enumerate() {
+            let is_possible =
+                self.objects.all[object].address.is_founding() || options.level >= Level::RIGHTS;
+            if version > 0 && is_possible {
+                let thread = self.draw_thread();
+                let seed = self.objects.dice.next();
+                parts = parts.with(self.objects.copy(object, version, thread.clone(), seed));
+                copies.push(ObjectCopy { object, version, thread });
+            }
+        }
+        let mut replica = Replica::with_parts(stored, parts, options);
+        replica.limit_answers(self.objects.answer_bytes);
+        let lead = [0, 3000, MAX_LEAD_BYTES, MAX_LEAD_BYTES, MAX_LEAD_BYTES][self.objects.dice.index(5)];
+        replica.limit_lead(lead);
+        self.nodes[at].copies = copies;
+        self.nodes[at].has_short_lead = lead < MAX_LEAD_BYTES;
+        replica
+    }
+
+    /// Sometimes gives a server further objects, or later versions, before it starts.
+    fn install_objects(&mut self, at: usize) {
+        let installed = &mut self.nodes[at].installed;
+        installed.resize(self.objects.all.len(), 0);
+        for (version, planned) in installed.iter_mut().zip(&self.objects.all) {
+            let next = (*version + u32::from(!self.objects.dice.one_in(3))).max(planned.is_everywhere.into());
+            *version = if self.healed_at.is_some() { planned.latest } else { next.min(planned.latest) };
+        }
+    }
+
+    /// Whether a server has to start again, to get all objects.
+    pub(super) fn lacks_objects(&self, at: usize) -> bool {
+        self.nodes[at]
+            .installed
+            .iter()
+            .zip(&self.objects.all)
+            .any(|(version, planned)| *version < planned.latest)
+    }
+
+    fn draw_thread(&mut self) -> Thread {
+        let thread = Thread::default();
+        let longest = [0, QUICK, QUICK, if self.healed_at.is_some() { 0 } else { 20_000 }];
+        let longest = longest[self.objects.dice.index(longest.len())];
+        thread.pace().longest = if self.faults.strikes(Fault::SlowObject) { SLOW } else { longest };
+        thread
+    }
+
+    /// Returns the event that tells a process which objects a newly connected peer has.
+    pub(super) fn hears_objects(&self, event: &Event) -> Option<Event> {
+        let Event::Connected { peer } = event else { return None };
+        let copies = &self.nodes.iter().find(|node| node.id == *peer)?.copies;
+        let named =
+            |copy: &ObjectCopy| (self.objects.all[copy.object].address.name().to_owned(), copy.version);
+        (!copies.is_empty())
+            .then(|| Event::PeerObjects { peer: peer.clone(), objects: copies.iter().map(named).collect() })
+    }
+
+    /// Lets a client choose an operation on an object, or none.
+    pub(super) fn choose_object(&mut self, protected: bool) -> Option<Kind> {
+        if self.objects.is_empty() || self.objects.dice.one_in(2) {
+            return None;
+        }
+        let object = self.objects.dice.index(self.objects.all.len());
+        let is_read = self.objects.dice.one_in(3);
+        let kind = if is_read { Kind::Ask { object } } else { Kind::Tell { object, protected } };
+        (self.outrun != Some(object)).then_some(kind)
+    }
+
+    /// When an object of this server next wakes the replica, by the server's clock.
+    pub(super) fn object_wakes_at(&self, at: usize) -> Option<Time> {
+        self.nodes[at].copies.iter().filter_map(|copy| copy.thread.wakes_at()).min()
+    }
+
+    /// Lets an object hang for a while on these servers.
+    pub(super) fn hang_object(&mut self, fault: Fault, servers: impl Iterator<Item = usize>) {
+        let object = self.faults.dice(fault).index(self.objects.all.len());
+        let until = self.now + Duration::from_millis(self.faults.dice(fault).between(50, 3000));
+        for at in servers {
+            self.stop_thread(at, object);
+            self.queue.put(until, Coming::ObjectsAnswer { at, life: self.nodes[at].life });
+        }
+    }
+
+    fn stop_thread(&mut self, at: usize, object: usize) {
+        let node = &self.nodes[at];
+        if let Some(copy) = node.copies.iter().find(|copy| copy.object == object && node.is_up()) {
+            copy.thread.pace().hangs = true;
+            self.comes_in(at, Event::MachineHangs);
+        }
+    }
+
+    /// Lets the objects of a process go on. Once all is well, they are quick.
+    pub(super) fn objects_answer(&mut self, at: usize, life: u64) {
+        let node = &self.nodes[at];
+        if node.life != life || !node.is_up() || node.copies.is_empty() || self.outrun.is_some() {
+            return;
+        }
+        for copy in &node.copies {
+            let mut pace = copy.thread.pace();
+            pace.hangs = false;
+            pace.longest = pace.longest.min(if self.healed_at.is_some() { QUICK } else { SLOW });
+        }
+        self.comes_in(at, Event::MachineAnswers);
+    }
+
+    /// Checks that the store has applied all that is committed, or is about to, whatever the objects do.
+    pub(super) fn check_progress(&self, at: usize) {
+        let node = &self.nodes[at];
+        let Some(replica) = node.replica.as_ref().filter(|_| !node.copies.is_empty()) else { return };
+        let consensus = replica.consensus();
+        let may_wait = consensus.level() < Level::RIGHTS
+            || replica.failed().is_some()
+            || (replica.is_held_back() && node.has_short_lead);
+        let goes_on = replica.handed_out() == consensus.commit_index()
+            || replica.deadline() <= node.clock.read(self.now);
+        assert!(goes_on || may_wait, "Progress: the store of {} waits for an object", node.id);
+    }
+
+    /// Checks why a server has failed. Only a server that joins later can lack what the log names.
+    pub(super) fn check_failure(&self, at: usize, reason: &str) {
+        let lacks = reason.contains("object") || reason.contains("state machine");
+        let may_lack = self.objects.is_empty() || (self.plan.spares > 0 && self.lacks_objects(at));
+        assert!(!lacks || may_lack, "Naming: n{} fails: {reason}", at + 1);
+    }
+
+    /// Whether all members run the latest version of each object that their release can have.
+    fn runs_all_objects(&self) -> bool {
+        let Some(members) = self.configuration_of_leader() else { return false };
+        let is_there = |node: &Node| {
+            node.replica.as_ref().is_some_and(|replica| replica.objects().all(|it| it.version == it.latest))
+        };
+        self.nodes.iter().filter(|node| members.contains(&node.id)).all(is_there)
+    }
+
+    /// Checks the objects at the end of a run, when the cluster works and runs at one level.
+    pub(super) fn end_objects(&mut self) {
+        self.pass_until("names its objects", |world| world.runs_all_objects() && world.agrees());
+        if self.plan.releases != Releases::First {
+            self.outrun_an_object();
+        }
+        self.checks.compare_with_strict_order(&self.objects);
+        for (object, planned) in self.objects.all.iter().enumerate() {
+            self.history.check_object(object, &planned.book.lines());
+        }
+    }
+
+    /// Lets one object hang on all servers. The other parts must serve their clients meanwhile, and leases
+    /// must end, also under a new leader.
+    fn outrun_an_object(&mut self) {
+        let object = self.objects.dice.index(self.objects.all.len());
+        self.now_tell(|| format!("object {object} hangs everywhere"));
+        self.outrun = Some(object);
+        for at in 0..self.nodes.len() {
+            self.nodes[at].replica.iter_mut().for_each(|replica| replica.limit_lead(MAX_LEAD_BYTES));
+            self.stop_thread(at, object);
+        }
+        self.propose_unheard(
+            UNHEARD[0],
+            self.objects.all[object].address.command(&journal::command(u64::MAX)),
+        );
+        if let Some(leader) = self.latest_leader().map(|leader| leader.at) {
+            self.order(leader, Task::Transfer { to: None }, 2000);
+        }
+        self.pass_until("tells its operators", |world| !world.owes_operators());
+        self.serve_all_clients();
+        self.propose_unheard(UNHEARD[1], kv::Command::Grant { lease: None, ttl_ms: 50 }.encode());
+        self.serve_all_clients();
+        self.see_leases_end();
+        self.outrun = None;
+        (0..self.nodes.len()).for_each(|at| self.objects_answer(at, self.nodes[at].life));
+        self.pass_until("agrees after an object hung", World::agrees);
+    }
+
+    fn propose_unheard(&mut self, token: Token, data: Bytes) {
+        let Some(leader) = self.latest_leader() else { return };
+        let deadline = leader.clock.read(self.now) + Duration::from_secs(1);
+        self.comes_in(
+            leader.at,
+            Event::Propose { token, deadline, command: Command { session: None, data } },
+        );
+    }
+
+    fn serve_all_clients(&mut self) {
+        let unanswered = |world: &World| {
+            let (asked, answered) = world.history.count();
+            asked - answered
+        };
+        for _ in 0..ROUNDS {
+            let before = unanswered(self);
+            self.ask_once_more();
+            self.pass_until("serves its clients while an object hangs", |world| world.clients.are_done());
+            if unanswered(self) <= before {
+                return;
+            }
+        }
+        panic!("Progress: clients of the other parts get no answers while an object hangs");
+    }
+}
