@@ -152,6 +152,10 @@ impl Running {
         // with.
         if self.left == 0 && replica.has_checkpoint() {
             self.start_piece(replica, false);
+        } else if self.left == 0 && replica.last_applied() < replica.handed_out() {
+            // There is none while an object is behind, either. That can last, and the store's writes would
+            // make this piece fill the disk.
+            self.stage = Stage::Piece { after_gap: true };
         }
     }
 

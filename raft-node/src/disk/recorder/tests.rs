@@ -2,13 +2,16 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use raft_core::consensus::{Configuration, Timing};
 use raft_core::entry::{Command, Entry};
 use raft_core::kv::{self, Key, Store, Value};
 use raft_core::log::{Identity, LogOptions, create};
+use raft_core::parts::{Address, Object, Parts};
 use raft_core::record::{Summary, replay};
 use raft_core::replica::{Action, Beginning, Event, Options, Replica, SnapshotEvery, Stored, Token};
-use raft_core::types::{Incarnation, LogIndex, NodeId, Time};
+use raft_core::state_machine::{Committed, StateMachine};
+use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Time};
 
 use super::buffer::{Batch, Buffer, Part, Start};
 use super::ring::{PIECES, Piece, Ring, Which, read_pieces};
@@ -191,18 +194,22 @@ struct Recorded {
 
 impl Recorded {
     fn new(recorder: Recorder) -> Recorded {
+        Recorded::with(recorder, Level::FIRST, Parts::new(Box::new(Store::new())))
+    }
+
+    fn with(recorder: Recorder, level: Level, parts: Parts) -> Recorded {
         let id = NodeId::new("n1").unwrap();
         let identity = Identity::new(id.clone(), Incarnation(1));
         let (writer, _) = create(&identity, LogOptions::default());
         let options = Options {
-            level: raft_core::types::Level::FIRST,
+            level,
             configuration: Configuration::new([id]),
             timing: Timing::default(),
             seed: 1,
             now: Time::ZERO,
             snapshot_every: SnapshotEvery::default(),
         };
-        let replica = Replica::new(Stored::fresh(identity, writer), Box::new(Store::new()), options);
+        let replica = Replica::with_parts(Stored::fresh(identity, writer), parts, options);
         let mut recorded = Recorded { replica, recorder, now: Time::ZERO, answers: Vec::new(), requests: 0 };
         recorded.drain();
         (0..5).for_each(|_| recorded.turn(None));
@@ -307,4 +314,37 @@ fn a_piece_that_is_full_is_followed_by_another() {
             recorded.again(pieces[first..].to_vec());
         }
     }
+}
+
+/// Works on another thread, and never finishes its first command.
+struct Hung;
+
+impl StateMachine for Hung {
+    fn apply(&mut self, _: &[Committed<'_>]) -> Vec<Bytes> {
+        unreachable!("commands are submitted")
+    }
+
+    fn submit(&mut self, _: &[Committed<'_>]) -> Option<Vec<Bytes>> {
+        None
+    }
+
+    fn query(&self, _: &Bytes) -> Bytes {
+        Bytes::new()
+    }
+}
+
+#[test]
+fn a_piece_stays_short_while_the_store_runs_ahead_of_an_object() {
+    let (archive, writer) = Archive::start(Ring::in_memory()).unwrap();
+    let recorder = Recorder::new(NodeId::new("n1").unwrap(), 10_000, archive.clone(), writer);
+    let address = Address::shared("hits").unwrap();
+    let command = Command { session: None, data: address.command(b"") };
+    let object = Object { address, version: 1, machine: Box::new(Hung) };
+    let mut recorded =
+        Recorded::with(recorder, Level::LATEST, Parts::new(Box::new(Store::new())).with(object));
+    (0..5).for_each(|_| recorded.turn(None));
+    recorded.step(Event::Propose { token: Token(0), deadline: recorded.now, command });
+    (0..40).for_each(|_| recorded.turn(Some(1000)));
+    assert!(recorded.replica.handed_out().0 > recorded.replica.last_applied().0 + 30);
+    assert!(read(&archive).iter().all(|(_, bytes)| bytes.len() < 14_000));
 }
