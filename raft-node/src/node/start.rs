@@ -115,7 +115,6 @@ fn start_here(
     let replica = replica_of(&config, stored, machine, options);
     let figures = Arc::new(Figures::new(config.log_slow));
     let (disk, in_memory) = disk_of(dir, &figures, report)?;
-    let progress = watch::Sender::new(replica.snapshots());
     // Open the recorder last: the data directory is locked by then, and known to contain a log.
     let (recorder, archive) = recorder::open(&config);
     let (life, life_seen) = watch::channel(Life::Running);
@@ -135,7 +134,7 @@ fn start_here(
         ended,
         thread: Mutex::new(None),
         archive,
-        snapshots: Kept { in_memory, progress },
+        snapshots: Kept { in_memory, progress: watch::Sender::new(replica.snapshots()) },
         pace: Pace::new(),
         figures,
         server: Default::default(),
