@@ -180,6 +180,12 @@ pub fn is_unknown(answer: &[u8]) -> bool {
     answer == UNKNOWN
 }
 
+/// Whether a command or a query is for the objects, and not for the store or the tokens.
+#[must_use]
+pub fn is_for_object(data: &[u8]) -> bool {
+    Addressed::decode(data).is_some()
+}
+
 /// Whether a command in the log belongs to a founding object.
 #[must_use]
 pub fn is_of_founding(command: &[u8]) -> bool {

@@ -30,7 +30,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub use address::{Address, InvalidName, is_of_founding, is_unknown};
+pub use address::{Address, InvalidName, is_for_object, is_of_founding, is_unknown};
 pub(crate) use address::{Addressed, UNKNOWN, describe_with, forget};
 pub(crate) use lane::{Found, Lane};
 

@@ -109,7 +109,7 @@ pub enum RequestError {
         /// The limit.
         limit: usize,
     },
-    /// The cluster runs another state machine than the request is for. The request had no effect.
+    /// The cluster does not run the object or the store that the request is for. The request had no effect.
     #[error("the request is for {wanted}, and this cluster runs {running}")]
     OtherStateMachine {
         /// What the cluster runs, with the calls that it understands.

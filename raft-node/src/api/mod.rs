@@ -233,10 +233,14 @@ pub struct Status {
     /// The first log index.
     #[schema(value_type = u64)]
     pub first_log_index: LogIndex,
-    /// The state machine, unless it is the key-value store.
+    /// The state machine that the cluster was founded with, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub state_machine: Option<MachineStatus>,
+    /// All objects beside the store, in the order of their names. Missing if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(nullable = false)]
+    pub objects: Vec<ObjectStatus>,
     /// Keys in the store.
     pub keys: u64,
     /// Milliseconds since the node started.
@@ -285,6 +289,22 @@ pub struct MachineStatus {
     pub version: u32,
     /// The highest version that this node supports.
     pub latest_version: u32,
+}
+
+/// An object of the user's own.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+pub struct ObjectStatus {
+    /// Its name.
+    pub name: String,
+    /// The version that the cluster runs; 0 until all members have had the object.
+    pub version: u32,
+    /// The highest version that this node supports.
+    pub latest_version: u32,
+    /// The log index up to which this node's copy has applied its commands.
+    #[schema(value_type = u64)]
+    pub last_applied: LogIndex,
+    /// Committed commands that this node's copy has not applied yet.
+    pub waiting: u64,
 }
 
 /// Refers to the schema of [`Role`] in the OpenAPI document.
@@ -378,7 +398,7 @@ pub struct Reason {
     /// `peer_diverged`, `unwelcome`, `lagging`, `majority_lost`, `went_back`, `peer_went_back`, `duplicate`,
     /// `mixed_releases`, `catching_up`, `disk_slow`, `writes_slow`, `snapshot_failed`, `near_limit`,
     /// `separate_cluster`, `certificate`, `certificate_expires`, `copies_differ`, `machine_hung`,
-    /// `data_gone` …
+    /// `store_waits`, `object_unused`, `data_gone` …
     pub code: &'static str,
     /// What is wrong.
     pub detail: String,

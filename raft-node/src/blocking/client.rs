@@ -75,21 +75,37 @@ impl Client {
 }
 
 impl Client {
-    /// Proposes a command to the state machine of a cluster that does not run the key-value store. Returns
-    /// its answer. If the command is sent again because an answer was lost, it is still applied only once.
+    /// Proposes a command to the state machine that the cluster was founded with, and returns its answer. The
+    /// command is applied only once, even if it has to be sent several times.
     ///
     /// # Errors
-    /// See [`FailureCode`](super::FailureCode); `OtherStateMachine` if the cluster runs the key-value store.
+    /// See [`FailureCode`](super::FailureCode); `OtherStateMachine` if there is no such state machine.
     pub fn propose(&self, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
-        self.wait(call, async |client| client.propose(command).await)
+        self.propose_on(None, command, call)
     }
 
-    /// Asks the state machine of such a cluster.
+    /// As [`Client::propose`], to the object of this name. `None` stands for the founding object.
+    ///
+    /// # Errors
+    /// As [`Client::propose`].
+    pub fn propose_on(&self, on: Option<&str>, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.wait(call, async |client| client.propose_on(on, command).await)
+    }
+
+    /// Asks the state machine that the cluster was founded with.
     ///
     /// # Errors
     /// As [`Client::propose`].
     pub fn query(&self, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
-        self.wait(call, async |client| client.query(question).await)
+        self.query_on(None, question, call)
+    }
+
+    /// As [`Client::query`], but asks the object of this name. `None` stands for the founding object.
+    ///
+    /// # Errors
+    /// As [`Client::propose`].
+    pub fn query_on(&self, on: Option<&str>, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.wait(call, async |client| client.query_on(on, question).await)
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Administration, Call, Client, Failure, Node, Requests, Store};
+use super::{Administration, Call, Client, Failure, FailureCode, Node, Requests, Store};
 
 /// A cluster, reached through a node in this process or through a client. Code that takes a `dyn Cluster`
 /// works with both.
@@ -21,8 +21,31 @@ pub trait Cluster: Store + Administration + Requests + Send + Sync {
     /// As [`Node::query`].
     fn query(&self, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure>;
 
+    /// As [`Node::propose_on`]. The default knows only the founding object.
+    ///
+    /// # Errors
+    /// As [`Node::propose`].
+    fn propose_on(&self, on: Option<&str>, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        check_unnamed(on)?;
+        self.propose(command, call)
+    }
+
+    /// As [`Node::query_on`]. The default knows only the founding object.
+    ///
+    /// # Errors
+    /// As [`Node::query`].
+    fn query_on(&self, on: Option<&str>, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        check_unnamed(on)?;
+        self.query(question, call)
+    }
+
     /// Returns the time limit of calls that have none.
     fn time_limit(&self) -> Duration;
+}
+
+fn check_unnamed(on: Option<&str>) -> Result<(), Failure> {
+    let Some(name) = on else { return Ok(()) };
+    Err(Failure::new(FailureCode::OtherStateMachine, format!("this cluster has no object {name:?}")))
 }
 
 impl Cluster for Node {
@@ -32,6 +55,14 @@ impl Cluster for Node {
 
     fn query(&self, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
         self.query(question, call)
+    }
+
+    fn propose_on(&self, on: Option<&str>, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.propose_on(on, command, call)
+    }
+
+    fn query_on(&self, on: Option<&str>, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.query_on(on, question, call)
     }
 
     fn time_limit(&self) -> Duration {
@@ -46,6 +77,14 @@ impl Cluster for Client {
 
     fn query(&self, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
         self.query(question, call)
+    }
+
+    fn propose_on(&self, on: Option<&str>, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.propose_on(on, command, call)
+    }
+
+    fn query_on(&self, on: Option<&str>, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.query_on(on, question, call)
     }
 
     fn time_limit(&self) -> Duration {

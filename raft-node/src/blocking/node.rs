@@ -50,7 +50,7 @@ impl Node {
         Node::start_through(move || node::Node::start(config), call)
     }
 
-    /// Starts a node that replicates a state machine of your own. See [`machine`](crate::machine).
+    /// Starts a node that replicates objects of your own beside the store. See [`Machine`].
     ///
     /// # Errors
     /// As [`Node::start_by`].
@@ -67,21 +67,37 @@ impl Node {
         Node::start_with(config, machine, call)
     }
 
-    /// Proposes a command to the state machine that the node was started with, and returns its answer. The
-    /// command is applied only once, even if the node has to send it several times.
+    /// Proposes a command to the state machine that the cluster was founded with, and returns its answer. The
+    /// command is applied only once, even if it has to be sent several times.
     ///
     /// # Errors
-    /// See [`FailureCode`]; `OtherStateMachine` if the node runs the key-value store.
+    /// See [`FailureCode`]; `OtherStateMachine` if there is no such state machine.
     pub fn propose(&self, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
-        self.waiter.wait(call, self.calls.propose(command, call.options()))
+        self.propose_on(None, command, call)
     }
 
-    /// Asks the state machine that the node was started with.
+    /// As [`Node::propose`], to the object of this name. `None` stands for the founding object.
+    ///
+    /// # Errors
+    /// As [`Node::propose`].
+    pub fn propose_on(&self, on: Option<&str>, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.waiter.wait(call, self.calls.propose(on, command, call.options()))
+    }
+
+    /// Asks the state machine that the cluster was founded with.
     ///
     /// # Errors
     /// As [`Node::propose`].
     pub fn query(&self, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
-        self.waiter.wait(call, self.calls.query(question, call.options()))
+        self.query_on(None, question, call)
+    }
+
+    /// As [`Node::query`], but asks the object of this name. `None` stands for the founding object.
+    ///
+    /// # Errors
+    /// As [`Node::propose`].
+    pub fn query_on(&self, on: Option<&str>, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.waiter.wait(call, self.calls.query(on, question, call.options()))
     }
 
     /// As [`Node::start_by`], but calls `start` to start the node.
@@ -173,7 +189,7 @@ impl Node {
         let deadline = Instant::now() + call.time(STOP)?;
         self.waiter.wait(call, async {
             let late = |_| {
-                let busy = self.inner().machine().and_then(|own| own.running.at_work());
+                let busy = self.inner().objects().iter().find_map(|object| object.at_work());
                 let cause = busy.unwrap_or_else(|| "disk may hang".to_owned());
                 let detail = format!("the node was told to stop and has not yet: its {cause}");
                 Failure::new(FailureCode::Timeout, detail)

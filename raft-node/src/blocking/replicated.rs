@@ -1,11 +1,12 @@
 //! A blocking node that replicates a Rust type, and a client for the cluster.
 
 use std::marker::PhantomData;
+use std::sync::Arc;
 
 use super::wait::AtHome;
 use super::{Call, Client, Failure, Node};
 use crate::client::ClientConfig;
-use crate::embedded::replicated::{self, encoded, proposed, replied};
+use crate::embedded::replicated::{self, encoded, name_in, proposed, replied};
 use crate::machine::{App, Machine};
 use crate::settings::config::Config;
 
@@ -37,7 +38,7 @@ use crate::settings::config::Config;
 /// ```
 #[derive(Debug)]
 pub struct Replicated<A> {
-    node: Node,
+    node: Arc<Node>,
     inner: AtHome<replicated::Replicated<A>>,
 }
 
@@ -48,7 +49,7 @@ impl<A: App> Replicated<A> {
     /// # Errors
     /// As [`Node::start`].
     pub fn start(config: Config, first: A) -> Result<Replicated<A>, Failure> {
-        Replicated::start_as(config, first.into())
+        Replicated::start_with(config, first.into())
     }
 
     /// As [`Replicated::start`], but gives the state a thread of its own. The node then continues to lead
@@ -58,13 +59,35 @@ impl<A: App> Replicated<A> {
     /// # Errors
     /// As [`Node::start`].
     pub fn start_on_its_own_thread(config: Config, first: A) -> Result<Replicated<A>, Failure> {
-        Replicated::start_as(config, Machine::from(first).on_its_own_thread())
+        Replicated::start_with(config, Machine::from(first).on_its_own_thread())
     }
 
-    fn start_as(config: Config, machine: Machine) -> Result<Replicated<A>, Failure> {
-        let node = Node::start_with(config, machine, Call::default())?;
-        let inner = AtHome::new(replicated::Replicated::of(node.calls.clone()));
+    /// Starts a node with several objects, such as `Machine::from(bank).and(shop)`. Returns the first one
+    /// that is an `A`. [`Replicated::object`] returns the others. Dropping the last of them stops the node.
+    ///
+    /// # Errors
+    /// As [`Node::start`]; `Config` also if no object is an `A`.
+    pub fn start_with(config: Config, machine: Machine) -> Result<Replicated<A>, Failure> {
+        let name = name_in::<A>(&machine)?;
+        let node = Arc::new(Node::start_with(config, machine, Call::default())?);
+        let inner = AtHome::new(replicated::Replicated::of(node.calls.clone(), name));
         Ok(Replicated { node, inner })
+    }
+
+    /// Returns another object of the same node: the one named [`App::NAME`].
+    ///
+    /// # Errors
+    /// `OtherStateMachine` if the node has no such object, or if it is of another type.
+    pub fn object<B: App>(&self) -> Result<Replicated<B>, Failure> {
+        self.object_named(B::NAME)
+    }
+
+    /// As [`Replicated::object`], for an object that got its name from [`Machine::named`].
+    ///
+    /// # Errors
+    /// As [`Replicated::object`].
+    pub fn object_named<B: App>(&self, name: &str) -> Result<Replicated<B>, Failure> {
+        Ok(Replicated { node: Arc::clone(&self.node), inner: AtHome::new(self.inner.object_named(name)?) })
     }
 
     /// Proposes a command. Returns what [`App::apply`] returned, once a majority has the command on disk and
@@ -120,6 +143,8 @@ impl<A: App> Replicated<A> {
 #[derive(Debug)]
 pub struct AppClient<A> {
     client: Client,
+    /// The object's name; `None` for the founding object.
+    on: Option<String>,
     app: PhantomData<fn() -> A>,
 }
 
@@ -129,7 +154,13 @@ impl<A: App> AppClient<A> {
     /// # Errors
     /// As [`Client::new`].
     pub fn new(config: ClientConfig) -> Result<AppClient<A>, Failure> {
-        Ok(AppClient { client: Client::new(config)?, app: PhantomData })
+        Ok(AppClient { client: Client::new(config)?, on: None, app: PhantomData })
+    }
+
+    /// Addresses the object of this name, instead of the one that the cluster was founded with.
+    #[must_use]
+    pub fn on(self, name: impl Into<String>) -> AppClient<A> {
+        AppClient { on: Some(name.into()), ..self }
     }
 
     /// As [`Replicated::propose`].
@@ -137,7 +168,7 @@ impl<A: App> AppClient<A> {
     /// # Errors
     /// As [`Replicated::propose`].
     pub fn propose(&self, command: &A::Command, call: Call<'_>) -> Result<A::Answer, Failure> {
-        proposed(&self.client.propose(encoded(command)?, call)?)
+        proposed(&self.client.propose_on(self.on.as_deref(), encoded(command)?, call)?)
     }
 
     /// As [`Replicated::query`]. A stale answer comes from any node.
@@ -145,7 +176,7 @@ impl<A: App> AppClient<A> {
     /// # Errors
     /// As [`Replicated::query`].
     pub fn query(&self, question: &A::Question, call: Call<'_>) -> Result<A::Reply, Failure> {
-        replied(&self.client.query(encoded(question)?, call)?)
+        replied(&self.client.query_on(self.on.as_deref(), encoded(question)?, call)?)
     }
 
     /// Returns the client, for the status of the cluster and its members.

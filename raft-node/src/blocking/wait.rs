@@ -18,8 +18,8 @@ use tokio::task::coop::{poll_proceed, unconstrained};
 use tokio::task::{block_in_place, yield_now};
 
 use super::{Call, Failure, FailureCode};
-use crate::client::under_way::UnderWay;
 use crate::system::threads;
+use crate::system::under_way::UnderWay;
 
 /// How often to check whether the caller wants to give up.
 const LOOK: Duration = Duration::from_millis(50);

@@ -93,6 +93,11 @@ impl Ask<'_> {
         is_short && self.target.len() <= SHARED_TARGET && self.body.len() <= SHARED_BODY
     }
 
+    /// Whether an object of the user's own has to answer it.
+    pub(super) fn is_for_object(&self) -> bool {
+        self.target.starts_with("/api/propose") || self.target.starts_with("/api/query")
+    }
+
     /// A request for one of a node's reports.
     pub(super) fn report(target: impl Into<String>) -> Ask<'static> {
         Ask { timed: Timed::Not, ..Ask::new(Method::GET, target.into(), None, Bytes::new()) }

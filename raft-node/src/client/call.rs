@@ -359,7 +359,7 @@ impl Call<'_> {
             let began = Instant::now();
             let was_kept = endpoint.is_connected();
             let way = {
-                let way = pin!(endpoint.way(may_share, end));
+                let way = pin!(endpoint.way(ask, may_share, end));
                 let late = pin!(sleep(journey.head_start));
                 noticing(way, late, || journey.fall_silent()).await
             };

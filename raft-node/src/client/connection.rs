@@ -24,10 +24,10 @@ use super::line::Line;
 use super::silence::{Silence, noticing};
 use crate::api::protocol::RAFT_REVISION;
 use crate::api::protocol::percent::{self, Plus};
-use crate::client::under_way::UnderWay;
 use crate::network::tls::{Connector, Stream, of_refusal};
 use crate::settings::config::split_address;
 use crate::settings::token::Token;
+use crate::system::under_way::UnderWay;
 
 /// The maximum number of idle connections to keep.
 const KEPT: usize = 64;
@@ -112,6 +112,15 @@ enum SharedLine {
     Refused(Instant),
 }
 
+/// Returns what is known about a shared connection. `Closed` means that it has to be opened.
+fn known(line: &Mutex<SharedLine>) -> SharedLine {
+    match &*line.lock() {
+        SharedLine::Open(line) if !line.is_open() => SharedLine::Closed,
+        SharedLine::Refused(until) if *until <= Instant::now() => SharedLine::Closed,
+        known => known.clone(),
+    }
+}
+
 /// The address of a node, and the connections to it.
 #[derive(Debug)]
 pub(super) struct Endpoint {
@@ -131,6 +140,8 @@ pub(super) struct Endpoint {
 pub(super) struct Connections {
     pub(super) idle: Mutex<Vec<Sender>>,
     shared: Mutex<SharedLine>,
+    /// A node works only on so many calls of one connection. Those for a slow object must not fill the store's.
+    shared_for_objects: Mutex<SharedLine>,
     /// Held while the shared connection is being opened.
     opening: tokio::sync::Mutex<()>,
     /// The calls under way.
@@ -139,6 +150,16 @@ pub(super) struct Connections {
     /// first request.
     refusal: Arc<Mutex<Option<String>>>,
     pub(super) silence: Silence,
+}
+
+impl Connections {
+    fn lines(&self) -> [&Mutex<SharedLine>; 2] {
+        [&self.shared, &self.shared_for_objects]
+    }
+
+    fn line_for(&self, ask: &Ask<'_>) -> &Mutex<SharedLine> {
+        if ask.is_for_object() { &self.shared_for_objects } else { &self.shared }
+    }
 }
 
 /// A complete answer.
@@ -298,10 +319,10 @@ impl Endpoint {
     }
 
     /// Returns a connection for a call. If others are under way, a short call shares theirs.
-    pub(super) async fn way(&self, is_short: bool, deadline: Instant) -> Result<Way, Lost> {
+    pub(super) async fn way(&self, ask: &Ask<'_>, is_short: bool, deadline: Instant) -> Result<Way, Lost> {
         if is_short
             && self.connections.calls.load(Ordering::Relaxed) > 1
-            && let Some(line) = self.shared(deadline).await
+            && let Some(line) = self.shared(self.connections.line_for(ask), deadline).await
         {
             return Ok(Way::Shared(line));
         }
@@ -309,16 +330,16 @@ impl Endpoint {
     }
 
     /// Returns the shared connection, and opens it if necessary. Returns `None` if the node has none.
-    async fn shared(&self, deadline: Instant) -> Option<Line> {
-        if let SharedLine::Closed = self.known_line() {
+    async fn shared(&self, line: &Mutex<SharedLine>, deadline: Instant) -> Option<Line> {
+        if let SharedLine::Closed = known(line) {
             // All calls that need it wait for the first one to open it.
             let _opening = timeout_at(deadline, self.connections.opening.lock()).await.ok()?;
-            if let SharedLine::Closed = self.known_line() {
+            if let SharedLine::Closed = known(line) {
                 let opened = Box::pin(self.open_line(deadline)).await;
-                *self.connections.shared.lock() = opened;
+                *line.lock() = opened;
             }
         }
-        match self.known_line() {
+        match known(line) {
             SharedLine::Open(line) => Some(line),
             SharedLine::Refused(_) | SharedLine::Closed => None,
         }
@@ -342,21 +363,14 @@ impl Endpoint {
         }
     }
 
-    /// Returns what is known about the shared connection. `Closed` means that it has to be opened.
-    fn known_line(&self) -> SharedLine {
-        match &*self.connections.shared.lock() {
-            SharedLine::Open(line) if !line.is_open() => SharedLine::Closed,
-            SharedLine::Refused(until) if *until <= Instant::now() => SharedLine::Closed,
-            known => known.clone(),
-        }
-    }
-
-    /// If the shared connection leads to this address, uses another one for the next calls. Those under way
+    /// If a shared connection leads to this address, uses another one for the next calls. Those under way
     /// keep it.
     pub(super) fn leave_peer(&self, peer: SocketAddr) {
-        let mut shared = self.connections.shared.lock();
-        if matches!(&*shared, SharedLine::Open(open) if open.peer == Some(peer)) {
-            *shared = SharedLine::Closed;
+        for line in self.connections.lines() {
+            let mut shared = line.lock();
+            if matches!(&*shared, SharedLine::Open(open) if open.peer == Some(peer)) {
+                *shared = SharedLine::Closed;
+            }
         }
     }
 
@@ -429,7 +443,8 @@ impl Endpoint {
 
     /// Whether there is a kept connection.
     pub(super) fn is_connected(&self) -> bool {
-        !self.connections.idle.lock().is_empty() || matches!(self.known_line(), SharedLine::Open(_))
+        let is_open = |line| matches!(known(line), SharedLine::Open(_));
+        !self.connections.idle.lock().is_empty() || self.connections.lines().into_iter().any(is_open)
     }
 
     /// Opens a connection. This resolves the host name each time, because the node may have moved.

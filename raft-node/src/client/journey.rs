@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::call::Endpoints;
 use super::connection::Endpoint;
 use super::error::{ClientError, EndpointFailure};
-use crate::client::under_way::UnderWay;
+use crate::system::under_way::UnderWay;
 
 /// An attempt gets at least this much time, if there is as much left.
 const LEAST_ATTEMPT: Duration = Duration::from_millis(500);

@@ -22,8 +22,7 @@ mod reports;
 pub(crate) mod session;
 mod silence;
 mod tokens;
-pub(crate) mod under_way;
-mod watch;
+pub(crate) mod watch;
 mod why;
 mod wire;
 mod write;
@@ -42,7 +41,7 @@ pub use download::Download;
 pub use error::{ClientError, EndpointFailure};
 pub(crate) use probe::{Probe, Unanswered};
 pub(crate) use relay::Relay;
-pub use reports::{Explanation, Health, Member, Peer, Reason, StateMachine, Status};
+pub use reports::{Explanation, Health, Member, Object, Peer, Reason, StateMachine, Status};
 pub use tokens::{CreatedToken, KnownToken, NewToken, RevokedToken, Tokens};
 pub use watch::Watcher;
 pub use wire::{ListOptions, Page};
@@ -339,21 +338,38 @@ impl Client {
         }
     }
 
-    /// Proposes a command to the state machine of a cluster that does not run the key-value store. Returns
-    /// its answer.
+    /// Proposes a command to the state machine that the cluster was founded with. Returns its answer.
     ///
     /// # Errors
     /// As [`Client::set`].
     pub async fn propose(&self, command: Bytes) -> Result<Bytes, ClientError> {
-        Ok(self.write(Method::POST, "/api/propose".to_owned(), BYTES, command).await?.body)
+        self.propose_on(None, command).await
     }
 
-    /// Asks the state machine of such a cluster.
+    /// As [`Client::propose`], to the object of this name. `None` stands for the founding object.
+    ///
+    /// # Errors
+    /// As [`Client::set`].
+    pub async fn propose_on(&self, on: Option<&str>, command: Bytes) -> Result<Bytes, ClientError> {
+        let target = wire::object(on)?.map_or("/api/propose".to_owned(), |on| format!("/api/propose?{on}"));
+        Ok(self.write(Method::POST, target, BYTES, command).await?.body)
+    }
+
+    /// Asks the state machine that the cluster was founded with.
     ///
     /// # Errors
     /// See [`ClientError`].
     pub async fn query(&self, question: Bytes) -> Result<Bytes, ClientError> {
-        let target = format!("/api/query?consistency={}", wire::consistency(self.consistency));
+        self.query_on(None, question).await
+    }
+
+    /// As [`Client::query`], but asks the object of this name. `None` stands for the founding object.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn query_on(&self, on: Option<&str>, question: Bytes) -> Result<Bytes, ClientError> {
+        let on = wire::object(on)?.map(|on| on + "&").unwrap_or_default();
+        let target = format!("/api/query?{on}consistency={}", wire::consistency(self.consistency));
         Ok(self.send(&Ask::new(Method::POST, target, Some(BYTES), question)).await?.body)
     }
 

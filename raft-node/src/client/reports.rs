@@ -40,9 +40,12 @@ pub struct Status {
     pub snapshot_index: u64,
     /// The lowest log index present.
     pub first_log_index: u64,
-    /// The state machine, unless it is the key-value store.
+    /// The state machine that the cluster was founded with, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state_machine: Option<StateMachine>,
+    /// All objects beside the store, in the order of their names.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub objects: Vec<Object>,
     /// The number of keys in the store.
     pub keys: u64,
     /// Milliseconds since the node started.
@@ -80,6 +83,22 @@ pub struct StateMachine {
     pub version: u32,
     /// The highest version that the node supports.
     pub latest_version: u32,
+}
+
+/// An object of the user's own.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Object {
+    /// Its name.
+    pub name: String,
+    /// The version that the cluster runs; 0 until all members have had the object.
+    pub version: u32,
+    /// The highest version that the node supports.
+    pub latest_version: u32,
+    /// The log index up to which the node's copy has applied its commands.
+    pub last_applied: u64,
+    /// The number of committed commands that the node's copy has not applied yet.
+    pub waiting: u64,
 }
 
 /// A member of the cluster.

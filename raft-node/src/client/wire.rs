@@ -127,6 +127,13 @@ pub(super) fn consistency(consistency: Consistency) -> &'static str {
 /// The longest path with its query that a caller can give.
 const MAX_TARGET: usize = 32_768;
 
+/// The query parameter that names an object. A valid name needs no encoding.
+pub(super) fn object(on: Option<&str>) -> Result<Option<String>, ClientError> {
+    let Some(name) = on else { return Ok(None) };
+    raft_core::parts::Address::shared(name).map_err(|error| ClientError::InvalidInput(error.to_string()))?;
+    Ok(Some(format!("on={name}")))
+}
+
 /// A path that a caller has given, as it can stand in a request.
 pub(super) fn target(path: &str) -> Result<String, ClientError> {
     let target = percent::encode_rest(path);

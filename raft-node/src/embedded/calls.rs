@@ -65,18 +65,27 @@ impl Calls {
         &self.node
     }
 
-    pub(crate) async fn propose(&self, command: Bytes, options: Options) -> Result<Bytes, Failure> {
-        self.node.own()?;
-        let applied = self.write(options, |write| self.node.propose(command.clone(), write)).await?;
+    pub(crate) async fn propose(
+        &self,
+        on: Option<&str>,
+        command: Bytes,
+        options: Options,
+    ) -> Result<Bytes, Failure> {
+        self.node.object(on)?;
+        let applied = self.write(options, |write| self.node.propose_on(on, command.clone(), write)).await?;
         Ok(applied.answer)
     }
 
-    pub(crate) async fn query(&self, question: Bytes, options: Options) -> Result<Bytes, Failure> {
-        self.read(options, |read| self.node.query(question, read)).await
+    pub(crate) async fn query(
+        &self,
+        on: Option<&str>,
+        question: Bytes,
+        options: Options,
+    ) -> Result<Bytes, Failure> {
+        self.read(options, |read| self.node.query_on(on, question, read)).await
     }
 
     pub(crate) async fn set(&self, key: &str, value: Value, options: Options) -> Result<Written, Failure> {
-        self.node.check_store()?;
         let key = parse_key(key)?;
         self.write(options, |write| self.node.set(key.clone(), value.clone(), write)).await
     }
@@ -87,7 +96,6 @@ impl Calls {
     }
 
     pub(crate) async fn delete(&self, key: &str, options: Options) -> Result<Deleted, Failure> {
-        self.node.check_store()?;
         let key = parse_key(key)?;
         self.write(options, |write| self.node.delete(key.clone(), write)).await
     }
@@ -117,7 +125,6 @@ impl Calls {
         let node = &self.node;
         let local = Local::new(request)?;
         let answer = if local.is_numbered() {
-            node.check_store()?;
             let attempt = |write: WriteOptions| {
                 local.answer(node, Consistency::default(), write.timeout, write.session)
             };

@@ -1,5 +1,6 @@
 //! An async node that replicates a Rust type.
 
+use std::any::type_name;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -22,6 +23,8 @@ use crate::settings::config::Config;
 /// end. The node runs on threads of its own, but the calls need a tokio runtime with time enabled.
 pub struct Replicated<A> {
     calls: Calls,
+    /// The object's name.
+    name: Arc<str>,
     options: Options,
     running: Arc<Running>,
     app: PhantomData<fn() -> A>,
@@ -46,7 +49,7 @@ impl<A: App> Replicated<A> {
     /// # Errors
     /// `Config`, `Listen`, `DataDirectory`, `Damaged` or `System`. Nothing keeps running after an error.
     pub fn start(config: Config, first: A) -> Result<Replicated<A>, Failure> {
-        Replicated::start_as(config, first.into())
+        Replicated::start_with(config, Machine::from(first))
     }
 
     /// As [`Replicated::start`], but gives the state a thread of its own. The node then continues to lead
@@ -56,17 +59,23 @@ impl<A: App> Replicated<A> {
     /// # Errors
     /// As [`Replicated::start`].
     pub fn start_on_its_own_thread(config: Config, first: A) -> Result<Replicated<A>, Failure> {
-        Replicated::start_as(config, Machine::from(first).on_its_own_thread())
+        Replicated::start_with(config, Machine::from(first).on_its_own_thread())
     }
 
-    pub(super) fn start_as(config: Config, machine: Machine) -> Result<Replicated<A>, Failure> {
-        Ok(Replicated::of(Calls::new(Node::start_with(config, machine)?)))
+    /// Starts a node with several objects, such as `Machine::from(bank).and(shop)`. Returns the first one
+    /// that is an `A`. [`Replicated::object`] returns the others.
+    ///
+    /// # Errors
+    /// As [`Replicated::start`]; `Config` also if no object is an `A`.
+    pub fn start_with(config: Config, machine: Machine) -> Result<Replicated<A>, Failure> {
+        let name = name_in::<A>(&machine)?;
+        Ok(Replicated::of(Calls::new(Node::start_with(config, machine)?), name))
     }
 
-    /// Takes over a node that runs an `A`.
-    pub(crate) fn of(calls: Calls) -> Replicated<A> {
+    /// Takes over a node that has an `A` of this name.
+    pub(crate) fn of(calls: Calls, name: Arc<str>) -> Replicated<A> {
         let running = Arc::new(Running(calls.node().clone()));
-        Replicated { calls, options: Options::default(), running, app: PhantomData }
+        Replicated { calls, name, options: Options::default(), running, app: PhantomData }
     }
 
     /// Proposes a command, on any node. Returns what [`App::apply`] returned, once a majority has the command
@@ -80,7 +89,7 @@ impl<A: App> Replicated<A> {
     /// `BadRequest` if the cluster runs a version before [`App::since`].
     pub async fn propose(&self, command: &A::Command) -> Result<A::Answer, Failure> {
         let command = encoded(command)?;
-        proposed(&self.calls.propose(command, self.options).await?)
+        proposed(&self.calls.propose(Some(&self.name), command, self.options).await?)
     }
 
     /// Asks a question. Returns what [`App::query`] returned, for a state with every command that was
@@ -90,11 +99,32 @@ impl<A: App> Replicated<A> {
     /// See [`FailureCode`].
     pub async fn query(&self, question: &A::Question) -> Result<A::Reply, Failure> {
         let question = encoded(question)?;
-        replied(&self.calls.query(question, self.options).await?)
+        replied(&self.calls.query(Some(&self.name), question, self.options).await?)
     }
 }
 
 impl<A> Replicated<A> {
+    /// Returns another object of the same node: the one named [`App::NAME`].
+    ///
+    /// # Errors
+    /// `OtherStateMachine` if the node has no such object, or if it is of another type.
+    pub fn object<B: App>(&self) -> Result<Replicated<B>, Failure> {
+        self.object_named(B::NAME)
+    }
+
+    /// As [`Replicated::object`], for an object that got its name from [`Machine::named`].
+    ///
+    /// # Errors
+    /// As [`Replicated::object`].
+    pub fn object_named<B: App>(&self, name: &str) -> Result<Replicated<B>, Failure> {
+        if !self.node().object(Some(name))?.app.is_some_and(|app| app.is::<B>()) {
+            let message = format!("the object {name} is not a {}: name its own type", type_name::<B>());
+            return Err(Failure::new(FailureCode::OtherStateMachine, message));
+        }
+        let Replicated { calls, options, running, .. } = self.clone();
+        Ok(Replicated { calls, name: name.into(), options, running, app: PhantomData })
+    }
+
     /// Returns a clone whose calls have this time limit instead of [`Config::request_timeout`].
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Replicated<A> {
@@ -111,6 +141,7 @@ impl<A> Replicated<A> {
     pub(crate) fn with(&self, options: Options) -> Replicated<A> {
         Replicated {
             calls: self.calls.clone(),
+            name: Arc::clone(&self.name),
             options,
             running: Arc::clone(&self.running),
             app: PhantomData,
@@ -141,6 +172,14 @@ impl<A> fmt::Debug for Replicated<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Replicated").field("node_id", &self.node().config().node_id).finish_non_exhaustive()
     }
+}
+
+/// Returns the name of the first object that is an `A`.
+pub(crate) fn name_in<A: App>(machine: &Machine) -> Result<Arc<str>, Failure> {
+    machine.name_of::<A>().map(Arc::from).ok_or_else(|| {
+        let message = format!("no object is a {}: add one with Machine::and", type_name::<A>());
+        Failure::new(FailureCode::Config, message)
+    })
 }
 
 /// Encodes a command or a question.

@@ -72,6 +72,18 @@ pub async fn start<A: App>(
 pub async fn start_with<A: App>(
     count: usize,
     first: impl Fn() -> A + Send + Sync + 'static,
+    configure: impl FnMut(&mut Config),
+) -> Result<Cluster<A>, Failure> {
+    start_objects(count, move || first().into(), configure).await
+}
+
+/// As [`start_with`], for nodes with several objects. See [`Replicated::start_with`].
+///
+/// # Errors
+/// As [`start`].
+pub async fn start_objects<A: App>(
+    count: usize,
+    machine: impl Fn() -> Machine + Send + Sync + 'static,
     mut configure: impl FnMut(&mut Config),
 ) -> Result<Cluster<A>, Failure> {
     if count == 0 {
@@ -81,7 +93,7 @@ pub async fn start_with<A: App>(
     let ports = ports.map_err(|error| Failure::new(FailureCode::Listen, format!("no free port: {error}")))?;
     let members: Vec<(NodeId, SocketAddr)> =
         ports.iter().enumerate().map(|(number, port)| (node_id(number), port.address)).collect();
-    let machine = Box::new(move || first().into());
+    let machine = Box::new(machine);
     let mut cluster =
         Cluster { nodes: Vec::new(), machine, directory: temporary_directory()?, _ports: ports };
     for (id, address) in &members {
@@ -92,7 +104,7 @@ pub async fn start_with<A: App>(
             ..Config::new(id.clone(), address.port())
         };
         configure(&mut config);
-        cluster.nodes.push(Replicated::start_as(config, (cluster.machine)())?);
+        cluster.nodes.push(Replicated::start_with(config, (cluster.machine)())?);
     }
     for replicated in &cluster.nodes {
         replicated.node().ready(PATIENCE).await?;
@@ -154,7 +166,7 @@ impl<A: App> Cluster<A> {
     pub async fn restart(&mut self, number: usize) -> Result<(), Failure> {
         self.stop(number).await;
         let config = self.nodes[number].node().config().clone();
-        self.nodes[number] = Replicated::start_as(config, (self.machine)())?;
+        self.nodes[number] = Replicated::start_with(config, (self.machine)())?;
         Ok(())
     }
 }

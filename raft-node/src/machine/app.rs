@@ -1,5 +1,6 @@
 //! State machines that are an ordinary Rust type: serde encodes their commands, answers and snapshots.
 
+use std::any::TypeId;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
@@ -104,12 +105,27 @@ pub trait App: Serialize + DeserializeOwned + Send + 'static {
     }
 }
 
-/// Returns the version that introduced a command of an [`App`], or why it cannot be read.
-pub(crate) type Since = fn(&Bytes) -> Result<u32, String>;
+/// What a node knows about the type of an [`App`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Checks {
+    /// [`since`] for this type.
+    pub(crate) since: fn(&Bytes) -> Result<u32, String>,
+    kind: TypeId,
+}
 
-/// The [`Since`] of an [`App`]. Nodes call it before a command enters the log: there, it would have to mean
-/// the same to all of them.
-pub(super) fn since<A: App>(command: &Bytes) -> Result<u32, String> {
+impl Checks {
+    pub(super) fn of<A: App>() -> Checks {
+        Checks { since: since::<A>, kind: TypeId::of::<A>() }
+    }
+
+    pub(crate) fn is<A: App>(self) -> bool {
+        self.kind == TypeId::of::<A>()
+    }
+}
+
+/// Returns the version that introduced a command, or why it cannot be read. Nodes call this before a command
+/// enters the log: there, it would have to mean the same to all of them.
+fn since<A: App>(command: &Bytes) -> Result<u32, String> {
     let read = || serde_json::from_slice(command).map(|command| A::since(&command));
     match catch_unwind(AssertUnwindSafe(read)) {
         Ok(read) => read.map_err(|error| format!("the command cannot be read: {error}")),

@@ -25,8 +25,10 @@ const ASK_AGAIN: Duration = Duration::from_millis(5);
 /// Work for the state machine's thread.
 enum Job {
     Apply(Vec<(LogIndex, Bytes)>),
-    Query(u64, Bytes),
+    /// The query with this number.
+    Query(u64),
     Level(Level),
+    Version(u32),
     Freeze,
     /// The next piece of the snapshot with this number.
     Piece(u64),
@@ -69,7 +71,8 @@ enum Done {
     },
     /// A piece of the snapshot with this number, or after the last one, why the state cannot become one.
     Piece(u64, Option<Bytes>, Option<String>),
-    Level {
+    /// The level or the version was raised.
+    Raised {
         digest: u64,
     },
     Restored {
@@ -168,7 +171,19 @@ impl Beside {
                 (self.piece, self.is_asked, self.problem) = (Some(piece), false, problem);
             }
             Done::Piece(..) => {}
-            Done::Level { digest } | Done::Restored { digest, .. } => self.digest = digest,
+            Done::Raised { digest } | Done::Restored { digest, .. } => self.digest = digest,
+        }
+    }
+
+    /// Raises the level or the version, and waits for the digest after that.
+    fn raise(&mut self, job: Job) {
+        self.give(job);
+        while let Ok(done) = self.done.recv() {
+            let is_raised = matches!(done, Done::Raised { .. });
+            self.take(done);
+            if is_raised {
+                return;
+            }
         }
     }
 
@@ -204,21 +219,18 @@ impl StateMachine for Beside {
 
     /// Returns nothing: [`Questions`] gets the answer.
     fn query(&self, query: &Bytes) -> Bytes {
-        if let Some((number, question)) = Questions::split(query) {
-            self.give(Job::Query(number, question));
+        if let Some(number) = Questions::number_in(query) {
+            self.give(Job::Query(number));
         }
         Bytes::new()
     }
 
     fn level_raised(&mut self, level: Level) {
-        self.give(Job::Level(level));
-        while let Ok(done) = self.done.recv() {
-            let is_level = matches!(done, Done::Level { .. });
-            self.take(done);
-            if is_level {
-                return;
-            }
-        }
+        self.raise(Job::Level(level));
+    }
+
+    fn version_raised(&mut self, version: u32) {
+        self.raise(Job::Version(version));
     }
 
     fn time_is(&mut self, now: Time) {
@@ -381,15 +393,19 @@ impl Worker {
                 let answers = self.machine.apply(&batch);
                 Done::Applied { answers, digest: self.machine.digest() }
             }
-            Job::Query(number, question) => {
-                if self.questions.is_open(number) {
+            Job::Query(number) => {
+                if let Some(question) = self.questions.text_of(number) {
                     self.questions.answer(number, self.machine.query(&question));
                 }
                 return false;
             }
             Job::Level(level) => {
                 self.machine.level_raised(level);
-                Done::Level { digest: self.machine.digest() }
+                Done::Raised { digest: self.machine.digest() }
+            }
+            Job::Version(version) => {
+                self.machine.version_raised(version);
+                Done::Raised { digest: self.machine.digest() }
             }
             Job::Piece(frozen) => {
                 let piece = self.next_piece();

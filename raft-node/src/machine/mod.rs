@@ -1,4 +1,4 @@
-//! State machines of your own, which the cluster replicates in place of the key-value store.
+//! State machines of your own, which the cluster replicates as *objects* beside the key-value store.
 //!
 //! There are four ways to write one:
 //!
@@ -11,8 +11,8 @@
 //!
 //! [`Replicated`](crate::Replicated) runs an [`App`].
 //!
-//! All nodes of a cluster must run the same state machine: nodes refuse others whose machine has another
-//! name. The same commands must have the same effect on every node. So a state machine must not read a clock,
+//! All nodes of a cluster run the same objects, each under its name: see [`Machine`].
+//! The same commands must have the same effect on every node. So a state machine must not read a clock,
 //! draw random numbers, or depend on the order in which a hash map iterates. Put such values into the command
 //! instead.
 //!
@@ -28,14 +28,13 @@ mod beside;
 mod calls;
 mod envelope;
 mod hosted;
+mod introduction;
 mod on_disk;
 mod questions;
+mod replicates;
 mod running;
 
-use std::sync::Arc;
-
-use raft_core::access::machine_command;
-use raft_core::entry::{Entry, Payload};
+use raft_core::parts::{Address, InvalidName};
 
 pub use app::App;
 pub use bytes::Bytes;
@@ -43,35 +42,69 @@ pub use hosted::{Complaint, Hosted};
 pub use on_disk::{Copying, OnDisk};
 pub use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine};
 
-pub(crate) use app::{Since, decode, encode};
+pub(crate) use app::{decode, encode};
 pub(crate) use calls::{ADVICE, describe};
-pub(crate) use envelope::{Stop, describe_own_command, user_command, version_command};
+pub(crate) use envelope::Stop;
+pub(crate) use introduction::Introduction;
 pub(crate) use questions::{Questions, failure};
-pub(crate) use running::{Running, compare};
+pub(crate) use replicates::Replicates;
+pub(crate) use running::{Objects, Running};
 
-use envelope::is_own_command;
-use running::check_name;
-
-use crate::settings::config::Storage;
-
-/// A state machine with its name and version, ready to start a node with.
+/// The objects to start a node with. The key-value store is always there, too.
+///
+/// `Machine::from(bank).and(shop)` has two objects. The first is the *founding* object: a cluster has it from
+/// its first day or never, and requests without a name go to it. The objects after [`and`](Machine::and) are
+/// *shared*. To add one to a running cluster, restart its nodes one by one with it.
+///
+/// Each object applies its commands in the order of the log, independently of the others. So the code of one
+/// must not read another.
+#[derive(Debug)]
 pub struct Machine {
+    objects: Vec<Object>,
+}
+
+/// A state machine with its name and version.
+struct Object {
     name: String,
+    is_founding: bool,
     version: u32,
     machine: Box<dyn StateMachine>,
-    since: Option<Since>,
+    app: Option<app::Checks>,
     has_thread: bool,
     complaint: Complaint,
     /// Where it keeps its files, if it has any.
     place: on_disk::Place,
 }
 
-impl std::fmt::Debug for Machine {
+impl std::fmt::Debug for Object {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Machine")
+        f.debug_struct("Object")
             .field("name", &self.name)
             .field("version", &self.version)
             .finish_non_exhaustive()
+    }
+}
+
+impl Object {
+    fn new(name: String, machine: impl StateMachine + 'static) -> Object {
+        Object {
+            name,
+            is_founding: true,
+            version: 1,
+            machine: Box::new(machine),
+            app: None,
+            has_thread: false,
+            complaint: Complaint::default(),
+            place: on_disk::Place::default(),
+        }
+    }
+
+    fn address(&self) -> Result<Address, InvalidName> {
+        if self.is_founding { Address::founding(&self.name) } else { Address::shared(&self.name) }
+    }
+
+    fn alone(self) -> Machine {
+        Machine { objects: vec![self] }
     }
 }
 
@@ -79,38 +112,70 @@ impl Machine {
     /// Names an empty state machine. The name consists of up to 64 letters, digits, `.`, `_` and `-`.
     #[must_use]
     pub fn new(name: impl Into<String>, machine: impl StateMachine + 'static) -> Machine {
-        let machine = Box::new(machine);
-        let complaint = Complaint::default();
-        let place = on_disk::Place::default();
-        Machine { name: name.into(), version: 1, machine, since: None, has_thread: false, complaint, place }
+        Object::new(name.into(), machine).alone()
     }
 
     /// Names a state machine that keeps its state in the folder `database-NAME` of the data directory.
     #[must_use]
     pub fn on_disk(name: impl Into<String>, machine: impl OnDisk) -> Machine {
         let place = on_disk::Place::default();
-        let machine = Machine::new(name, on_disk::Runner::new(machine, place.clone())).on_its_own_thread();
-        Machine { place, ..machine }
+        let object = Object::new(name.into(), on_disk::Runner::new(machine, place.clone()));
+        Object { place, has_thread: true, ..object }.alone()
     }
 
-    /// Sets the highest version that the state machine supports. Without this, it is 1.
+    /// Begins without a founding object, as `raft-server` does. `Machine::store().and(bank)` adds an object
+    /// to a cluster that has had only keys.
     #[must_use]
-    pub fn with_version(self, version: u32) -> Machine {
-        Machine { version, ..self }
+    pub fn store() -> Machine {
+        Machine { objects: Vec::new() }
     }
 
-    /// Gives the state machine a thread of its own. The node then continues to lead even if a call takes
-    /// longer than an election timeout. Each command takes a little longer.
+    /// Adds shared objects, up to 256. Each gets a thread of its own, so a slow one delays only its own
+    /// commands and queries. The cluster runs an object once all its members have it, and for good.
     #[must_use]
-    pub fn on_its_own_thread(self) -> Machine {
-        Machine { has_thread: true, ..self }
+    pub fn and(mut self, more: impl Into<Machine>) -> Machine {
+        let shared = |object| Object { is_founding: false, has_thread: true, ..object };
+        self.objects.extend(more.into().objects.into_iter().map(shared));
+        self
+    }
+
+    /// Renames the object that was added last. So a node can have several objects of one type.
+    #[must_use]
+    pub fn named(mut self, name: impl Into<String>) -> Machine {
+        if let Some(last) = self.objects.last_mut() {
+            last.name = name.into();
+        }
+        self
+    }
+
+    /// Sets the highest version that the object which was added last supports. Without this, it is 1.
+    #[must_use]
+    pub fn with_version(mut self, version: u32) -> Machine {
+        if let Some(last) = self.objects.last_mut() {
+            last.version = version;
+        }
+        self
+    }
+
+    /// Gives the founding object a thread of its own. The node then continues to lead, and to serve the other
+    /// parts, even if a call takes longer than an election timeout. Each command takes a little longer.
+    #[must_use]
+    pub fn on_its_own_thread(mut self) -> Machine {
+        self.objects.iter_mut().for_each(|object| object.has_thread = true);
+        self
+    }
+
+    /// The name of the first object that is an `A`.
+    pub(crate) fn name_of<A: App>(&self) -> Option<&str> {
+        let is_it = |object: &&Object| object.app.is_some_and(|app| app.is::<A>());
+        self.objects.iter().find(is_it).map(|object| object.name.as_str())
     }
 }
 
 impl<A: App> From<A> for Machine {
     fn from(state: A) -> Machine {
-        let machine = Machine::new(A::NAME, app::AppMachine::new(state, envelope::stop));
-        Machine { version: A::VERSION, since: Some(app::since::<A>), ..machine }
+        let object = Object::new(A::NAME.to_owned(), app::AppMachine::new(state, envelope::stop));
+        Object { version: A::VERSION, app: Some(app::Checks::of::<A>()), ..object }.alone()
     }
 }
 
@@ -119,28 +184,9 @@ impl From<Box<dyn Hosted>> for Machine {
         let name = hosted.name();
         let version = hosted.version();
         let complaint = hosted.complaint();
-        let machine = hosted::HostedMachine::new(hosted, envelope::stop);
-        let machine = Machine::new(name, machine).with_version(version).on_its_own_thread();
-        Machine { complaint, ..machine }
+        let object = Object::new(name, hosted::HostedMachine::new(hosted, envelope::stop));
+        Object { version, complaint, has_thread: true, ..object }.alone()
     }
-}
-
-/// What a node replicates.
-pub(crate) enum Replicates {
-    /// The key-value store.
-    Store(Box<dyn StateMachine>),
-    Own(Machine),
-}
-
-/// How the node talks to a state machine of the user's own.
-#[derive(Clone, Debug)]
-pub(crate) struct Own {
-    pub(crate) running: Arc<Running>,
-    /// The queries under way, if the state machine has a thread of its own.
-    pub(crate) questions: Option<Arc<Questions>>,
-    /// Reads commands before they enter the log, if it is an [`App`].
-    pub(crate) since: Option<Since>,
-    pub(crate) complaint: Complaint,
 }
 
 /// What another thread tells the node's event loop.
@@ -150,73 +196,6 @@ pub(crate) enum Said {
     Ready,
     /// The state machine cannot continue, for this reason.
     Failed(String),
-}
-
-impl Replicates {
-    /// Checks the name and version.
-    ///
-    /// # Errors
-    /// Why one of them is invalid.
-    pub(crate) fn check(&self) -> Result<(), String> {
-        match self {
-            Replicates::Store(_) => Ok(()),
-            Replicates::Own(machine) => check_name(&machine.name, machine.version),
-        }
-    }
-
-    /// Checks that a log belongs to the kind of state machine that the node runs.
-    ///
-    /// # Errors
-    /// What the log belongs to, and what to do.
-    pub(crate) fn check_log(&self, entries: &[Entry]) -> Result<(), String> {
-        let command = entries.iter().find_map(|entry| match &entry.payload {
-            Payload::Command(command) => machine_command(&command.data),
-            _ => None,
-        });
-        let Some(is_own) = command.map(|command| is_own_command(&command)) else { return Ok(()) };
-        match self {
-            Replicates::Store(_) if is_own => Err(
-                "the data directory belongs to a state machine of somebody's own, and this node would run \
-                 the key-value store: start the program that it belongs to, or choose another data directory"
-                    .to_owned(),
-            ),
-            Replicates::Own(machine) if !is_own => Err(format!(
-                "the data directory belongs to the key-value store, and this node would run the state \
-                 machine {}: choose another data directory",
-                machine.name
-            )),
-            _ => Ok(()),
-        }
-    }
-
-    /// Tells a state machine on disk where its folder is.
-    pub(crate) fn place_in(&self, storage: &Storage) {
-        if let (Replicates::Own(machine), Storage::Directory(data_dir)) = (self, storage) {
-            machine.place.choose(data_dir, &machine.name);
-        }
-    }
-
-    /// Makes the state machine for the replica. `tell` wakes the event loop.
-    pub(crate) fn build(
-        self,
-        tell: impl Fn(Said) + Send + Sync + 'static,
-    ) -> std::io::Result<(Box<dyn StateMachine>, Option<Own>)> {
-        let Machine { name, version, machine, since, has_thread, complaint, .. } = match self {
-            Replicates::Store(store) => return Ok((store, None)),
-            Replicates::Own(machine) => machine,
-        };
-        let running = Arc::new(Running::new(name, version));
-        let tell = Arc::new(tell);
-        let wake = Arc::clone(&tell);
-        let lookout = calls::look_out(running.clone(), move || wake(Said::Ready))?;
-        let machine = envelope::Envelope::new(machine, running.clone(), lookout);
-        if !has_thread {
-            return Ok((Box::new(machine), Some(Own { running, questions: None, since, complaint })));
-        }
-        let questions = Arc::new(Questions::default());
-        let beside = beside::Beside::spawn(Box::new(machine), questions.clone(), move |said| tell(said))?;
-        Ok((Box::new(beside), Some(Own { running, questions: Some(questions), since, complaint })))
-    }
 }
 
 #[cfg(test)]

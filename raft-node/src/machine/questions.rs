@@ -1,9 +1,8 @@
 //! Queries that a state machine answers on its own thread, and queries that fail.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use raft_fork::sync::Mutex;
 use tokio::sync::oneshot;
 
@@ -21,11 +20,19 @@ pub(crate) fn failure(answer: &Bytes) -> Option<String> {
     answer.strip_prefix(FAILED).map(|reason| String::from_utf8_lossy(reason).into_owned())
 }
 
-/// The queries under way. Each has a number that travels with it through the replica.
+/// The most bytes of queries that wait for one object. Its callers must leave memory to the others.
+const MAX_BYTES: usize = 64 << 20;
+
+/// The queries under way. Only their numbers travel through the replica, so the queue of an object that hangs
+/// keeps no text that nobody waits for.
 #[derive(Debug, Default)]
-pub(crate) struct Questions {
-    next: AtomicU64,
-    open: Mutex<HashMap<u64, oneshot::Sender<Bytes>>>,
+pub(crate) struct Questions(Mutex<Open>);
+
+#[derive(Debug, Default)]
+struct Open {
+    last: u64,
+    all: HashMap<u64, (Bytes, oneshot::Sender<Bytes>)>,
+    bytes: usize,
 }
 
 /// A query under way. Dropping it gives the query up.
@@ -35,39 +42,70 @@ pub(crate) struct Question<'a> {
     pub(crate) answer: oneshot::Receiver<Bytes>,
 }
 
+impl Question<'_> {
+    /// Stands for the query in the replica.
+    pub(crate) fn ticket(&self) -> [u8; 8] {
+        self.number.to_le_bytes()
+    }
+}
+
 impl Questions {
-    /// Opens a query. Returns it with the text for the replica.
-    pub(crate) fn open(&self, text: &Bytes) -> (Question<'_>, Bytes) {
-        let number = self.next.fetch_add(1, Ordering::Relaxed);
+    /// Opens a query. Returns `None` if `most` are open, or too many bytes.
+    pub(crate) fn open(&self, text: Bytes, most: usize) -> Option<Question<'_>> {
         let (respond, answer) = oneshot::channel();
-        self.open.lock().insert(number, respond);
-        let mut numbered = BytesMut::with_capacity(text.len() + 8);
-        numbered.put_u64_le(number);
-        numbered.extend_from_slice(text);
-        (Question { questions: self, number, answer }, numbered.freeze())
+        let mut open = self.0.lock();
+        if open.all.len() >= most || open.bytes + text.len() > MAX_BYTES {
+            return None;
+        }
+        open.last += 1;
+        open.bytes += text.len();
+        let number = open.last;
+        open.all.insert(number, (text, respond));
+        Some(Question { questions: self, number, answer })
     }
 
-    /// Splits the text that [`Questions::open`] made.
-    pub(super) fn split(numbered: &Bytes) -> Option<(u64, Bytes)> {
-        let number = numbered.first_chunk().map(|number| u64::from_le_bytes(*number))?;
-        Some((number, numbered.slice(8..)))
+    /// Reads a [`Question::ticket`].
+    pub(super) fn number_in(ticket: &[u8]) -> Option<u64> {
+        ticket.try_into().ok().map(u64::from_le_bytes)
     }
 
-    /// Whether somebody still waits for the answer.
-    pub(super) fn is_open(&self, number: u64) -> bool {
-        self.open.lock().contains_key(&number)
+    /// Returns a query, if somebody still waits for the answer.
+    pub(super) fn text_of(&self, number: u64) -> Option<Bytes> {
+        self.0.lock().all.get(&number).map(|(text, _)| text.clone())
     }
 
     pub(super) fn answer(&self, number: u64, answer: Bytes) {
-        if let Some(respond) = self.open.lock().remove(&number) {
+        if let Some(respond) = self.close(number) {
             // Ignore the error: the client has gone.
             let _ = respond.send(answer);
         }
+    }
+
+    fn close(&self, number: u64) -> Option<oneshot::Sender<Bytes>> {
+        let mut open = self.0.lock();
+        let (text, respond) = open.all.remove(&number)?;
+        open.bytes -= text.len();
+        Some(respond)
     }
 }
 
 impl Drop for Question<'_> {
     fn drop(&mut self) {
-        self.questions.open.lock().remove(&self.number);
+        self.questions.close(self.number);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn queries_that_wait_are_limited_in_number_and_size() {
+        let questions = Questions::default();
+        let large = questions.open(vec![0; MAX_BYTES].into(), 2).unwrap();
+        assert!(questions.open(Bytes::from_static(b"1"), 2).is_none());
+        drop(large);
+        let open = [(); 3].map(|()| questions.open(Bytes::from_static(b"1"), 2));
+        assert_eq!(open.each_ref().map(Option::is_some), [true, true, false]);
     }
 }

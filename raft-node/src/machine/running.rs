@@ -1,35 +1,65 @@
-//! The name and versions of the state machine that a node runs.
+//! The objects of a running node, as all its threads see them.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use raft_core::parts::Address;
+use raft_core::replica::Replica;
 use tokio::sync::watch;
 
+use super::app::Checks;
 use super::calls::{Calls, describe};
+use super::hosted::Complaint;
+use super::questions::Questions;
+use crate::system::under_way::UnderWay;
 
-/// The longest name of a state machine.
-const MAX_NAME: usize = 64;
-
-/// The state machine that a node runs.
+/// An object that a node runs.
 #[derive(Debug)]
 pub(crate) struct Running {
-    pub(crate) name: String,
+    pub(crate) address: Address,
     /// The highest version that this node supports.
     pub(crate) latest: u32,
-    /// The version that the cluster runs, as far as this node has applied the log. 0 until the log names the
-    /// state machine, which its first command does.
+    /// The version that the cluster runs, as far as this node has read the log. 0 until the log names the
+    /// object.
     current: watch::Sender<u32>,
     /// What its code does now.
     pub(crate) calls: Calls,
+    /// The queries under way, if it has a thread of its own.
+    pub(crate) questions: Option<Arc<Questions>>,
+    /// What is known about its type, if it is an [`App`](super::App).
+    pub(crate) app: Option<Checks>,
+    pub(crate) complaint: Complaint,
+    /// The commands and queries of this node's callers that wait for it.
+    requests: AtomicUsize,
 }
 
 impl Running {
-    pub(crate) fn new(name: String, latest: u32) -> Running {
-        Running { name, latest, current: watch::Sender::new(0), calls: Calls::default() }
+    pub(crate) fn new(address: Address, latest: u32, has_thread: bool) -> Running {
+        Running {
+            address,
+            latest,
+            current: watch::Sender::new(0),
+            calls: Calls::new(has_thread),
+            questions: has_thread.then(Arc::default),
+            app: None,
+            complaint: Complaint::default(),
+            requests: AtomicUsize::new(0),
+        }
+    }
+
+    pub(super) fn with(self, app: Option<Checks>, complaint: Complaint) -> Running {
+        Running { app, complaint, ..self }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        self.address.name()
     }
 
     pub(crate) fn current(&self) -> u32 {
         *self.current.borrow()
     }
 
-    /// Returns once the log names the state machine.
+    /// Returns once the log names the object.
     pub(crate) async fn named(&self) {
         // Cannot fail: the sender lives as long as this.
         let _ = self.current.subscribe().wait_for(|version| *version > 0).await;
@@ -39,92 +69,98 @@ impl Running {
         self.current.send_replace(version);
     }
 
+    /// Counts a request until the result is dropped.
+    pub(crate) fn begin_request(&self) -> UnderWay<'_> {
+        UnderWay::begin(&self.requests)
+    }
+
+    pub(crate) fn requests(&self) -> usize {
+        self.requests.load(Ordering::Relaxed)
+    }
+
     /// Says what the user's code works on, and for how long it has. This follows "its".
     pub(crate) fn at_work(&self) -> Option<String> {
-        self.calls.under_way().map(|(work, took)| describe(&self.name, work, took))
-    }
-
-    /// Returns the text by which this node introduces its state machine to others.
-    pub(crate) fn introduction(&self) -> String {
-        format!("{} {}", self.name, self.latest)
+        self.calls.under_way().map(|(work, took)| describe(self.name(), work, took))
     }
 }
 
-/// Checks the name of a state machine.
-///
-/// # Errors
-/// Why it is invalid.
-pub(crate) fn check_name(name: &str, version: u32) -> Result<(), String> {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    if name.is_empty() || name.len() > MAX_NAME || !name.bytes().all(is_plain) {
-        return Err(format!(
-            "the state machine cannot be named {name:?}: use 1 to {MAX_NAME} letters, digits, dots, \
-             underscores and hyphens"
-        ));
-    }
-    if version == 0 {
-        return Err(format!("the version of the state machine {name} is 0: versions begin with 1"));
-    }
-    Ok(())
+/// The objects of a node, in the order of their names.
+#[derive(Debug)]
+pub(crate) struct Objects {
+    all: Vec<Arc<Running>>,
+    /// The position of the founding object.
+    founding: Option<usize>,
+    /// Whether the store takes commands. Old releases have none beside a founding object.
+    has_store: watch::Sender<bool>,
 }
 
-/// Compares this node's state machine with the introduction of another node. Returns the highest version that
-/// the other node supports; 0 if both run the key-value store.
-///
-/// # Errors
-/// Why the two cannot be in one cluster, from this node's point of view.
-pub(crate) fn compare(ours: Option<&Running>, theirs: Option<&str>) -> Result<u32, String> {
-    let named = |name: Option<&str>| {
-        name.map_or("the key-value store".to_owned(), |name| format!("the state machine {name}"))
-    };
-    let (their_name, their_version) = match theirs.and_then(|text| text.split_once(' ')) {
-        Some((name, version)) => (Some(name), version.parse().unwrap_or(0)),
-        None => (None, 0),
-    };
-    let our_name = ours.map(|ours| ours.name.as_str());
-    if our_name != their_name {
-        return Err(format!(
-            "it runs {}, and this node runs {}: all nodes of a cluster run the same one",
-            named(their_name),
-            named(our_name)
-        ));
+impl Default for Objects {
+    fn default() -> Objects {
+        Objects::new(Vec::new())
     }
-    let current = ours.map_or(0, Running::current);
-    if their_version < current {
-        return Err(format!(
-            "it supports the state machine {} up to version {their_version}, and the cluster runs version \
-             {current}: install the code of the other members on it",
-            our_name.unwrap_or_default()
-        ));
-    }
-    Ok(their_version)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+impl Objects {
+    pub(crate) fn new(mut all: Vec<Arc<Running>>) -> Objects {
+        all.sort_by(|one, other| one.name().cmp(other.name()));
+        let founding = all.iter().position(|object| object.address.is_founding());
+        Objects { all, founding, has_store: watch::Sender::new(founding.is_none()) }
+    }
 
-    #[test]
-    fn a_name_is_a_plain_word() {
-        for good in ["bank", "Order-Book_2.0", &"x".repeat(64)] {
-            assert_eq!(check_name(good, 1), Ok(()), "{good}");
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &Running> {
+        self.all.iter().map(|object| &**object)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub(crate) fn founding(&self) -> Option<&Running> {
+        Some(&self.all[self.founding?])
+    }
+
+    pub(crate) fn named(&self, name: &str) -> Option<&Running> {
+        let position = self.all.binary_search_by(|object| object.name().cmp(name)).ok()?;
+        Some(&self.all[position])
+    }
+
+    /// Lists the names, for messages. Returns `None` if there is no object.
+    pub(crate) fn names(&self) -> Option<String> {
+        let names: Vec<&str> = self.iter().map(Running::name).collect();
+        (!names.is_empty()).then(|| names.join(", "))
+    }
+
+    pub(crate) fn any_is_slow(&self) -> bool {
+        self.iter().any(|object| object.calls.is_slow())
+    }
+
+    pub(crate) fn has_store(&self) -> bool {
+        self.founding.is_none() || *self.has_store.borrow()
+    }
+
+    /// Returns once the store takes commands.
+    pub(crate) async fn store_opens(&self) {
+        // Cannot fail: the sender lives as long as this.
+        let _ = self.has_store.subscribe().wait_for(|has_store| *has_store).await;
+    }
+
+    /// Publishes which parts the replica's cluster runs, and at which versions.
+    pub(crate) fn follow(&self, replica: &Replica) {
+        if self.is_empty() {
+            return;
         }
-        for bad in ["", "a b", "é", "a\n", &"x".repeat(65)] {
-            assert!(check_name(bad, 1).unwrap_err().contains("cannot be named"), "{bad}");
+        for (object, status) in self.iter().zip(replica.objects()) {
+            if status.version != object.current() {
+                tracing::info!(
+                    version = status.version,
+                    "the cluster runs this version of {}",
+                    object.name()
+                );
+                object.switch(status.version);
+            }
         }
-        assert!(check_name("bank", 0).unwrap_err().contains("version"));
-    }
-
-    #[test]
-    fn nodes_of_one_cluster_run_one_state_machine() {
-        let bank = Running::new("bank".into(), 3);
-        assert_eq!(compare(None, None), Ok(0));
-        assert_eq!(compare(Some(&bank), Some("bank 1")), Ok(1));
-        assert!(compare(None, Some("bank 1")).unwrap_err().contains("it runs the state machine bank"));
-        assert!(compare(Some(&bank), None).unwrap_err().contains("it runs the key-value store"));
-        assert!(compare(Some(&bank), Some("shop 1")).unwrap_err().contains("shop"));
-        bank.switch(2);
-        assert!(compare(Some(&bank), Some("bank 1")).unwrap_err().contains("up to version 1"));
-        assert_eq!(compare(Some(&bank), Some("bank 2")), Ok(2));
+        if replica.has_store() != self.has_store() {
+            self.has_store.send_replace(replica.has_store());
+        }
     }
 }

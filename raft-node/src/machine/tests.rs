@@ -10,12 +10,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{App, Committed, Hosted, Machine, StateMachine};
 use crate::api::error::RequestError;
-use crate::blocking::{Administration, AppClient, Call, FailureCode, Node, Replicated, Store, Value};
+use crate::blocking::{Administration, AppClient, Call, FailureCode, Node, Replicated, Store};
 use crate::client::ClientConfig;
 use crate::settings::config::{Config, Storage};
 
 mod endings;
 mod hanging;
+mod objects;
 mod timers;
 
 /// Adds numbers. From version 2 on, each counts twice.
@@ -437,9 +438,6 @@ fn nodes_with_another_state_machine_are_refused() {
         store.explain(patient()).unwrap().contains("the state machine sum")
             && sum.node().explain(patient()).unwrap().contains("the key-value store")
     });
-    let set = sum.node().set("k", Value::Json("1".into()), patient()).unwrap_err();
-    assert_eq!(set.code, FailureCode::OtherStateMachine);
-    assert!(set.message.contains("use propose and query"), "{set}");
     let propose = store.propose(Bytes::new(), patient()).unwrap_err();
     assert_eq!(propose.code, FailureCode::OtherStateMachine);
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raft_core::message::Message;
+use raft_core::parts::is_for_object;
 use raft_core::replica::{Action, CallReply, Event, Notice, Refused, Replica, Reply, Role, Token};
 use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Time};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -52,6 +53,8 @@ enum Waiter {
     Client(oneshot::Sender<Answer>),
     /// The client of a write, and when the write arrived.
     Writer(oneshot::Sender<Answer>, Time),
+    /// The same, if the write is a command for an object.
+    Proposer(oneshot::Sender<Answer>, Time),
     Call(oneshot::Sender<CallReply>),
 }
 
@@ -206,10 +209,9 @@ impl Driver {
         }
     }
 
-    /// Tells the replica whether a state machine on its own thread hangs.
+    /// Tells the replica whether an object on its own thread hangs.
     fn watch_machine(&mut self, now: Time) {
-        let Some(own) = self.node.shared.own.as_ref().filter(|own| own.questions.is_some()) else { return };
-        let hangs = own.running.calls.hung().is_some();
+        let hangs = self.node.objects().iter().any(|object| object.calls.hung().is_some());
         if hangs != self.replica.machine_hangs() {
             self.step(now, if hangs { Event::MachineHangs } else { Event::MachineAnswers });
         }
@@ -240,15 +242,16 @@ impl Driver {
     fn take(&mut self, now: Time, input: Input) -> ControlFlow<()> {
         let event = match input {
             Input::Propose { command, deadline, respond } => {
-                let open = self.waiters.len();
+                let open = self.replica.open_requests_for(&command.data);
                 if let Some(refusal) = self.limiter.refuse_write(open, &self.replica, &command.data) {
                     let _ = respond.send(refusal);
                     return ControlFlow::Continue(());
                 }
-                Event::Propose { token: self.token(Waiter::Writer(respond, now)), deadline, command }
+                let writer = if is_for_object(&command.data) { Waiter::Proposer } else { Waiter::Writer };
+                Event::Propose { token: self.token(writer(respond, now)), deadline, command }
             }
             Input::Query { query, deadline, consistency, respond } => {
-                if let Some(refusal) = self.limiter.refuse(self.waiters.len()) {
+                if let Some(refusal) = self.limiter.refuse(self.replica.open_requests_for(&query)) {
                     let _ = respond.send(refusal);
                     return ControlFlow::Continue(());
                 }
@@ -263,8 +266,11 @@ impl Driver {
             Input::Received { from, incarnation, messages } => {
                 return self.take_messages(now, from, incarnation, messages);
             }
-            Input::Connected { peer, level } => {
+            Input::Connected { peer, level, objects } => {
                 self.step(now, Event::Connected { peer: peer.clone() });
+                if !self.node.objects().is_empty() {
+                    self.step(now, Event::PeerObjects { peer: peer.clone(), objects });
+                }
                 if level == Level::FIRST {
                     return ControlFlow::Continue(());
                 }
@@ -347,21 +353,17 @@ impl Driver {
         ControlFlow::Continue(())
     }
 
-    /// The name of the program's own state machine.
-    fn machine(&self) -> Option<&str> {
-        self.node.shared.own.as_ref().map(|own| own.running.name.as_str())
-    }
-
     /// Returns why the replica has failed, for those who use the node. The author of a state machine may not
     /// look anywhere else.
     fn failure(&self) -> Option<String> {
         let reason = self.replica.failed()?.to_owned();
-        let Some((found, name)) = self.replica.diverged().zip(self.machine()) else { return Some(reason) };
-        Some(format!("{reason}. {}", explain::diverged_advice(Some(name), &self.replica, found)))
+        let Some((found, names)) = self.replica.diverged().zip(self.node.objects().names()) else {
+            return Some(reason);
+        };
+        Some(format!("{reason}. {}", explain::diverged_advice(Some(&names), &self.replica, found)))
     }
 
     fn explain(&self) -> Explanation {
-        let complaint = self.node.shared.own.as_ref().and_then(|own| own.complaint.get());
         let found = explain::of(explain::Seen {
             config: self.node.config(),
             replica: &self.replica,
@@ -370,8 +372,7 @@ impl Driver {
             figures: self.node.figures(),
             now: self.now(),
             door: self.node.door(),
-            machine: self.node.shared.own.as_ref().map(|own| &*own.running),
-            complaint: complaint.as_deref(),
+            objects: self.node.objects(),
         });
         self.node.shared.apart.added_to(found, &self.node.config().node_id)
     }
@@ -382,6 +383,7 @@ impl Driver {
         let mut ended = None;
         let actions = self.replica.drain();
         self.recorder.drained(&self.replica, actions.len());
+        self.node.objects().follow(&self.replica);
         for action in actions {
             match action {
                 Action::Send { to, message } => {
@@ -396,7 +398,9 @@ impl Driver {
                 Action::Answer { token, reply } => {
                     let respond = match self.waiters.remove(&token) {
                         Some(Waiter::Client(respond)) => respond,
-                        Some(Waiter::Writer(respond, since)) => {
+                        // The figures are about the cluster, and would blame it for a slow object's code.
+                        Some(Waiter::Proposer(respond, _)) if self.node.objects().any_is_slow() => respond,
+                        Some(Waiter::Writer(respond, since) | Waiter::Proposer(respond, since)) => {
                             let now = *ended.get_or_insert_with(|| elapsed(self.node.shared.origin));
                             self.node.figures().answered(&reply, now.since(since));
                             respond
@@ -519,7 +523,8 @@ impl Driver {
                 tracing::warn!(%peer, "this node was removed from the cluster: you can stop it")
             }
             Notice::Diverged(divergence) => {
-                let advice = explain::diverged_advice(self.machine(), &self.replica, divergence);
+                let names = self.node.objects().names();
+                let advice = explain::diverged_advice(names.as_deref(), &self.replica, divergence);
                 tracing::error!("this node stops serving: {divergence}. {advice}");
             }
             Notice::DiskHangs { .. }

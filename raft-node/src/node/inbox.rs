@@ -63,6 +63,8 @@ pub(crate) enum Input {
         peer: NodeId,
         /// The highest level that the peer understands.
         level: Level,
+        /// The names of its objects, each with the highest version that it supports.
+        objects: Vec<(String, u32)>,
     },
     Disconnected {
         peer: NodeId,

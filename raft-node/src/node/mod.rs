@@ -64,7 +64,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::api::error::RequestError;
 use crate::api::figures::Figures;
 use crate::disk::recorder::Archive;
-use crate::machine::Own;
+use crate::machine::Objects;
 use crate::network::tls::{Connector, Door, Speech};
 use crate::node::access::{Caller, Gate};
 use crate::node::inbox::{Answer, Input};
@@ -90,8 +90,7 @@ pub struct Node {
 #[derive(Debug)]
 struct Shared {
     config: Config,
-    /// The state machine; `None` for the key-value store.
-    own: Option<Own>,
+    objects: Arc<Objects>,
     /// The address on which it listens.
     listens_on: SocketAddr,
     inbox: mpsc::Sender<Input>,
@@ -220,7 +219,6 @@ impl Node {
         value: Value,
         options: &WriteOptions,
     ) -> Result<Written, RequestError> {
-        self.check_store()?;
         self.check_size("the value", value.len())?;
         let command = self.encode(&kv::Command::Set { key, value })?;
         let outcome = self.commit(command, options).await?;
@@ -238,7 +236,6 @@ impl Node {
     /// # Errors
     /// As [`Node::set`].
     pub async fn delete(&self, key: Key, options: WriteOptions) -> Result<Deleted, RequestError> {
-        self.check_store()?;
         let command = self.encode(&kv::Command::Delete { key })?;
         let outcome = self.commit(command, &options).await?;
         match answer_of(&outcome)? {
@@ -333,7 +330,6 @@ impl Node {
         query: &kv::Query,
         options: ReadOptions,
     ) -> Result<kv::QueryAnswer, RequestError> {
-        self.check_store()?;
         self.caller.check_query(query)?;
         Ok(kv::QueryAnswer::decode(&self.ask_machine(query.encode(), options).await?))
     }
@@ -380,11 +376,6 @@ impl Node {
     /// Whether the node has failed or stopped.
     fn is_over(&self) -> bool {
         *self.shared.life.borrow() != Life::Running
-    }
-
-    /// Returns the state machine that the node was started with; `None` for the key-value store.
-    pub(crate) fn machine(&self) -> Option<&Own> {
-        self.shared.own.as_ref()
     }
 
     /// Returns once the node has failed.
@@ -452,15 +443,16 @@ impl Node {
     /// Handles an AppendEntries call from the HTTP API.
     ///
     /// # Errors
-    /// As [`Node::request_vote`]; `OtherStateMachine` for commands if the node does not run the key-value
-    /// store.
+    /// As [`Node::request_vote`]; `OtherStateMachine` for commands if the cluster has no key-value
+    /// store yet.
     pub async fn append_entries(
         &self,
         from: NodeId,
         request: AppendEntries,
     ) -> Result<AppendOutcome, RequestError> {
-        if request.entries.iter().any(|entry| matches!(entry.payload, Payload::Command(_))) {
-            self.check_store()?;
+        let has_commands = request.entries.iter().any(|entry| matches!(entry.payload, Payload::Command(_)));
+        if has_commands && !self.objects().has_store() {
+            return Err(self.no_store("the log has no place for these entries"));
         }
         match self.call(from, Call::AppendEntries(request)).await? {
             CallReply::Append { term, result } => Ok(match result {

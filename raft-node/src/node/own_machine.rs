@@ -1,118 +1,198 @@
-//! Commands and queries for a state machine of the user's own, and the choice of its version.
+//! Commands and queries for the objects of the user's own, and waiting until the cluster runs a part.
 
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raft_core::access::TokenRole;
-use raft_core::replica::Role;
-use tokio::time::sleep;
+use raft_core::parts::is_unknown;
+use raft_core::types::{Level, NodeId};
 
 use super::clock::{self, within};
 use super::{Explanation, Node, ReadOptions, WriteOptions, explain, session_answer};
 use crate::api::Applied;
 use crate::api::error::RequestError;
-use crate::machine::{Own, Questions, failure, user_command, version_command};
+use crate::machine::{Objects, Questions, Running, failure};
+use crate::node::transport::End;
 
-/// How often a node checks whether the cluster can run a higher version, and whether it can name the state
-/// machine.
-const CHECK_VERSIONS: Duration = Duration::from_millis(200);
-const CHECK_NAME: Duration = Duration::from_millis(10);
-
-/// How long the event loop may take for an answer before the state machine is suspected.
+/// How long the event loop or an object may take for an answer before the object's code is suspected.
 const LOOK: Duration = Duration::from_millis(250);
 
-/// The time left for a command that has waited for the name until its deadline.
+/// The time left for a command that has waited for its object until its deadline.
 const LEAST_TIME: Duration = Duration::from_millis(1);
 
 const NOT_SENT: &str = "this node could not catch up with the others in time, so the command was not sent";
 
-/// What a request for a state machine of the user's own needs.
-const WANTED: &str = "a state machine of your own";
+/// The end of a request's time.
+#[derive(Clone, Copy)]
+struct Patience {
+    begun: Instant,
+    limit: Duration,
+}
+
+impl Patience {
+    fn left(self) -> Duration {
+        self.limit.saturating_sub(self.begun.elapsed()).max(LEAST_TIME)
+    }
+}
 
 impl Node {
-    /// Proposes a command to the state machine that the node was started with. Any node accepts it and
+    /// Proposes a command to the state machine that the cluster was founded with. Any node accepts it and
     /// forwards it to the leader. Returns the state machine's answer, once the command is committed and
     /// applied.
     ///
     /// # Errors
-    /// As [`Node::set`]; also `OtherStateMachine` if the node runs the key-value store, and `Invalid` if the
-    /// state machine cannot read the command.
+    /// As [`Node::set`]; also `OtherStateMachine` if there is no such state machine, and `Invalid` if it
+    /// cannot read the command.
     pub async fn propose(&self, command: Bytes, options: WriteOptions) -> Result<Applied, RequestError> {
-        let own = self.own()?;
+        self.propose_on(None, command, options).await
+    }
+
+    /// As [`Node::propose`], to the object of this name. `None` stands for the founding object.
+    ///
+    /// # Errors
+    /// As [`Node::propose`]; `OtherStateMachine` also while another member lacks the object.
+    pub async fn propose_on(
+        &self,
+        on: Option<&str>,
+        command: Bytes,
+        mut options: WriteOptions,
+    ) -> Result<Applied, RequestError> {
+        let object = self.object(on)?;
         self.caller.check_role(TokenRole::Write)?;
         self.caller.check_all_keys()?;
         self.check_size("the command", command.len())?;
-        let since = own.since.map_or(Ok(1), |since| since(&command)).map_err(RequestError::Invalid)?;
-        let options = self.once_at(own, since.max(1), options).await?;
-        let outcome = self.commit(user_command(&command), &options).await?;
-        Ok(Applied { answer: session_answer(&outcome)?.clone(), revision: outcome.index })
+        let since = object.app.map_or(Ok(1), |app| (app.since)(&command)).map_err(RequestError::Invalid)?;
+        let _request = object.begin_request();
+        if object.current() < since.max(1) {
+            let patience = self.patience(options.timeout);
+            Box::pin(self.wait_for_version(object, since, patience)).await?;
+            options.timeout = Some(patience.left());
+        }
+        let outcome = self.commit(object.address.command(&command), &options).await?;
+        let answer = session_answer(&outcome)?.clone();
+        if is_unknown(&answer) {
+            return Err(not_in_use(object, "the log has not named it"));
+        }
+        Ok(Applied { answer, revision: outcome.index })
     }
 
-    /// Refuses a command if the cluster runs a version before `since`. Some members could not read it then,
-    /// and nothing can remove it from the log.
-    ///
-    /// Also waits until the log names the state machine, which its first command does. Returns the options
-    /// for the rest of the time. A node that finds no leader then says why.
-    async fn once_at(
+    /// Waits until the log names an object. Fails if the cluster runs a version before `since`: some members
+    /// could not read the command then, and nothing can remove it from the log.
+    async fn wait_for_version(
         &self,
-        own: &Own,
+        object: &Running,
         since: u32,
-        options: WriteOptions,
-    ) -> Result<WriteOptions, RequestError> {
-        if own.running.current() >= since {
-            return Ok(options);
+        patience: Patience,
+    ) -> Result<(), RequestError> {
+        let name = object.name();
+        let has_it = |peer: &End| peer.objects.version_of(name).is_some();
+        let waited = self.wait_for_part(object.named(), has_it, "lacks it", patience).await?;
+        waited.map_err(|obstacle| not_in_use(object, &obstacle))?;
+        let version = object.current();
+        if since > version {
+            return Err(RequestError::Invalid(format!(
+                "the command needs version {since} of the state machine {name}, and the cluster runs version \
+                 {version} until all members have the later code"
+            )));
         }
-        let patience = options.timeout.unwrap_or(self.config().request_timeout);
-        let begun = Instant::now();
-        let left = || patience.saturating_sub(begun.elapsed()).max(LEAST_TIME);
-        within(patience, own.running.named()).await;
-        if since > 1 {
-            // This node may be behind.
-            let caught_up = self.catch_up(ReadOptions { timeout: Some(left()), ..ReadOptions::default() });
-            // Clients would take a timeout for that of a command that was sent.
-            caught_up.await.map_err(|error| match error {
-                RequestError::ReadTimeout => RequestError::NoLeader { reason: NOT_SENT.to_owned() },
-                error => error,
-            })?;
-            let name = &own.running.name;
-            let version = own.running.current();
-            if since > version {
-                return Err(RequestError::Invalid(format!(
-                    "the command needs version {since} of the state machine {name}, and the cluster runs \
-                     version {version} until all members have the later code"
-                )));
-            }
-        }
-        Ok(WriteOptions { timeout: Some(left()), ..options })
+        Ok(())
     }
 
-    /// Asks the state machine that the node was started with.
+    /// Waits until the store takes commands. Beside a founding object, that needs a level which a new cluster
+    /// reaches soon after its first election.
+    pub(super) async fn wait_for_store(&self, timeout: Option<Duration>) -> Result<(), RequestError> {
+        let has_it = |peer: &End| peer.level >= Level::RIGHTS;
+        let opens = self.objects().store_opens();
+        let waited = self.wait_for_part(opens, has_it, "runs an older one", self.patience(timeout)).await?;
+        waited.map_err(|obstacle| self.no_store(&obstacle))
+    }
+
+    /// Waits for a part that the cluster runs once every member `has_it`. The inner error says which member
+    /// is in the way: it `lacks` something, or is not connected.
+    async fn wait_for_part(
+        &self,
+        runs: impl Future<Output = ()>,
+        has_it: impl Fn(&End) -> bool,
+        lacks: &str,
+        patience: Patience,
+    ) -> Result<Result<(), String>, RequestError> {
+        let not_sent = || RequestError::NoLeader { reason: NOT_SENT.to_owned() };
+        // This node may be behind.
+        match self.catch_up(ReadOptions { timeout: Some(patience.left()), ..ReadOptions::default() }).await {
+            // Clients would take a timeout for that of a command that was sent.
+            Err(RequestError::ReadTimeout) => return Err(not_sent()),
+            caught_up => caught_up?,
+        }
+        let without = self.member_whose_link(|end| end.is_some_and(|end| !has_it(end)));
+        let time = if without.is_some() { Duration::ZERO } else { patience.left() };
+        tokio::select! {
+            biased;
+            () = runs => return Ok(Ok(())),
+            _ = self.stopped_or_failed() => return Err(self.gone()),
+            () = clock::sleep(time) => {}
+        }
+        match (without, self.member_whose_link(|end| end.is_none())) {
+            (Some(member), _) => Ok(Err(format!("{member} {lacks}"))),
+            (None, Some(member)) => Ok(Err(format!("{member} is not connected"))),
+            (None, None) => Err(not_sent()),
+        }
+    }
+
+    /// Finds another member by what is known about it while it is connected.
+    fn member_whose_link(&self, is_so: impl Fn(Option<&End>) -> bool) -> Option<NodeId> {
+        let members = self.members().members.into_iter().map(|member| member.node_id);
+        let mut others = members.filter(|id| *id != self.config().node_id);
+        others.find(|id| is_so(self.links().of(id).end.as_ref()))
+    }
+
+    fn patience(&self, timeout: Option<Duration>) -> Patience {
+        Patience { begun: Instant::now(), limit: timeout.unwrap_or(self.config().request_timeout) }
+    }
+
+    /// Asks the state machine that the cluster was founded with.
     ///
     /// # Errors
-    /// See [`RequestError`]; `OtherStateMachine` if the node runs the key-value store, and `Invalid` if the
-    /// state machine cannot answer the question.
+    /// See [`RequestError`]; `OtherStateMachine` if there is no such state machine, and `Invalid` if it
+    /// cannot answer the question.
     pub async fn query(&self, question: Bytes, options: ReadOptions) -> Result<Bytes, RequestError> {
-        let own = self.own()?;
+        self.query_on(None, question, options).await
+    }
+
+    /// As [`Node::query`], but asks the object of this name. `None` stands for the founding object.
+    ///
+    /// # Errors
+    /// As [`Node::query`].
+    pub async fn query_on(
+        &self,
+        on: Option<&str>,
+        question: Bytes,
+        options: ReadOptions,
+    ) -> Result<Bytes, RequestError> {
+        let object = self.object(on)?;
         self.caller.check_all_keys()?;
         self.check_size("the question", question.len())?;
-        let answer = match &own.questions {
-            None => self.ask_machine(question.clone(), options).await?,
-            Some(questions) => self.ask_thread(questions, &question, options).await?,
+        let _request = object.begin_request();
+        let answer = match &object.questions {
+            None => self.ask_machine(object.address.query(&question), options).await?,
+            Some(questions) => self.ask_thread(object, questions, question, options).await?,
         };
         failure(&answer).map_or(Ok(answer), |reason| Err(RequestError::Invalid(reason)))
     }
 
-    /// Asks a state machine with a thread of its own, which answers after the replica has allowed the read.
+    /// Asks an object with a thread of its own, which answers after the replica has allowed the read.
     async fn ask_thread(
         &self,
+        object: &Running,
         questions: &Questions,
-        question: &Bytes,
+        question: Bytes,
         options: ReadOptions,
     ) -> Result<Bytes, RequestError> {
-        let begun = Instant::now();
-        let limit = options.timeout.unwrap_or(self.config().request_timeout);
-        let (mut asked, numbered) = questions.open(question);
-        self.ask_machine(numbered, options).await?;
+        let patience = self.patience(options.timeout);
+        let Some(mut asked) = questions.open(question, self.config().limits.requests) else {
+            self.figures().crowded.add_one();
+            return Err(RequestError::Overloaded);
+        };
+        self.ask_machine(object.address.query(&asked.ticket()), options).await?;
         let answer = async {
             tokio::select! {
                 biased;
@@ -120,21 +200,37 @@ impl Node {
                 _ = self.stopped_or_failed() => Err(self.gone()),
             }
         };
-        let answer = within(limit.saturating_sub(begun.elapsed()), answer).await;
-        answer.unwrap_or(Err(RequestError::ReadTimeout))
+        within(patience.left(), answer).await.unwrap_or(Err(RequestError::ReadTimeout))
     }
 
-    /// Waits for an answer of the event loop. Returns `None` if that runs a call of the state machine that
+    /// Returns once the objects have applied all commands that were acknowledged before the call. Does not
+    /// wait for a slow object: it may never run out of work, and the other parts serve meanwhile.
+    pub(super) async fn catch_up_objects(&self, timeout: Duration) -> Result<(), RequestError> {
+        let patience = self.patience(Some(timeout));
+        for object in self.objects().iter() {
+            let options = ReadOptions { timeout: Some(patience.left()), ..ReadOptions::default() };
+            tokio::select! {
+                biased;
+                () = until(|| object.calls.is_slow()) => {}
+                caught_up = self.pass_query(object.address.nothing(), options) => match caught_up {
+                    // The object has as many requests as it may have.
+                    Ok(_) | Err(RequestError::Overloaded) => {}
+                    Err(error) => return Err(error),
+                },
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for an answer of the event loop. Returns `None` if that waits for a call of an object that
     /// hangs.
     pub(super) async fn unless_stuck<T>(&self, answer: impl Future<Output = Option<T>>) -> Option<T> {
-        let Some(own) = &self.shared.own else { return answer.await };
+        if self.objects().is_empty() {
+            return answer.await;
+        }
         let is_stuck = async {
-            loop {
-                clock::sleep(LOOK).await;
-                if own.running.calls.hung().is_some() {
-                    return;
-                }
-            }
+            clock::sleep(LOOK).await;
+            until(|| self.objects().iter().any(|object| object.calls.hung().is_some())).await;
         };
         tokio::select! {
             biased;
@@ -145,23 +241,38 @@ impl Node {
 
     /// Explains why the event loop does not answer.
     pub(super) fn explain_silence(&self, failure: Option<&str>) -> Explanation {
-        let running = self.shared.own.as_ref().map(|own| &*own.running);
-        explain::of_silent(&self.config().node_id, failure, running)
+        explain::of_silent(&self.config().node_id, failure, self.objects())
     }
 
-    /// Returns the state machine of the user's own.
-    pub(crate) fn own(&self) -> Result<&Own, RequestError> {
-        self.shared.own.as_ref().ok_or_else(|| RequestError::OtherStateMachine {
-            running: "the key-value store: use set, get and delete".to_owned(),
-            wanted: WANTED,
+    /// Returns the objects that the node was started with.
+    pub(crate) fn objects(&self) -> &Objects {
+        &self.shared.objects
+    }
+
+    /// Returns the object of this name, or the founding object.
+    pub(crate) fn object(&self, on: Option<&str>) -> Result<&Running, RequestError> {
+        let objects = self.objects();
+        let found = on.map_or(objects.founding(), |name| objects.named(name));
+        found.ok_or_else(|| {
+            let all = objects.names().map(|names| format!(" with the objects {names}")).unwrap_or_default();
+            let (wanted, advice) = match on {
+                Some(name) => {
+                    let name: String = name.chars().take(80).collect();
+                    ("another object", format!("this node has no object {name:?}"))
+                }
+                None if all.is_empty() => ("a state machine of your own", "use set, get and delete".into()),
+                None => ("an object without a name", "name one with `on`".into()),
+            };
+            RequestError::OtherStateMachine { running: format!("the key-value store{all}: {advice}"), wanted }
         })
     }
 
-    /// Checks that the node runs the key-value store.
-    pub(crate) fn check_store(&self) -> Result<(), RequestError> {
-        let Some(own) = &self.shared.own else { return Ok(()) };
-        let running = format!("the state machine {}: use propose and query", own.running.name);
-        Err(RequestError::OtherStateMachine { running, wanted: "the key-value store" })
+    /// Returns the error for a command of a store that old releases lack.
+    pub(super) fn no_store(&self, obstacle: &str) -> RequestError {
+        let name = self.objects().founding().map_or("", Running::name);
+        let running =
+            format!("only the state machine {name} until all members have this release: {obstacle}");
+        RequestError::OtherStateMachine { running, wanted: "the key-value store" }
     }
 
     /// Checks that a value, command or question is not too large.
@@ -169,38 +280,19 @@ impl Node {
         let limit = self.config().max_value_bytes;
         if size > limit { Err(RequestError::TooLarge { what, size, limit }) } else { Ok(()) }
     }
+}
 
-    /// Names the state machine in a new log, and raises its version once all members support a higher one.
-    /// Returns when the cluster runs the highest version that this node supports.
-    pub(super) async fn raise_version(self) {
-        let Some(own) = &self.shared.own else { return };
-        while own.running.current() < own.running.latest {
-            let current = own.running.current();
-            sleep(if current == 0 { CHECK_NAME } else { CHECK_VERSIONS }).await;
-            if self.is_over() {
-                return;
-            }
-            let version = if current == 0 { Some(1) } else { self.version_of_all() };
-            let Some(version) = version.filter(|version| *version > current) else { continue };
-            if self.status().await.state == Role::Leader {
-                let command = version_command(&own.running.name, version);
-                match self.commit(command, &WriteOptions::default()).await {
-                    Ok(_) => tracing::info!(version, "the cluster runs this version of {}", own.running.name),
-                    Err(error) => tracing::debug!(%error, "the version was not raised"),
-                }
-            }
-        }
+/// Returns the error for a command of an object that the cluster does not run yet.
+fn not_in_use(object: &Running, obstacle: &str) -> RequestError {
+    if object.address.is_founding() {
+        return RequestError::NoLeader { reason: NOT_SENT.to_owned() };
     }
+    let running = format!("{} only once all members have it: {obstacle}", object.name());
+    RequestError::OtherStateMachine { running, wanted: "a new object" }
+}
 
-    /// Returns the highest version that all members support, if all others are connected.
-    fn version_of_all(&self) -> Option<u32> {
-        let own = self.shared.own.as_ref()?;
-        let others =
-            self.members().members.into_iter().filter(|member| member.node_id != self.config().node_id);
-        others
-            .map(|member| {
-                self.links().check_machine(self.links().of(&member.node_id).end?.machine.as_deref()).ok()
-            })
-            .try_fold(own.running.latest, |least, version| Some(least.min(version?)))
+async fn until(is_so: impl Fn() -> bool) {
+    while !is_so() {
+        clock::sleep(LOOK).await;
     }
 }

@@ -19,7 +19,7 @@ pub enum Unready {
     /// It is to vote, and does not yet.
     #[error("{0}")]
     WithoutVote(String),
-    /// Its state machine does not answer.
+    /// Its founding object does not answer.
     #[error("{0}")]
     Stuck(String),
     /// It is alone in a cluster of its own, although it was started to be in one with others.
@@ -35,12 +35,14 @@ impl Node {
     /// has applied everything that was acknowledged before the call. Before it votes, the cluster may need
     /// every other voter, so none of them may be restarted. `GET /readyz` asks the same.
     ///
+    /// It does not wait for an object that is slow, or for a shared one that hangs: the other parts serve.
+    ///
     /// # Errors
     /// The reason why that does not happen in time.
     pub async fn ready(&self, timeout: Duration) -> Result<(), Unready> {
         let timeout = timeout.min(LONGEST);
         let began = Instant::now();
-        if self.shared.own.as_ref().is_some_and(|own| own.running.calls.hung().is_some()) {
+        if self.objects().founding().is_some_and(|object| object.calls.hung().is_some()) {
             return Err(Unready::Stuck(self.explain().await.summary));
         }
         if self.shared.figures.disk_full.get() > 0
@@ -50,6 +52,7 @@ impl Node {
         }
         let options = ReadOptions { timeout: Some(timeout), ..ReadOptions::default() };
         self.catch_up(options).await.map_err(Unready::Request)?;
+        self.catch_up_objects(timeout.saturating_sub(began.elapsed())).await.map_err(Unready::Request)?;
         if let Some(reason) = self.shared.apart.reason() {
             return Err(Unready::Apart(reason.detail));
         }

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use raft_core::consensus::Configuration;
 use raft_core::log::{Identity, LogOptions, Recovery, create, recover};
+use raft_core::parts;
 use raft_core::replica::{Options, Replica, Stored};
-use raft_core::state_machine::StateMachine;
 use raft_core::types::{Incarnation, Level, Time};
 use raft_fork::sync::Mutex;
 use tokio::runtime::Runtime;
@@ -106,12 +106,13 @@ fn start_here(
     let options = options_of(&config, driver::elapsed(origin))?;
     let (inbox_sender, inbox) = mpsc::channel(INBOX);
     let (report, completions) = mpsc::unbounded_channel();
-    let (machine, own) = replicates.build(listener_of(&inbox_sender))?;
-    if own.is_some() {
-        // A recording could only be replayed with the same state machine.
+    let (machine, objects) = replicates.build(listener_of(&inbox_sender))?;
+    let objects = Arc::new(objects);
+    if !objects.is_empty() {
+        // A recording could only be replayed with the same objects.
         config.record_mib = 0;
     }
-    let links = LinkStates::at(stored.level(), own.as_ref().map(|own| own.running.clone()));
+    let links = LinkStates::at(stored.level(), Arc::clone(&objects));
     let replica = replica_of(&config, stored, machine, options);
     let figures = Arc::new(Figures::new(config.log_slow));
     let (disk, in_memory) = disk_of(dir, &figures, report)?;
@@ -125,7 +126,7 @@ fn start_here(
         members: watch::Sender::new(members::of_replica(&config, &replica)),
         watchers: Watchers::new(config.limits.watchers),
         config,
-        own,
+        objects,
         listens_on,
         inbox: inbox_sender,
         origin,
@@ -165,8 +166,8 @@ fn start_here(
 const LOG_MEMORY: usize = 64 << 20;
 
 /// Creates the replica. If it founds a cluster alone, it first waits for the members of an existing one.
-fn replica_of(config: &Config, stored: Stored, machine: Box<dyn StateMachine>, options: Options) -> Replica {
-    let mut replica = Replica::new(stored, machine, options);
+fn replica_of(config: &Config, stored: Stored, machine: parts::Parts, options: Options) -> Replica {
+    let mut replica = Replica::with_parts(stored, machine, options);
     replica.wait_for_others(reach::time_to_be_found(config));
     if let Storage::Directory(_) = config.storage {
         replica.limit_log_memory(LOG_MEMORY);
@@ -298,7 +299,6 @@ async fn run(parts: Parts, companions: Companions) -> Option<Runtime> {
     tokio::spawn(apart::look_around(node.clone(), apart::members_met(&replica)));
     let driver = Driver::new(node.clone(), replica, (recorder, disk), (streams, states), life.clone());
     tokio::spawn((companions.save_failure)(node.clone()));
-    tokio::spawn(node.clone().raise_version());
     tokio::spawn(node.clone().require_tokens());
     if !config.join.is_empty() {
         tokio::spawn(join::join(node.clone()));
@@ -416,7 +416,7 @@ fn open_directory(
         Recovery::Found(recovered) => {
             let check = offline::check_first_start(&dir, path, &recovered, config);
             check.map_err(StartError::DataDirectory)?;
-            replicates.check_log(&recovered.entries).map_err(|error| unusable(&error))?;
+            replicates.check_log(&recovered).map_err(|error| unusable(&error))?;
             if let Some(torn) = &recovered.torn {
                 let file = &torn.file;
                 let offset = torn.offset;

@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use raft_core::consensus::Consensus;
 use raft_core::consensus::progress::{Pace, Progress};
 use raft_core::kv::Store;
+use raft_core::parts;
 use raft_core::replica::{Replica, Role, SnapshotPart, SnapshotProgress};
 use raft_core::types::{Level, LogIndex, NodeId, StateHash, Term, Time};
 
-use super::{MachineStatus, Node, PeerStatus, Reason, Status, contact, members};
+use super::{MachineStatus, Node, ObjectStatus, PeerStatus, Reason, Status, contact, members};
+use crate::machine::Running;
 use crate::node::transport::LinkStates;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -40,6 +42,7 @@ pub(super) fn of(
         snapshot_index: replica.snapshots().index,
         first_log_index: log.first_index(),
         state_machine: machine(node),
+        objects: replica.objects().map(object).collect(),
         keys: replica.machine().map_or(0, Store::keys),
         uptime_ms: millis(now),
         version: VERSION,
@@ -74,6 +77,7 @@ pub(super) fn of_silent(node: &Node, problems: Vec<Reason>, failure: Option<Stri
         snapshot_index: LogIndex::ZERO,
         first_log_index: LogIndex::ZERO,
         state_machine: machine(node),
+        objects: node.objects().iter().map(unseen_object).collect(),
         keys: 0,
         uptime_ms: millis(now),
         version: VERSION,
@@ -90,11 +94,25 @@ pub(super) fn of_silent(node: &Node, problems: Vec<Reason>, failure: Option<Stri
 }
 
 fn machine(node: &Node) -> Option<MachineStatus> {
-    let running = &node.machine()?.running;
-    let name = running.name.clone();
+    let running = node.objects().founding()?;
+    let name = running.name().to_owned();
     let version = running.current().max(1);
     let latest_version = running.latest;
     Some(MachineStatus { name, version, latest_version })
+}
+
+fn object(
+    parts::ObjectStatus { address, version, latest, applied, waiting }: parts::ObjectStatus<'_>,
+) -> ObjectStatus {
+    let name = address.name().to_owned();
+    ObjectStatus { name, version, latest_version: latest, last_applied: applied, waiting: waiting as u64 }
+}
+
+/// Returns what is known about an object without the replica.
+fn unseen_object(running: &Running) -> ObjectStatus {
+    let Running { address, latest, .. } = running;
+    let version = running.current();
+    object(parts::ObjectStatus { address, version, latest: *latest, applied: LogIndex::ZERO, waiting: 0 })
 }
 
 fn millis(time: Time) -> u64 {

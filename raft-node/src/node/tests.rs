@@ -10,7 +10,7 @@ use raft_core::types::{Level, NodeId};
 
 use super::{Key, Node, ReadOptions, Value, WriteOptions};
 use crate::api::error::RequestError;
-use crate::machine::Replicates;
+use crate::machine::{Machine, Replicates};
 use crate::record::{ReplayError, Told, Which, replay, replay_on};
 use crate::settings::config::{Config, Storage};
 
@@ -87,8 +87,9 @@ async fn a_node_that_was_told_to_stop_has_not_failed() {
 
 /// Returns a node whose replica has panicked, and the index that it applied last.
 async fn broken_down(storage: Storage) -> (Node, u64) {
-    let node = Node::start_replicating(alone(storage), Replicates::Store(Box::new(Defective(Store::new()))))
-        .unwrap();
+    let node =
+        Node::start_replicating(alone(storage), Replicates::new(Defective(Store::new()), Machine::store()))
+            .unwrap();
     for _ in 0..10 {
         set(&node, "good").await.unwrap();
     }

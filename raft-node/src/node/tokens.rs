@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_core::access::{self, Change, Changed, Token, TokenRole, Tokens, is_refusal};
+use raft_core::access::{self, Change, Changed, Token, TokenRole, Tokens, is_refusal, machine_command};
 use raft_core::kv::Keys;
+use raft_core::parts::is_for_object;
 use raft_core::replica::{CommandResult, Outcome, Role};
 use raft_core::types::{Level, LogIndex};
 use tokio::time::sleep;
@@ -21,6 +22,9 @@ const CHECK: Duration = Duration::from_millis(100);
 impl Node {
     /// Commits a command in the caller's name.
     pub(super) async fn commit(&self, data: Bytes, options: &WriteOptions) -> Result<Outcome, RequestError> {
+        if !self.objects().has_store() && !is_for_object(&data) && machine_command(&data).is_some() {
+            Box::pin(self.wait_for_store(options.timeout)).await?;
+        }
         let called = self.called(&data);
         let outcome = self.propose_command(called.clone(), options).await?;
         if !is_refused(&outcome) {

@@ -48,7 +48,6 @@ impl Node {
         transaction: Transaction,
         options: WriteOptions,
     ) -> Result<(Transacted, LogIndex), RequestError> {
-        self.check_store()?;
         for operation in transaction.operations() {
             self.check_size("the value", operation.effect().given_value().map_or(0, Value::len))?;
             if let Operation::Set(Set { lease: Attach::New { ttl_ms }, .. }) = operation {
@@ -75,7 +74,6 @@ impl Node {
         ttl: Duration,
         options: WriteOptions,
     ) -> Result<LeaseId, RequestError> {
-        self.check_store()?;
         check_ttl(ttl)?;
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
         match self.change(Command::Grant { lease, ttl_ms }, options).await? {
@@ -89,7 +87,6 @@ impl Node {
     /// # Errors
     /// As [`Node::transact`].
     pub async fn keep_lease(&self, lease: LeaseId, options: WriteOptions) -> Result<Duration, RequestError> {
-        self.check_store()?;
         match self.change(Command::Keep { lease }, options).await? {
             (Answer::Leased { ttl_ms, .. }, _) => Ok(Duration::from_millis(ttl_ms)),
             (other, _) => Err(misfit(other)),
@@ -101,7 +98,6 @@ impl Node {
     /// # Errors
     /// As [`Node::transact`].
     pub async fn revoke_lease(&self, lease: LeaseId, options: WriteOptions) -> Result<u64, RequestError> {
-        self.check_store()?;
         self.check_lease(lease).await?;
         match self.change(Command::Revoke { lease }, options).await? {
             (Answer::Ended { keys }, _) => Ok(keys),

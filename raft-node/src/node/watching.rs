@@ -136,7 +136,9 @@ impl Node {
         let since = since.unwrap_or(revision);
         if since > revision {
             // Reads that found nothing and deletions of nothing have later revisions than the store.
-            let reached = self.status().await.last_applied;
+            let status = self.status().await;
+            // The store does not wait for objects.
+            let reached = if status.objects.is_empty() { status.last_applied } else { status.commit_index };
             if since > reached {
                 return Err(RequestError::Invalid(format!(
                     "{NO_REVISION} {since} yet: the log has reached {reached}. If the cluster was \

@@ -12,7 +12,6 @@ use raft_core::types::{EntryId, LogIndex, Term};
 
 use super::ReplayError;
 use crate::disk::ReadOnlyDir;
-use crate::machine::describe_own_command;
 
 /// How often an invalid log is read. A node may write to one file while another one is read.
 const READS: usize = 5;
@@ -33,7 +32,7 @@ impl StoredLog {
         let before = std::iter::once(self.base.term).chain(self.entries.iter().map(|entry| entry.term));
         self.entries.iter().zip(before).map(|(entry, before)| {
             let own = match &entry.payload {
-                Payload::Command(command) => describe_own_command(&without_caller(&command.data)),
+                Payload::Command(command) => describe::object_command(&without_caller(&command.data)),
                 _ => None,
             };
             (entry.index, entry.term, own.unwrap_or_else(|| describe::entry(entry, before)))
@@ -78,9 +77,9 @@ pub(super) fn stored(path: &Path) -> Result<Option<Box<Recovered>>, ReplayError>
 mod tests {
     use bytes::Bytes;
     use raft_core::entry::Command;
+    use raft_core::parts::Address;
 
     use super::*;
-    use crate::machine::{user_command, version_command};
 
     #[test]
     fn commands_of_a_users_state_machine_are_shown() {
@@ -88,8 +87,8 @@ mod tests {
         let payloads = [
             Payload::Noop,
             Payload::Noop,
-            command(user_command(&Bytes::from_static(br#"{"seat":1}"#))),
-            command(version_command("Tickets", 2)),
+            command(Address::founding("Tickets").unwrap().command(br#"{"seat":1}"#)),
+            command(Bytes::from_static(b"\xff\x01\x02\0\0\0Tickets")),
         ];
         let entry = |(index, payload)| Entry { index: LogIndex(index), term: Term(3), payload };
         let base = EntryId { index: LogIndex(4), term: Term(2) };

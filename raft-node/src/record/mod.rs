@@ -32,7 +32,7 @@ pub enum RecordingError {
     #[error("this node records nothing: its program was built without the feature `recorder` of raft-node")]
     NoRecorder,
     /// The node runs a state machine of the user's own.
-    #[error("this node records nothing: only the key-value store can be recorded")]
+    #[error("this node records nothing: only the key-value store can be recorded, without objects")]
     OwnStateMachine,
     /// Nothing was recorded, or the recorder failed.
     #[error("this node has no recording yet, or cannot write one: its log says why")]
@@ -83,11 +83,11 @@ impl Node {
 }
 
 fn check_records(node: &Node) -> Result<(), RecordingError> {
-    match (node.archive(), node.machine()) {
+    match (node.archive(), node.objects().is_empty()) {
         _ if !features::RECORDER => Err(RecordingError::NoRecorder),
         (Some(_), _) => Ok(()),
-        (None, Some(_)) => Err(RecordingError::OwnStateMachine),
-        (None, None) => Err(RecordingError::Off),
+        (None, false) => Err(RecordingError::OwnStateMachine),
+        (None, true) => Err(RecordingError::Off),
     }
 }
 

@@ -15,16 +15,16 @@ impl Node {
     /// # Errors
     /// See [`StartError`]. Nothing keeps running after an error.
     pub fn start(config: Config) -> Result<Node, StartError> {
-        Node::start_replicating(config, Replicates::Store(Box::new(Store::new())))
+        Node::start_with(config, Machine::store())
     }
 
-    /// Starts a node that replicates a state machine of your own, which must be in its first state. See
-    /// [`machine`](crate::machine).
+    /// Starts a node that replicates objects of your own beside the store. They must be in their first
+    /// state. See [`Machine`].
     ///
     /// # Errors
     /// As [`Node::start`].
     pub fn start_with(config: Config, machine: impl Into<Machine>) -> Result<Node, StartError> {
-        Node::start_replicating(config, Replicates::Own(machine.into()))
+        Node::start_replicating(config, Replicates::new(Store::new(), machine.into()))
     }
 
     pub(crate) fn start_replicating(config: Config, replicates: Replicates) -> Result<Node, StartError> {

@@ -4,3 +4,4 @@ pub(crate) mod log_targets;
 pub(crate) mod platform;
 pub mod text;
 pub mod threads;
+pub(crate) mod under_way;

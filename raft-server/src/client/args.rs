@@ -153,20 +153,26 @@ pub(crate) enum ClientCommand {
     },
     #[command(flatten)]
     Together(Together),
-    /// Send a command to your own state machine, and print its answer
+    /// Send a command to an object of your own, and print its answer
     Propose {
         /// JSON; - reads it from stdin
         #[arg(allow_negative_numbers = true)]
         command: String,
+        /// The object's name; without it, the state machine that founded the cluster
+        #[arg(long, value_name = "OBJECT")]
+        on: Option<String>,
         /// COMMAND is bytes, sent unchanged
         #[arg(long)]
         bytes: bool,
     },
-    /// Ask the state machine of such a cluster, and print its answer
+    /// Ask an object of your own, and print its answer
     Query {
         /// JSON; - reads it from stdin
         #[arg(allow_negative_numbers = true)]
         question: String,
+        /// The object's name; without it, the state machine that founded the cluster
+        #[arg(long, value_name = "OBJECT")]
+        on: Option<String>,
         /// QUESTION is bytes, sent unchanged
         #[arg(long)]
         bytes: bool,

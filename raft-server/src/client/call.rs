@@ -58,12 +58,12 @@ pub(super) async fn carry_out(
         ClientCommand::Keys { prefix } => {
             print(&show::keys(&client.keys(&prefix.unwrap_or_default()).await?, output))
         }
-        ClientCommand::Propose { command, bytes } => {
-            let answer = client.propose(read_text("the command", command, bytes)?).await?;
+        ClientCommand::Propose { command, on, bytes } => {
+            let answer = client.propose_on(on.as_deref(), read_text("the command", command, bytes)?).await?;
             print(&show::answer(answer, output))
         }
-        ClientCommand::Query { question, bytes } => {
-            let answer = client.query(read_text("the question", question, bytes)?).await?;
+        ClientCommand::Query { question, on, bytes } => {
+            let answer = client.query_on(on.as_deref(), read_text("the question", question, bytes)?).await?;
             print(&show::answer(answer, output))
         }
         ClientCommand::Status => {

@@ -1,13 +1,13 @@
 //! Explains nodes that have stopped working.
 
 use raft_core::access::machine_command;
+use raft_core::describe::object_command;
 use raft_core::entry::Payload;
 use raft_core::notice::Divergence;
 use raft_core::replica::Replica;
 use raft_core::types::{LogIndex, NodeId};
 
 use super::Reason;
-use crate::machine::describe_own_command;
 
 /// Advice for a node whose key-value store differs from that of the others.
 const STORE_DIFFERS: &str = "\
@@ -28,8 +28,8 @@ const REPORT: &str = "command compare ";
 /// How many entries before a difference are searched for a command.
 const NEAR: u64 = 64;
 
-/// Advice for a node whose state differs from that of the others. `machine` is the name of the program's own
-/// state machine, whose code is a likelier cause than the computer.
+/// Advice for a node whose state differs from that of the others. `machine` has the names of the program's own
+/// objects, whose code is a likelier cause than the computer.
 pub(in crate::node) fn diverged_advice(
     machine: Option<&str>,
     replica: &Replica,
@@ -42,7 +42,7 @@ pub(in crate::node) fn diverged_advice(
     let mut compared = String::new();
     for entry in log.range(first..=found.index) {
         let Payload::Command(command) = &entry.payload else { continue };
-        let command = machine_command(&command.data).and_then(|command| describe_own_command(&command));
+        let command = machine_command(&command.data).and_then(|command| object_command(&command));
         let Some(command) = command else { continue };
         match command.strip_prefix(REPORT) {
             // The second line is for nodes.

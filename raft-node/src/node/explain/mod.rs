@@ -23,7 +23,7 @@ use raft_core::types::{NodeId, Time};
 use super::vote_times::{self, VoteTimes};
 use super::{Explanation, Reason, contact, lost_majority};
 use crate::api::figures::Figures;
-use crate::machine::Running;
+use crate::machine::Objects;
 use crate::network::tls::Door;
 use crate::node::transport::LinkStates;
 use crate::settings::config::Config;
@@ -43,25 +43,25 @@ pub(super) struct Seen<'a> {
     pub figures: &'a Figures,
     pub now: Time,
     pub door: &'a Door,
-    /// The program's own state machine.
-    pub machine: Option<&'a Running>,
-    /// What that state machine says is wrong with it.
-    pub complaint: Option<&'a str>,
+    pub objects: &'a Objects,
 }
 
 /// Lists everything that is wrong, the most important first: the summary quotes the first reason.
 pub(super) fn of(seen: Seen<'_>) -> Explanation {
     let Seen { config, replica, states, votes, now, door, .. } = seen;
     let consensus = replica.consensus();
-    let name = seen.machine.map(|running| running.name.as_str());
+    let names = seen.objects.names();
     let mut reasons = Vec::new();
     reasons.extend(replica.failed().map(|reason| match replica.diverged() {
-        Some(found) => failures::diverged(&config.node_id, reason, &diverged_advice(name, replica, found)),
+        Some(found) => {
+            failures::diverged(&config.node_id, reason, &diverged_advice(names.as_deref(), replica, found))
+        }
         None => failures::failed(&config.node_id, reason),
     }));
-    let hung_machine = seen.machine.and_then(|running| machines::hung_machine(&config.node_id, running));
-    let answers = hung_machine.is_none();
-    reasons.extend(hung_machine);
+    let hung = machines::hung(&config.node_id, seen.objects);
+    let answers = hung.is_empty();
+    reasons.extend(hung);
+    reasons.extend(machines::store_waits(seen));
     reasons.extend(disks::hung_disk(&config.node_id, replica.disk_health(), now));
     reasons.extend(disks::data_gone(&config.node_id, replica.disk_health()));
     let has_data = disks::gone(replica.disk_health()).is_none();
@@ -106,11 +106,13 @@ pub(super) fn of(seen: Seen<'_>) -> Explanation {
         reasons.extend(catching_up::own(&config.node_id, replica));
         reasons.extend(catching_up::members(replica));
     }
-    reasons.extend(seen.complaint.map(|complaint| failures::copies_differ(&config.node_id, complaint)));
+    let complaints = seen.objects.iter().filter_map(|object| object.complaint.get());
+    reasons.extend(complaints.map(|complaint| failures::copies_differ(&config.node_id, &complaint)));
     reasons.extend(slow::writes(seen));
     reasons.extend(limits::store(seen));
     reasons.extend(certificates::expires(&config.node_id, door));
     reasons.extend(releases::mixed_levels(consensus));
+    reasons.extend(machines::unused(seen));
     let takes_part = consensus.leader().is_some() && !consensus.awaits_its_vote();
     let ok = replica.failed().is_none() && takes_part && answers && has_data;
     Explanation { ok, summary: summary(config, consensus, &reasons), reasons }
@@ -126,9 +128,9 @@ fn summary(config: &Config, consensus: &Consensus, reasons: &[Reason]) -> String
 }
 
 /// Explains a node whose thread does not answer: it has ended, because the node has failed or was told to
-/// stop, or it runs a call of this state machine that hangs.
-pub(super) fn of_silent(node_id: &NodeId, failure: Option<&str>, machine: Option<&Running>) -> Explanation {
-    let hung = machine.and_then(|running| machines::hung_machine(node_id, running));
+/// stop, or it runs a call of an object that hangs.
+pub(super) fn of_silent(node_id: &NodeId, failure: Option<&str>, objects: &Objects) -> Explanation {
+    let hung = machines::hung(node_id, objects).into_iter().next();
     let reason = match failure {
         Some(reason) => failures::failed(node_id, reason),
         None => hung.unwrap_or_else(|| failures::stopping(node_id)),

@@ -7,11 +7,13 @@ use raft_core::kv::{self, Key, Store, Value};
 use raft_core::log::{Identity, LogOptions, create};
 use raft_core::message::{AppendEntries, Hello, KnownBy, Message, Round, Unwelcome};
 use raft_core::outcome::{CommandResult, Outcome};
+use raft_core::parts::Address;
 use raft_core::replica::{Action, Event, Options, Reply, SnapshotEvery, Stored};
 use raft_core::types::{Applied, ClusterId, Incarnation, Level, LogIndex, StateHash, Term};
 
 use super::*;
 use crate::api::figures::Figures;
+use crate::machine::Running;
 use crate::node::transport::Obstacle;
 
 fn id(name: &str) -> NodeId {
@@ -76,21 +78,20 @@ fn explained_without(links: &LinkStates, replica: &Replica) -> Explanation {
 fn explained_by(config: &Config, states: &LinkStates, figures: &Figures, replica: &Replica) -> Explanation {
     let mut config = config.clone();
     config.peers = [(id("a"), "h:1".into()), (id("b"), "h:2".into())].into();
-    explained_as(&config, states, figures, replica, None)
+    explained_as(&config, states, figures, replica, &Objects::default())
 }
 
-/// Explains a node whose state machine may have a complaint.
+/// Explains a node that may have objects.
 fn explained_as(
     config: &Config,
     states: &LinkStates,
     figures: &Figures,
     replica: &Replica,
-    complaint: Option<(&Running, &str)>,
+    objects: &Objects,
 ) -> Explanation {
-    let (machine, complaint) = complaint.unzip();
     let votes = &VoteTimes::default();
     let door = &Door::default();
-    of(Seen { config, replica, states, votes, figures, now: Time::ZERO, door, machine, complaint })
+    of(Seen { config, replica, states, votes, figures, now: Time::ZERO, door, objects })
 }
 
 /// The configuration `a`, `b` and this one, as the log has it.
@@ -140,7 +141,7 @@ fn a_node_that_was_never_added_can_join_even_if_a_newcomer_says_so() {
     config.peers = [("a", "h:1"), ("c", "h:3"), ("d", "h:4")].map(|(n, at)| (id(n), at.into())).into();
     let replica = receiving(&["a", "c", "d"], [Message::Hello(hello)]);
     let figures = Figures::new(Duration::ZERO);
-    let explanation = explained_as(&config, &LinkStates::default(), &figures, &replica, None);
+    let explanation = explained_as(&config, &LinkStates::default(), &figures, &replica, &Objects::default());
     let advice = &explanation.reasons[0].advice;
     assert!(advice.ends_with("start it again with --join h:3,h:4 instead of --peers."), "{advice}");
 }
@@ -174,7 +175,7 @@ fn a_diverged_node_says_so_and_what_to_do() {
 #[test]
 fn a_program_whose_copies_differ_learns_the_object_the_call_and_likely_causes() {
     let command = |text: &'static str| {
-        let data = crate::machine::user_command(&bytes::Bytes::from_static(text.as_bytes()));
+        let data = Address::founding("Jobs").unwrap().command(text.as_bytes());
         Payload::Command(raft_core::entry::Command { session: None, data })
     };
     let at = Applied { index: LogIndex(3), hash: StateHash(7) };
@@ -200,10 +201,11 @@ fn a_program_whose_copies_differ_learns_the_object_the_call_and_likely_causes() 
 fn a_state_machine_that_complains_is_named_although_it_goes_on() {
     let config = Config::new(id("a"), 1);
     let replica = following([append(1, Payload::Noop)]);
-    let jobs = Running::new("Jobs".into(), 1);
+    let jobs = Running::new(Address::shared("jobs").unwrap(), 1, true);
+    jobs.complaint.set(Some("Jobs.last differs".to_owned()));
     let figures = Figures::new(Duration::ZERO);
-    let complaint = Some((&jobs, "Jobs.last differs"));
-    let explanation = explained_as(&config, &LinkStates::default(), &figures, &replica, complaint);
+    let objects = Objects::new(vec![jobs.into()]);
+    let explanation = explained_as(&config, &LinkStates::default(), &figures, &replica, &objects);
     let reason = explanation.reasons.iter().find(|reason| reason.code == "copies_differ").unwrap();
     assert!(explanation.ok, "it goes on");
     assert_eq!(reason.detail, "This node's state machine reports: Jobs.last differs");

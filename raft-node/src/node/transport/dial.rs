@@ -22,6 +22,7 @@ use super::links::{End, LinkStates, Obstacle};
 use super::outage::Outage;
 use super::{DUPLICATE_REASON, PATH, frame, header};
 use crate::api::protocol::NEEDS_TLS;
+use crate::machine::Introduction;
 use crate::network::lookups::Unresolved;
 use crate::network::tls::{Connector, Stream, of_refusal};
 use crate::node::access::Badge;
@@ -181,7 +182,7 @@ impl Dialler {
                  {cluster}: install the release of the other members on it"
             )));
         }
-        self.states.check_machine(end.machine.as_deref())?;
+        end.objects.check(self.states.objects())?;
         Ok((stream, end))
     }
 
@@ -192,11 +193,9 @@ impl Dialler {
         let request = request(address, (&self.caller.id, incarnation), &self.peer, badge)
             .header(header::PROCESS, format!("{:016x}", self.caller.process))
             .header(header::ADDRESS, &self.caller.address);
-        let request = match self.states.machine() {
-            Some(machine) => request.header(header::MACHINE, machine),
-            None => request,
-        };
-        request.body(Empty::new()).map_err(|error| error.to_string())
+        let mut request = request.body(Empty::new()).map_err(|error| error.to_string())?;
+        header::introduce(&Introduction::of(self.states.objects()), request.headers_mut());
+        Ok(request)
     }
 
     /// Sends messages until the connection ends. Returns why it ended.
@@ -204,8 +203,9 @@ impl Dialler {
         // Drop the messages that waited without a connection, because they are out of date.
         while self.queue.try_recv().is_ok() {}
         let level = end.level;
+        let objects = end.objects.all().cloned().collect();
         self.states.opened(&self.peer, end);
-        if self.inbox.send(Input::Connected { peer: self.peer.clone(), level }).await.is_err() {
+        if self.inbox.send(Input::Connected { peer: self.peer.clone(), level, objects }).await.is_err() {
             return "this node is stopping".to_owned();
         }
         let (error, process_died) = self.send_all(stream).await;
@@ -296,10 +296,10 @@ pub(crate) async fn dial(
     let headers = response.headers();
     let level = header::level(headers);
     let process = header::process(headers);
-    let machine = header::text(headers, header::MACHINE).map(ToOwned::to_owned);
+    let objects = header::objects(headers);
     let upgraded = hyper::upgrade::on(response).await?;
     let parts = upgraded.downcast::<TokioIo<Stream>>().map_err(|_| "not a socket".to_owned())?;
-    Ok((parts.io.into_inner(), End { address: given.to_owned(), process, token: 0, level, machine }))
+    Ok((parts.io.into_inner(), End { address: given.to_owned(), process, token: 0, level, objects }))
 }
 
 fn configure(stream: &Stream) -> io::Result<()> {

@@ -10,7 +10,7 @@ use raft_core::types::{Level, NodeId};
 use raft_fork::sync::Mutex;
 use tokio::sync::mpsc;
 
-use crate::machine::{self, Running};
+use crate::machine::{Introduction, Objects};
 
 /// The maximum number of batches that wait for one peer. Further ones are dropped, as a network might do.
 const QUEUE: usize = 1024;
@@ -57,8 +57,7 @@ pub(crate) struct End {
     /// The position of the token that it accepts, in this node's file.
     pub(crate) token: usize,
     pub(crate) level: Level,
-    /// How the peer introduces its state machine; `None` for the key-value store.
-    pub(crate) machine: Option<String>,
+    pub(crate) objects: Introduction,
 }
 
 /// Another process with this node's id and a copy of its data directory.
@@ -91,14 +90,14 @@ struct Shared {
     /// The cluster's level.
     level: AtomicU32,
     duplicate: Mutex<Option<Duplicate>>,
-    /// The state machine that this node runs; `None` for the key-value store.
-    machine: Option<Arc<Running>>,
+    /// The objects of this node.
+    objects: Arc<Objects>,
 }
 
 impl LinkStates {
     /// Creates the state for a node whose cluster has this level.
-    pub(crate) fn at(level: Level, machine: Option<Arc<Running>>) -> LinkStates {
-        let states = LinkStates(Arc::new(Shared { machine, ..Shared::default() }));
+    pub(crate) fn at(level: Level, objects: Arc<Objects>) -> LinkStates {
+        let states = LinkStates(Arc::new(Shared { objects, ..Shared::default() }));
         states.level_is(level);
         states
     }
@@ -113,18 +112,9 @@ impl LinkStates {
         Level(self.0.level.load(Ordering::Relaxed)).max(Level::FIRST)
     }
 
-    /// The text by which this node introduces its state machine; `None` for the key-value store.
-    pub(crate) fn machine(&self) -> Option<String> {
-        self.0.machine.as_ref().map(|machine| machine.introduction())
-    }
-
-    /// Compares this node's state machine with a peer's introduction. Returns the highest version that the
-    /// peer supports.
-    ///
-    /// # Errors
-    /// Why the two cannot be in one cluster.
-    pub(crate) fn check_machine(&self, theirs: Option<&str>) -> Result<u32, String> {
-        machine::compare(self.0.machine.as_deref(), theirs)
+    /// The objects of this node.
+    pub(crate) fn objects(&self) -> &Objects {
+        &self.0.objects
     }
 
     /// Sets the cluster's level.

@@ -41,6 +41,8 @@ pub(crate) mod header {
     use hyper::HeaderMap;
     use raft_core::types::Level;
 
+    use crate::machine::Introduction;
+
     /// The version of the format, a number.
     pub(crate) const VERSION: &str = "raft-version";
     /// The caller's node id.
@@ -53,9 +55,11 @@ pub(crate) mod header {
     pub(crate) const LEVEL: &str = "raft-level";
     /// The number of the sender's process in hexadecimal. Also in the response.
     pub(crate) const PROCESS: &str = "raft-process";
-    /// The name of the sender's state machine, a space, and the highest version that it supports. Missing for
-    /// the key-value store. Also in the response.
-    pub(crate) const MACHINE: &str = "raft-machine";
+    /// The name of the sender's founding object, a space, and the highest version that it supports. Missing
+    /// if it has none. Also in the response.
+    const MACHINE: &str = "raft-machine";
+    /// The same for each of the sender's shared objects, with commas. Older releases ignore it.
+    const OBJECTS: &str = "raft-objects";
     /// The address at which others reach the caller.
     pub(crate) const ADDRESS: &str = "raft-address";
     /// The address of another process with the called node's id and data directory.
@@ -69,6 +73,21 @@ pub(crate) mod header {
     /// The level that the other side understands, according to its headers.
     pub(crate) fn level(headers: &HeaderMap) -> Level {
         text(headers, LEVEL).and_then(|level| level.parse().ok()).map_or(Level::FIRST, Level)
+    }
+
+    /// The objects of the other side, according to its headers.
+    pub(crate) fn objects(headers: &HeaderMap) -> Introduction {
+        Introduction::parse(text(headers, MACHINE), text(headers, OBJECTS))
+    }
+
+    /// Adds the headers that name this node's objects.
+    pub(crate) fn introduce(objects: &Introduction, headers: &mut HeaderMap) {
+        let (founding, shared) = objects.texts();
+        for (name, text) in [(MACHINE, founding), (OBJECTS, shared)] {
+            if let Some(Ok(value)) = text.map(|text| text.parse()) {
+                headers.insert(name, value);
+            }
+        }
     }
 
     /// The number of the other side's process, according to its headers.

@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::duplicate::other_process;
+use crate::machine::Introduction;
 use crate::node::Node;
 use crate::node::inbox::Input;
 use crate::node::transport::header::{self, level, text};
@@ -32,8 +33,8 @@ pub(crate) async fn accept(request: Request<RequestBody>, node: &Node) -> Result
     check_member(node, request.headers(), request.extensions(), &from).inspect_err(refused)?;
     check_level(request.headers(), &from, node.links().level()).inspect_err(refused)?;
     let is_warning = request.headers().contains_key(header::DUPLICATE);
-    let machine = text(request.headers(), header::MACHINE);
-    if let Err(why) = node.links().check_machine(machine).map_err(|why| format!("{from} cannot join: {why}"))
+    let objects = header::objects(request.headers());
+    if let Err(why) = objects.check(node.objects()).map_err(|why| format!("{from} cannot join: {why}"))
         && !is_warning
     {
         let problem = Problem::new(Code::OtherStateMachine, why);
@@ -55,7 +56,7 @@ pub(crate) async fn accept(request: Request<RequestBody>, node: &Node) -> Result
     if let Some(error) = node.failure() {
         return Err(error.into());
     }
-    let machine_of_this_node = node.links().machine();
+    let introduction = Introduction::of(node.objects());
     let process = node.process();
     let inbox = node.inbox();
     let node = node.clone();
@@ -79,9 +80,7 @@ pub(crate) async fn accept(request: Request<RequestBody>, node: &Node) -> Result
     response.headers_mut().insert(CONNECTION, hyper::header::HeaderValue::from_static("upgrade"));
     response.headers_mut().insert(UPGRADE, hyper::header::HeaderValue::from_static("raft"));
     response.headers_mut().insert(header::LEVEL, Level::LATEST.0.into());
-    if let Some(Ok(machine)) = machine_of_this_node.map(|machine| machine.parse()) {
-        response.headers_mut().insert(header::MACHINE, machine);
-    }
+    header::introduce(&introduction, response.headers_mut());
     if let Ok(process) = format!("{:016x}", process).parse() {
         response.headers_mut().insert(header::PROCESS, process);
     }

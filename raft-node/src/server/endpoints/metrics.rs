@@ -61,6 +61,8 @@ impl Observed<'_> {
         scrape.gauge("last_log_index", "The highest log index present", status.last_log_index.0);
         scrape.gauge("log_length", "Entries in the log", status.log_length);
         scrape.gauge("keys", "Keys in the store", status.keys);
+        let waiting = status.objects.iter().map(|object| sample("object", &object.name, object.waiting));
+        scrape.gauges("object_waiting", "Committed commands that an object has not applied yet", waiting);
         scrape.gauge("members", "Members of the cluster", status.members.len() as u64);
         let help =
             "When this node's certificate or its authority's expires, in seconds since 1970; 0 without TLS";

@@ -1,5 +1,5 @@
-//! Endpoints for a state machine of the user's own. A request in JSON gets an answer in JSON, and a
-//! request in bytes gets the state machine's bytes.
+//! Endpoints for the objects of the user's own. A request in JSON gets an answer in JSON, and a request in
+//! bytes gets the object's bytes.
 
 use std::borrow::Cow;
 
@@ -10,6 +10,7 @@ use serde_json::value::RawValue;
 
 use super::api::Call;
 use super::store::write_options;
+use crate::api::error::RequestError;
 use crate::api::protocol::RAFT_REVISION;
 use crate::api::value::{BytesAs, push_json};
 use crate::node::{Applied, Value};
@@ -20,10 +21,12 @@ use crate::server::http::reply::{self, Body, Response};
 
 /// `POST /api/propose`.
 pub(super) async fn propose(call: &mut Call<'_>) -> Result<Response, Problem> {
-    let options = write_options(call, &call.query()?)?;
+    let query = call.query()?;
+    let options = write_options(call, &query)?;
+    check_room(call, query.on.as_deref())?;
     let (command, media, _grant) = call.body().await?;
     let command = checked(command, media)?;
-    let Applied { answer, revision } = call.node.propose(command, options).await?;
+    let Applied { answer, revision } = call.node.propose_on(query.on.as_deref(), command, options).await?;
     let mut response = respond(call, answer, media, Some(revision.0))?;
     response.headers_mut().insert(RAFT_REVISION, HeaderValue::from(revision.0));
     Ok(response)
@@ -31,14 +34,28 @@ pub(super) async fn propose(call: &mut Call<'_>) -> Result<Response, Problem> {
 
 /// `POST /api/query`.
 pub(super) async fn query(call: &mut Call<'_>) -> Result<Response, Problem> {
-    let options = call.query()?.read_options();
+    let query = call.query()?;
+    check_room(call, query.on.as_deref())?;
     let (question, media, _grant) = call.body().await?;
     let question = checked(question, media)?;
-    let answer = call.node.query(question, options).await?;
+    let answer = call.node.query_on(query.on.as_deref(), question, query.read_options()).await?;
     if let Some(refusal) = refusal(&answer, media) {
         return Err(Problem::bad_request(refusal));
     }
     respond(call, answer, media, None)
+}
+
+/// Refuses a request if connections get scarce, and its object has more than its share. The callers of an
+/// object that hangs would take them all.
+fn check_room(call: &Call<'_>, on: Option<&str>) -> Result<(), Problem> {
+    let Ok(object) = call.node.object(on) else { return Ok(()) };
+    let connections = &call.api.connections;
+    let share = connections.limit() / (call.node.objects().iter().len() + 1);
+    if object.requests() >= share.max(1) && connections.open() > connections.limit() / 2 {
+        call.node.figures().crowded.add_one();
+        return Err(RequestError::Overloaded.into());
+    }
+    Ok(())
 }
 
 /// The answer of a state machine in Python that has raised an exception.

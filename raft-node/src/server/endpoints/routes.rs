@@ -201,18 +201,20 @@ fn leases() -> Vec<Route> {
     ]
 }
 
-/// A state machine of the user's own.
+/// The objects of the user's own.
 fn machine() -> Vec<Route> {
     vec![
-        write("POST /api/propose", "propose", "Proposes a command to the cluster's own state machine")
+        write("POST /api/propose", "propose", "Proposes a command to an object")
+            .params(&[On, TimeoutMs])
             .details(
                 "The body is the command. The answer comes once the command is committed and applied. A \
                  command in JSON gets the state machine's answer in JSON, and a command in bytes gets its \
-                 bytes. 409 `other_state_machine` means that the cluster runs the key-value store.",
+                 bytes. 409 `other_state_machine` means that the cluster does not run the object.",
             )
             .bodies(&[JSON, BYTES], &[json::<schemas::ProposeAnswer>(), BYTES])
             .http(|call| Box::pin(own_machine::propose(call))),
-        read("POST /api/query", "query", "Asks the cluster's own state machine")
+        read("POST /api/query", "query", "Asks an object")
+            .params(&[On, Consistency, TimeoutMs])
             .details("The body is the question, in JSON or bytes, as with `/api/propose`.")
             .bodies(&[JSON, BYTES], &[json::<schemas::QueryAnswer>(), BYTES])
             .problems(&[Code::OtherStateMachine, Code::UnsupportedMediaType])

@@ -51,6 +51,8 @@ pub(crate) enum Param {
     Since,
     /// Whether a watch returns what the keys held before.
     Previous,
+    /// The object that a command or a question is for.
+    On,
 }
 
 impl Param {
@@ -76,6 +78,7 @@ impl Param {
             Param::Revision => "revision",
             Param::Since => "since",
             Param::Previous => "previous",
+            Param::On => "on",
         }
     }
 }
@@ -133,6 +136,7 @@ pub(crate) struct Query {
     pub(crate) revision: Option<LogIndex>,
     pub(crate) since: Option<LogIndex>,
     pub(crate) previous: bool,
+    pub(crate) on: Option<Box<str>>,
 }
 
 impl Query {
@@ -197,6 +201,7 @@ impl Query {
                 let slot = if param == Param::Since { &mut self.since } else { &mut self.revision };
                 *slot = Some(LogIndex(revision));
             }
+            Param::On => self.on = Some(value.into()),
             Param::Previous => self.previous = switch(param, &value)?,
             Param::BytesAs => {
                 let is_base64 = is_second(param, &value, ["text", "base64"])?;

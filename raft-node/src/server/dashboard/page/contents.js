@@ -52,10 +52,6 @@ export class Contents {
 
   /** Reads again if the cluster has moved on since it was read. */
   show(model) {
-    if (model.machine !== null) {
-      this.#own(model.machine);
-      return;
-    }
     const seen = JSON.stringify([model.commit, model.leader?.id, model.level]);
     if (seen === this.#seen) return;
     this.#seen = seen;
@@ -66,17 +62,6 @@ export class Contents {
   /** Reads what has changed. Under steady writes, this neither delays a read nor ends one that has begun. */
   #catchUp() {
     if (this.#isBehind && this.#timer === 0 && this.#reading === null) this.#soon(AGAIN_MS);
-  }
-
-  /** Says which state machine the cluster runs in place of the store. */
-  #own({ name, version }) {
-    text(byId("contents-title"), "State machine");
-    text(byId("empty-title"), `This cluster runs ${name}`);
-    text(byId("empty-hint"), "Use it through its own program, or with propose and query of raft-server client.");
-    text(byId("as-of"), `Version ${version}`);
-    attribute(byId("contents"), "data-old", "false");
-    hidden(byId("filter"), true);
-    hidden(byId("empty"), false);
   }
 
   /** Says that what it shows is old, until the cluster is seen again. */

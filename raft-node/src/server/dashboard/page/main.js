@@ -3,7 +3,7 @@
 import { Api } from "./api.js";
 import { Changes } from "./changes.js";
 import { Contents } from "./contents.js";
-import { age, attribute, byId, hidden, text } from "./dom.js";
+import { age, attribute, byId, text } from "./dom.js";
 import { Feed } from "./feed.js";
 import { History } from "./history.js";
 import { Login } from "./login.js";
@@ -79,7 +79,6 @@ function show() {
   history.show(model);
   if (old) contents.lost();
   else if (!cut) contents.show(model);
-  hidden(byId("use"), model.machine !== null);
 }
 
 /** Shows the source and the age of the data. */

@@ -75,6 +75,11 @@ function follows(member, leader) {
   return (peer === undefined || peer.reachable) && member.status.leader_id === leader.id;
 }
 
+/** The objects beside the store. Older nodes name only the one that they run instead of it. */
+function objectsOf(status) {
+  return status?.objects ?? (status?.state_machine ? [status.state_machine] : []);
+}
+
 /** All that is wrong with a member: keys of AILMENTS, in their order. */
 function ailmentsOf(member, now) {
   if (OUT_OF_REACH.includes(member.state)) return [member.state];
@@ -122,9 +127,8 @@ function complete({ servedBy, members: seen, now, isFirst, leaderlessSince }) {
     leader: leader === null ? null : members.find((member) => member.address === leader.address),
     term: up.length === 0 ? null : Math.max(...up.map((member) => member.status.term)),
     commit: up.length === 0 ? null : Math.max(...up.map((member) => member.status.commit_index)),
-    // The state machine, unless it is the key-value store.
-    machine: reference?.status.state_machine ?? null,
-    keys: reference?.status.state_machine ? null : (reference?.status.keys ?? null),
+    objects: objectsOf(reference?.status),
+    keys: reference?.status.keys ?? null,
     clusterId: members.map((member) => member.status?.cluster_id).find((id) => id) ?? null,
   };
   const told = { ...model, answers: answersOf(model) };

@@ -12,6 +12,12 @@ const OUT_OF_SIGHT = {
   note: "How it does is not known. What is shown is what was last heard; this page keeps trying.",
 };
 
+/** Names an object, with its version and the commands that wait for it. */
+function describe({ name, version, waiting }) {
+  if (version === 0) return `${name} (not in use yet)`;
+  return `${name} (version ${version}${waiting > 0 ? `, ${number(waiting)} waiting` : ""})`;
+}
+
 export class Summary {
   #shownReasons = "";
 
@@ -26,6 +32,8 @@ export class Summary {
     text(byId("fact-commit"), number(model.commit));
     text(byId("fact-up"), `${model.healthy} of ${model.total}`);
     text(byId("fact-keys"), number(model.keys));
+    hidden(byId("objects"), model.objects.length === 0);
+    text(byId("objects"), `Objects: ${model.objects.map(describe).join(", ")}`);
     text(byId("cluster-id"), model.clusterId === null ? "" : `cluster ${model.clusterId.slice(0, 8)}`);
     byId("cluster-id").title = model.clusterId ?? "";
     document.title = `${model.level === "ok" ? "" : "⚠ "}Raft: ${model.sentence}`;

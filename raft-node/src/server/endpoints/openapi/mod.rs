@@ -88,8 +88,8 @@ mod tests {
     use crate::client;
     use crate::node::watched::WatchFigures;
     use crate::node::{
-        AppendOutcome, Explanation, MachineStatus, MemberStatus, Members, Pace, PeerStatus, Reason, Role,
-        Status,
+        AppendOutcome, Explanation, MachineStatus, MemberStatus, Members, ObjectStatus, Pace, PeerStatus,
+        Reason, Role, Status,
     };
     use crate::server::endpoints::limits::Limit;
     use crate::server::endpoints::metrics::Observed;
@@ -214,6 +214,13 @@ mod tests {
             snapshot_index: LogIndex(0),
             first_log_index: LogIndex(1),
             state_machine: Some(MachineStatus { name: "bank".into(), version: 1, latest_version: 2 }),
+            objects: vec![ObjectStatus {
+                name: "bank".into(),
+                version: 1,
+                latest_version: 2,
+                last_applied: LogIndex(1),
+                waiting: 3,
+            }],
             keys: 0,
             uptime_ms: 1500,
             version: "1",

@@ -256,6 +256,9 @@ fn query_parameter(param: Param, is_required: bool) -> Parameter {
                 Without either, the watch begins now.",
             whole_number(0, u64::MAX),
         ),
+        Param::On => {
+            ("The object's name. Without it, the state machine that founded the cluster.", id_schema())
+        }
         Param::Previous => ("`true` adds what each key held before.", switch()),
         Param::BytesAs => (
             "How bytes appear: with `text` (default) as a string if they are UTF-8; with `base64` always as \
