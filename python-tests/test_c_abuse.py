@@ -22,7 +22,20 @@ from raft_harness.ports import free_ports
 pytestmark = pytest.mark.deadline(300)
 
 REQUEST = Row(optional=frozenset({"command", "question", "user_data"}))
+OTHER_STATE_MACHINE = 31
+
+
+def _named(empty: int) -> Row:
+    """A client checks the name of an object, and a node looks it up."""
+    optional = REQUEST.optional | {"on"}
+    return Row(optional=optional, empty={"on": empty}, too_long={"on": BAD}, not_utf8={"on": UTF8})
+
+
 REQUESTS = {
+    "raft_node_propose_on": _named(OTHER_STATE_MACHINE),
+    "raft_node_query_on": _named(OTHER_STATE_MACHINE),
+    "raft_client_propose_on": _named(BAD),
+    "raft_client_query_on": _named(BAD),
     "raft_node_propose": REQUEST,
     "raft_node_query": REQUEST,
     "raft_node_propose_async": REQUEST,
@@ -34,7 +47,8 @@ REQUESTS = {
 }
 # They need a callback that is running: raft-ffi/tests/machine.c calls them.
 REPLIES = {"raft_reply_write": Row(), "raft_reply_fail": Row()}
-c_abuse.ROWS.update({"raft_node_config_set_state_machine": Row(), **REQUESTS, **REPLIES})
+SETTERS = {"raft_node_config_set_state_machine": Row(), "raft_node_config_add_state_machine": Row()}
+c_abuse.ROWS.update({**SETTERS, **REQUESTS, **REPLIES})
 
 
 def _queued(text: str = "", empty: int = BAD) -> Row:

@@ -106,11 +106,10 @@ def test_money_is_conserved(make_cluster: MakeCluster) -> None:
     assert newcomer.status()["last_applied"] > taken["index"]
 
 
-def test_a_node_with_the_store_is_refused(make_cluster: MakeCluster) -> None:
-    """A call for the key-value store, and a read of a key."""
+def test_the_store_stands_beside_it(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(1, kind=Banks).start()
-    assert cluster[0].http.set_key("k", "v").code == "other_state_machine"
-    assert cluster[0].http.get_key("k").code == "other_state_machine"
+    cluster[0].http.set_key("k", "v").ok()
+    assert cluster[0].http.get_key("k").ok()["value"] == "v"
 
 
 @pytest.mark.parametrize("compiler", ["gcc", "clang", "g++", "clang++"])

@@ -65,6 +65,7 @@ mod caller;
 mod exported;
 mod handle;
 mod host;
+mod hosts;
 mod input;
 mod output;
 mod requests;

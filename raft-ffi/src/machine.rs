@@ -9,8 +9,9 @@ use crate::input::{self, Named, Object, Text, setting};
 use crate::problem::{Outcome, Problem};
 use crate::status::raft_status::RAFT_TOO_LARGE;
 
-/// A state machine of your own, which the cluster replicates in place of the key-value store. Pass it to
-/// raft_node_config_set_state_machine(), which copies the struct and the name.
+/// A state machine of your own, which the cluster replicates beside the key-value store. Pass it to
+/// raft_node_config_set_state_machine() or raft_node_config_add_state_machine(), which copy the struct and
+/// the name.
 ///
 /// Every node has a copy of the state, and applies the same commands in the same order. So the same command
 /// must have the same effect and the same answer on every node: a callback must not read a clock, draw random
@@ -18,7 +19,7 @@ use crate::status::raft_status::RAFT_TOO_LARGE;
 /// state machine must have the same state on every node, too.
 ///
 /// Threads: the library calls `apply`, `query`, `snapshot`, `restore` and `run_version` on a thread of the
-/// state machine's own, one call at a time. While one runs, other commands and queries wait, but the node
+/// state machine's own, one call at a time. While one runs, its other commands and queries wait, but the node
 /// works on, so a call may take long. Only for `restore` does the node itself wait: after a start, and when
 /// it has missed so much that it gets another node's snapshot. It neither leads nor votes meanwhile.
 ///

@@ -13,7 +13,7 @@ use raft_fork::sync::RwLock;
 use crate::background::Background;
 use crate::exported::exported;
 use crate::handle::{self, Handle, Home};
-use crate::host::Host;
+use crate::hosts::Hosts;
 use crate::input::{self, Named, Object};
 use crate::log;
 use crate::node_config::raft_node_config;
@@ -33,8 +33,7 @@ pub struct raft_node {
     config: Config,
     /// Carries out the calls that return at once.
     background: Background,
-    /// The state machine of the host program. `None` for the key-value store.
-    machine: Option<Arc<Host>>,
+    hosts: Hosts,
     home: Home,
     /// Locked while the node is being started or stopped. Has the time at which a start was last given up.
     changing: Mutex<Option<Instant>>,
@@ -52,7 +51,7 @@ impl raft_node {
     /// Refuses a call that would wait forever: in a forked child, and in a callback of the state machine.
     fn check(&self) -> Outcome {
         self.home.check()?;
-        self.machine.as_ref().map_or(Ok(()), |machine| machine.check_outside())
+        self.hosts.check_outside()
     }
 
     fn start(&self) -> Outcome {
@@ -98,14 +97,9 @@ impl raft_node {
     }
 
     fn open(&self, call: Call<'_>) -> Result<Node, Failure> {
-        match &self.machine {
-            None => Node::start_by(self.config.clone(), call),
-            Some(machine) => {
-                let started = Node::start_with(self.config.clone(), machine.run(), call);
-                // The start may go on by itself for a while.
-                started.inspect_err(|_| machine.end_run())
-            }
-        }
+        let started = Node::start_with(self.config.clone(), self.hosts.run(), call);
+        // The start may go on by itself for a while.
+        started.inspect_err(|_| self.hosts.iter().for_each(|host| host.end_run()))
     }
 
     fn stop(&self, timeout_ms: u32) -> Outcome {
@@ -143,9 +137,7 @@ impl Drop for raft_node {
         }
         // Its calls may still use the state machine.
         drop(std::mem::take(&mut self.background));
-        if let Some(machine) = &self.machine {
-            machine.end();
-        }
+        self.hosts.end();
         // raft_node_stop() has waited for the log of a stopped node.
         if was_running {
             log::told(());
@@ -185,7 +177,7 @@ impl Handle for raft_node {
 
 exported!(
     /// Creates a node from a copy of a configuration. It does nothing until raft_node_start() is called. If
-    /// the configuration has a state machine of your own, the node takes it.
+    /// the configuration has state machines of your own, the node takes them.
     ///
     /// `*node` receives the node, or NULL on failure. Returns RAFT_CONFIG if the configuration cannot work,
     /// or if another node has taken its state machine.
@@ -197,11 +189,11 @@ exported!(
     fn raft_node_open(config: *const raft_node_config, node: Out<*mut raft_node>) -> Outcome {
         node.require(raft_node::NAME)?;
         // SAFETY: guaranteed by the caller.
-        let (config, machine) = unsafe { input::borrow(config, raft_node_config::NAME) }?.checked()?;
+        let (config, hosts) = unsafe { input::borrow(config, raft_node_config::NAME) }?.checked()?;
         node.give(raft_node {
             config,
             background: Background::default(),
-            machine,
+            hosts,
             home: Home::here(),
             changing: Mutex::default(),
             give_up_at: Mutex::default(),

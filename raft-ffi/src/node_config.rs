@@ -11,6 +11,7 @@ use raft_node::settings::{Setting, switch};
 
 use crate::exported::exported;
 use crate::host::Host;
+use crate::hosts::Hosts;
 use crate::input::{Named, Object, Text, setting};
 use crate::machine::raft_state_machine;
 use crate::output::{Out, free};
@@ -27,17 +28,8 @@ pub struct raft_node_config {
     config: Mutex<Config>,
     /// Kept apart, so that the configuration remembers its data directory.
     ephemeral: Mutex<bool>,
-    machine: Mutex<MachineOf>,
-}
-
-/// The state machine of a configuration.
-#[derive(Debug)]
-enum MachineOf {
-    /// The key-value store.
-    Store,
-    Host(Arc<Host>),
-    /// A node has taken it.
-    Taken,
+    /// The state machines. `None` once a node has taken some.
+    hosts: Mutex<Option<Hosts>>,
 }
 
 impl Named for raft_node_config {
@@ -45,26 +37,24 @@ impl Named for raft_node_config {
 }
 
 impl raft_node_config {
-    /// Checks the settings and returns the configuration to start a node with. Takes the state machine, which
+    /// Checks the settings and returns the configuration to start a node with. Takes the state machines, which
     /// only one node can have.
     ///
     /// # Errors
     /// When the settings contradict each other, or another node has taken the state machine.
-    pub(crate) fn checked(&self) -> Result<(Config, Option<Arc<Host>>), Problem> {
+    pub(crate) fn checked(&self) -> Result<(Config, Hosts), Problem> {
         let mut config = self.config.lock().clone();
         if *self.ephemeral.lock() {
             config.storage = Storage::Ephemeral;
         }
         config.validate().map_err(refused)?;
         config.fix_data_dir();
-        let mut machine = self.machine.lock();
-        let host = match &*machine {
-            MachineOf::Store => return Ok((config, None)),
-            MachineOf::Host(host) => Arc::clone(host),
-            MachineOf::Taken => return Err(refused(TAKEN)),
-        };
-        *machine = MachineOf::Taken;
-        Ok((config, Some(host)))
+        let mut hosts = self.hosts.lock();
+        let taken = hosts.take().ok_or_else(|| refused(TAKEN))?;
+        if taken.iter().next().is_none() {
+            *hosts = Some(Hosts::default());
+        }
+        Ok((config, taken))
     }
 }
 
@@ -108,7 +98,7 @@ exported!(
         config.give(raft_node_config {
             config: Mutex::new(Config::new(node_id, port)),
             ephemeral: Mutex::new(false),
-            machine: Mutex::new(MachineOf::Store),
+            hosts: Mutex::new(Some(Hosts::default())),
         });
         Ok(())
     }
@@ -360,8 +350,8 @@ exported!(
         change(&config, |config| config.snapshot_mib = mib as usize)
     }
 
-    /// Makes the node replicate a state machine of your own in place of the key-value store. All nodes of a
-    /// cluster need the same one. raft_node_propose() and raft_node_query() use it.
+    /// Makes the node replicate a state machine of your own beside the key-value store. All nodes of a
+    /// cluster need the same one, from its first day on. raft_node_propose() and raft_node_query() use it.
     ///
     /// This copies the struct. If it returns RAFT_OK, the library calls `destroy` once it no longer needs the
     /// state machine; after an error, the state machine is still yours. The next raft_node_open() with this
@@ -380,10 +370,37 @@ exported!(
         // First, because after an error the state machine must not be destroyed.
         let config = config.get()?;
         // SAFETY: guaranteed by the caller.
-        let host = MachineOf::Host(Arc::new(unsafe { Host::read(machine) }?));
-        let before = std::mem::replace(&mut *config.machine.lock(), host);
+        let host = Arc::new(unsafe { Host::read(machine) }?);
+        let before = config.hosts.lock().get_or_insert_default().founding.replace(host);
         // Without the lock, because `destroy` may use the configuration.
         drop(before);
+        Ok(())
+    }
+
+    /// Adds a shared object: a further state machine, which raft_node_propose_on() and raft_node_query_on()
+    /// reach by its name. A node can have up to 256, with or without raft_node_config_set_state_machine(),
+    /// whose rules apply here too. raft_node_start() returns RAFT_CONFIG if two have the same name.
+    ///
+    /// The callbacks of different state machines run at the same time, each on a thread of its own. So a slow
+    /// one delays no other, and none may read the state of another.
+    ///
+    /// To add one to a running cluster, restart its nodes one by one. The cluster runs the object once all
+    /// its members have it, and refuses nodes without it from then on.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `config` is NULL, or came from this library and was not freed; `machine` is NULL or points at a struct
+    /// of the size that its first field says; the callbacks may be called as raft_state_machine describes.
+    fn raft_node_config_add_state_machine(
+        config: Object<raft_node_config>,
+        machine: *const raft_state_machine,
+    ) -> Outcome {
+        // First, because after an error the state machine must not be destroyed.
+        let config = config.get()?;
+        // SAFETY: guaranteed by the caller.
+        let host = Arc::new(unsafe { Host::read(machine) }?);
+        config.hosts.lock().get_or_insert_default().shared.push(host);
         Ok(())
     }
 );

@@ -10,7 +10,7 @@ use raft_node::core::types::LogIndex;
 use crate::both::both;
 use crate::consistency;
 use crate::handle::Handle;
-use crate::input;
+use crate::input::{self, Text, setting};
 use crate::output::Out;
 use crate::problem::{Outcome, Problem, status_of};
 use crate::status::raft_status;
@@ -19,6 +19,11 @@ use crate::value::raft_value;
 
 fn value_of(answer: Bytes) -> raft_value {
     raft_value::from(Item { value: Value::Bytes(answer), revision: LogIndex(0) })
+}
+
+/// Reads the name of an object. NULL stands for the founding object.
+fn name_of(on: &Text) -> Result<Option<&str>, Problem> {
+    (!on.is_null()).then(|| on.read(setting("the object's name"))).transpose()
 }
 
 /// Receives the result of a call that has returned at once, such as raft_node_propose_async(): the status
@@ -94,7 +99,7 @@ both!(
     ///
     /// `command` may be NULL if `size` is 0. `timeout_ms`: the longest time that the call may take; 0 for the
     /// node's default. `*answer` receives what `apply` wrote, as bytes, to be freed with raft_value_free(),
-    /// or NULL on failure. Returns RAFT_OTHER_STATE_MACHINE if the cluster runs the key-value store.
+    /// or NULL on failure. Returns RAFT_OTHER_STATE_MACHINE if the cluster has no such state machine.
     ///
     /// Client: Threads: any, at any time.
     ///
@@ -122,7 +127,7 @@ both!(
     /// `question` may be NULL if `size` is 0. `consistency`: a raft_consistency. `timeout_ms`: the longest
     /// time that the call may take; 0 for the node's default. `*answer` receives what `query` wrote, as
     /// bytes, to be freed with raft_value_free(), or NULL on failure. Returns RAFT_OTHER_STATE_MACHINE if the
-    /// cluster runs the key-value store.
+    /// cluster has no such state machine.
     ///
     /// Client: Threads: any, at any time.
     ///
@@ -144,6 +149,59 @@ both!(
         let question = unsafe { input::bytes(question, size, "the question") }?;
         let call = consistency::call(consistency, timeout_ms)?;
         answer.give(value_of(handle.cluster()?.query(question, call)?));
+        Ok(())
+    }
+
+    /// Like raft_node_propose(), for the state machine named `on`. With NULL, it is raft_node_propose().
+    /// Returns RAFT_OTHER_STATE_MACHINE if the cluster has none of this name, or if a member still lacks it.
+    ///
+    /// Client: Threads: any, at any time.
+    ///
+    /// Node: Threads: any, at any time, but not from a callback of the node's own state machines.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `on` is NULL or a NUL-terminated text;
+    /// `command` is NULL or points at `size` bytes; `answer` is NULL or may be written to.
+    fn propose_on(
+        handle: &dyn Handle,
+        on: Text,
+        command: *const c_void,
+        size: usize,
+        timeout_ms: u32,
+        answer: Out<*mut raft_value>,
+    ) -> Outcome {
+        answer.require("the answer")?;
+        let on = name_of(&on)?;
+        // SAFETY: guaranteed by the caller.
+        let command = unsafe { input::bytes(command, size, "the command") }?;
+        answer.give(value_of(handle.cluster()?.propose_on(on, command, input::call(timeout_ms))?));
+        Ok(())
+    }
+
+    /// Like raft_node_query(), for the state machine named `on`. With NULL, it is raft_node_query().
+    ///
+    /// Client: Threads: any, at any time.
+    ///
+    /// Node: Threads: any, at any time, but not from a callback of the node's own state machines.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `on` is NULL or a NUL-terminated text;
+    /// `question` is NULL or points at `size` bytes; `answer` is NULL or may be written to.
+    fn query_on(
+        handle: &dyn Handle,
+        on: Text,
+        question: *const c_void,
+        size: usize,
+        consistency: u32,
+        timeout_ms: u32,
+        answer: Out<*mut raft_value>,
+    ) -> Outcome {
+        answer.require("the answer")?;
+        let on = name_of(&on)?;
+        // SAFETY: guaranteed by the caller.
+        let question = unsafe { input::bytes(question, size, "the question") }?;
+        let call = consistency::call(consistency, timeout_ms)?;
+        answer.give(value_of(handle.cluster()?.query_on(on, question, call)?));
         Ok(())
     }
 

@@ -246,7 +246,7 @@ exported!(
 
     /// Proposes a command, like raft_node_propose(). The event's value is the answer.
     ///
-    /// `on`: the name of the state machine, or NULL for the only one. `command` may be NULL if `size` is 0.
+    /// `on`: the name of the state machine, or NULL as with propose. `command` may be NULL if `size` is 0.
     ///
     /// Threads: any, at any time, also from a callback of the state machine.
     ///

@@ -296,7 +296,7 @@ static void calls(void)
     raft_value_free(answer);
     CHECK(raft_node_query(node, "who?", 4, RAFT_CONSISTENCY_DEFAULT, 0, &answer) == RAFT_BAD_REQUEST);
     CHECK(!answer && strstr(raft_last_error_message(), "there is nobody"));
-    CHECK(raft_node_set_text(node, "k", "v", 0, NULL) == RAFT_OTHER_STATE_MACHINE);
+    CHECK(raft_node_set_text(node, "k", "v", 0, NULL) == RAFT_OK);
 
     client = open_client(port);
     CHECK(raft_client_propose(client, "2", 1, 30000, &answer) == RAFT_OK);
@@ -316,6 +316,57 @@ static void calls(void)
     CHECK(it.destroyed == 0);
     raft_node_free(node);
     CHECK(it.destroyed == 1);
+}
+
+/* Two shared objects beside the founding one. Each has a state of its own. */
+static void several_objects(void)
+{
+    counter first, hits, misses;
+    raft_state_machine founding = describe(&first), one = describe(&hits), two = describe(&misses);
+    raft_node_config *config = configure("several");
+    raft_node *node, *another;
+    raft_client *client;
+    raft_value *answer;
+    long value;
+
+    one.name = "hits";
+    two.name = "misses";
+    CHECK(raft_node_config_add_state_machine(config, NULL) == RAFT_NULL_ARGUMENT);
+    CHECK(raft_node_config_add_state_machine(NULL, &one) == RAFT_NULL_ARGUMENT);
+    CHECK(raft_node_config_add_state_machine(config, &one) == RAFT_OK);
+    CHECK(raft_node_config_set_state_machine(config, &founding) == RAFT_OK);
+    CHECK(raft_node_config_add_state_machine(config, &two) == RAFT_OK);
+    CHECK(raft_node_open(config, &node) == RAFT_OK && raft_node_open(config, &another) == RAFT_CONFIG);
+    raft_node_config_free(config);
+    CHECK(raft_node_start(node) == RAFT_OK);
+    propose(node, "1", "now 1");
+    CHECK(raft_node_propose_on(node, "hits", "20", 2, 0, &answer) == RAFT_OK);
+    CHECK(strcmp(raft_value_data(answer), "now 20") == 0);
+    raft_value_free(answer);
+    misses.node = node;
+    CHECK(raft_node_propose_on(node, "misses", "inside", 6, 0, &answer) == RAFT_OK);
+    CHECK(misses.from_inside == RAFT_CONFLICT);
+    raft_value_free(answer);
+    CHECK(raft_node_propose_on(node, "others", "1", 1, 0, &answer) == RAFT_OTHER_STATE_MACHINE && !answer);
+    CHECK(strstr(raft_last_error_message(), "counter, hits, misses: this node has no object \"others\""));
+
+    CHECK(raft_node_snapshot(node, 0, NULL, NULL, NULL) == RAFT_OK);
+    CHECK(raft_node_stop(node, 0) == RAFT_OK && raft_node_start(node) == RAFT_OK);
+    CHECK(raft_node_query_on(node, NULL, NULL, 0, RAFT_CONSISTENCY_DEFAULT, 0, &answer) == RAFT_OK);
+    memcpy(&value, raft_value_data(answer), sizeof value);
+    CHECK(value == 1);
+    raft_value_free(answer);
+    client = open_client(port);
+    CHECK(raft_client_propose_on(client, "hits", "3", 1, 30000, &answer) == RAFT_OK);
+    raft_value_free(answer);
+    CHECK(raft_client_query_on(client, "hits", NULL, 0, RAFT_CONSISTENCY_DEFAULT, 30000, &answer) == RAFT_OK);
+    memcpy(&value, raft_value_data(answer), sizeof value);
+    CHECK(value == 23);
+    raft_value_free(answer);
+    CHECK(raft_client_propose_on(client, "a b", "3", 1, 30000, &answer) == RAFT_BAD_REQUEST);
+    raft_client_free(client);
+    raft_node_free(node);
+    CHECK(first.destroyed == 1 && hits.destroyed == 1 && misses.destroyed == 1);
 }
 
 /* A node that could not start can be started again. */
@@ -512,6 +563,7 @@ int main(int argc, char **argv)
     a_bad_name_or_version();
     destroyed_once();
     calls();
+    several_objects();
     an_error("break", "it was told to break");
     completions();
     completions_of_a_client();

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::events::Outcome;
 use crate::blocking::wait::Waiter;
 use crate::blocking::watch::Source;
-use crate::blocking::{Failure, FailureCode, Request, Value, WatchRequest};
+use crate::blocking::{Failure, Request, Value, WatchRequest};
 use crate::client::Client;
 use crate::embedded::{Calls, LONGEST, Options};
 use crate::node::Key;
@@ -30,14 +30,14 @@ pub enum Job {
     },
     /// Proposes a command to a state machine.
     Propose {
-        /// Its name, or `None` for the only one.
+        /// Its name, or `None` for the founding object.
         on: Option<String>,
         /// The command.
         command: Bytes,
     },
     /// Asks a state machine.
     Query {
-        /// Its name, or `None` for the only one.
+        /// Its name, or `None` for the founding object.
         on: Option<String>,
         /// The question.
         question: Bytes,
@@ -136,38 +136,23 @@ impl Target {
 }
 
 async fn on_node(calls: &Calls, job: Job, options: Options) -> Result<Outcome, Failure> {
-    if let Job::Propose { on: Some(on), .. } | Job::Query { on: Some(on), .. } = &job {
-        check_name(on, calls.node().machine().map(|own| own.running.name.as_str()))?;
-    }
     Ok(match job {
         Job::Set { key, value } => Outcome::Written(calls.set(&key, value, options).await?.revision),
         Job::Get { key } => calls.get(&key, options).await?.map_or(Outcome::NotSet(key), Outcome::Found),
-        Job::Propose { command, .. } => Outcome::Answer(calls.propose(command, options).await?),
-        Job::Query { question, .. } => Outcome::Answer(calls.query(question, options).await?),
+        Job::Propose { on, command } => {
+            Outcome::Answer(calls.propose(on.as_deref(), command, options).await?)
+        }
+        Job::Query { on, question } => Outcome::Answer(calls.query(on.as_deref(), question, options).await?),
         Job::Request { line, json } => Outcome::Json(calls.request(parse(&line, &json)?, options).await?),
     })
 }
 
 async fn through_client(client: &Client, job: Job) -> Result<Outcome, Failure> {
-    if let Job::Propose { on: Some(on), .. } | Job::Query { on: Some(on), .. } = &job {
-        let running = client.status().await?.state_machine;
-        check_name(on, running.as_ref().map(|running| running.name.as_str()))?;
-    }
     Ok(match job {
         Job::Set { key, value } => Outcome::Written(client.set_value(&key, value).await?.revision),
         Job::Get { key } => client.get(&key).await?.map_or(Outcome::NotSet(key), Outcome::Found),
-        Job::Propose { command, .. } => Outcome::Answer(client.propose(command).await?),
-        Job::Query { question, .. } => Outcome::Answer(client.query(question).await?),
+        Job::Propose { on, command } => Outcome::Answer(client.propose_on(on.as_deref(), command).await?),
+        Job::Query { on, question } => Outcome::Answer(client.query_on(on.as_deref(), question).await?),
         Job::Request { line, json } => Outcome::Json(client.request(parse(&line, &json)?).await?),
     })
-}
-
-/// Refuses a call for another state machine than the one that the cluster runs.
-fn check_name(on: &str, running: Option<&str>) -> Result<(), Failure> {
-    if running == Some(on) {
-        return Ok(());
-    }
-    let running = running.unwrap_or("the key-value store");
-    let message = format!("the request is for the state machine {on}, and this cluster runs {running}");
-    Err(Failure::new(FailureCode::OtherStateMachine, message))
 }
