@@ -13,13 +13,14 @@ class Tickets:
         return seat
 
 
-def test_it_names_the_state_machine(
+def test_it_names_the_objects_and_shows_the_keys(
     open_dashboard: OpenDashboard, raft_cluster: Callable[..., RaftCluster]
 ) -> None:
-    cluster = raft_cluster(Tickets, size=1)
-    cluster[0].propose(1, timeout=20)
+    cluster = raft_cluster(Tickets, shared={"more": Tickets}, size=1)
+    cluster[0].set("seat", 1, timeout=20)
     node: Any = SimpleNamespace(url=f"http://{cluster[0].address}/")
     page = open_dashboard(node)
-    page.wait_text("#empty-title", "This cluster runs Tickets")
-    page.wait_text("#as-of", "Version 1")
-    assert not page.find("#use").is_visible()
+    page.wait_text("#objects", "Objects: Tickets (version 1), more (version 1)")
+    page.wait_text("#fact-keys", "1")
+    page.find("#rows").get_by_text("seat").wait_for()
+    assert page.find("#use").is_visible()

@@ -137,9 +137,7 @@ def test_a_client_that_sends_anything(shared: Bank) -> None:
             with pytest.raises(BadRequestError, match="at least 1"):
                 client.propose(command)
         with pytest.raises(OtherStateMachineError):
-            client.set("k", 1)
-        with pytest.raises(OtherStateMachineError):
-            client.get("k")
+            client.propose(1, on="shop")
     assert all(node.is_healthy() for node in shared)
 
 

@@ -135,9 +135,8 @@ def test_a_stale_query_and_a_time_limit(echo: list[RaftNode]) -> None:
 
 
 def test_the_other_state_machine(echo: list[RaftNode]) -> None:
-    for call in (lambda: echo[0].set("k", 1), lambda: echo[0].get("k"), lambda: echo[0].keys()):
-        with pytest.raises(OtherStateMachineError):
-            call()
+    echo[0].set("k", 1)
+    assert (echo[1].get("k"), echo[2].keys()) == (1, ["k"]), "the store stands beside it"
     with solo() as store:
         for ask in (store.propose, store.query):
             with pytest.raises(OtherStateMachineError):

@@ -219,7 +219,7 @@ def test_own_names_versions_and_snapshots() -> None:
 @pytest.mark.parametrize(
     ("machine", "kind", "why"),
     [
-        (Bank, ConfigError, r"state_machine is a class: give an object, Bank\(\)"),
+        (Bank, ConfigError, r"Bank is a class: give an object, Bank\(\)"),
         (object(), ConfigError, r"needs a method apply\(self, command\), or @replicated"),
         ({}, ConfigError, "empty dictionary"),
         ({"a": Bank()}, ConfigError, "Bank cannot be replicated"),

@@ -215,9 +215,16 @@ impl AsyncClient {
         self.begin(py, Options::default(), done, work, |py, ()| object(py, ()))
     }
 
-    fn propose(&self, py: Python<'_>, done: Done, command: &[u8], timeout: Option<f64>) -> PyResult<Task> {
+    fn propose(
+        &self,
+        py: Python<'_>,
+        done: Done,
+        command: &[u8],
+        timeout: Option<f64>,
+        on: Option<String>,
+    ) -> PyResult<Task> {
         let command = Bytes::copy_from_slice(command);
-        let work = |client: Client| async move { client.propose(command).await };
+        let work = |client: Client| async move { client.propose_on(on.as_deref(), command).await };
         self.begin(py, options(py, timeout, None)?, done, work, answer)
     }
 
@@ -228,9 +235,10 @@ impl AsyncClient {
         question: &[u8],
         consistency: Option<&str>,
         timeout: Option<f64>,
+        on: Option<String>,
     ) -> PyResult<Task> {
         let question = Bytes::copy_from_slice(question);
-        let work = |client: Client| async move { client.query(question).await };
+        let work = |client: Client| async move { client.query_on(on.as_deref(), question).await };
         self.begin(py, options(py, timeout, consistency)?, done, work, answer)
     }
 

@@ -48,9 +48,15 @@ impl Cluster {
 
 #[pymethods]
 impl Cluster {
-    fn propose(&self, py: Python<'_>, command: &[u8], timeout: Option<f64>) -> PyResult<Vec<u8>> {
+    fn propose(
+        &self,
+        py: Python<'_>,
+        command: &[u8],
+        timeout: Option<f64>,
+        on: Option<&str>,
+    ) -> PyResult<Vec<u8>> {
         let command = Bytes::copy_from_slice(command);
-        Ok(self.call(py, None, timeout, |cluster, call| cluster.propose(command, call))?.into())
+        Ok(self.call(py, None, timeout, |cluster, call| cluster.propose_on(on, command, call))?.into())
     }
 
     fn query(
@@ -59,9 +65,10 @@ impl Cluster {
         question: &[u8],
         consistency: Option<&str>,
         timeout: Option<f64>,
+        on: Option<&str>,
     ) -> PyResult<Vec<u8>> {
         let question = Bytes::copy_from_slice(question);
-        Ok(self.call(py, consistency, timeout, |cluster, call| cluster.query(question, call))?.into())
+        Ok(self.call(py, consistency, timeout, |cluster, call| cluster.query_on(on, question, call))?.into())
     }
 
     fn set(&self, key: Text<'_>, value: &Bound<'_, PyAny>, timeout: Option<f64>) -> PyResult<u64> {

@@ -6,6 +6,7 @@ use std::time::Instant;
 use pyo3::prelude::*;
 use raft_node::blocking::leases::GOODBYE;
 use raft_node::blocking::{self, Call, Failure, FailureCode};
+use raft_node::machine;
 
 use crate::calls::{blocking, blocking_while, closed, options};
 use crate::cluster::Cluster;
@@ -29,18 +30,24 @@ impl Node {
     }
 }
 
+fn objects_of(hosts: &[Bound<'_, PyAny>]) -> PyResult<machine::Machine> {
+    hosts.iter().try_fold(machine::Machine::store(), |objects, host| {
+        let object = Machine::new(host)?.into_machine();
+        Ok(if host.getattr("on")?.is_none() { object } else { objects.and(object) })
+    })
+}
+
 #[pymethods]
 impl Node {
-    /// Starts the node. Gives up when `is_wanted` returns false. `host` is a `raft_py._machine.Host`, for a
-    /// state machine of the program.
+    /// Starts the node. Gives up when `is_wanted` returns false. `hosts` has a `raft_py._machine.Host` for
+    /// each object of the program, the founding one first.
     #[new]
-    #[pyo3(signature = (settings, is_wanted, timeout=None, host=None))]
     fn new(
         py: Python<'_>,
         settings: &Settings,
         is_wanted: Py<PyAny>,
         timeout: Option<f64>,
-        host: Option<&Bound<'_, PyAny>>,
+        hosts: Vec<Bound<'_, PyAny>>,
     ) -> PyResult<PyClassInitializer<Node>> {
         logging::start(py);
         let options = options(py, timeout, None)?;
@@ -51,11 +58,9 @@ impl Node {
                 Err(raised(py, Failure::new(FailureCode::ShuttingDown, "stop() was called during the start")))
             }
         };
-        let machine = host.map(Machine::new).transpose()?;
-        let node = blocking_while(py, options, check, |call| match machine {
-            Some(machine) => blocking::Node::start_with(config, machine.into_machine(), call),
-            None => blocking::Node::start_by(config, call),
-        })?;
+        let objects = objects_of(&hosts)?;
+        let node =
+            blocking_while(py, options, check, |call| blocking::Node::start_with(config, objects, call))?;
         let node = Arc::new(node);
         // The base class must not own the node: it would drop it with the GIL.
         let weak = Arc::downgrade(&node);

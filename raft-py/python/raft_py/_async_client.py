@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -13,7 +13,7 @@ from raft_py._calls import Calls
 from raft_py._errors import NotRunningError
 from raft_py._items import AsyncItems
 from raft_py._lease import AsyncLease
-from raft_py._messages import Messages
+from raft_py._objects import messages_of
 from raft_py._requests import AnyLease, Page, Request
 from raft_py._store import addresses
 from raft_py._types import Consistency, Tls, Value
@@ -86,6 +86,7 @@ class AsyncRaftClient(Calls):
         timeout: float = 5.0,
         consistency: Consistency = "linearizable",
         state_machine: object | None = None,
+        shared: Mapping[str, object] | None = None,
         tls: Tls | None = None,
         token: str | None = None,
     ) -> None:
@@ -93,7 +94,7 @@ class AsyncRaftClient(Calls):
         several loops one after another, and in forked children."""
         self._traffic: dict[asyncio.AbstractEventLoop, _Traffic] = {}
         self._finishing: set[asyncio.Future[None]] = set()
-        self._messages = Messages(state_machine)
+        self._messages = messages_of(state_machine, shared)
         listed = addresses("endpoints", endpoints)
         self._native = _native.AsyncClient(_native.ClientSettings(listed, timeout, consistency, tls, token))
         self._timeout = timeout
@@ -142,19 +143,26 @@ class AsyncRaftClient(Calls):
     def _call(self, name: str, *arguments: Any) -> Awaitable[Any]:
         return self._wait(getattr(self._native, name), *arguments)
 
-    async def propose(self, command: Any, *, timeout: float | None = None) -> Any:
+    async def propose(self, command: Any, *, on: str | None = None, timeout: float | None = None) -> Any:
         """As `RaftClient.propose`."""
-        data = self._messages.codec.encode(command, "the command")
-        answer = await self._wait(self._native.propose, data, timeout)
-        return self._messages.read_answer(answer)
+        messages = self._messages.get(on) or self._messages[None]
+        data = messages.codec.encode(command, "the command")
+        answer = await self._wait(self._native.propose, data, timeout, on)
+        return messages.read_answer(answer)
 
     async def query(
-        self, question: Any, *, consistency: Consistency | None = None, timeout: float | None = None
+        self,
+        question: Any,
+        *,
+        on: str | None = None,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
     ) -> Any:
         """As `RaftClient.query`."""
-        data = self._messages.codec.encode(question, "the question")
-        answer = await self._wait(self._native.query, data, consistency, timeout)
-        return self._messages.read_answer(answer)
+        messages = self._messages.get(on) or self._messages[None]
+        data = messages.codec.encode(question, "the question")
+        answer = await self._wait(self._native.query, data, consistency, timeout, on)
+        return messages.read_answer(answer)
 
     async def set(
         self,

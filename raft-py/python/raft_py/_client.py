@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from types import TracebackType
 from typing import TYPE_CHECKING
 
 from raft_py import _native
 from raft_py._calls import Calls, blocking
-from raft_py._messages import Messages
+from raft_py._objects import messages_of
 from raft_py._store import Store, addresses
 from raft_py._types import Consistency, Tls
 
@@ -40,6 +40,7 @@ class RaftClient(Store):
         timeout: float = 5.0,
         consistency: Consistency = "linearizable",
         state_machine: object | None = None,
+        shared: Mapping[str, object] | None = None,
         tls: Tls | None = None,
         token: str | None = None,
     ) -> None:
@@ -53,6 +54,7 @@ class RaftClient(Store):
             consistency: how current reads must be.
             state_machine: the class of the cluster's state machine. `propose` and `query` then know its
                 exceptions, dataclasses and enums.
+            shared: the same for the cluster's shared objects: their classes by name.
             tls: how to speak TLS with the nodes, except those with `http://`. By default, the variables
                 `RAFT_TLS_CA`, `RAFT_TLS_CERT` and `RAFT_TLS_KEY` have the paths.
             token: the access token. By default, it is in the variable `RAFT_TOKEN`, or in the file that
@@ -61,7 +63,7 @@ class RaftClient(Store):
         Raises:
             BadRequestError: an argument is invalid.
         """
-        self._messages = Messages(state_machine)
+        self._messages = messages_of(state_machine, shared)
         listed = addresses("endpoints", endpoints)
         self._native = _native.Client(_native.ClientSettings(listed, timeout, consistency, tls, token))
         self._timeout = timeout

@@ -167,7 +167,7 @@ class CompactedError(RaftError):
 
 
 class OtherStateMachineError(RaftError):
-    """The cluster runs another state machine than the call or the node expects. The call had no effect."""
+    """The cluster does not run the object or the store that the call is for. The call had no effect."""
 
     code = "other_state_machine"
 

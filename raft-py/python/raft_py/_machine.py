@@ -19,7 +19,7 @@ from raft_py._log import tell
 from raft_py._messages import Messages, has_method, setting
 from raft_py._replicated import AT_ONCE, Calls, here, is_replicated, misnamed, newest, parts_of, waits
 
-_NAME = re.compile(r"[A-Za-z0-9._-]{1,64}")
+NAME = re.compile(r"[A-Za-z0-9._-]{1,64}")
 # Up to this log index, the state is checked after every command.
 _FIRST = 16
 # The longest state that is compared with that of other nodes, in bytes.
@@ -37,14 +37,16 @@ class Host:
 
     is_on_disk = False
 
-    def __init__(self, machine: object) -> None:
+    def __init__(self, machine: object, on: str | None = None) -> None:
         self.machine = machine
+        self.on = on
+        """Its name in `shared`. None for the node's `state_machine`."""
         self._parts = dict(sorted(parts_of(machine).items()))
         if not self._parts:
             raise ConfigError("state_machine is an empty dictionary: give it the objects to replicate")
         self._runs = _runnable(self._parts)
         self.messages = Messages(machine)
-        self.name, self.version = _described(self._parts)
+        self.name, self.version = _described(self._parts, on)
         self.index = 0
         """The log index of the last command that reached the state machine."""
         self.running = 1
@@ -288,7 +290,7 @@ def _runnable(parts: Mapping[str, Any]) -> Any:
     """Returns an object with `apply`: the state machine, or what calls its `@replicated` methods."""
     for part in parts.values():
         if isinstance(part, type):
-            raise ConfigError(f"state_machine is a class: give an object, {part.__name__}()")
+            raise ConfigError(f"{part.__name__} is a class: give an object, {part.__name__}()")
         if not is_replicated(part) and (list(parts) != [""] or not has_method(part, "apply")):
             raise ConfigError(
                 f"a {type(part).__name__} cannot be replicated: it needs a method apply(self, command), or "
@@ -306,11 +308,11 @@ def _runnable(parts: Mapping[str, Any]) -> Any:
     return Calls(parts) if only is None or is_replicated(only) else only
 
 
-def _described(parts: Mapping[str, Any]) -> tuple[str, int]:
+def _described(parts: Mapping[str, Any], on: str | None) -> tuple[str, int]:
     """Returns the name and the version."""
     names = [name or setting(part, "name") or type(part).__name__ for name, part in parts.items()]
-    name = "-".join(sorted(names))
-    if not _NAME.fullmatch(name):
+    name = on or "-".join(sorted(names))
+    if not NAME.fullmatch(name):
         raise ConfigError(
             f"the state machine cannot be named {name!r}: give the class an attribute name, with up to 64 "
             "letters of A-Z a-z, digits, dots, underscores and hyphens"

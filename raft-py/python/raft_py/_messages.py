@@ -60,7 +60,8 @@ class Messages:
             return self.codec.decode(data, is_state=True)
         except Unreadable as error:
             raise ProtocolError(
-                f"the answer cannot be read: {error}. A client needs state_machine=… to know them",
+                f"the answer cannot be read: {error}. A client needs state_machine=… or shared=… to "
+                "know them",
                 maybe_happened=True,
             ) from None
 
@@ -72,8 +73,8 @@ class Messages:
         if kind is None:
             shown = ", ".join(map(repr, arguments))
             return ConflictError(
-                f"the state machine refuses this: {name}({shown}). With state_machine=…, a client raises the "
-                "exception itself"
+                f"the state machine refuses this: {name}({shown}). With state_machine=… or shared=…, a "
+                "client raises the exception itself"
             )
         # Its `__init__` may have other parameters.
         error = kind.__new__(kind, *arguments)

@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from raft_py import _exit, _native
 from raft_py._comparison import Comparison
@@ -25,9 +25,10 @@ from raft_py._errors import (
     RaftError,
     RaftTimeoutError,
 )
+from raft_py._machine import Host
 from raft_py._messages import Messages
-from raft_py._on_disk import host_of
-from raft_py._replicated import connect
+from raft_py._objects import NodeInside, hosts_of
+from raft_py._replicated import connect, here
 from raft_py._store import Store, addresses
 from raft_py._types import Tls
 
@@ -72,7 +73,7 @@ class RaftNode(Store):
         "__weakref__",
         "_abandoned_until",
         "_grace_until",
-        "_host",
+        "_hosts",
         "_is_wanted",
         "_lock",
         "_messages",
@@ -120,6 +121,7 @@ class RaftNode(Store):
         max_store_mib: int | None = None,
         log_slow: float | None = None,
         state_machine: object | None = None,
+        shared: Mapping[str, object] | None = None,
     ) -> None:
         """Describes a node; `start` starts it. The parameters have the same meaning as the options of
         `raft-server`.
@@ -166,10 +168,12 @@ class RaftNode(Store):
                 default.
             log_slow: log requests, writes and disk syncs that take so many seconds; 1 by default. 0 logs
                 none.
-            state_machine: an object that the cluster replicates instead of the key-value store. It has a
-                method `apply(self, command)`, or `@replicated` methods. A dictionary of objects with
-                `@replicated` methods replicates all of them. Each node needs an object of its own, with the
-                same state at the beginning.
+            state_machine: an object that the cluster replicates beside the key-value store, from its first
+                day on. It has a method `apply(self, command)`, or `@replicated` methods. A dictionary of
+                objects with `@replicated` methods counts as one object. Each node needs an object of its own,
+                with the same state at the beginning.
+            shared: such objects by name. Each applies its commands on a thread of its own, so a slow one
+                delays no other. To add one, restart the nodes one by one with it.
 
         Raises:
             ConfigError: the configuration is invalid. The message says what to change.
@@ -185,12 +189,12 @@ class RaftNode(Store):
         given["allow_origin"] = ",".join(allow_origin or ())
         self._settings = _native.Settings(given)
         self._timeout = 5.0 if request_timeout is None else request_timeout
-        self._host = None if state_machine is None else host_of(state_machine)
-        self._messages = Messages(None) if self._host is None else self._host.messages
+        self._hosts = hosts_of(state_machine, shared)
+        self._messages = {None: Messages(None), **{host.on: host.messages for host in self._hosts}}
         self._was_started = False
-        if self._host is not None:
-            self._host.comparison = Comparison(self._host.messages.owners)
-            connect(self, self._host)
+        for host in self._hosts:
+            host.comparison = Comparison(host.messages.owners)
+            connect(self, host)
         self._node_id = node_id
         self._port = port
         self._node: _native.Node | None = None
@@ -219,7 +223,7 @@ class RaftNode(Store):
 
         After an error, nothing keeps running in this process. Only the reading of the log cannot be cut
         short: after Ctrl-C, a timeout or `stop`, it keeps the port and the data directory until it ends. The
-        next `start` waits up to 10 seconds for that, or raises ListenError if there is a `state_machine`.
+        next `start` waits up to 10 seconds for that, or raises ListenError if the node has objects.
         """
         self._check_process()
         with self._lock:
@@ -228,8 +232,8 @@ class RaftNode(Store):
             if self._node is None:
                 self._is_wanted = True
                 self._node = self._open(timeout)
-                if self._host is not None:
-                    self._host.has_run = True
+                for host in self._hosts:
+                    host.has_run = True
                 _exit.watch_node(self)
                 if not self._is_wanted:
                     self.stop()
@@ -239,12 +243,12 @@ class RaftNode(Store):
     def _open(self, timeout: float | None) -> _native.Node:
         """Starts the native node. Tries again while an earlier start may have its port or data directory."""
         began = time.monotonic()
-        self._prepare_host()
+        self._prepare_hosts()
         while True:
             try:
-                return _native.Node(self._settings, self._may_start, timeout, self._host)
+                return _native.Node(self._settings, self._may_start, timeout, self._hosts)
             except (ListenError, DataDirectoryError):
-                if self._host is not None:  # The earlier start may change the object until it ends.
+                if self._hosts:  # The earlier start may change the objects until it ends.
                     raise
                 is_late = timeout is not None and time.monotonic() - began >= timeout
                 if is_late or not self._is_wanted or time.monotonic() >= self._abandoned_until:
@@ -265,12 +269,11 @@ class RaftNode(Store):
         except RaftTimeoutError:  # It is busy.
             return False
 
-    def _prepare_host(self) -> None:
-        if self._host is None:
-            return
-        connect(self, self._host)
-        if self._was_started:
-            self._host.reset()
+    def _prepare_hosts(self) -> None:
+        for host in self._hosts:
+            connect(self, host)
+            if self._was_started:
+                host.reset()
         self._was_started = True
 
     def stop(self, *, timeout: float | None = None) -> None:
@@ -328,23 +331,27 @@ class RaftNode(Store):
     def _calls(self) -> _native.Node:
         if self._node is None:
             raise NotRunningError(f"{self._node_id} does not run: call start()")
+        if here.mode and here.host in self._hosts:
+            return cast("_native.Node", NodeInside(self._node))
         return self._node
 
     @property
     def _is_open(self) -> bool:
         return self._is_wanted
 
-    def propose(self, command: Any, *, timeout: float | None = None) -> Any:
+    def propose(self, command: Any, *, on: str | None = None, timeout: float | None = None) -> Any:
         """As `RaftClient.propose`. If the command stops this node, the error says why."""
         try:
-            answer = super().propose(command, timeout=timeout)
-            self._report(timeout)
+            answer = super().propose(command, on=on, timeout=timeout)
+            for host in self._hosts:
+                if on in (host.on, host.name):
+                    self._report(host, timeout)
             return answer
         except (NoLeaderError, OutcomeUnknownError, RaftTimeoutError) as error:
-            if self._host is not None and self._host.failure and isinstance(error, OutcomeUnknownError):
-                why = f"this node has stopped working: {self._host.failure}"
-                raise FailedError(why, maybe_happened=True) from None
-            if self._host is not None and _DIFFER not in error.message:
+            failure = next((host.failure for host in self._hosts if host.failure), "")
+            if failure and isinstance(error, OutcomeUnknownError):
+                raise FailedError(f"this node has stopped working: {failure}", maybe_happened=True) from None
+            if self._hosts and _DIFFER not in error.message:
                 error.message += self._difference()
             raise
 
@@ -357,13 +364,12 @@ class RaftNode(Store):
                     return f". {found}{advice}"
         return ""
 
-    def _report(self, timeout: float | None) -> None:
+    def _report(self, host: Host, timeout: float | None) -> None:
         """Lets the other nodes compare what a command has done here with what it did there."""
-        comparison = None if self._host is None else self._host.comparison
-        report = None if comparison is None else comparison.report()
+        report = None if host.comparison is None else host.comparison.report()
         if report is not None:
             with contextlib.suppress(RaftError):  # The caller's own command has succeeded.
-                self._calls().propose(report, min(_REPORT_SECONDS, timeout or _REPORT_SECONDS))
+                self._calls().propose(report, min(_REPORT_SECONDS, timeout or _REPORT_SECONDS), host.on)
 
     @property
     def node_id(self) -> str:

@@ -72,14 +72,14 @@ class DiskHost(Host):
     is_on_disk = True
     machine: OnDisk
 
-    def __init__(self, machine: OnDisk) -> None:
+    def __init__(self, machine: OnDisk, on: str | None = None) -> None:
         for name in machine._raft_own_use:
             if hasattr(getattr(type(machine), name, None), "_raft_parameters"):
                 raise ConfigError(
                     f"{type(machine).__name__}.{name} cannot be @replicated, because the node calls it to "
                     "manage the files: give your method another name"
                 )
-        super().__init__(machine)
+        super().__init__(machine, on)
 
     def open(self, folder: str | Path) -> str | None:
         """Opens a state, and returns the node's mark."""
@@ -158,15 +158,15 @@ class DiskHost(Host):
             raise Stop(self.failure) from None
 
 
-def host_of(machine: object) -> Host:
+def host_of(machine: object, on: str | None = None) -> Host:
     """Returns the host for a state machine of either kind."""
     if isinstance(machine, OnDisk):
         machine._raft_check()
-        return DiskHost(machine)
+        return DiskHost(machine, on)
     for name, part in parts_of(machine).items():
         if isinstance(part, OnDisk):
             raise ConfigError(
                 f"{name!r} keeps its state on disk, so it cannot be in a dictionary for state_machine: give "
-                "the object alone"
+                "the object alone, or in shared"
             )
-    return Host(machine)
+    return Host(machine, on)

@@ -169,7 +169,7 @@ def _run_alone(method: Callable[..., Any], self: Any, arguments: Any, named: Any
         kind = type(self).__name__
         warnings.warn(
             f"{method.__name__}() changes this {kind} in this process only, because no RaftNode replicates "
-            "it: give it to the node, RaftNode(…, state_machine=…), before you change it",
+            "it: give it to the node, RaftNode(…, shared={…}), before you change it",
             RuntimeWarning,
             stacklevel=3,
         )
@@ -238,6 +238,11 @@ class Link:
     def send(self, name: str, arguments: tuple[Any, ...], named: dict[str, Any]) -> Any:
         """Makes a call on every node, and returns its result."""
         node = self.node()
+        if here.mode == "apply":
+            raise RuntimeError(
+                f"{name}() changes another replicated object, and each object applies the log by itself: "
+                "keep what must change together in one object"
+            )
         if here.mode:
             raise RuntimeError(
                 f"{name}() changes replicated state: only apply and @replicated methods can do that"
@@ -250,7 +255,7 @@ class Link:
         if self.name:
             command["on"] = self.name
         try:
-            done = node.propose(command)
+            done = node.propose(command, on=self.host.on)
         except BadRequestError as error:
             if str(error) != _missing(name):
                 raise
@@ -264,7 +269,7 @@ class Link:
     def catch_up(self, node: RaftNode, timeout: float | None) -> None:
         """Waits until this node's copy has all acknowledged commands."""
         # The question waits for them. No codec can read an empty one, so it never reaches the object.
-        node._calls().query(b"", "linearizable", timeout)
+        node._calls().query(b"", "linearizable", timeout, self.host.on)
 
 
 _links: dict[int, Link] = {}

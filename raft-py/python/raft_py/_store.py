@@ -41,7 +41,8 @@ class Store(BlockingCalls):
 
     # The time limit of calls that have none.
     _timeout: float
-    _messages: Messages
+    # By the name of the object. None stands for all others.
+    _messages: dict[str | None, Messages]
 
     def _calls(self) -> _native.Node | _native.Client:
         raise NotImplementedError
@@ -67,9 +68,9 @@ class Store(BlockingCalls):
     async def _call(self, name: str, *arguments: Any) -> Any:
         return getattr(self._calls(), name)(*arguments)
 
-    def propose(self, command: Any, *, timeout: float | None = None) -> Any:
-        """Sends a command to the cluster's state machine. Returns what its `apply` returns, or raises what
-        that raises.
+    def propose(self, command: Any, *, on: str | None = None, timeout: float | None = None) -> Any:
+        """Sends a command to the shared object named `on`, or else to the `state_machine`. Returns what its
+        `apply` returns, or raises what that raises.
 
         The command keeps its type, as the answer does: any JSON value, bytes, tuple, set, a dictionary with
         any keys, dates and times, Decimal, UUID, and the dataclasses and enums that belong to the state
@@ -77,18 +78,24 @@ class Store(BlockingCalls):
 
         Raises:
             TypeError: the command has a type that cannot be sent. Nothing was done.
-            OtherStateMachineError: the cluster runs another state machine, or the key-value store.
+            OtherStateMachineError: the cluster has no such object, or some of its nodes still lack it.
             NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError: the command was not applied.
             OutcomeUnknownError: the command may have been applied, or may still be applied.
         """
         check_may_wait("propose")
-        answer = self._calls().propose(self._messages.codec.encode(command, "the command"), timeout)
-        return self._messages.read_answer(answer)
+        messages = self._messages.get(on) or self._messages[None]
+        answer = self._calls().propose(messages.codec.encode(command, "the command"), timeout, on)
+        return messages.read_answer(answer)
 
     def query(
-        self, question: Any, *, consistency: Consistency | None = None, timeout: float | None = None
+        self,
+        question: Any,
+        *,
+        on: str | None = None,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
     ) -> Any:
-        """Asks the state machine a question, which changes nothing. Returns what its `query` returns.
+        """Asks such an object a question, which changes nothing. Returns what its `query` returns.
 
         Raises:
             BadRequestError: `query` has failed. The message says how.
@@ -96,10 +103,9 @@ class Store(BlockingCalls):
             NoLeaderError, UnreachableError, RaftTimeoutError: no node could answer in time.
         """
         check_may_wait("query")
-        answer = self._calls().query(
-            self._messages.codec.encode(question, "the question"), consistency, timeout
-        )
-        return self._messages.read_answer(answer)
+        messages = self._messages.get(on) or self._messages[None]
+        data = messages.codec.encode(question, "the question")
+        return messages.read_answer(self._calls().query(data, consistency, timeout, on))
 
     def set(
         self,

@@ -122,6 +122,15 @@ class RunningStateMachine(TypedDict):
     """The latest version that this node has."""
 
 
+class RunningObject(RunningStateMachine):
+    """An object beside the store. Its version is 0 until all nodes have had it."""
+
+    last_applied: int
+    """The log index up to which this node's copy has applied its commands."""
+    waiting: int
+    """The number of committed commands that this node's copy has not applied yet."""
+
+
 class Reason(TypedDict):
     """One thing that is wrong."""
 
@@ -162,7 +171,9 @@ class Status(_Status, total=False):
     failed: str
     """Why the node has failed. Only present if it has."""
     state_machine: RunningStateMachine
-    """Not present if the cluster runs the key-value store."""
+    """Only present if the nodes have a `state_machine`."""
+    objects: list[RunningObject]
+    """That and all shared objects, in the order of their names. Not present if there are none."""
     diverged_index: int
     """A log index at which this node's state differs from that of the others. Only present if that is why
     it failed."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 import random
 import socket
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
@@ -136,18 +136,35 @@ class RaftCluster:
     'Raft'
     """
 
-    def __init__(self, make: Callable[[], object] | None = None, *, size: int = 3, **settings: Any) -> None:
+    def __init__(
+        self,
+        make: Callable[[], object] | None = None,
+        *,
+        shared: Mapping[str, Callable[[], object]] | None = None,
+        size: int = 3,
+        **settings: Any,
+    ) -> None:
         """Describes a cluster; `start` starts it.
 
         Args:
-            make: makes the state machine of each node. Without it, the cluster has the key-value store.
+            make: makes the `state_machine` of each node, if any.
+            shared: makes the shared objects of each node, as in `{"users": ReplDict}`.
             size: the number of nodes.
             settings: further parameters of every `RaftNode`.
         """
+        makers = shared or {}
+        for name, maker in makers.items():
+            if not callable(maker):
+                kind = type(maker).__name__
+                raise TypeError(f"each node needs a {kind} of its own: give the class, {{{name!r}: {kind}}}")
         ports = _free_ports(size)
         peers = {f"node_{n}": f"127.0.0.1:{port}" for n, port in enumerate(ports)}
         self.state_machines: Sequence[Any] = [None if make is None else make() for _ in ports]
         """The state machine of each node. A test can call its `@replicated` methods."""
+        self.shared: Sequence[Mapping[str, Any]] = [
+            {name: maker() for name, maker in makers.items()} for _ in ports
+        ]
+        """The shared objects of each node, by name."""
         self.nodes: Sequence[RaftNode] = [
             RaftNode(
                 node_id,
@@ -155,18 +172,19 @@ class RaftCluster:
                 peers=peers,
                 ephemeral=True,
                 state_machine=machine,
+                shared=objects,
                 **settings,
             )
-            for node_id, port, machine in zip(peers, ports, self.state_machines)
+            for node_id, port, machine, objects in zip(peers, ports, self.state_machines, self.shared)
         ]
         """The nodes. Each can be stopped and started again; it has then lost its data."""
 
     def start(self) -> Self:
-        """Starts all nodes, and waits until all of them vote. So a test can stop any of them."""
+        """Starts all nodes, and waits until all of them vote and have all parts. So a test can stop any."""
         for node in self.nodes:
             node.start()
         end = time.monotonic() + _FORMING
-        while not all(map(_votes, self.nodes)) and time.monotonic() < end:
+        while not all(map(_is_complete, self.nodes)) and time.monotonic() < end:
             time.sleep(0.01)
         return self
 
@@ -196,8 +214,13 @@ class RaftCluster:
         return f"<RaftCluster of {', '.join(node.address for node in self.nodes)}>"
 
 
-def _votes(node: RaftNode) -> bool:
-    return all(reason["code"] != "not_admitted" for reason in node.explain()["reasons"])
+def _is_complete(node: RaftNode) -> bool:
+    """Whether the node votes, and the cluster needs not all its members any more to begin using a part."""
+    status = node.status()
+    votes = all(reason["code"] != "not_admitted" for reason in status.get("problems", []))
+    objects = status.get("objects", [])
+    has_parts = status["level"] == status["latest_level"] and all(part["version"] for part in objects)
+    return votes and (has_parts or not objects)
 
 
 def _free_ports(count: int) -> list[int]:

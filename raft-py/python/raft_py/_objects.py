@@ -1,0 +1,73 @@
+"""The objects that a node replicates beside the store, and the types by which a client knows them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, NoReturn
+
+from raft_py import _native
+from raft_py._errors import ConfigError
+from raft_py._machine import NAME, Host
+from raft_py._messages import Messages
+from raft_py._on_disk import host_of
+from raft_py._replicated import parts_of
+
+_NO_STORE = (
+    "a replicated object cannot use its node's store: each applies the log by itself, so the copies would "
+    "differ. Pass the value as an argument"
+)
+
+
+def hosts_of(state_machine: object | None, shared: Mapping[str, object] | None) -> list[Host]:
+    """Returns a host for each object of a node."""
+    hosts = [] if state_machine is None else [host_of(state_machine)]
+    hosts += [host_of(machine, name) for name, machine in _checked(shared).items()]
+    if hosts and hosts[0].on is None and hosts[0].name in (shared or ()):
+        raise ConfigError(f"shared has the name of state_machine, {hosts[0].name!r}: choose another one")
+    parts = [part for host in hosts for part in parts_of(host.machine).values()]
+    for machine in (shared or {}).values():
+        if sum(part is machine for part in parts) > 1:
+            raise ConfigError(
+                f"one {type(machine).__name__} has two names: give each name an object of its own"
+            )
+    return hosts
+
+
+def messages_of(
+    state_machine: object | None, shared: Mapping[str, object] | None
+) -> dict[str | None, Messages]:
+    """Returns how a client encodes the calls of each object. None stands for all other objects."""
+    named = {name: Messages(machine) for name, machine in _checked(shared).items()}
+    return {None: Messages(state_machine), **named}
+
+
+class NodeInside:
+    """A node as the code of its own objects may use it: only for reports."""
+
+    def __init__(self, node: _native.Node) -> None:
+        self.status, self.explain, self._node = node.status, node.explain, node
+
+    def request(self, method: str, path: str, *more: Any) -> Any:
+        """Lists the members."""
+        if (method, path) != ("GET", "/api/members"):
+            raise RuntimeError(_NO_STORE)
+        return self._node.request(method, path, *more)
+
+    def __getattr__(self, name: str) -> NoReturn:
+        raise RuntimeError(_NO_STORE)
+
+
+def _checked(shared: Mapping[str, object] | None) -> Mapping[str, object]:
+    if shared is None:
+        return {}
+    if not isinstance(shared, Mapping) or parts_of(shared) is not shared:
+        raise TypeError('shared must be a dictionary of objects, such as {"users": ReplDict()}')
+    for name, machine in shared.items():
+        if not (isinstance(name, str) and NAME.fullmatch(name)):
+            raise ConfigError(
+                f"a shared object cannot be named {name!r}: use 1 to 64 letters of A-Z a-z, digits, dots, "
+                "underscores and hyphens"
+            )
+        if parts_of(machine) is machine:
+            raise ConfigError(f"shared[{name!r}] is a plain dictionary: use raft_py.batteries.ReplDict")
+    return shared
