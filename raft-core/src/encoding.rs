@@ -15,16 +15,32 @@ pub fn append<T: Serialize + ?Sized>(value: &T, to: Vec<u8>) -> Vec<u8> {
     postcard::serialize_with_flavor(value, End(to)).expect("every sequence has a known length")
 }
 
+/// Appends a number as postcard does: seven bits in each byte, the lowest first.
+#[inline]
+pub(crate) fn push_number(mut number: u64, to: &mut Vec<u8>) {
+    while number >= 0x80 {
+        to.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    to.push(number as u8);
+}
+
 struct End(Vec<u8>);
 
 impl Flavor for End {
     type Output = Vec<u8>;
 
+    #[inline]
     fn try_extend(&mut self, data: &[u8]) -> postcard::Result<()> {
-        self.0.extend_from_slice(data);
+        // Most numbers take one byte, for which a call of `memcpy` is too dear.
+        match data {
+            [byte] => self.0.push(*byte),
+            _ => self.0.extend_from_slice(data),
+        }
         Ok(())
     }
 
+    #[inline]
     fn try_push(&mut self, data: u8) -> postcard::Result<()> {
         self.0.push(data);
         Ok(())

@@ -28,14 +28,24 @@ impl Entry {
 
     /// The approximate size of this entry on the wire and on disk, for flow control.
     #[must_use]
+    #[inline]
     pub fn cost(&self) -> usize {
         match &self.payload {
-            Payload::Noop | Payload::Snapshot | Payload::Level(_) => Self::OVERHEAD,
-            Payload::Genesis(genesis) => Self::OVERHEAD + genesis.configuration.cost(),
-            Payload::Configuration(configuration) => Self::OVERHEAD + configuration.cost(),
+            Payload::Command(Command { session: None, data }) => Self::OVERHEAD + data.len(),
+            other => Self::OVERHEAD + other.cost(),
+        }
+    }
+}
+
+impl Payload {
+    fn cost(&self) -> usize {
+        match self {
+            Payload::Noop | Payload::Snapshot | Payload::Level(_) => 0,
+            Payload::Genesis(genesis) => genesis.configuration.cost(),
+            Payload::Configuration(configuration) => configuration.cost(),
             Payload::Command(command) => {
                 let session = command.session.as_ref().map_or(0, |s| s.client.as_bytes().len() + 16);
-                Self::OVERHEAD + session + command.data.len()
+                session + command.data.len()
             }
         }
     }

@@ -1,11 +1,14 @@
 //! The paper's terms as types, so that the compiler tells a term from an index.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
+use core::cmp::Ordering;
 use core::fmt;
+use core::hash::{Hash, Hasher};
 use core::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 /// A term: Raft's logical clock (paper §5.1). Term 0 is before the first election.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -75,9 +78,16 @@ impl fmt::Display for EntryId {
 }
 
 /// A server's name: `[A-Za-z0-9_.-]{1,64}`. A server keeps its id when its address changes.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Deserialize)]
 #[serde(try_from = "String")]
-pub struct NodeId(Arc<str>);
+pub struct NodeId(Arc<Name>);
+
+/// Each message causes several searches by node id. Most comparisons need only `head`.
+struct Name {
+    /// The first eight bytes as a big-endian number. Zeros fill it up; no name contains one.
+    head: u64,
+    text: Box<str>,
+}
 
 /// A node id that breaks the rule of [`NodeId`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -99,13 +109,67 @@ impl NodeId {
             let given = name.chars().take(80).collect();
             return Err(InvalidNodeId { given });
         }
-        Ok(NodeId(name.into()))
+        let head = core::array::from_fn(|at| name.as_bytes().get(at).copied().unwrap_or(0));
+        Ok(NodeId(Arc::new(Name { head: u64::from_be_bytes(head), text: name.into() })))
     }
 
     /// The name as text.
     #[must_use]
     pub fn as_str(&self) -> &str {
-        &self.0
+        &self.0.text
+    }
+}
+
+/// Orders ids as their texts.
+impl Ord for NodeId {
+    #[inline]
+    fn cmp(&self, other: &NodeId) -> Ordering {
+        match self.0.head.cmp(&other.0.head) {
+            Ordering::Equal if self.0.head & 0xff != 0 => self.0.cmp_long(&other.0),
+            order => order,
+        }
+    }
+}
+
+impl Name {
+    #[cold]
+    #[inline(never)]
+    fn cmp_long(&self, other: &Name) -> Ordering {
+        self.text.cmp(&other.text)
+    }
+}
+
+impl PartialOrd for NodeId {
+    #[inline]
+    fn partial_cmp(&self, other: &NodeId) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for NodeId {
+    #[inline]
+    fn eq(&self, other: &NodeId) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for NodeId {}
+
+impl Hash for NodeId {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.as_str().hash(state);
+    }
+}
+
+impl Serialize for NodeId {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_newtype_struct("NodeId", self.as_str())
+    }
+}
+
+impl fmt::Debug for NodeId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("NodeId").field(&self.as_str()).finish()
     }
 }
 
@@ -118,7 +182,7 @@ pub fn is_name(text: &str) -> bool {
 
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
+        f.pad(self.as_str())
     }
 }
 
@@ -258,6 +322,15 @@ impl Time {
         self.micros
     }
 
+    /// The earlier of two deadlines, either of which may be missing.
+    #[inline]
+    pub(crate) fn sooner(one: Option<Time>, other: Option<Time>) -> Option<Time> {
+        match (one, other) {
+            (Some(one), Some(other)) => Some(one.min(other)),
+            (None, only) | (only, None) => only,
+        }
+    }
+
     /// The duration since `earlier`, or zero if `earlier` is in the future.
     #[must_use]
     pub fn since(self, earlier: Time) -> Duration {
@@ -267,8 +340,9 @@ impl Time {
 
 impl core::ops::Add<Duration> for Time {
     type Output = Time;
+    #[inline]
     fn add(self, d: Duration) -> Time {
-        let micros = u64::try_from(d.as_micros()).unwrap_or(u64::MAX);
+        let micros = d.as_secs().saturating_mul(1_000_000).saturating_add(d.subsec_micros().into());
         Time { micros: self.micros.saturating_add(micros) }
     }
 }
@@ -294,6 +368,22 @@ mod tests {
         }
         for bad in ["", "a b", "é", "a/b", "a:1", &"x".repeat(65)] {
             assert!(NodeId::new(bad).is_err(), "{bad:?} was taken");
+        }
+    }
+
+    #[test]
+    fn node_ids_are_ordered_as_their_texts() {
+        let names =
+            ["-", "a", "a-", "b", "node_10", "node_100", "node_101", "node_1000", "node_1001", "node_2"];
+        for one in names {
+            for other in names {
+                let ids = [one, other].map(|name| NodeId::new(name).unwrap());
+                assert_eq!(
+                    (ids[0].cmp(&ids[1]), ids[0] == ids[1]),
+                    (one.cmp(other), one == other),
+                    "{ids:?}"
+                );
+            }
         }
     }
 

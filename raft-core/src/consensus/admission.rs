@@ -69,7 +69,7 @@ pub struct Admission {
     /// Only set while this server's log is empty: it was started with members that are out of date.
     awaited_by: Option<NodeId>,
     /// The only member of a new cluster is not admitted before.
-    alone_until: Time,
+    pub(super) alone_until: Time,
     /// Why this process was suspended last, if it was.
     suspended: Option<Suspension>,
     /// The peer that says this server was removed, and the log index of the configuration that removed it.
@@ -156,7 +156,7 @@ impl Admission {
     /// Whether this server may vote, stand and acknowledge.
     #[must_use]
     pub fn is_admitted(&self) -> bool {
-        self.standing == Standing::Admitted
+        matches!(self.standing, Standing::Admitted)
     }
 
     /// Why this process was suspended last, if it was. It may have been admitted again since.
@@ -240,7 +240,7 @@ impl Admission {
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.unanswered.values().min().copied()
+        if self.unanswered.is_empty() { None } else { self.unanswered.values().min().copied() }
     }
 
     pub(super) fn connected(&mut self, peer: &NodeId, now: Time) {
@@ -323,8 +323,8 @@ impl Consensus {
     /// counts until the configuration without it is known to be committed, because it may be the leader that
     /// commits it.
     pub(super) fn known_incarnation(&self, peer: &NodeId) -> Option<Incarnation> {
-        let (_, committed) = self.configurations.at(self.commit_index);
-        let member = self.configuration().member(peer).or_else(|| committed.member(peer))?;
+        let committed = || self.configurations.at(self.commit_index).1;
+        let member = self.configuration().member(peer).or_else(|| committed().member(peer))?;
         match member.role {
             MemberRole::Learner => member.incarnation,
             _ => member.incarnation.or_else(|| self.admission.peers.get(peer).copied()),
@@ -355,9 +355,9 @@ impl Consensus {
         let known = self.unlisted_incarnation(from, known).filter(|_| known != Some(shown)).or(known);
         match known {
             Some(known) if known == shown => {
-                let is_listed = self.admission.listed_by.contains(from)
-                    && !matches!(self.admission.standing, Standing::Suspended { .. });
-                let may_listen = self.admission.is_admitted() || is_listed;
+                let is_suspended = matches!(self.admission.standing, Standing::Suspended { .. });
+                let is_listed = || !is_suspended && self.admission.listed_by.contains(from);
+                let may_listen = self.admission.is_admitted() || is_listed();
                 if !may_listen {
                     // The peer's log may name this server's disk since its last answer.
                     self.introduce_again(from);
@@ -391,6 +391,7 @@ impl Consensus {
             return self.refuse(from, Unwelcome::OtherCluster { theirs, yours });
         }
         self.note_if_awaited(from, &hello);
+        self.end_rest();
         // The peer may have added this server as a learner and may be waiting to learn its disk. So this
         // server introduces itself again, even if the peer has answered before.
         let is_unnamed = self.configuration().member(&self.id).is_some_and(Member::is_unnamed);
@@ -564,6 +565,7 @@ impl Consensus {
 
     /// Handles a peer's refusal to talk to this server.
     pub(crate) fn handle_unwelcome(&mut self, from: &NodeId, reason: Unwelcome) {
+        self.end_rest();
         if let Unwelcome::Removed { index } = reason {
             if index <= self.configurations.index() && self.configuration().contains(from) {
                 // One of the two was removed and added again, and the peer's log does not show that yet. The

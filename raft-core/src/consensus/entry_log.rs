@@ -8,8 +8,9 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
+use core::slice;
 
-use crate::entry::{Entry, Payload};
+use crate::entry::{Command, Entry, Payload};
 use crate::types::{EntryId, LogIndex, Term};
 
 /// The number of entries in a chunk of memory.
@@ -37,6 +38,8 @@ pub struct EntryLog {
     cold: LogIndex,
     /// The cost of the entries after that.
     warm_bytes: usize,
+    /// Discarded entries are freed only while `warm_bytes` is above this.
+    spared_bytes: usize,
     /// Cold entries that were read from the disk for followers.
     recalled: Vec<Entry>,
     /// Cold entries up to this index cannot be read from the disk.
@@ -44,6 +47,7 @@ pub struct EntryLog {
     /// The end of the last snapshot that replaced the whole log, or of the one with which the log was read.
     restarted_at: LogIndex,
     last: LogIndex,
+    last_term: Term,
     written: LogIndex,
     durable: LogIndex,
     /// Chunks of a replaced log whose memory is not freed yet. Freeing a long log at once would block for too
@@ -109,7 +113,7 @@ impl EntryLog {
     /// The term of the last entry; the base's if the log is empty.
     #[must_use]
     pub fn last_term(&self) -> Term {
-        self.term_at(self.last).unwrap_or_default()
+        self.last_term
     }
 
     /// The last index that is durable on this server.
@@ -148,7 +152,9 @@ impl EntryLog {
     /// The term of the entry at an index. `None` beyond the end of the log and before its base.
     #[must_use]
     pub fn term_at(&self, index: LogIndex) -> Option<Term> {
-        if index == self.base.index {
+        if index >= self.last {
+            (index == self.last).then_some(self.last_term)
+        } else if index == self.base.index {
             Some(self.base.term)
         } else {
             self.place(index).map(|entry| entry.term)
@@ -167,7 +173,7 @@ impl EntryLog {
         let end = *range.end().min(&self.last);
         let (chunk, skip) = self.position(first).unwrap_or_default();
         let count = usize::try_from((end.0 + 1).saturating_sub(first.0)).unwrap_or(usize::MAX);
-        self.chunks.iter().skip(chunk).flatten().skip(skip).take(count)
+        Range { chunks: &self.chunks, next_chunk: chunk, skip, left: count, entries: [].iter() }
     }
 
     /// The entries from `from` on that cost at most `bytes` together. The first entry is returned whatever it
@@ -196,6 +202,11 @@ impl EntryLog {
         self.recalled = entries;
     }
 
+    /// Whether entries are only on the disk, or were read from there.
+    pub(crate) fn has_cold(&self) -> bool {
+        self.cold > self.base.index || !self.recalled.is_empty()
+    }
+
     /// The cold entries that were read from the disk, and the last one that cannot be read.
     pub(crate) fn recalled(&self) -> (Vec<Entry>, LogIndex) {
         (self.recalled.clone(), self.lost)
@@ -220,19 +231,24 @@ impl EntryLog {
     ///
     /// # Panics
     /// When it does not follow the last one.
+    #[inline]
     pub fn append(&mut self, entry: Entry) {
-        assert_eq!(entry.index, self.last_index().next(), "entries are appended in order");
+        assert!(entry.index == self.last_index().next(), "entries are appended in order");
         assert!(entry.term >= self.last_term(), "terms never fall along the log");
         self.last = entry.index;
+        self.last_term = entry.term;
         self.warm_bytes += entry.cost();
         match self.chunks.back_mut() {
             Some(chunk) if chunk.len() < CHUNK => chunk.push(entry),
-            _ => {
-                let mut chunk = Vec::with_capacity(CHUNK);
-                chunk.push(entry);
-                self.chunks.push_back(chunk);
-            }
+            _ => self.begin_chunk(entry),
         }
+    }
+
+    #[cold]
+    fn begin_chunk(&mut self, first: Entry) {
+        let mut chunk = Vec::with_capacity(CHUNK);
+        chunk.push(first);
+        self.chunks.push_back(chunk);
     }
 
     /// Sets `written` and `durable` in a log that is rebuilt from a checkpoint.
@@ -255,6 +271,7 @@ impl EntryLog {
             return;
         }
         assert!(kept >= self.base.index, "what is committed is never removed");
+        self.last_term = self.term_at(kept).unwrap_or_default();
         self.warm_bytes -= self.range(from..=self.last).map(Entry::cost).sum::<usize>();
         let (chunk, position) = self.position(from).unwrap_or_default();
         self.chunks.truncate(chunk + 1);
@@ -274,6 +291,18 @@ impl EntryLog {
         let up_to = up_to.min(self.durable);
         let Some(term) = self.term_at(up_to).filter(|_| up_to > self.base.index) else { return };
         self.base = EntryId { index: up_to, term };
+        self.free_chunks();
+    }
+
+    /// From now on, frees discarded entries only as fast as new ones come, which then get their memory. An
+    /// allocator would return that much free memory to the system, and each page would have to be cleared again.
+    pub(crate) fn spare_discarded(&mut self) {
+        self.spared_bytes = self.warm_bytes;
+    }
+
+    /// Ends [`EntryLog::spare_discarded`].
+    pub(crate) fn spare_nothing(&mut self) {
+        self.spared_bytes = 0;
     }
 
     /// Discards the whole log and continues after the last entry of a snapshot (paper §7, "discard the entire
@@ -283,6 +312,8 @@ impl EntryLog {
         (self.before, self.base, self.last) = (base.index, base, base.index);
         (self.cold, self.warm_bytes, self.recalled) = (base.index, 0, Vec::new());
         self.restarted_at = base.index;
+        self.last_term = base.term;
+        self.spare_nothing();
         (self.written, self.durable) = (base.index, base.index);
     }
 
@@ -317,6 +348,11 @@ impl EntryLog {
             entry.payload = Payload::Noop;
             (self.cold, self.warm_bytes, freed) = (index, self.warm_bytes - cost, freed + cost);
         }
+        self.free_chunks();
+    }
+
+    /// Frees the chunks that hold only discarded entries without content.
+    fn free_chunks(&mut self) {
         let gone = self.cold.min(self.base.index).0;
         while let Some(chunk) = self.chunks.pop_front_if(|chunk| self.before.0 + chunk.len() as u64 <= gone) {
             self.before.0 += chunk.len() as u64;
@@ -338,7 +374,7 @@ impl EntryLog {
 
     fn has_needless(&self, room: usize, applied: LogIndex) -> bool {
         let is_old = self.warm_bytes > room && self.cold < applied.min(self.durable);
-        self.cold < self.base.index || is_old
+        (self.cold < self.base.index && self.warm_bytes > self.spared_bytes) || is_old
     }
 
     /// Takes the next entries to write, up to a cost in bytes. They count as written from then on.
@@ -395,6 +431,39 @@ impl EntryLog {
     }
 }
 
+/// Goes through a range of the log. Adapters that do the same cost more than most work on an entry.
+#[derive(Clone)]
+struct Range<'a> {
+    /// The rest of the range in the current chunk.
+    entries: slice::Iter<'a, Entry>,
+    chunks: &'a VecDeque<Vec<Entry>>,
+    next_chunk: usize,
+    /// Where the range begins in the next chunk.
+    skip: usize,
+    /// The number of entries after `entries`.
+    left: usize,
+}
+
+impl<'a> Iterator for Range<'a> {
+    type Item = &'a Entry;
+
+    #[inline]
+    fn next(&mut self) -> Option<&'a Entry> {
+        if self.entries.len() == 0 && self.left > 0 {
+            let rest = self.chunks.get(self.next_chunk)?.get(core::mem::take(&mut self.skip)..)?;
+            self.entries = rest[..self.left.min(rest.len())].iter();
+            self.left -= self.entries.len();
+            self.next_chunk += 1;
+        }
+        self.entries.next()
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        let count = self.entries.len() + self.left;
+        (count, Some(count))
+    }
+}
+
 /// The first entries, as many as cost at most `bytes` together. The very first counts whatever it costs.
 fn within<'a>(entries: impl Iterator<Item = &'a Entry>, bytes: usize) -> impl Iterator<Item = &'a Entry> {
     let mut total = 0;
@@ -406,8 +475,17 @@ fn within<'a>(entries: impl Iterator<Item = &'a Entry>, bytes: usize) -> impl It
 }
 
 fn few<'a>(entries: impl Iterator<Item = &'a Entry> + Clone, bytes: usize) -> Vec<Entry> {
-    let mut few = Vec::with_capacity(within(entries.clone(), bytes).count());
-    few.extend(within(entries, bytes).cloned());
+    let count = within(entries.clone(), bytes).count();
+    let mut few = Vec::with_capacity(count);
+    for entry in entries.take(count) {
+        // The usual case, without a detour through the clone of each field.
+        few.push(match &entry.payload {
+            Payload::Command(Command { session: None, data }) => {
+                Entry { payload: Payload::Command(Command { session: None, data: data.clone() }), ..*entry }
+            }
+            _ => entry.clone(),
+        });
+    }
     few
 }
 

@@ -117,8 +117,9 @@ impl Consensus {
         let differs = |index: LogIndex, term: Term| {
             index <= stands && self.log.term_at(index).is_some_and(|ours| ours != term)
         };
+        let mut settled = append.entries.iter().take_while(|entry| entry.index <= stands);
         differs(append.prev_log_index, append.prev_log_term)
-            || append.entries.iter().any(|entry| differs(entry.index, entry.term))
+            || settled.any(|entry| differs(entry.index, entry.term))
     }
 
     /// Reports the durable entries to the leader if an answer is due.

@@ -137,7 +137,7 @@ impl Consensus {
                 if progress.heartbeat_due <= now {
                     let sent = if is_located { next } else { 0 };
                     let install = InstallSnapshot { term, round, snapshot, sent, chunk: None };
-                    self.outbox.push((peer.clone(), Message::InstallSnapshot(install)));
+                    self.outbox.push_back((peer.clone(), Message::InstallSnapshot(install)));
                     progress.heartbeat_due = now + self.timing.heartbeat_interval;
                 }
                 continue;
@@ -165,7 +165,7 @@ impl Consensus {
                 }
                 let append =
                     AppendEntries { term, prev_log_index, prev_log_term, entries, leader_commit, round };
-                self.outbox.push((peer.clone(), Message::AppendEntries(append)));
+                self.outbox.push_back((peer.clone(), Message::AppendEntries(append)));
                 progress.heartbeat_due = now + self.timing.heartbeat_interval;
                 due = false;
             }

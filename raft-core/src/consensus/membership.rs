@@ -6,6 +6,8 @@
 //! (the bug in single-server changes that was found in 2015). Each step follows from the configuration in
 //! force alone, so a new leader can continue a change.
 
+mod rest;
+
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -46,6 +48,9 @@ pub(crate) struct Changes {
     farewells: BTreeMap<NodeId, Time>,
     /// When this leader steps down, after a change that removed it. Until then it tries to hand over.
     steps_down: Option<Time>,
+    /// The index of the configuration that is at rest (`rest.rs`). Not recorded: looking again is harmless.
+    #[serde(skip)]
+    rests_at: Option<LogIndex>,
 }
 
 impl Changes {
@@ -176,7 +181,7 @@ impl Consensus {
     /// Takes the next step of a membership change, if one is due.
     pub(super) fn drive_changes(&mut self) {
         let may_go_on = self.term_is_open() && self.is_configuration_committed() && !self.is_transferring();
-        if !may_go_on {
+        if !may_go_on || self.is_at_rest() {
             return;
         }
         self.end_farewells();
@@ -190,6 +195,7 @@ impl Consensus {
             self.adopt(next);
         } else {
             self.yield_to_priority();
+            self.begin_rest();
         }
     }
 

@@ -198,7 +198,7 @@ pub struct Consensus {
     /// While the disk hangs, this server neither starts elections nor votes, because it could not store its
     /// vote. While the disk is full, it lets other servers stand first.
     pub(crate) disk: DiskHealth,
-    outbox: Vec<(NodeId, Message)>,
+    outbox: VecDeque<(NodeId, Message)>,
     /// Always empty in a checkpoint, because every drain takes all notices.
     #[serde(skip)]
     notices: Vec<Notice>,
@@ -248,12 +248,15 @@ impl Consensus {
             renewal: None,
             address,
             disk: DiskHealth::default(),
-            outbox: Vec::new(),
+            outbox: VecDeque::new(),
             notices: Vec::new(),
             records: Vec::new(),
         };
         consensus.reset_election_deadline();
         consensus.wait_for_others(Duration::ZERO);
+        if consensus.admission.is_admitted() {
+            consensus.hasten_if_alone();
+        }
         consensus
     }
 
@@ -322,9 +325,10 @@ impl Consensus {
         self.configuration().members().map(|(id, _)| id).filter(|id| **id != self.id).cloned().collect()
     }
 
+    #[inline]
     pub(crate) fn send(&mut self, to: &NodeId, message: Message) {
         debug_assert!(*to != self.id, "a server does not write to itself");
-        self.outbox.push((to.clone(), message));
+        self.outbox.push_back((to.clone(), message));
     }
 
     pub(crate) fn notify(&mut self, notice: Notice) {
@@ -336,14 +340,15 @@ impl Consensus {
         self.records.push(record);
     }
 
-    /// Takes the queued messages. They may leave once the hard state and the records are durable.
-    pub(crate) fn take_outbox(&mut self) -> Vec<(NodeId, Message)> {
-        core::mem::take(&mut self.outbox)
+    /// Takes the next queued message. It may leave once the hard state and the records are durable.
+    #[inline]
+    pub(crate) fn next_message(&mut self) -> Option<(NodeId, Message)> {
+        self.outbox.pop_front()
     }
 
-    /// Takes the notices for the operator.
-    pub(crate) fn take_notices(&mut self) -> Vec<Notice> {
-        core::mem::take(&mut self.notices)
+    /// Takes the notices for the operator, if there are any.
+    pub(crate) fn take_notices(&mut self) -> Option<Vec<Notice>> {
+        (!self.notices.is_empty()).then(|| core::mem::take(&mut self.notices))
     }
 
     /// Whether the hard state or records wait to be stored.
@@ -521,12 +526,13 @@ impl Consensus {
     }
 
     /// Appends an entry to the log. A configuration takes effect at once (paper §6).
+    #[inline(always)]
     pub(super) fn append_to_log(&mut self, entry: Entry) {
         if let Some(next) = history::brought_by(&entry) {
             self.renew_if_taken_back(next);
             self.admission.forget_added(self.configurations.current(), next);
+            self.configurations.note(&entry);
         }
-        self.configurations.note(&entry);
         self.log.append(entry);
     }
 

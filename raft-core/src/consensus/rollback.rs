@@ -81,6 +81,7 @@ impl Consensus {
 
     /// Adds how far this server's disk has come, if the message depends on the disk and the peer understands
     /// the addition.
+    #[inline]
     pub(crate) fn backed(&self, to: &NodeId, message: Message) -> Message {
         match message {
             message if !self.levels.may_send(to, Level::RUNS) => message,

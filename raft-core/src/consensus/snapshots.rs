@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::progress::Installing;
+use super::progress::{Installing, Progress};
 use super::{Consensus, RoleState};
 use crate::checksum::checksum;
 use crate::disk::AsideError;
@@ -77,6 +77,7 @@ impl Consensus {
     /// after `last` come first.
     pub(crate) fn next_chunk(&self, last: Option<&NodeId>) -> Option<ChunkRead> {
         let RoleState::Leader(leadership) = &self.role else { return None };
+        leadership.progress.values().find_map(Progress::installing)?;
         let wanted = leadership.progress.iter().filter_map(|(peer, progress)| {
             let installing = progress.installing()?;
             let is_there = self.connected.contains(peer) && self.levels.can_read_log(peer);

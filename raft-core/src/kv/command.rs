@@ -290,7 +290,12 @@ impl Command {
 
 impl Answer {
     pub(super) fn encode(&self) -> Bytes {
-        encode(self, 16)
+        // Memory of the exact length takes one allocation, any other takes two.
+        let mut short = [VERSION; 32];
+        match postcard::to_slice(self, &mut short[1..]).map(|encoded| encoded.len()) {
+            Ok(length) => Bytes::copy_from_slice(&short[..=length]),
+            Err(_) => encode(self, 2 * short.len()),
+        }
     }
 
     /// Decodes an answer; `Unreadable` if the bytes are not an answer.

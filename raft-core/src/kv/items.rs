@@ -1,35 +1,98 @@
 //! The store's items, ordered by their keys.
 //!
-//! The map has a copy of each key. A search compares only these copies. They are short, so many of them fit
-//! into the processor's cache. The items do not, because each lies in the command that set it.
+//! The map has a copy of each key. A search compares only these copies, and short ones lie in the map's own
+//! nodes, so many of them fit into the processor's cache. The items do not, because each lies in the command
+//! that set it.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, btree_map};
+use core::borrow::Borrow;
+use core::cmp::Ordering;
 use core::ops::Bound;
 
 use super::keys::Bounds;
 use super::stored::Stored;
 use crate::snapshot::Ordered;
 
+/// The longest key that needs no memory of its own.
+const SHORT: usize = 22;
+
+/// A copy of a key, ordered by its bytes.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum MapKey {
+    /// The bytes, then zeros, and the length in the last byte. These arrays are in the same order as the keys.
+    Short([u8; SHORT + 1]),
+    Long(Box<[u8]>),
+}
+
+impl MapKey {
+    fn short(key: &[u8]) -> Option<MapKey> {
+        let mut bytes = [0; SHORT + 1];
+        bytes[..SHORT].get_mut(..key.len())?.copy_from_slice(key);
+        bytes[SHORT] = key.len() as u8;
+        Some(MapKey::Short(bytes))
+    }
+
+    fn bytes(&self) -> &[u8] {
+        match self {
+            MapKey::Short(bytes) => &bytes[..usize::from(bytes[SHORT])],
+            MapKey::Long(bytes) => bytes,
+        }
+    }
+}
+
+impl Borrow<[u8]> for MapKey {
+    fn borrow(&self) -> &[u8] {
+        self.bytes()
+    }
+}
+
+impl Ord for MapKey {
+    #[inline]
+    fn cmp(&self, other: &MapKey) -> Ordering {
+        let (MapKey::Short(one), MapKey::Short(other)) = (self, other) else {
+            return self.bytes().cmp(other.bytes());
+        };
+        // Three comparisons of numbers cost less than a call of `memcmp`. The last two overlap.
+        let word =
+            |bytes: &[u8; SHORT + 1], at: usize| u64::from_be_bytes(core::array::from_fn(|n| bytes[at + n]));
+        let order = |at| word(one, at).cmp(&word(other, at));
+        order(0).then_with(|| order(8)).then_with(|| order(SHORT - 7))
+    }
+}
+
+impl PartialOrd for MapKey {
+    fn partial_cmp(&self, other: &MapKey) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
 #[derive(Debug, Default)]
-pub(super) struct Items(BTreeMap<Box<[u8]>, Stored>);
+pub(super) struct Items(BTreeMap<MapKey, Stored>);
 
 impl Items {
     pub(super) fn get(&self, key: &[u8]) -> Option<&Stored> {
-        self.0.get(key)
+        match MapKey::short(key) {
+            Some(short) => self.0.get(&short),
+            None => self.0.get(key),
+        }
     }
 
     pub(super) fn get_mut(&mut self, key: &[u8]) -> Option<&mut Stored> {
-        self.0.get_mut(key)
+        match MapKey::short(key) {
+            Some(short) => self.0.get_mut(&short),
+            None => self.0.get_mut(key),
+        }
     }
 
     pub(super) fn contains(&self, key: &[u8]) -> bool {
-        self.0.contains_key(key)
+        self.get(key).is_some()
     }
 
     /// Adds an item, in place of the one with the same key.
     pub(super) fn insert(&mut self, stored: Stored) {
-        self.0.insert(stored.key().into(), stored);
+        let key = MapKey::short(stored.key()).unwrap_or_else(|| MapKey::Long(stored.key().into()));
+        self.0.insert(key, stored);
     }
 
     /// Removes an item and returns it.
@@ -59,8 +122,8 @@ impl Items {
 }
 
 impl IntoIterator for Items {
-    type Item = (Box<[u8]>, Stored);
-    type IntoIter = btree_map::IntoIter<Box<[u8]>, Stored>;
+    type Item = (MapKey, Stored);
+    type IntoIter = btree_map::IntoIter<MapKey, Stored>;
 
     fn into_iter(self) -> Self::IntoIter {
         self.0.into_iter()
@@ -81,5 +144,23 @@ impl Ordered<Stored, ()> for Items {
         Stored: 'a,
     {
         Items::range(self, (start.map(Stored::key), end.map(Stored::key))).map(|stored| (stored, &()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+
+    use super::*;
+
+    proptest::proptest! {
+        /// The keys have a long common beginning, and zeros where short ones are filled up.
+        #[test]
+        fn copies_are_ordered_as_their_keys(common in vec(0..2_u8, 0..24), ends in vec(vec(0..3_u8, 0..4), 2)) {
+            let keys = [0, 1].map(|n| [&common[..], &ends[n]].concat());
+            let copies = [0, 1].map(|n| MapKey::short(&keys[n]).unwrap_or(MapKey::Long(keys[n].clone().into())));
+            assert_eq!(copies[0].bytes(), keys[0]);
+            assert_eq!(copies[0].cmp(&copies[1]), keys[0].cmp(&keys[1]));
+        }
     }
 }

@@ -60,13 +60,13 @@ impl SegmentNumber {
     #[must_use]
     pub fn file_name(self) -> FileName {
         // Every write names its file, and `format!` would take longer than the checksum of a short entry.
-        let mut name = *b"log-00000000000000000000";
-        let mut left = self.0;
-        for digit in name[4..].iter_mut().rev() {
-            *digit = b'0' + (left % 10) as u8;
-            left /= 10;
+        let mut name = FileName::from("log-00000000000000000000");
+        let digits = self.0.checked_ilog10().unwrap_or(0) + 1;
+        name.truncate(name.len() - digits as usize);
+        for place in (0..digits).rev() {
+            name.push(char::from(b'0' + (self.0 / 10_u64.pow(place) % 10) as u8));
         }
-        core::str::from_utf8(&name).expect("letters and digits").into()
+        name
     }
 
     /// The number in a segment's file name; `None` for other names.
@@ -187,8 +187,11 @@ impl FrameHeader {
 
 fn frame_crc(place: Place, raw: &[u8; FRAME_HEADER]) -> u32 {
     let Place { incarnation, segment, offset } = place;
-    let place = [incarnation.0, segment.0, offset].map(u64::to_le_bytes);
-    checksum_of([place.as_flattened(), &raw[8..]])
+    // In one piece, because each has a fixed cost.
+    let mut covered = [0; 16 + FRAME_HEADER];
+    covered[..24].copy_from_slice([incarnation.0, segment.0, offset].map(u64::to_le_bytes).as_flattened());
+    covered[24..].copy_from_slice(&raw[8..]);
+    checksum_of([&covered])
 }
 
 /// Rounds a length up to the alignment of frames.

@@ -4,10 +4,13 @@ use alloc::vec::Vec;
 
 use super::Record;
 use crate::encoding;
-use crate::entry::Entry;
+use crate::entry::{Command, Entry, Payload};
 
 /// The version of the records' encoding. Adding kinds of record at the end of the enum does not change it.
 pub(super) const RECORD_VERSION: u8 = 1;
+
+/// The number of [`Payload::Command`], and `None`.
+const COMMAND_WITHOUT_SESSION: [u8; 2] = [2, 0];
 
 /// Appends the encoding of a record.
 pub(super) fn encode(record: &Record, to: Vec<u8>) -> Vec<u8> {
@@ -16,10 +19,20 @@ pub(super) fn encode(record: &Record, to: Vec<u8>) -> Vec<u8> {
 }
 
 /// Appends the encoding of a [`Record::Entry`] without a copy of the entry.
-pub(super) fn encode_entry(entry: &Entry, mut to: Vec<u8>) -> Vec<u8> {
+#[inline]
+pub(super) fn encode_entry(entry: &Entry, to: &mut Vec<u8>) {
     // The kinds are numbered in the order of the variants.
     to.push(1);
-    encoding::append(entry, to)
+    let Payload::Command(Command { session: None, data }) = &entry.payload else {
+        *to = encoding::append(entry, core::mem::take(to));
+        return;
+    };
+    // The most common entry, as serde would encode it in several times as many instructions.
+    encoding::push_number(entry.index.0, to);
+    encoding::push_number(entry.term.0, to);
+    to.extend_from_slice(&COMMAND_WITHOUT_SESSION);
+    encoding::push_number(data.len() as u64, to);
+    to.extend_from_slice(data);
 }
 
 /// How many bytes to reserve for a record. The estimate is rather too high than too low.
@@ -62,12 +75,19 @@ pub(super) fn decode<E: From<Unreadable>>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::entry::Payload;
     use crate::types::{LogIndex, Term};
 
     #[test]
     fn an_entry_is_encoded_as_its_record() {
-        let entry = Entry { index: LogIndex(300), term: Term(2), payload: Payload::Noop };
-        assert_eq!(encode_entry(&entry, Vec::new()), encode(&Record::Entry(entry), Vec::new()));
+        let command =
+            |length| Payload::Command(Command { session: None, data: alloc::vec![7; length].into() });
+        for payload in [0, 1, 127, 128, 16_383, 16_384].map(command).into_iter().chain([Payload::Noop]) {
+            for number in [0, 127, 128, 300, 1 << 35, u64::MAX] {
+                let entry = Entry { index: LogIndex(number), term: Term(!number), payload: payload.clone() };
+                let mut encoded = alloc::vec![9];
+                encode_entry(&entry, &mut encoded);
+                assert_eq!(encoded, encode(&Record::Entry(entry), alloc::vec![9]));
+            }
+        }
     }
 }

@@ -27,6 +27,7 @@ use crate::types::{Incarnation, LogIndex};
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Writer {
     incarnation: Incarnation,
+    /// Zero if the server keeps no log on a disk.
     segment_size: u64,
     /// The current segment, its length, and the offset of the next frame: a multiple of 8, at most `size`.
     segment: SegmentNumber,
@@ -149,6 +150,13 @@ impl Writer {
         writer
     }
 
+    /// Makes the writer count frames without encoding them, for a server that keeps no log on a disk. It then
+    /// returns no operations.
+    #[must_use]
+    pub fn without_disk(self) -> Writer {
+        Writer { segment_size: 0, ..self }
+    }
+
     /// Encodes the records as the next frame. Run the operations in this order, after those of all earlier
     /// calls. The caller decides whether to flush them.
     ///
@@ -169,7 +177,6 @@ impl Writer {
         entries: impl Iterator<Item = &'a Entry> + Clone,
         rest: &[Record],
     ) -> (FrameSeq, Vec<DiskOp>) {
-        let mut ops = Vec::with_capacity(2);
         let is_entry = |record: &Record| matches!(record, Record::Entry(_));
         let mut after_entries = records.iter().skip_while(|record| !is_entry(record)).chain(rest);
         let is_snapshot = |record: &Record| matches!(record, Record::Snapshot { .. });
@@ -177,6 +184,11 @@ impl Writer {
         for record in records.iter().chain(rest) {
             self.preamble.note(record);
         }
+        if self.segment_size == 0 {
+            self.last = self.last.next();
+            return (self.last, Vec::new());
+        }
+        let mut ops = Vec::with_capacity(2);
         let size_hint = records.iter().chain(rest).map(records::size_hint).sum::<usize>();
         let mut frame = start_frame(size_hint + entries.clone().map(Entry::cost).sum::<usize>());
         if self.starts_segment() {
@@ -190,7 +202,7 @@ impl Writer {
             }
         }
         for entry in entries {
-            frame = records::encode_entry(entry, frame);
+            records::encode_entry(entry, &mut frame);
             highest = highest.max(entry.index);
         }
         for record in rest {

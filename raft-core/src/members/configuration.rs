@@ -174,14 +174,14 @@ impl Configuration {
 
     /// The highest value that a majority has reached, or the default if there are no voters.
     pub fn reached_by_majority<T: Ord + Copy + Default>(&self, value: impl Fn(&NodeId) -> T) -> T {
-        let incoming = reached_by(self.voters(), self.voter_count(), &value);
+        let incoming = reached_by(self.voters(), &value);
         if !self.is_joint() {
             return incoming;
         }
         // If an outgoing voter is now a learner, it has lost its disk. It may lack entries that it
         // acknowledged, so it does not count.
         let counts = |id: &NodeId| if self.votes(id) { value(id) } else { T::default() };
-        incoming.min(reached_by(self.outgoing.iter(), self.outgoing.len(), counts))
+        incoming.min(reached_by(self.outgoing.iter(), counts))
     }
 
     /// How many *other* members must record a new server before it may vote. Any two groups of this size
@@ -226,10 +226,25 @@ fn majority_of(voters: usize) -> usize {
 
 fn reached_by<'a, T: Ord + Copy + Default>(
     voters: impl Iterator<Item = &'a NodeId>,
-    count: usize,
     value: impl Fn(&NodeId) -> T,
 ) -> T {
-    let mut values: Vec<T> = voters.map(value).collect();
+    // Each acknowledgement comes here, so the usual numbers of voters need no allocation.
+    let mut few = [T::default(); 7];
+    let mut many = Vec::new();
+    let mut count = 0;
+    for id in voters {
+        match few.get_mut(count) {
+            Some(place) => *place = value(id),
+            None => many.push(value(id)),
+        }
+        count += 1;
+    }
+    let values = if count <= few.len() {
+        &mut few[..count]
+    } else {
+        many.extend(few);
+        &mut many[..]
+    };
     values.sort_unstable();
     count.checked_sub(majority_of(count)).and_then(|at| values.get(at)).copied().unwrap_or_default()
 }
@@ -292,6 +307,7 @@ mod tests {
         assert_eq!(values(&[9, 4, 6]), 6);
         assert_eq!(values(&[1, 9, 4, 6]), 4);
         assert_eq!(values(&[1, 9, 9, 9, 2]), 9);
+        assert_eq!(values(&[1, 2, 3, 4, 5, 6, 7, 8, 9]), 5);
     }
 
     #[test]

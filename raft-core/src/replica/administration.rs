@@ -121,6 +121,9 @@ impl Replica {
         if leads || self.may_ask_again(self.administration.retry_at) {
             self.administration.retry_at = None;
         }
+        if self.administration.parked.is_empty() {
+            return;
+        }
         let may_forward = self.other_leader().is_some() && self.administration.retry_at.is_none();
         if leads || may_forward {
             for (token, task) in core::mem::take(&mut self.administration.parked) {

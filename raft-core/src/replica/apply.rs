@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::Replica;
 use super::backlog::Backlog;
-use super::hash_chain::HashChain;
+use super::hash_chain::{DIGEST_EVERY, HashChain};
 use super::sessions::{Sessions, Verdict};
 use super::snapshots::Frozen;
 use crate::entry::{ClientId, Command, Entry, Payload, Sequence};
@@ -96,6 +96,7 @@ struct Executed {
 type Flow = ControlFlow<()>;
 
 /// Adds an entry to the state hash, once all parts have applied it. `digest` counts only where one is due.
+#[inline]
 pub(super) fn settle_entry(
     (chain, sessions): (&mut HashChain, &mut Sessions),
     parts: &Parts,
@@ -140,7 +141,7 @@ impl<'a> Batch<'a> {
                 self.done(entry, None);
             }
         }
-        if entry.payload == Payload::Snapshot {
+        if matches!(entry.payload, Payload::Snapshot) {
             self.freeze(entry);
         }
         if HashChain::is_digest_due(entry.index) {
@@ -182,7 +183,9 @@ impl<'a> Batch<'a> {
 
     /// Applies the collected commands.
     fn run(&mut self) -> Flow {
-        self.clients.clear();
+        if !self.clients.is_empty() {
+            self.clients.clear();
+        }
         let Some((last, _)) = self.commands.last() else { return Flow::Continue(()) };
         let last = last.index;
         let batch: Vec<Committed<'_>> = self
@@ -252,6 +255,7 @@ impl<'a> Batch<'a> {
         }
     }
 
+    #[inline]
     fn done(&mut self, entry: &Entry, outcome: Option<Outcome>) {
         if !self.backlog.is_empty() {
             return self.defer(entry, outcome);
@@ -300,8 +304,10 @@ impl Replica {
             let is_frozen = frozen.is_some_and(|frozen| frozen.at.index == entry.index);
             self.snapshots.marks.applied(entry, is_frozen);
         }
-        for (index, term, outcome) in applied {
-            self.settle(index, term, outcome.as_ref());
+        if !self.writes.appended.is_empty() {
+            for (index, term, outcome) in &applied {
+                self.settle(*index, *term, outcome.as_ref());
+            }
         }
         if let Some(cluster_id) = genesis {
             self.join_cluster(cluster_id);
@@ -334,14 +340,15 @@ impl Replica {
         may_freeze: bool,
         answers: Option<Vec<Bytes>>,
     ) -> Executed {
+        let count = (last.0 + 1 - first.0) as usize;
         let mut batch = Batch {
             machine: &mut self.machine,
             backlog: &mut self.backlog,
             sessions: &mut self.sessions,
             chain: &mut self.chain,
-            commands: Vec::new(),
+            commands: Vec::with_capacity(count.min(DIGEST_EVERY as usize)),
             clients: BTreeMap::new(),
-            applied: Vec::with_capacity((last.0 + 1 - first.0) as usize),
+            applied: Vec::with_capacity(count),
             may_freeze,
             frozen: None,
             level: self.consensus.level(),

@@ -56,7 +56,7 @@ impl Clients {
     pub(super) const MAX: usize = 32_768;
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.next_due().map(|(deadline, _)| deadline)
+        if self.is_empty() { None } else { self.next_due().map(|(deadline, _)| deadline) }
     }
 
     /// The request whose deadline comes first.

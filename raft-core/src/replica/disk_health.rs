@@ -56,7 +56,7 @@ impl Replica {
         let too_long = self.storage.in_flight.as_ref().map(|batch| batch.since + self.disk_patience());
         let leads = self.consensus.leads();
         let make_way = (leads && disk.is_full() && disk.snapshots_left > 0).then_some(disk.make_way_at);
-        too_long.into_iter().chain(make_way).min()
+        Time::sooner(too_long, make_way)
     }
 
     /// Checks how long the batch in flight has taken.

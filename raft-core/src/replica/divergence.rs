@@ -104,7 +104,7 @@ impl Replica {
     /// Decides which side is wrong, once a majority agrees or an election timeout has passed. The leader's
     /// heartbeats call this often enough to notice that timeout.
     pub(super) fn judge(&mut self) {
-        if !self.compares() {
+        if !self.compares() || self.comparison.differing().next().is_none() {
             return;
         }
         let term = self.consensus.term();

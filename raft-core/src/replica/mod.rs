@@ -204,6 +204,13 @@ impl Replica {
     /// meanwhile. Call this before the first [`Replica::step`].
     pub fn wait_for_others(&mut self, least: Duration) {
         self.consensus.wait_for_others(least);
+        self.consensus.hasten_if_alone();
+    }
+
+    /// Lets the only member of a new cluster found it at once. Call this instead of
+    /// [`Replica::wait_for_others`] if no other server can know this one's address.
+    pub fn wait_for_nobody(&mut self) {
+        self.consensus.wait_for_nobody();
     }
 
     /// Handles an event. [`Replica::drain`] returns the actions that follow from it.
@@ -292,8 +299,9 @@ impl Replica {
             self.consensus.check_invariants();
             assert!(self.handed_out <= self.consensus.commit_index, "only what is committed is applied");
         }
-        let notices = self.consensus.take_notices().into_iter().map(Action::Notice);
-        self.actions.extend(notices);
+        if let Some(notices) = self.consensus.take_notices() {
+            self.actions.extend(notices.into_iter().map(Action::Notice));
+        }
         core::mem::take(&mut self.actions)
     }
 
@@ -308,25 +316,23 @@ impl Replica {
         if may_apply || self.can_settle() || self.snapshots.has_more() {
             return self.now;
         }
-        let others = [
-            self.clients.deadline(),
-            self.disk_deadline(),
-            self.hint_deadline(),
-            self.reads.deadline(),
-            self.writes.deadline(),
-            self.administration.deadline(),
-            self.timers_deadline(),
-            self.replacement_deadline(),
-            self.free_deadline(),
-            self.snapshots.stuck_until,
-            self.stopping,
-        ];
-        // Do not flatten the options: the optimiser would then compare the times of those that are `None`,
-        // and valgrind would report that.
+        // An array of these options costs twice as much. And if it is flattened, the optimiser compares the
+        // times of those that are `None`, which valgrind reports.
+        let mut soonest = self.consensus.deadline();
         let never = Time::from_micros(u64::MAX);
-        others
-            .into_iter()
-            .fold(self.consensus.deadline(), |soonest, other| soonest.min(other.unwrap_or(never)))
+        let mut consider = |other: Option<Time>| soonest = soonest.min(other.unwrap_or(never));
+        consider(self.clients.deadline());
+        consider(self.disk_deadline());
+        consider(self.hint_deadline());
+        consider(self.reads.deadline());
+        consider(self.writes.deadline());
+        consider(self.administration.deadline());
+        consider(self.timers_deadline());
+        consider(self.replacement_deadline());
+        consider(self.free_deadline());
+        consider(self.snapshots.stuck_until);
+        consider(self.stopping);
+        soonest
     }
 
     fn tick(&mut self) {

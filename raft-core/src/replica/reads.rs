@@ -84,7 +84,7 @@ impl Reads {
     pub(super) fn deadline(&self) -> Option<Time> {
         let asked = self.asked.as_ref().map(|asked| asked.give_up);
         let retry = self.retry_at.filter(|_| !self.fresh.is_empty()).map(|(at, _)| at);
-        asked.into_iter().chain(retry).min()
+        Time::sooner(asked, retry)
     }
 }
 
@@ -130,6 +130,9 @@ impl Replica {
     pub(super) fn start_reads(&mut self) {
         if self.may_ask_again(self.reads.retry_at) {
             self.reads.retry_at = None;
+        }
+        if self.reads.fresh.is_empty() && self.reads.round.is_none() && self.reads.asked.is_none() {
+            return;
         }
         if self.consensus.leads() {
             self.retry_asked();

@@ -20,6 +20,9 @@ pub(super) const RECALLED_BYTES: usize = 4 << 20;
 /// When to free more memory, if nothing else happens.
 const FREE_ON: Duration = Duration::from_millis(2);
 
+/// How long new entries have to use the memory of discarded ones. The rest is freed then.
+const SPARE_FOR: Duration = Duration::from_secs(2);
+
 /// When to try again to read an entry that could not be read.
 const READ_AGAIN: Duration = Duration::from_secs(10);
 
@@ -32,6 +35,9 @@ pub(super) struct Recall {
     follower: Option<NodeId>,
     /// When to forget that an entry could not be read.
     again_at: Option<Time>,
+    /// When to free all discarded entries. Not recorded: no action depends on it.
+    #[serde(skip)]
+    spare_until: Option<Time>,
 }
 
 impl Replica {
@@ -51,14 +57,31 @@ impl Replica {
         Some(StoredEntries { first, files: self.storage.writer.segments_with(index) })
     }
 
-    pub(super) fn free_log(&mut self) {
+    /// Discards the entries up to an index, because a snapshot replaces them.
+    pub(super) fn discard_log(&mut self, up_to: LogIndex) {
         let applied = self.last_applied();
-        self.consensus.log.free_needless(self.storage.log_room, applied);
+        let log = &mut self.consensus.log;
+        let before = log.base();
+        log.compact(up_to);
+        if log.base() != before && log.cold() == log.base().index && applied >= up_to {
+            log.spare_discarded();
+            self.storage.recall.spare_until = Some(self.now + SPARE_FOR);
+        }
+    }
+
+    pub(super) fn free_log(&mut self) {
+        if self.storage.recall.spare_until.take_if(|until| *until <= self.now).is_some() {
+            self.consensus.log.spare_nothing();
+        }
+        let applied = self.last_applied();
+        if self.consensus.log.has_to_free(self.storage.log_room, applied) {
+            self.consensus.log.free_needless(self.storage.log_room, applied);
+        }
     }
 
     pub(super) fn free_deadline(&self) -> Option<Time> {
         let has_more = self.consensus.log.has_to_free(self.storage.log_room, self.last_applied());
-        has_more.then(|| self.now + FREE_ON)
+        if has_more { Some(self.now + FREE_ON) } else { self.storage.recall.spare_until }
     }
 
     /// Reads the next entries that a follower needs and that are not in memory.
@@ -67,7 +90,7 @@ impl Replica {
         if recall.again_at.take_if(|at| *at <= self.now).is_some() {
             self.consensus.log.lose_nothing();
         }
-        if recall.reading.is_some() {
+        if recall.reading.is_some() || !self.consensus.log.has_cold() {
             return;
         }
         self.consensus.forget_recalled();

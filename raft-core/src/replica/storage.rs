@@ -104,14 +104,17 @@ impl Replica {
         }
         if has_entries || !records.is_empty() {
             let hint = self.consensus.commit_index;
-            let mut rest = Vec::with_capacity(2);
-            if hint > storage.hinted {
+            let hint = (hint > storage.hinted).then(|| {
                 storage.hinted = hint;
-                rest.push(Record::CommitHint(hint));
-            }
-            rest.extend(self.consensus.take_run_record());
+                Record::CommitHint(hint)
+            });
+            let rest = match self.consensus.take_run_record() {
+                Some(run) => &hint.into_iter().chain([run]).collect::<Vec<_>>()[..],
+                None => hint.as_slice(),
+            };
             let entries = self.consensus.log.take_unwritten(MAX_BATCH_BYTES);
-            ops.extend(storage.writer.append_entries(&records, entries, &rest).1);
+            let (_, written) = storage.writer.append_entries(&records, entries, rest);
+            if ops.is_empty() { ops = written } else { ops.extend(written) }
         }
         let frame = storage.writer.last_frame();
         let last_entry = self.consensus.log.written();
@@ -162,13 +165,16 @@ impl Replica {
     pub(super) fn release_messages(&mut self) {
         let required = self.state_needed();
         let hangs = self.consensus.disk.is_hung();
-        for (to, message) in self.consensus.take_outbox() {
+        let durable = self.storage.durable_seq;
+        while let Some((to, message)) = self.consensus.next_message() {
             if hangs {
                 self.storage.forget_outdated(&message, &to);
+            } else if required <= durable && self.storage.held.is_empty() {
+                self.release(to, message);
+                continue;
             }
             self.storage.held.push_back((required, to, message));
         }
-        let durable = self.storage.durable_seq;
         while let Some((_, to, message)) = self.storage.held.pop_front_if(|(seq, ..)| *seq <= durable) {
             self.release(to, message);
         }
@@ -180,6 +186,7 @@ impl Replica {
     }
 
     /// Sends a message, unless the peer has restarted with an older release that cannot read it.
+    #[inline]
     fn release(&mut self, to: NodeId, message: Message) {
         let is_readable = match &message {
             Message::Forward { command, .. } => {

@@ -56,6 +56,6 @@ impl Replica {
         let term = self.consensus.term();
         let of_store = self.machine.store.next_due().filter(|_| self.timers_of == term);
         let of_objects = self.machine.lanes.iter().filter_map(|lane| lane.next_due(term));
-        of_objects.chain(of_store).min().map(|due| due.max(self.now))
+        Time::sooner(of_objects.min(), of_store).map(|due| due.max(self.now))
     }
 }

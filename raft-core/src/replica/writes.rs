@@ -187,8 +187,12 @@ impl Replica {
         let Writes { appended, appended_bytes, .. } = &mut self.writes;
         *appended_bytes += cost;
         // Later entries exist only if this server has led before, and lost entries of its log since.
-        let at = appended.partition_point(|(other, _)| *other < place);
-        appended.insert(at, (place, Appended { origin, command, cost }));
+        if appended.back().is_none_or(|(last, _)| *last < place) {
+            appended.push_back((place, Appended { origin, command, cost }));
+        } else {
+            let at = appended.partition_point(|(other, _)| *other < place);
+            appended.insert(at, (place, Appended { origin, command, cost }));
+        }
         true
     }
 
@@ -208,6 +212,9 @@ impl Replica {
     pub(super) fn resume_writes(&mut self) {
         if self.may_ask_again(self.writes.retry_at) || self.consensus.leads() {
             self.writes.retry_at = None;
+        }
+        if self.writes.parked.is_empty() {
+            return;
         }
         let leads = self.consensus.leads() && !self.consensus.is_transferring();
         let may_forward = self.other_leader().is_some() && self.writes.retry_at.is_none();

@@ -160,7 +160,15 @@ impl<M: IntoIterator<IntoIter: ExactSizeIterator>> Discarded<M> {
     }
 
     /// Frees up to this many keys.
+    #[inline]
     pub(crate) fn free(&mut self, keys: usize) {
+        if !self.0.is_empty() {
+            self.free_last(keys);
+        }
+    }
+
+    #[cold]
+    fn free_last(&mut self, keys: usize) {
         let Some(map) = self.0.last_mut() else { return };
         if map.by_ref().take(keys).count() < keys {
             self.0.pop();

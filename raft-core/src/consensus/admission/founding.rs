@@ -51,6 +51,12 @@ impl Consensus {
         }
     }
 
+    /// Founds a cluster alone without waiting, because no member of an existing one could find this server.
+    pub(crate) fn wait_for_nobody(&mut self) {
+        self.admission.alone_until = self.now;
+        self.hasten_if_alone();
+    }
+
     /// Whether this server may lead a new cluster. It must have recorded `witnesses()` other voters first.
     /// Otherwise it could acknowledge a write and fail before it has vouched for a member that the others
     /// then need. Always true once the log has a configuration.
@@ -118,6 +124,26 @@ mod tests {
             consensus.handle_hello(&named(peer), Incarnation(1), Hello { members, ..Hello::default() });
             assert_eq!(consensus.may_stand(), may_stand, "it has met {peer}");
         }
+    }
+
+    #[test]
+    fn the_only_voter_leads_as_soon_as_it_may() {
+        let alone = || start(Configuration::new([named("n2")]));
+        let leads_at = |mut consensus: Consensus| {
+            consensus.now = consensus.deadline();
+            consensus.tick();
+            consensus.leads().then_some(consensus.now)
+        };
+        let restarted = Consensus::new(crate::consensus::Start { admitted: true, ..alone() });
+        assert_eq!(leads_at(restarted), Some(Time::ZERO));
+        let mut new = Consensus::new(alone());
+        new.hasten_if_alone();
+        assert_eq!(leads_at(new.clone()), Some(Time::ZERO + new.timing.election_timeout_min));
+        new.wait_for_nobody();
+        assert_eq!(leads_at(new), Some(Time::ZERO));
+        let mut one_of_two = Consensus::new(start(Configuration::new(["n1", "n2"].map(named))));
+        one_of_two.wait_for_nobody();
+        assert!(one_of_two.deadline() >= Time::ZERO + one_of_two.timing.election_timeout_min);
     }
 
     #[test]

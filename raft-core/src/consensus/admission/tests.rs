@@ -91,7 +91,7 @@ fn hello(index: u64, members: &[&str]) -> Hello {
 /// The answer to a peer that introduces itself with disk 7.
 fn answer(consensus: &mut Consensus, from: &str, hello: Hello) -> Option<Message> {
     consensus.handle_hello(&named(from), Incarnation(7), hello);
-    consensus.take_outbox().pop().map(|(_, message)| message)
+    core::iter::from_fn(|| consensus.next_message()).last().map(|(_, message)| message)
 }
 
 fn welcome_unlisted() -> Message {
@@ -219,7 +219,7 @@ fn one_of_another_cluster_is_told_so_wherever_it_is() {
         let refusal = Unwelcome::OtherCluster { theirs: ClusterId(7), yours: ClusterId(8) };
         assert_eq!(answer(&mut consensus, from, introduction), Some(Message::Unwelcome(refusal)));
         let told = Notice::FormerMember { peer: named(from), address: "there:1".into() };
-        assert_eq!(consensus.take_notices().contains(&told), is_connected_to, "{from}");
+        assert_eq!(consensus.take_notices().unwrap_or_default().contains(&told), is_connected_to, "{from}");
     }
 }
 

@@ -223,3 +223,18 @@ fn snapshots_before_the_end_of_the_one_that_replaced_the_log_are_of_no_use() {
     // A replay keeps every snapshot that the recorded replica kept, though it has less of the log.
     assert!(EntryLog::for_replay(base).follows(LogIndex(6)));
 }
+
+#[test]
+fn spared_entries_are_freed_as_new_ones_come() {
+    let entry = |index| Entry { index: LogIndex(index), term: Term(1), payload: Payload::Noop };
+    let mut log = EntryLog::new((1..=10).map(entry).collect());
+    log.compact(LogIndex(8));
+    log.spare_discarded();
+    assert!(!log.has_to_free(usize::MAX, LogIndex(10)));
+    (11..=13).for_each(|index| log.append(entry(index)));
+    log.free_some();
+    assert_eq!(log.cold, LogIndex(3));
+    log.spare_nothing();
+    log.free_some();
+    assert_eq!(log.cold, LogIndex(8));
+}

@@ -199,7 +199,7 @@ impl Replica {
     pub(super) fn begin_log_later(&mut self) {
         if let Some(oldest) = self.consensus.snapshots.front() {
             let oldest = oldest.index;
-            self.consensus.log.compact(oldest);
+            self.discard_log(oldest);
             self.consensus.configurations_compacted(oldest);
         }
         self.snapshots.stuck_until = None;
@@ -231,13 +231,17 @@ impl Replica {
 
     /// Does the next bounded part of the work on each snapshot in progress.
     pub(super) fn work_on_snapshots(&mut self) {
-        self.restore_own();
-        self.restore_received();
+        if self.snapshots.own.is_some() || self.snapshots.receiving.is_some() {
+            self.restore_own();
+            self.restore_received();
+        }
         self.take_replacement();
         if self.snapshots.stuck_until.take_if(|until| *until <= self.now).is_some() {
             self.remove_segment();
         }
-        self.take_snapshot();
+        if self.snapshots.taking.is_some() {
+            self.take_snapshot();
+        }
         self.send_snapshots();
     }
 }

@@ -52,6 +52,7 @@ impl super::Marks {
 
 impl Replica {
     /// When to take a snapshot in place of a missing one. `None` if something else has to end first.
+    #[inline]
     pub(in super::super) fn replacement_deadline(&self) -> Option<Time> {
         self.snapshots.marks.replace_at.filter(|_| self.may_replace())
     }

@@ -127,7 +127,7 @@ impl Marks {
 
     /// Notes an applied entry. If it was a mark, `is_frozen` says whether the state was frozen there.
     pub(in super::super) fn applied(&mut self, entry: &Entry, is_frozen: bool) {
-        if entry.payload == Payload::Snapshot {
+        if matches!(entry.payload, Payload::Snapshot) {
             self.growth = Growth::default();
             self.replacements = 0;
             if !is_frozen {
@@ -234,10 +234,12 @@ impl Replica {
     pub(in super::super) fn mark_snapshot(&mut self) {
         let leads = self.consensus.leads() && !self.consensus.is_transferring();
         let marks = &self.snapshots.marks;
+        if !leads || !(marks.is_due() || self.is_snapshot_asked_for()) {
+            return;
+        }
         let is_free = !self.snapshots.is_frozen() && !self.is_restoring();
         let is_put = marks.is_put(self.consensus.term(), self.handed_out);
-        let is_due = marks.is_due() || self.is_snapshot_asked_for();
-        if !leads || !is_free || is_put || !is_due || !self.machine.takes_snapshots() {
+        if !is_free || is_put || !self.machine.takes_snapshots() {
             return;
         }
         let index = self.consensus.append_own(Payload::Snapshot);

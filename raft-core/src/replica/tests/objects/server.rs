@@ -196,7 +196,9 @@ impl Server {
     pub(super) fn follower(&self, start: impl FnOnce(Stored) -> Replica) -> Server {
         let log = EntryLog::new(self.log.clone());
         let hard_state = HardState { term: Term(1), voted_for: None };
-        let replica = start(Stored { commit_hint: log.last_index(), log, hard_state, ..stored(&["n1"]) });
+        let mut replica = start(Stored { commit_hint: log.last_index(), log, hard_state, ..stored(&["n1"]) });
+        // The only voter would lead at once.
+        replica.consensus.put_election_off();
         Server {
             replica,
             now: Time::ZERO,
