@@ -47,6 +47,7 @@ class Server:
     """A cluster that has been started."""
 
     note: str
+    warmup = WARMUP
     processes: Sequence[Process | subprocess.Popen[str]]
 
     def prepare(self) -> None:
@@ -128,6 +129,8 @@ class Within(Server):
     """Three nodes in the process of the load generator, which starts them for each measurement."""
 
     processes = ()
+    # New nodes first fill their log and history, with memory that the system has to clear.
+    warmup = 3
 
     def __init__(self, library: str, note: str) -> None:
         self.generator = f"raft-bench-{library}"
@@ -144,7 +147,7 @@ class Within(Server):
             seconds=options.seconds,
             value_bytes=load.value_bytes,
             keys=options.keys,
-            warmup=WARMUP,
+            warmup=self.warmup,
             **rate,
         )
 
@@ -267,7 +270,7 @@ def measure(server: Server, target: Target, load: Load, options: argparse.Namesp
     server.prepare()
     nodes, client = processor_time(server.processes), children_time()
     figures = server.ask(load, options, target.shares)
-    each = 1e6 * options.seconds / (options.seconds + WARMUP) / max(1, figures["operations"])
+    each = 1e6 * options.seconds / (options.seconds + server.warmup) / max(1, figures["operations"])
     if server.processes:
         figures["processor_us"] = (processor_time(server.processes) - nodes) * each
     figures["client_us"] = (children_time() - client) * each

@@ -295,7 +295,8 @@ impl EntryLog {
     }
 
     /// From now on, frees discarded entries only as fast as new ones come, which then get their memory. An
-    /// allocator would return that much free memory to the system, and each page would have to be cleared again.
+    /// allocator would return that much free memory to the system, and each page would have to be cleared
+    /// again.
     pub(crate) fn spare_discarded(&mut self) {
         self.spared_bytes = self.warm_bytes;
     }

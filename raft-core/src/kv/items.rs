@@ -20,12 +20,17 @@ const SHORT: usize = 22;
 /// A copy of a key, ordered by its bytes.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum MapKey {
-    /// The bytes, then zeros, and the length in the last byte. These arrays are in the same order as the keys.
+    /// The bytes, then zeros, and the length in the last byte. These arrays are in the same order as the
+    /// keys.
     Short([u8; SHORT + 1]),
     Long(Box<[u8]>),
 }
 
 impl MapKey {
+    fn new(key: &[u8]) -> MapKey {
+        MapKey::short(key).unwrap_or_else(|| MapKey::Long(key.into()))
+    }
+
     fn short(key: &[u8]) -> Option<MapKey> {
         let mut bytes = [0; SHORT + 1];
         bytes[..SHORT].get_mut(..key.len())?.copy_from_slice(key);
@@ -91,8 +96,7 @@ impl Items {
 
     /// Adds an item, in place of the one with the same key.
     pub(super) fn insert(&mut self, stored: Stored) {
-        let key = MapKey::short(stored.key()).unwrap_or_else(|| MapKey::Long(stored.key().into()));
-        self.0.insert(key, stored);
+        self.0.insert(MapKey::new(stored.key()), stored);
     }
 
     /// Removes an item and returns it.
@@ -156,9 +160,9 @@ mod tests {
     proptest::proptest! {
         /// The keys have a long common beginning, and zeros where short ones are filled up.
         #[test]
-        fn copies_are_ordered_as_their_keys(common in vec(0..2_u8, 0..24), ends in vec(vec(0..3_u8, 0..4), 2)) {
+        fn copies_are_ordered_as_keys(common in vec(0..2_u8, 0..24), ends in vec(vec(0..3_u8, 0..4), 2)) {
             let keys = [0, 1].map(|n| [&common[..], &ends[n]].concat());
-            let copies = [0, 1].map(|n| MapKey::short(&keys[n]).unwrap_or(MapKey::Long(keys[n].clone().into())));
+            let copies = [0, 1].map(|n| MapKey::new(&keys[n]));
             assert_eq!(copies[0].bytes(), keys[0]);
             assert_eq!(copies[0].cmp(&copies[1]), keys[0].cmp(&keys[1]));
         }

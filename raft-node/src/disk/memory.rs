@@ -40,4 +40,8 @@ impl Disk for MemoryDisk {
         let outcome = op.carry_out(&mut self.snapshots.lock());
         (self.completions)(Completion::Aside { seq, outcome });
     }
+
+    fn keeps_log(&self) -> bool {
+        false
+    }
 }

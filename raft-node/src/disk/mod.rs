@@ -46,6 +46,11 @@ pub trait Disk: Send {
 
     /// Submits an operation on a snapshot file without waiting. It runs independently of the batches.
     fn submit_aside(&self, seq: AsideSeq, op: AsideOp);
+
+    /// Whether the disk stores batches. If not, each batch is done at once, and need not be submitted.
+    fn keeps_log(&self) -> bool {
+        true
+    }
 }
 
 /// A report of the disk.

@@ -1,19 +1,25 @@
 //! The event loop. Its thread owns the replica, passes events to it and carries out its actions. It waits
 //! only for the next event, never for the disk or the network.
 
-use std::collections::{HashMap, VecDeque};
+mod intake;
+mod polling;
+mod waiters;
+
+use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use raft_core::disk::WriteSeq;
 use raft_core::message::Message;
 use raft_core::parts::is_for_object;
-use raft_core::replica::{Action, CallReply, Event, Notice, Refused, Replica, Reply, Role, Token};
+use raft_core::replica::{Action, Event, Notice, Refused, Replica, Reply, Role, Token};
 use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Time};
-use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant as Moment, sleep, sleep_until};
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant as Moment;
 
+use super::courier::Courier;
 use super::failed_node::{FailedNode, beginning, entries};
 use super::limiter::Limiter;
 use super::notices::{complain, tell_of_a_snapshot, tell_of_the_disk};
@@ -25,21 +31,12 @@ use crate::api::error::RequestError;
 use crate::disk::recorder::Recorder;
 use crate::disk::{Completion, Disk};
 use crate::node::transport::{LinkStates, Outgoing, Streams};
-
-/// The most inputs that the loop receives at once.
-const BATCH: usize = 1024;
+use intake::{Intake, LastTurn};
+use waiters::{Waiter, Waiters};
 
 /// How long a node has no leader before it logs the reason, and how often it repeats that.
 const COMPLAIN_AFTER: Duration = Duration::from_secs(2);
 const COMPLAIN_EVERY: Duration = Duration::from_secs(5);
-
-/// If the timer fires later than this, the thread was busy, and sockets may hold unread messages.
-const LATE: Duration = Duration::from_millis(20);
-
-/// If the timer fires this late, the process or its machine was probably suspended. The other threads then
-/// need a moment, too.
-const STOOD_STILL: Duration = Duration::from_millis(200);
-const AWAKE: Duration = Duration::from_millis(10);
 
 /// A turn that takes longer is logged, because it can make elections fail.
 const SLOW: Duration = Duration::from_millis(50);
@@ -49,13 +46,12 @@ pub(super) fn elapsed(origin: Instant) -> Time {
     Time::from_micros(u64::try_from(origin.elapsed().as_micros()).unwrap_or(u64::MAX))
 }
 
-enum Waiter {
-    Client(oneshot::Sender<Answer>),
-    /// The client of a write, and when the write arrived.
-    Writer(oneshot::Sender<Answer>, Time),
-    /// The same, if the write is a command for an object.
-    Proposer(oneshot::Sender<Answer>, Time),
-    Call(oneshot::Sender<CallReply>),
+/// What the answers of a turn share. The first answer that needs a part finds it out.
+#[derive(Default)]
+struct Ending {
+    time: Option<(Time, Instant)>,
+    /// Why there is no leader.
+    no_leader: Option<String>,
 }
 
 /// Runs the replica and connects it to the disk, the network and the clients.
@@ -75,8 +71,8 @@ pub(super) struct Driver {
     pending: VecDeque<Input>,
     /// How much work from peers this turn has done.
     budget: TurnBudget,
-    waiters: HashMap<Token, Waiter>,
-    next_token: u64,
+    waiters: Waiters,
+    courier: Courier,
     complain_at: Time,
     herald: Herald,
     limiter: Limiter,
@@ -108,8 +104,8 @@ impl Driver {
             life,
             pending: VecDeque::new(),
             budget: TurnBudget::default(),
-            waiters: HashMap::new(),
-            next_token: 0,
+            waiters: Waiters::default(),
+            courier: Courier::default(),
             complain_at,
             herald: Herald::new(watchers, now),
             limiter,
@@ -123,12 +119,11 @@ impl Driver {
     /// Returns the failed node if an assertion fails.
     pub(super) async fn run(
         mut self,
-        mut inbox: mpsc::Receiver<Input>,
-        mut completions: mpsc::UnboundedReceiver<Completion>,
+        inbox: mpsc::Receiver<Input>,
+        completions: mpsc::UnboundedReceiver<Completion>,
     ) -> Result<(), FailedNode> {
-        let mut inputs = Vec::with_capacity(BATCH);
-        let mut done = Vec::with_capacity(16);
-        let mut turn = catch_unwind(AssertUnwindSafe(|| self.act()));
+        let mut intake = Intake::new(inbox, completions);
+        let mut turn = catch_unwind(AssertUnwindSafe(|| self.act(self.now())));
         loop {
             if let Err(panic) = turn {
                 self.recorder.break_off();
@@ -137,41 +132,29 @@ impl Driver {
                     replica: self.replica,
                     _recorder: self.recorder,
                     _disk: self.disk,
-                    inbox,
+                    inbox: intake.inbox,
                 });
             }
+            let has_messages = self.outgoing.flush();
             if self.stopped {
                 return Ok(());
             }
-            if !self.pending.is_empty() {
-                // Let the runtime read the sockets first, and collect the results of the disk.
-                tokio::task::yield_now().await;
-                done.extend(std::iter::from_fn(|| completions.try_recv().ok()));
-                turn = catch_unwind(AssertUnwindSafe(|| self.turn(&mut inputs, &mut done)));
-                continue;
+            if self.pending.is_empty() {
+                let after = LastTurn { has_messages, has_clients: self.waiters.take_activity() };
+                intake.wait(self.deadline(), after, &self.node.shared.pace).await;
+            } else {
+                intake.pause().await;
             }
-            let own = self.complain_at.min(self.herald.due().unwrap_or(self.complain_at));
-            let wake = self.moment(self.replica.deadline().min(own));
-            tokio::select! {
-                _ = inbox.recv_many(&mut inputs, BATCH) => {}
-                _ = completions.recv_many(&mut done, 16) => {}
-                () = sleep_until(wake) => self.node.shared.pace.late(wake.elapsed()),
-            }
-            let late = wake.elapsed();
-            if late > LATE {
-                tracing::debug!(?late, "the clock was kept waiting");
-                // Let the runtime read the connections first: a heartbeat of the leader may be waiting there.
-                // Let the disk answer, too, or it would seem to have hung while the process stood still.
-                if late > STOOD_STILL {
-                    sleep(AWAKE).await;
-                } else {
-                    tokio::task::yield_now().await;
-                }
-                inputs.extend(std::iter::from_fn(|| inbox.try_recv().ok()));
-                done.extend(std::iter::from_fn(|| completions.try_recv().ok()));
-            }
-            turn = catch_unwind(AssertUnwindSafe(|| self.turn(&mut inputs, &mut done)));
+            turn = catch_unwind(AssertUnwindSafe(|| self.turn(&mut intake.inputs, &mut intake.done)));
         }
+    }
+
+    /// When the next turn is due, if nothing arrives before.
+    fn deadline(&self) -> Moment {
+        let others = [self.herald.due(), self.courier.due()].map(|due| due.unwrap_or(self.complain_at));
+        // `complain_at` is always near, so every clock can represent the result.
+        let soonest = others.into_iter().fold(self.replica.deadline().min(self.complain_at), Time::min);
+        Moment::from_std(self.node.shared.origin + soonest.since(Time::ZERO))
     }
 
     /// Handles the received inputs, up to the limit of a turn, then carries out the replica's actions.
@@ -194,7 +177,7 @@ impl Driver {
         if self.replica.deadline() <= now {
             self.step(now, Event::Tick);
         }
-        self.act();
+        self.act(now);
         self.node.tokens_applied(self.replica.tokens());
         self.tell_watchers(now);
         self.complain(now);
@@ -226,42 +209,31 @@ impl Driver {
         elapsed(self.node.shared.origin)
     }
 
-    fn moment(&self, time: Time) -> Moment {
-        // At most an hour ahead, because not every clock can represent a time that is very far away.
-        let ahead = time.since(Time::ZERO).min(self.now().since(Time::ZERO) + Duration::from_secs(3600));
-        Moment::from_std(self.node.shared.origin + ahead)
-    }
-
-    fn token(&mut self, waiter: Waiter) -> Token {
-        self.next_token += 1;
-        self.waiters.insert(Token(self.next_token), waiter);
-        Token(self.next_token)
-    }
-
     /// Passes an input to the replica. Returns `Break` if this turn has done enough.
     fn take(&mut self, now: Time, input: Input) -> ControlFlow<()> {
         let event = match input {
             Input::Propose { command, deadline, respond } => {
                 let open = self.replica.open_requests_for(&command.data);
                 if let Some(refusal) = self.limiter.refuse_write(open, &self.replica, &command.data) {
-                    let _ = respond.send(refusal);
+                    respond.send(refusal);
                     return ControlFlow::Continue(());
                 }
                 let writer = if is_for_object(&command.data) { Waiter::Proposer } else { Waiter::Writer };
-                Event::Propose { token: self.token(writer(respond, now)), deadline, command }
+                Event::Propose { token: self.waiters.add(writer(respond, now)), deadline, command }
             }
             Input::Query { query, deadline, consistency, respond } => {
                 if let Some(refusal) = self.limiter.refuse(self.replica.open_requests_for(&query)) {
-                    let _ = respond.send(refusal);
+                    respond.send(refusal);
                     return ControlFlow::Continue(());
                 }
-                Event::Query { token: self.token(Waiter::Client(respond)), deadline, consistency, query }
+                let token = self.waiters.add(Waiter::Client(respond));
+                Event::Query { token, deadline, consistency, query }
             }
             Input::Administer { task, deadline, respond } => {
-                Event::Administer { token: self.token(Waiter::Client(respond)), deadline, task }
+                Event::Administer { token: self.waiters.add(Waiter::Client(respond.into())), deadline, task }
             }
             Input::Call { from, call, respond } => {
-                Event::Called { token: self.token(Waiter::Call(respond)), from, call }
+                Event::Called { token: self.waiters.add(Waiter::Call(respond)), from, call }
             }
             Input::Received { from, incarnation, messages } => {
                 return self.take_messages(now, from, incarnation, messages);
@@ -336,7 +308,7 @@ impl Driver {
         let origin = self.node.shared.origin;
         for message in messages.by_ref() {
             if let Some(refusal) = self.limiter.refuse_forwarded(&self.replica, &message) {
-                self.outgoing.push(from.clone(), refusal);
+                self.outgoing.push(&from, refusal);
                 continue;
             }
             let cost = Cost::of(&message);
@@ -377,10 +349,25 @@ impl Driver {
         self.node.shared.apart.added_to(found, &self.node.config().node_id)
     }
 
-    /// Carries out the replica's actions in their order. Messages are sent together at the end.
-    fn act(&mut self) {
-        let mut obstacle = None;
-        let mut ended = None;
+    /// Carries out the replica's actions, and those that follow from writes that need no time.
+    fn act(&mut self, now: Time) {
+        while let Some(seq) = self.carry_out() {
+            self.node.figures().persisted.set(seq.0);
+            self.step(now, Event::Persisted(seq));
+        }
+        self.node.figures().open_requests.set(self.waiters.len() as u64);
+        self.follow_members();
+        self.follow_leadership();
+        self.follow_snapshots();
+        self.recorder.nudge();
+        self.courier.leave(now);
+    }
+
+    /// Carries out the replica's actions in their order. Messages and answers are collected, and leave
+    /// together. Returns the last write, if the disk keeps no log.
+    fn carry_out(&mut self) -> Option<WriteSeq> {
+        let mut done = None;
+        let mut ending = Ending::default();
         let actions = self.replica.drain();
         self.recorder.drained(&self.replica, actions.len());
         self.node.objects().follow(&self.replica);
@@ -388,38 +375,20 @@ impl Driver {
             match action {
                 Action::Send { to, message } => {
                     self.votes.sent(&message, || elapsed(self.node.shared.origin));
-                    self.outgoing.push(to, message);
+                    self.outgoing.push(&to, message);
                 }
                 Action::Disk(batch) => {
                     self.node.figures().submitted.set(batch.seq.0);
-                    self.disk.submit(batch);
+                    if self.disk.keeps_log() {
+                        self.disk.submit(batch);
+                    } else {
+                        done = Some(batch.seq);
+                    }
                 }
                 Action::Aside { seq, op } => self.disk.submit_aside(seq, op),
-                Action::Answer { token, reply } => {
-                    let respond = match self.waiters.remove(&token) {
-                        Some(Waiter::Client(respond)) => respond,
-                        // The figures are about the cluster, and would blame it for a slow object's code.
-                        Some(Waiter::Proposer(respond, _)) if self.node.objects().any_is_slow() => respond,
-                        Some(Waiter::Writer(respond, since) | Waiter::Proposer(respond, since)) => {
-                            let now = *ended.get_or_insert_with(|| elapsed(self.node.shared.origin));
-                            self.node.figures().answered(&reply, now.since(since));
-                            respond
-                        }
-                        Some(Waiter::Call(_)) | None => continue,
-                    };
-                    let obstacle = match reply {
-                        Reply::Refused(Refused::Failed | Refused::Unknown) => self.failure(),
-                        Reply::Refused(Refused::NoLeader) => {
-                            Some(obstacle.get_or_insert_with(|| self.explain().summary).clone())
-                        }
-                        Reply::Refused(Refused::DiskFull) => Some(explain::room_needed(&self.replica)),
-                        _ => None,
-                    };
-                    // Ignore the error: the client has gone.
-                    let _ = respond.send(Answer { reply, obstacle });
-                }
+                Action::Answer { token, reply } => self.answer_client(token, reply, &mut ending),
                 Action::CallReply { token, reply } => {
-                    if let Some(Waiter::Call(respond)) = self.waiters.remove(&token) {
+                    if let Some(Waiter::Call(respond)) = self.waiters.remove(token) {
                         let _ = respond.send(reply);
                     }
                 }
@@ -428,12 +397,31 @@ impl Driver {
                 Action::Stopped => self.stopped = true,
             }
         }
-        self.node.figures().open_requests.set(self.waiters.len() as u64);
-        self.follow_members();
-        self.follow_leadership();
-        self.follow_snapshots();
-        self.outgoing.flush();
-        self.recorder.nudge();
+        done
+    }
+
+    /// Hands the answer for a client to the courier.
+    fn answer_client(&mut self, token: Token, reply: Reply, ending: &mut Ending) {
+        let respond = match self.waiters.remove(token) {
+            Some(Waiter::Client(respond)) => respond,
+            // The figures are about the cluster, and would blame it for a slow object's code.
+            Some(Waiter::Proposer(respond, _)) if self.node.objects().any_is_slow() => respond,
+            Some(Waiter::Writer(respond, since) | Waiter::Proposer(respond, since)) => {
+                let (now, instant) = *ending.time.get_or_insert_with(|| (self.now(), Instant::now()));
+                self.node.figures().answered(&reply, now.since(since), instant);
+                respond
+            }
+            Some(Waiter::Call(_)) | None => return,
+        };
+        let obstacle = match reply {
+            Reply::Refused(Refused::Failed | Refused::Unknown) => self.failure(),
+            Reply::Refused(Refused::NoLeader) => {
+                Some(ending.no_leader.get_or_insert_with(|| self.explain().summary).clone())
+            }
+            Reply::Refused(Refused::DiskFull) => Some(explain::room_needed(&self.replica)),
+            _ => None,
+        };
+        self.courier.add(respond, Answer::new(reply, obstacle));
     }
 
     /// Connects to new members, disconnects from removed ones, and publishes the list of members.

@@ -6,11 +6,12 @@ use bytes::Bytes;
 use raft_core::entry::{Command, Entry};
 use raft_core::log::StoredEntries;
 use raft_core::message::Message;
-use raft_core::replica::{Call, CallReply, Reply, Task};
+use raft_core::replica::{Call, CallReply, Task};
 use raft_core::types::{EntryId, Incarnation, Level, LogIndex, NodeId, Term, Time};
 use tokio::sync::oneshot;
 
 use crate::api::{Consistency, Explanation, Status};
+use crate::node::courier::{Answer, Respond};
 use crate::node::watched::Watched;
 
 /// An input of the event loop.
@@ -19,13 +20,13 @@ pub(crate) enum Input {
     Propose {
         command: Command,
         deadline: Time,
-        respond: oneshot::Sender<Answer>,
+        respond: Respond,
     },
     Query {
         query: Bytes,
         deadline: Time,
         consistency: Consistency,
-        respond: oneshot::Sender<Answer>,
+        respond: Respond,
     },
     Administer {
         task: Task,
@@ -86,13 +87,6 @@ pub(crate) enum Input {
         reason: String,
     },
     Stop,
-}
-
-/// The replica's answer to a client. `obstacle` explains some refusals, such as a missing leader.
-#[derive(Debug)]
-pub(crate) struct Answer {
-    pub(crate) reply: Reply,
-    pub(crate) obstacle: Option<String>,
 }
 
 /// The answer to [`Input::Entries`].

@@ -41,7 +41,7 @@ impl Limiter {
             return None;
         }
         self.figures.crowded.add_one();
-        Some(Answer { reply: Reply::Refused(Refused::Overloaded), obstacle: None })
+        Some(Answer::new(Reply::Refused(Refused::Overloaded), None))
     }
 
     /// Returns the answer to a write for which there is no place, or no room in the store.
@@ -56,7 +56,7 @@ impl Limiter {
             Outgrown::Bytes => format!("is as large as it may be (max-store-mib is {store_mib})"),
         };
         let obstacle = Some(format!("the store {reached}: delete keys, or raise the limit on every node"));
-        Some(Answer { reply: Reply::Refused(Refused::Overloaded), obstacle })
+        Some(Answer::new(Reply::Refused(Refused::Overloaded), obstacle))
     }
 
     /// Returns the answer to a write that a follower has forwarded, if this node leads and has no room for

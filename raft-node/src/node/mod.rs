@@ -5,6 +5,7 @@ mod administration;
 mod apart;
 mod clock;
 mod contact;
+mod courier;
 mod driver;
 mod ending;
 mod explain;
@@ -67,7 +68,8 @@ use crate::disk::recorder::Archive;
 use crate::machine::Objects;
 use crate::network::tls::{Connector, Door, Speech};
 use crate::node::access::{Caller, Gate};
-use crate::node::inbox::{Answer, Input};
+use crate::node::courier::Answer;
+use crate::node::inbox::Input;
 use crate::node::transport::LinkStates;
 use crate::node::watched::Watchers;
 use crate::settings::config::Config;
@@ -272,7 +274,7 @@ impl Node {
     async fn propose_command(&self, data: Bytes, options: &WriteOptions) -> Result<Outcome, RequestError> {
         let command = Command { session: options.session.clone().map(Box::new), data };
         let deadline = self.deadline(options.timeout);
-        let answer = self.ask(|respond| Input::Propose { command, deadline, respond }).await?;
+        let answer = self.ask(|to| Input::Propose { command, deadline, respond: to.into() }).await?;
         match answer {
             Some(Answer { reply: Reply::Done(outcome), .. }) => Ok(outcome),
             Some(answer) => Err(refusal(answer)),
@@ -338,7 +340,7 @@ impl Node {
     async fn pass_query(&self, query: Bytes, options: ReadOptions) -> Result<Bytes, RequestError> {
         let consistency = options.consistency;
         let deadline = self.deadline(options.timeout);
-        let answer = self.ask(|respond| Input::Query { query, deadline, consistency, respond }).await?;
+        let answer = self.ask(|to| Input::Query { query, deadline, consistency, respond: to.into() }).await?;
         match answer {
             Some(Answer { reply: Reply::Found(found), .. }) => Ok(found),
             Some(answer) => Err(refusal(answer)),

@@ -47,7 +47,6 @@ struct Parts {
     recorder: Recorder,
     disk: Box<dyn Disk>,
     completions: mpsc::UnboundedReceiver<Completion>,
-    incarnation: Incarnation,
     inbox: mpsc::Receiver<Input>,
     listener: TcpListener,
     life: watch::Sender<Life>,
@@ -98,11 +97,12 @@ fn start_here(
     let early = complete(&mut config, &replicates)?;
     let speech = Speech::of(&config.tls, &config.node_id)?;
     let gate = Gate::new(&config.access)?;
+    // Other servers cannot know a port that the system has just chosen.
+    let is_unknown = early.is_some() && config.advertise.is_none();
     let listener = early.map_or_else(|| listen(parse_host(&config.host)?, config.port), Ok)?;
     let listens_on = reach::check(&config, listener.local_addr()?)?;
     let (stored, dir) = open(&config, &replicates)?;
     let origin = Instant::now();
-    let incarnation = stored.incarnation();
     let options = options_of(&config, driver::elapsed(origin))?;
     let (inbox_sender, inbox) = mpsc::channel(INBOX);
     let (report, completions) = mpsc::unbounded_channel();
@@ -113,7 +113,7 @@ fn start_here(
         config.record_mib = 0;
     }
     let links = LinkStates::at(stored.level(), Arc::clone(&objects));
-    let replica = replica_of(&config, stored, machine, options);
+    let replica = replica_of(&config, is_unknown, stored, machine, options);
     let figures = Arc::new(Figures::new(config.log_slow));
     let (disk, in_memory) = disk_of(dir, &figures, report)?;
     // Open the recorder last: the data directory is locked by then, and known to contain a log.
@@ -147,17 +147,7 @@ fn start_here(
         saved: watch::Sender::new(false),
     };
     let node = Node { shared: Arc::new(shared), caller: Caller::Member };
-    let parts = Parts {
-        node: node.clone(),
-        replica,
-        recorder,
-        disk,
-        completions,
-        incarnation,
-        inbox,
-        listener,
-        life,
-    };
+    let parts = Parts { node: node.clone(), replica, recorder, disk, completions, inbox, listener, life };
     *node.shared.thread.lock() = Some(spawn(parts, companions, end)?);
     Ok(node)
 }
@@ -165,10 +155,21 @@ fn start_here(
 /// How many bytes of the log's latest entries a node with a data directory keeps in memory.
 const LOG_MEMORY: usize = 64 << 20;
 
-/// Creates the replica. If it founds a cluster alone, it first waits for the members of an existing one.
-fn replica_of(config: &Config, stored: Stored, machine: parts::Parts, options: Options) -> Replica {
+/// Creates the replica. If it founds a cluster alone, it first waits for the members of an existing one,
+/// unless its address `is_unknown` to them.
+fn replica_of(
+    config: &Config,
+    is_unknown: bool,
+    stored: Stored,
+    machine: parts::Parts,
+    options: Options,
+) -> Replica {
     let mut replica = Replica::with_parts(stored, machine, options);
-    replica.wait_for_others(reach::time_to_be_found(config));
+    if is_unknown {
+        replica.wait_for_nobody();
+    } else {
+        replica.wait_for_others(reach::time_to_be_found(config));
+    }
     if let Storage::Directory(_) = config.storage {
         replica.limit_log_memory(LOG_MEMORY);
     }
@@ -262,7 +263,7 @@ fn bootstrap(config: &Config) -> Configuration {
 /// Runs the node until it has stopped. Returns the threads for sockets, because async code cannot wait for
 /// them to end.
 async fn run(parts: Parts, companions: Companions) -> Option<Runtime> {
-    let Parts { node, replica, recorder, disk, completions, incarnation, inbox, listener, life } = parts;
+    let Parts { node, replica, recorder, disk, completions, inbox, listener, life } = parts;
     let config = node.config();
     let states = node.links().clone();
     let connector = node.connector().clone();
@@ -270,7 +271,7 @@ async fn run(parts: Parts, companions: Companions) -> Option<Runtime> {
         config,
         connector,
         node.gate().badge().cloned(),
-        (incarnation, node.process()),
+        (replica.consensus().incarnation(), node.process()),
         states.clone(),
         node.inbox(),
     );
@@ -392,7 +393,7 @@ fn open(config: &Config, replicates: &Replicates) -> Result<(Stored, Option<Data
         Storage::Ephemeral => {
             let identity = Identity::new(config.node_id.clone(), Incarnation(random()?));
             let (writer, _) = create(&identity, LogOptions::default());
-            Ok((Stored::fresh(identity, writer), None))
+            Ok((Stored::fresh(identity, writer.without_disk()), None))
         }
     }
 }

@@ -4,6 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
+use raft_core::consensus::Timing;
 use raft_core::kv::Store;
 use raft_core::state_machine::{Committed, StateMachine};
 use raft_core::types::{Level, NodeId};
@@ -83,6 +85,44 @@ async fn a_node_that_was_told_to_stop_has_not_failed() {
     assert_eq!((status.failed, status.problems[0].code), (None, "stopping"));
     let explanation = node.explain().await;
     assert_eq!((explanation.ok, explanation.summary.as_str()), (false, "This node was told to stop"));
+}
+
+#[tokio::test]
+async fn the_only_voter_takes_writes_without_an_election_timeout() {
+    let directory = tempfile::tempdir().unwrap();
+    let long = Duration::from_secs(30);
+    let timing = Timing { election_timeout_min: long, election_timeout_max: 2 * long, ..Timing::default() };
+    let storage = Storage::Directory(directory.path().to_owned());
+    let config = Config { storage, timing, ..Config::for_tests(NodeId::new("n1").unwrap()) };
+    // New, after a restart, and after a restart from a snapshot.
+    for takes_snapshot in [false, true, false] {
+        let node = Node::start(config.clone()).unwrap();
+        set(&node, "good").await.unwrap();
+        if takes_snapshot {
+            node.snapshot(None).await.unwrap();
+        }
+        node.stop().await;
+        node.join_threads().await;
+    }
+}
+
+/// A call that gets the answers for others may never be polled again.
+#[tokio::test]
+async fn a_call_that_is_left_alone_holds_no_other_up() {
+    let node = Node::start(Config::for_tests(NodeId::new("n1").unwrap())).unwrap();
+    set(&node, "good").await.unwrap();
+    let get = || async { node.get(Key::new("k").unwrap(), ReadOptions::default()).await.map(drop) };
+    for round in 0..20 {
+        let call = |_| if round % 2 == 0 { set(&node, "good").boxed() } else { get().boxed() };
+        let mut calls: Vec<_> = (0..50).map(call).collect();
+        calls.retain_mut(|call| call.now_or_never().is_none());
+        let _left_alone: Vec<_> = calls.drain(..calls.len().saturating_sub(1)).collect();
+        for last in calls {
+            tokio::time::timeout(Duration::from_secs(20), last).await.unwrap().unwrap();
+        }
+    }
+    node.stop().await;
+    node.join_threads().await;
 }
 
 /// Returns a node whose replica has panicked, and the index that it applied last.

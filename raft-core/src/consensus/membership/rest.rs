@@ -1,7 +1,7 @@
 //! Spares a leader the search for the next change of the members in each turn.
 //!
-//! The members are *at rest* if the search has found nothing, and neither time nor replication can change that.
-//! The rest ends with a new configuration, an introduction or a refusal.
+//! The members are *at rest* if the search has found nothing, and neither time nor replication can change
+//! that. The rest ends with a new configuration, an introduction or a refusal.
 
 use super::super::{Consensus, MemberRole, Promotion, RoleState};
 

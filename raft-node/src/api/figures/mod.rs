@@ -5,7 +5,7 @@ mod slow;
 mod timings;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use raft_core::outcome::{CommandResult, Outcome};
 use raft_core::replica::{Notice, Refused, Reply, Role};
@@ -88,22 +88,22 @@ impl Figures {
         Figures { slow: SlowLog::new(slow), ..Figures::default() }
     }
 
-    /// Records the answer to a client's write.
-    pub(crate) fn answered(&self, reply: &Reply, took: Duration) {
+    /// Records the answer to a client's write, which is given at `now`.
+    pub(crate) fn answered(&self, reply: &Reply, took: Duration, now: Instant) {
         match reply {
             Reply::Refused(Refused::Unknown) => self.unknown.add_one(),
             Reply::Refused(_) => self.refused.add_one(),
             Reply::Done(Outcome { result: CommandResult::SessionExpired, .. }) => {
                 self.session_expired.add_one();
-                self.committed(took);
+                self.committed(took, now);
             }
-            _ => self.committed(took),
+            _ => self.committed(took, now),
         }
     }
 
-    fn committed(&self, took: Duration) {
+    fn committed(&self, took: Duration, now: Instant) {
         self.commits.add(took);
-        self.last_commits.add(took);
+        self.last_commits.add(now, took);
         if let Some(unlogged) = self.slow.notices(took) {
             tracing::warn!(target: SlowLog::TARGET, ?took, unlogged, "a write took long to be committed");
         }
@@ -129,7 +129,7 @@ impl Figures {
     /// Records a sync of the log.
     pub(crate) fn synced(&self, took: Duration) {
         self.syncs.add(took);
-        self.last_syncs.add(took);
+        self.last_syncs.add(Instant::now(), took);
         if let Some(unlogged) = self.slow.notices(took) {
             tracing::warn!(target: SlowLog::TARGET, ?took, unlogged, "the disk took long to sync the log");
         }

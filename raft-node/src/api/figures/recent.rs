@@ -27,8 +27,8 @@ impl Default for Recent {
 }
 
 impl Recent {
-    pub(super) fn add(&self, took: Duration) {
-        self.add_at(self.started.elapsed(), took);
+    pub(super) fn add(&self, now: Instant, took: Duration) {
+        self.add_at(now - self.started, took);
     }
 
     fn add_at(&self, now: Duration, took: Duration) {

@@ -1,5 +1,5 @@
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use raft_core::consensus::{Configuration, Member, MemberRole, Promotion, Timing};
 use raft_core::entry::{Command, Entry, Payload};
@@ -237,7 +237,7 @@ fn slow_writes_are_named_with_their_cause() {
     let write = Outcome { index: LogIndex(1), result: CommandResult::SessionOpen };
     for (expected, step) in [
         (&[][..], &(|| {}) as &dyn Fn()),
-        (&["writes_slow"], &|| figures.answered(&Reply::Done(write.clone()), slow)),
+        (&["writes_slow"], &|| figures.answered(&Reply::Done(write.clone()), slow, Instant::now())),
         (&["disk_slow"], &|| figures.synced(slow)),
     ] {
         (0..4).for_each(|_| step());

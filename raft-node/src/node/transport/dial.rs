@@ -45,6 +45,9 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(400);
 /// can tell a peer that has lost its disk of its cluster, before the peer founds another one.
 const LONGEST_PAUSE_HERE: Duration = Duration::from_millis(80);
 
+/// Batches that wait are written together, until they have this many bytes.
+const TOGETHER: usize = 64 << 10;
+
 /// How a node introduces itself.
 #[derive(Clone, Debug)]
 pub(super) struct Caller {
@@ -217,7 +220,7 @@ impl Dialler {
 
     async fn send_all(&mut self, stream: Stream) -> (String, bool) {
         let (mut reader, mut writer) = tokio::io::split(stream);
-        let mut buffer = Vec::with_capacity(64 << 10);
+        let mut buffer = Vec::with_capacity(TOGETHER);
         let mut unexpected = [0; 64];
         loop {
             let batch = tokio::select! {
@@ -233,8 +236,11 @@ impl Dialler {
                 },
             };
             let Some(batch) = batch else { return ("this node sends nothing more".to_owned(), false) };
-            for message in &batch {
-                frame::encode(message, &mut buffer);
+            frame::encode_all(batch, &mut buffer);
+            while buffer.len() < TOGETHER
+                && let Ok(batch) = self.queue.try_recv()
+            {
+                frame::encode_all(batch, &mut buffer);
             }
             let written = async {
                 writer.write_all(&buffer).await?;

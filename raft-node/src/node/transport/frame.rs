@@ -44,6 +44,11 @@ pub(crate) fn encode(message: &Message, out: &mut Vec<u8>) {
     out[start + 4..start + HEADER].copy_from_slice(&checksum.to_le_bytes());
 }
 
+/// Appends messages to the output buffer.
+pub(crate) fn encode_all(messages: Vec<Message>, out: &mut Vec<u8>) {
+    messages.iter().for_each(|message| encode(message, out));
+}
+
 /// Removes the next message from the received bytes. Returns `None` if it is incomplete.
 pub(crate) fn decode(received: &mut BytesMut) -> Result<Option<Message>, FrameError> {
     let Some(header) = received.first_chunk::<HEADER>() else { return Ok(None) };
@@ -56,12 +61,13 @@ pub(crate) fn decode(received: &mut BytesMut) -> Result<Option<Message>, FrameEr
         received.reserve((HEADER + length - received.len()).min(RESERVED));
         return Ok(None);
     }
-    received.advance(HEADER);
-    let body = received.split_to(length);
-    if crc32c::crc32c(&body) != u32::from_le_bytes(checksum) {
+    let body = &received[HEADER..HEADER + length];
+    if crc32c::crc32c(body) != u32::from_le_bytes(checksum) {
         return Err(FrameError::Checksum);
     }
-    postcard::from_bytes(&body).map(Some).map_err(FrameError::Unreadable)
+    let message = postcard::from_bytes(body).map_err(FrameError::Unreadable)?;
+    received.advance(HEADER + length);
+    Ok(Some(message))
 }
 
 #[cfg(test)]

@@ -154,38 +154,42 @@ impl LinkStates {
 /// The queues of messages to the peers.
 #[derive(Debug, Default)]
 pub(crate) struct Outgoing {
-    queues: BTreeMap<NodeId, mpsc::Sender<Vec<Message>>>,
-    batches: BTreeMap<NodeId, Vec<Message>>,
+    queues: BTreeMap<NodeId, Queue>,
+}
+
+#[derive(Debug)]
+struct Queue {
+    sender: mpsc::Sender<Vec<Message>>,
+    /// The messages of this turn.
+    batch: Vec<Message>,
 }
 
 impl Outgoing {
     pub(crate) fn add(&mut self, peer: NodeId) -> mpsc::Receiver<Vec<Message>> {
         let (sender, receiver) = mpsc::channel(QUEUE);
-        self.queues.insert(peer, sender);
+        self.queues.insert(peer, Queue { sender, batch: Vec::new() });
         receiver
     }
 
     pub(crate) fn remove(&mut self, peer: &NodeId) {
         self.queues.remove(peer);
-        self.batches.remove(peer);
     }
 
     /// Adds a message to the batch for a peer. Drops it if there is no queue for that peer.
-    pub(crate) fn push(&mut self, to: NodeId, message: Message) {
-        if self.queues.contains_key(&to) {
-            self.batches.entry(to).or_default().push(message);
+    pub(crate) fn push(&mut self, to: &NodeId, message: Message) {
+        if let Some(queue) = self.queues.get_mut(to) {
+            queue.batch.push(message);
         }
     }
 
-    /// Passes the batches to the connections.
-    pub(crate) fn flush(&mut self) {
-        for (peer, batch) in &mut self.batches {
-            if !batch.is_empty()
-                && let Some(queue) = self.queues.get(peer)
-            {
-                // If the queue is full, drop the batch. The leader notices this with the next heartbeat.
-                let _ = queue.try_send(std::mem::take(batch));
-            }
+    /// Passes the batches to the connections. Returns whether there were any.
+    pub(crate) fn flush(&mut self) -> bool {
+        let mut has_messages = false;
+        for queue in self.queues.values_mut().filter(|queue| !queue.batch.is_empty()) {
+            // If the queue is full, drop the batch. The leader notices this with the next heartbeat.
+            let _ = queue.sender.try_send(std::mem::take(&mut queue.batch));
+            has_messages = true;
         }
+        has_messages
     }
 }

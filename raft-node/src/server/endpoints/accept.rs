@@ -23,6 +23,9 @@ use crate::settings::config::Config;
 /// How long an accepted HTTP connection may take to switch protocols.
 const UPGRADE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
+/// The least room for a read, in bytes.
+const READ: usize = 64 << 10;
+
 /// Answers a request to open a connection. If it is accepted, a task receives the messages.
 ///
 /// # Errors
@@ -164,7 +167,7 @@ async fn receive(
     incarnation: Incarnation,
     inbox: &mpsc::Sender<Input>,
 ) -> String {
-    let mut received = BytesMut::with_capacity(64 << 10);
+    let mut received = BytesMut::with_capacity(2 * READ);
     loop {
         let mut messages = Vec::new();
         loop {
@@ -181,6 +184,8 @@ async fn receive(
                 return "this node is stopping".to_owned();
             }
         }
+        // This uses the same memory again. At the end of the buffer, a short read would split a message.
+        received.reserve(READ);
         match stream.read_buf(&mut received).await {
             Ok(0) => return "closed by the peer".to_owned(),
             Ok(_) => {}

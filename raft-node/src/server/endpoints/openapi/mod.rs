@@ -75,7 +75,7 @@ fn describe() -> utoipa::openapi::OpenApi {
 #[cfg(test)]
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
-    use std::time::Duration;
+    use std::time::{Duration, Instant};
 
     use raft_core::replica::{Refused, Reply, SnapshotPart, SnapshotProgress};
     use raft_core::types::{ClusterId, Level, LogIndex, NodeId, StateHash, Term};
@@ -300,7 +300,7 @@ mod tests {
         figures.synced(Duration::from_millis(2));
         figures.submitted.set(9);
         figures.persisted.set(7);
-        figures.answered(&Reply::Refused(Refused::Unknown), Duration::ZERO);
+        figures.answered(&Reply::Refused(Refused::Unknown), Duration::ZERO, Instant::now());
         let observed = Observed {
             status: &status(),
             pace: &Pace::new(),
