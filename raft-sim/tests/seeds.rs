@@ -41,7 +41,7 @@ fn what_failed_once_does_not_again() {
 fn every_fault_strikes_somewhere() {
     // Most faults strike within a few seeds. Memory is damaged only in few worlds, such as the first two.
     let mut total = Counts::default();
-    for seed in [332, 374].into_iter().chain(0..400) {
+    for seed in [374, 824].into_iter().chain(0..400) {
         total.add(&run(seed, &Options { operations: Some(40), ..Options::default() }).counts);
         if total.never_fired().next().is_none() {
             return;

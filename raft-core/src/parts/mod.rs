@@ -208,8 +208,8 @@ impl Parts {
     /// Why this server cannot apply a log in which the store comes too early.
     pub(crate) fn log_of_store(&self) -> String {
         format!(
-            "the log belongs to the key-value store, and this node runs the state machine {}: start it with an \
-             empty data directory, or add the state machine as a shared object",
+            "the log belongs to the key-value store, and this node runs the state machine {}: start it with \
+             an empty data directory, or add the state machine as a shared object",
             self.founded_with()
         )
     }
@@ -251,8 +251,8 @@ impl Parts {
     /// Why this server cannot apply the log of another founding object.
     fn log_of(&self, owner: &str) -> String {
         format!(
-            "the log belongs to {owner}, and this node runs {}: start it with the other state machine, or with \
-             an empty data directory",
+            "the log belongs to {owner}, and this node runs {}: start it with the other state machine, or \
+             with an empty data directory",
             self.founded_with()
         )
     }

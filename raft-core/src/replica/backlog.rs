@@ -8,8 +8,8 @@
 //!
 //! - Sessions and tokens decide about a command when it is handed out. They need no answer of an object for
 //!   that. A session notes the command at once, and gets the answer when it comes. A repetition waits for it.
-//! - The size of that answer is unknown meanwhile. So sessions do not forget answers by themselves: the leader
-//!   says in the log when they do (`naming.rs`).
+//! - The size of that answer is unknown meanwhile. So sessions do not forget answers by themselves: the
+//!   leader says in the log when they do (`naming.rs`).
 //! - Each part gives its digest, and freezes, when it reaches the index. The file of a snapshot begins once
 //!   its mark is settled.
 //!

@@ -306,18 +306,7 @@ impl Replica {
         machine: Box<dyn StateMachine>,
     ) -> Result<Replica, ResumeError> {
         checkpoint.check(&beginning)?;
-        let base = checkpoint.base;
-        let kept = beginning.entries.into_iter().take_while(|entry| entry.index <= base);
-        let mut log = EntryLog::for_replay(beginning.base);
-        for entry in kept.chain(checkpoint.tail) {
-            if entry.index != log.last_index().next() || entry.term < log.last_term() {
-                return Err(ResumeError::LogMissing { needed: base, have: log.last_index() });
-            }
-            log.append(entry);
-        }
-        if log.last_index() < base {
-            return Err(ResumeError::LogMissing { needed: base, have: log.last_index() });
-        }
+        let mut log = whole_log(beginning.base, beginning.entries, checkpoint.base, checkpoint.tail)?;
         log.mark(checkpoint.written, checkpoint.durable);
         let mut replica = Replica {
             now: checkpoint.now,
@@ -372,4 +361,24 @@ impl Replica {
             found => Err(ResumeError::OtherState { expected: checkpoint.applied, found: found.hash }),
         }
     }
+}
+
+/// Joins the entries after `start` that the caller has supplied with those after a checkpoint's base.
+fn whole_log(
+    start: EntryId,
+    supplied: Vec<Entry>,
+    base: LogIndex,
+    tail: Vec<Entry>,
+) -> Result<EntryLog, ResumeError> {
+    let mut log = EntryLog::for_replay(start);
+    for entry in supplied.into_iter().take_while(|entry| entry.index <= base).chain(tail) {
+        if entry.index != log.last_index().next() || entry.term < log.last_term() {
+            return Err(ResumeError::LogMissing { needed: base, have: log.last_index() });
+        }
+        log.append(entry);
+    }
+    if log.last_index() < base {
+        return Err(ResumeError::LogMissing { needed: base, have: log.last_index() });
+    }
+    Ok(log)
 }

@@ -332,7 +332,8 @@ proptest! {
                 0 => set("k"),
                 part => address(names[part as usize - 1]).command(&vec![7; length / 100 * 100]),
             };
-            let sequence = Sequence::Number { number: at as u64 / 16 + number, answered_below: at as u64 / 16 };
+            let answered_below = at as u64 / 16;
+            let sequence = Sequence::Number { number: answered_below + number, answered_below };
             match kind {
                 0..3 => _ = server.propose_in(&format!("only {client} {number}"), Sequence::Only, data),
                 3..6 => _ = server.propose_in(&format!("{client}"), sequence, data),
@@ -342,7 +343,8 @@ proptest! {
         }
         brake.set(false);
         server.happens(Event::Tick);
-        let mut strict = server.follower(|stored| Server::start(&["n1"], stored, quick(&names), level).replica);
+        let start = |stored| Server::start(&["n1"], stored, quick(&names), level).replica;
+        let mut strict = server.follower(start);
         strict.replica.limit_lead(0);
         strict.replica.limit_answers(600);
         strict.happens(Event::Tick);
