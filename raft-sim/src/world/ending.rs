@@ -83,7 +83,8 @@ impl World {
         let deadline = self.now + patience;
         let mut look_at = self.now;
         while self.now < deadline {
-            let is_quiet = self.queue.next_at().is_none();
+            // A lone server may have nothing to do until a long lease ends.
+            let is_quiet = self.queue.next_at().is_none_or(|at| at > deadline);
             if self.now >= look_at || is_quiet {
                 if holds(self) {
                     return;
