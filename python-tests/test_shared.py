@@ -1,9 +1,12 @@
 """The store and named objects in one cluster: from Python, over HTTP and in the shell."""
 
 import asyncio
+import socket
+import tarfile
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, ClassVar
 
@@ -131,6 +134,7 @@ def test_no_other_part_waits_for_an_object(cluster: RaftCluster) -> None:
     def all_wait() -> bool:
         return all(node.status()["objects"][2]["waiting"] for node in cluster)
 
+    Stuck.may_go.clear()
     with ThreadPoolExecutor() as pool:
         stuck = pool.submit(cluster[0].propose, None, on="stuck", timeout=100)
         try:
@@ -179,6 +183,39 @@ def test_a_rolling_restart_adds_an_object(tmp_path: Path) -> None:
     finally:
         for node in nodes.values():
             node.stop()
+
+
+def test_the_data_of_an_earlier_release_gets_the_store_and_objects(tmp_path: Path) -> None:
+    """0.2.0 wrote it for a ReplCounter: a snapshot after add(40), and add(2) in the log."""
+    with tarfile.open(Path(__file__).parent / "data/counter-0.2.0.tar.xz") as archive:
+        archive.extractall(tmp_path, filter="data")
+    counter, hits = ReplCounter(), ReplCounter()
+    node = solo(data_dir=tmp_path / "solo", state_machine=counter, shared={"hits": hits}, request_timeout=20)
+    with node, Lock(node, "lock"):
+        node.set("k", latest(counter).get() + hits.inc())
+        node.snapshot()
+    with node:
+        assert (counter.inc(), hits.inc(), node.get("k")) == (43, 2, 43)
+
+
+def test_an_object_that_hangs_leaves_connections_to_the_store() -> None:
+    Stuck.may_go.clear()
+    with solo(shared={"stuck": Stuck()}, max_connections=8, request_timeout=60) as node, ExitStack() as doors:
+        doors.callback(Stuck.may_go.set)
+        node.set("k", 1)
+
+        def connect() -> Http:
+            door = Http("127.0.0.1", node.port)
+            doors.callback(door.close)
+            return door
+
+        head = b"POST /api/propose?on=stuck HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\n"
+        for _ in range(4):
+            caller = doors.enter_context(socket.create_connection(("127.0.0.1", node.port)))
+            caller.sendall(head + b"content-length: 4\r\n\r\nnull")
+        eventually(lambda: node.status()["objects"][0]["waiting"] == 4, "it has its share")
+        assert connect().post("/api/propose?on=stuck", 1).code == "overloaded"
+        assert connect().get_key("k").ok()["value"] == 1
 
 
 @pytest.mark.parametrize("is_founded", [False, True])

@@ -490,9 +490,7 @@ def test_objects_that_were_filled_before_the_start_are_named() -> None:
 def test_an_object_that_no_node_has_says_so() -> None:
     forgotten = ReplDict()
     with solo():
-        with pytest.warns(
-            RuntimeWarning, match=r"changes this ReplDict in this process only.* state_machine="
-        ):
+        with pytest.warns(RuntimeWarning, match=r"changes this ReplDict in this process only.* shared="):
             forgotten["limit"] = 5
         assert forgotten == {"limit": 5}
 

@@ -192,9 +192,9 @@ class RaftNode(Store):
         self._hosts = hosts_of(state_machine, shared)
         self._messages = {None: Messages(None), **{host.on: host.messages for host in self._hosts}}
         self._was_started = False
-        for host in self._hosts:
-            host.comparison = Comparison(host.messages.owners)
-            connect(self, host)
+        for hosted in self._hosts:
+            hosted.comparison = Comparison(hosted.messages.owners)
+            connect(self, hosted)
         self._node_id = node_id
         self._port = port
         self._node: _native.Node | None = None

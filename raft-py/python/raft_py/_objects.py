@@ -37,8 +37,8 @@ def messages_of(
     state_machine: object | None, shared: Mapping[str, object] | None
 ) -> dict[str | None, Messages]:
     """Returns how a client encodes the calls of each object. None stands for all other objects."""
-    named = {name: Messages(machine) for name, machine in _checked(shared).items()}
-    return {None: Messages(state_machine), **named}
+    machines = [(None, state_machine), *_checked(shared).items()]
+    return {name: Messages(machine) for name, machine in machines}
 
 
 class NodeInside:
