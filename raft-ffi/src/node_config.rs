@@ -37,8 +37,8 @@ impl Named for raft_node_config {
 }
 
 impl raft_node_config {
-    /// Checks the settings and returns the configuration to start a node with. Takes the state machines, which
-    /// only one node can have.
+    /// Checks the settings and returns the configuration to start a node with. Takes the state machines,
+    /// which only one node can have.
     ///
     /// # Errors
     /// When the settings contradict each other, or another node has taken the state machine.

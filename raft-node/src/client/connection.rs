@@ -140,7 +140,7 @@ pub(super) struct Endpoint {
 pub(super) struct Connections {
     pub(super) idle: Mutex<Vec<Sender>>,
     shared: Mutex<SharedLine>,
-    /// A node works only on so many calls of one connection. Those for a slow object must not fill the store's.
+    /// A node works only on so many calls of one connection. A slow object must not fill the store's.
     shared_for_objects: Mutex<SharedLine>,
     /// Held while the shared connection is being opened.
     opening: tokio::sync::Mutex<()>,

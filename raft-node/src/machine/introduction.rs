@@ -55,8 +55,8 @@ impl Introduction {
         let our_name = ours.founding().map(Running::name);
         if their_name != our_name {
             return Err(format!(
-                "it runs {}, and this node runs {}: all nodes of a cluster run the same one. A running cluster \
-                 can only get shared objects",
+                "it runs {}, and this node runs {}: all nodes of a cluster run the same one. A running \
+                 cluster can only get shared objects",
                 founded_with(their_name),
                 founded_with(our_name)
             ));

@@ -92,10 +92,13 @@ impl Replicates {
     }
 
     /// Starts the objects' threads. `tell` wakes the event loop.
-    pub(crate) fn build(self, tell: impl Fn(Said) + Send + Sync + 'static) -> io::Result<(Parts, Objects)> {
+    pub(crate) fn build(
+        self,
+        tell: impl Fn(Said) + Send + Sync + 'static,
+    ) -> io::Result<(Parts, Arc<Objects>)> {
         let mut parts = Parts::new(self.store);
         if self.objects.is_empty() {
-            return Ok((parts, Objects::default()));
+            return Ok((parts, Arc::default()));
         }
         let all = self.objects.iter().map(running).collect::<io::Result<Vec<_>>>()?;
         let tell = Arc::new(tell);
@@ -111,7 +114,7 @@ impl Replicates {
             let address = running.address.clone();
             parts = parts.with(parts::Object { address, version: object.version, machine });
         }
-        Ok((parts, Objects::new(all)))
+        Ok((parts, Arc::new(Objects::new(all))))
     }
 }
 

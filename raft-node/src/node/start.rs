@@ -107,7 +107,6 @@ fn start_here(
     let (inbox_sender, inbox) = mpsc::channel(INBOX);
     let (report, completions) = mpsc::unbounded_channel();
     let (machine, objects) = replicates.build(listener_of(&inbox_sender))?;
-    let objects = Arc::new(objects);
     if !objects.is_empty() {
         // A recording could only be replayed with the same objects.
         config.record_mib = 0;

@@ -157,7 +157,7 @@ class RaftNode(Store):
             allow_origin: web pages of other servers that may use the node, such as `http://localhost:5173`.
                 `*` allows all pages.
             max_connections: the most open connections; 16384 by default.
-            max_requests: the most requests that wait for an answer at one time; 32768 by default.
+            max_requests: the most requests that wait for the store, or for one object; 32768 by default.
             max_buffer_mib: memory for the large requests under way, in MiB; 256 by default.
             max_head_bytes: the largest request line and headers together; 32768 by default.
             head_timeout: the time for the request line and headers to arrive, in **seconds**; 5 by default.

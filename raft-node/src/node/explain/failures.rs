@@ -28,8 +28,8 @@ const REPORT: &str = "command compare ";
 /// How many entries before a difference are searched for a command.
 const NEAR: u64 = 64;
 
-/// Advice for a node whose state differs from that of the others. `machine` has the names of the program's own
-/// objects, whose code is a likelier cause than the computer.
+/// Advice for a node whose state differs from that of the others. `machine` has the names of the program's
+/// own objects, whose code is a likelier cause than the computer.
 pub(in crate::node) fn diverged_advice(
     machine: Option<&str>,
     replica: &Replica,
