@@ -69,7 +69,7 @@ pub struct Admission {
     /// Only set while this server's log is empty: it was started with members that are out of date.
     awaited_by: Option<NodeId>,
     /// The only member of a new cluster is not admitted before.
-    pub(super) alone_until: Time,
+    alone_until: Time,
     /// Why this process was suspended last, if it was.
     suspended: Option<Suspension>,
     /// The peer that says this server was removed, and the log index of the configuration that removed it.

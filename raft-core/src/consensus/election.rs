@@ -32,15 +32,6 @@ impl Consensus {
         if self.disk.is_full() { self.timing.election_timeout_max } else { Duration::ZERO }
     }
 
-    /// Makes the only voter stand as soon as it may, because there is no leader to wait for. This is for the
-    /// start, when the server knows the members from its own disk.
-    pub(crate) fn hasten_if_alone(&mut self) {
-        let is_alone = self.knows_configuration() && self.configuration().has_majority(|id| *id == self.id);
-        if is_alone && self.leader().is_none() {
-            self.election_deadline = self.now.max(self.admission.alone_until);
-        }
-    }
-
     /// Postpones a due election, because this server has not read the voters from its snapshot yet.
     pub(crate) fn put_election_off(&mut self) {
         if self.now >= self.election_deadline {

@@ -254,9 +254,6 @@ impl Consensus {
         };
         consensus.reset_election_deadline();
         consensus.wait_for_others(Duration::ZERO);
-        if consensus.admission.is_admitted() {
-            consensus.hasten_if_alone();
-        }
         consensus
     }
 

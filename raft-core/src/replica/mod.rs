@@ -204,7 +204,6 @@ impl Replica {
     /// meanwhile. Call this before the first [`Replica::step`].
     pub fn wait_for_others(&mut self, least: Duration) {
         self.consensus.wait_for_others(least);
-        self.consensus.hasten_if_alone();
     }
 
     /// Lets the only member of a new cluster found it at once. Call this instead of

@@ -88,22 +88,13 @@ async fn a_node_that_was_told_to_stop_has_not_failed() {
 }
 
 #[tokio::test]
-async fn the_only_voter_takes_writes_without_an_election_timeout() {
-    let directory = tempfile::tempdir().unwrap();
+async fn a_lone_node_on_port_0_takes_writes_without_an_election_timeout() {
     let long = Duration::from_secs(30);
     let timing = Timing { election_timeout_min: long, election_timeout_max: 2 * long, ..Timing::default() };
-    let storage = Storage::Directory(directory.path().to_owned());
-    let config = Config { storage, timing, ..Config::for_tests(NodeId::new("n1").unwrap()) };
-    // New, after a restart, and after a restart from a snapshot.
-    for takes_snapshot in [false, true, false] {
-        let node = Node::start(config.clone()).unwrap();
-        set(&node, "good").await.unwrap();
-        if takes_snapshot {
-            node.snapshot(None).await.unwrap();
-        }
-        node.stop().await;
-        node.join_threads().await;
-    }
+    let node = Node::start(Config { timing, ..Config::for_tests(NodeId::new("n1").unwrap()) }).unwrap();
+    set(&node, "good").await.unwrap();
+    node.stop().await;
+    node.join_threads().await;
 }
 
 /// A call that gets the answers for others may never be polled again.

@@ -54,7 +54,9 @@ impl Consensus {
     /// Founds a cluster alone without waiting, because no member of an existing one could find this server.
     pub(crate) fn wait_for_nobody(&mut self) {
         self.admission.alone_until = self.now;
-        self.hasten_if_alone();
+        if self.knows_configuration() && self.configuration().has_majority(|id| *id == self.id) {
+            self.election_deadline = self.now;
+        }
     }
 
     /// Whether this server may lead a new cluster. It must have recorded `witnesses()` other voters first.
@@ -127,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn the_only_voter_leads_as_soon_as_it_may() {
+    fn the_only_voter_leads_at_once_only_if_nobody_can_find_it() {
         let alone = || start(Configuration::new([named("n2")]));
         let leads_at = |mut consensus: Consensus| {
             consensus.now = consensus.deadline();
@@ -135,10 +137,10 @@ mod tests {
             consensus.leads().then_some(consensus.now)
         };
         let restarted = Consensus::new(crate::consensus::Start { admitted: true, ..alone() });
-        assert_eq!(leads_at(restarted), Some(Time::ZERO));
         let mut new = Consensus::new(alone());
-        new.hasten_if_alone();
-        assert_eq!(leads_at(new.clone()), Some(Time::ZERO + new.timing.election_timeout_min));
+        let timeout = Some(Time::ZERO + new.timing.election_timeout_min);
+        assert!(leads_at(restarted) >= timeout, "its disk may be from before the cluster grew");
+        assert!(leads_at(new.clone()) >= timeout, "it may have lost its disk");
         new.wait_for_nobody();
         assert_eq!(leads_at(new), Some(Time::ZERO));
         let mut one_of_two = Consensus::new(start(Configuration::new(["n1", "n2"].map(named))));

@@ -216,7 +216,7 @@ impl Replica {
                 self.snapshots.own = Some(own);
                 return;
             }
-            Some(Ok(header)) => self.put_in_place(&header).map(|()| self.consensus.hasten_if_alone()),
+            Some(Ok(header)) => self.put_in_place(&header),
             Some(Err(reason)) => Err(reason),
         };
         if let Err(reason) = restored {
