@@ -97,6 +97,48 @@ def test_a_folder_that_is_gone_or_damaged_is_made_anew(tmp_path: Path) -> None:
         assert latest(blobs).seeds() == [1, 2]
 
 
+def test_damage_that_a_read_finds_stops_the_node(tmp_path: Path) -> None:
+    node, blobs, file = _filled(tmp_path, 100_000)
+    _overwrite(file, 10 * 4096)  # Within the first blob: no command finds that.
+    with node:
+        with pytest.raises(sqlite3.DatabaseError, match="malformed"):
+            latest(blobs).seeds()
+        assert "was damaged" in _failure(node)
+    with node:
+        assert latest(blobs).seeds() == [1, 2]
+
+
+class Noted(Blobs):
+    version = 2
+
+    def run_version(self, _version: int) -> None:
+        self.db.execute("ALTER TABLE blobs ADD note")
+
+    @replicated(since=2)
+    def note(self) -> int:
+        return self.db.execute("UPDATE blobs SET note = 'seen'").rowcount
+
+
+def test_a_new_cluster_begins_with_the_version_of_its_class() -> None:
+    founding = Noted()
+    with solo(ephemeral=True, state_machine=founding, request_timeout=30, **QUICK):
+        assert founding.note() == 0
+    shared = Noted()
+    with solo(ephemeral=True, shared={"noted": shared}, request_timeout=30, **QUICK):
+        assert latest(shared).db.execute("SELECT note FROM blobs").fetchall() == []
+
+
+def test_a_call_that_would_wait_for_its_own_block_fails_at_once() -> None:
+    blobs = Blobs()
+    with solo(ephemeral=True, state_machine=blobs, **QUICK) as node:
+        with latest(blobs).db:
+            for call in (lambda: blobs.add(1), lambda: latest(blobs), lambda: node.query({"call": "seeds"})):
+                with pytest.raises(RuntimeError, match="after the block"):
+                    call()
+        blobs.add(2)
+        assert blobs.seeds() == [2]
+
+
 def test_a_full_disk_stops_the_node_although_the_command_ignores_it(tmp_path: Path) -> None:
     node, blobs, _ = _filled(tmp_path, 10)
     blobs.most_pages = 20

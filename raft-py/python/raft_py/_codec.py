@@ -105,6 +105,10 @@ class Codec:
             timedelta: lambda value: {"$timedelta": [value.days, value.seconds, value.microseconds]},
         }
 
+    def write_as(self, kind: type, convert: Callable[[Any], Any]) -> None:
+        """Encodes the values of a type as what they convert to. They are decoded as that too."""
+        self._writers[kind] = lambda value: self.plain(convert(value))
+
     def encode(self, value: Any, what: str, *, is_state: bool = False) -> bytes:
         """Encodes a value. `what` names it in messages. A state can be nested more deeply than others.
 

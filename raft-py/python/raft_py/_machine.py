@@ -248,6 +248,9 @@ class Host:
         while self._waiting:
             self._waiting.popleft().release()
 
+    def check_free(self) -> None:
+        """Raises RuntimeError if the current thread must not wait for the state machine."""
+
     def wait_for(self, index: int, timeout: float, is_running: Callable[[], bool]) -> None:
         """Waits until the command at a log index was applied here."""
         until = time.monotonic() + timeout

@@ -30,7 +30,7 @@ from raft_py._messages import Messages
 from raft_py._objects import NodeInside, hosts_of
 from raft_py._replicated import connect, here
 from raft_py._store import Store, addresses
-from raft_py._types import Tls
+from raft_py._types import Consistency, Tls
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -341,11 +341,11 @@ class RaftNode(Store):
 
     def propose(self, command: Any, *, on: str | None = None, timeout: float | None = None) -> Any:
         """As `RaftClient.propose`. If the command stops this node, the error says why."""
+        hosts = self._free_hosts(on)
         try:
             answer = super().propose(command, on=on, timeout=timeout)
-            for host in self._hosts:
-                if on in (host.on, host.name):
-                    self._report(host, timeout)
+            for host in hosts:
+                self._report(host, timeout)
             return answer
         except (NoLeaderError, OutcomeUnknownError, RaftTimeoutError) as error:
             failure = next((host.failure for host in self._hosts if host.failure), "")
@@ -354,6 +354,25 @@ class RaftNode(Store):
             if self._hosts and _DIFFER not in error.message:
                 error.message += self._difference()
             raise
+
+    def query(
+        self,
+        question: Any,
+        *,
+        on: str | None = None,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> Any:
+        """As `RaftClient.query`."""
+        self._free_hosts(on)
+        return super().query(question, on=on, consistency=consistency, timeout=timeout)
+
+    def _free_hosts(self, on: str | None) -> list[Host]:
+        """Returns the hosts of this name. Raises RuntimeError if one waits for the current thread."""
+        hosts = [host for host in self._hosts if on in (host.on, host.name)]
+        for host in hosts:
+            host.check_free()
+        return hosts
 
     def _difference(self) -> str:
         """Returns what to do if other nodes have stopped because their copies of the state machine differ."""

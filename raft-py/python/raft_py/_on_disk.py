@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import abc
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 from raft_py._errors import ConfigError
 from raft_py._machine import Host, Stop
 from raft_py._messages import has_method
-from raft_py._replicated import here, parts_of
+from raft_py._replicated import Calls, here, parts_of
 
 
 class OnDisk(abc.ABC):
@@ -28,6 +28,10 @@ class OnDisk(abc.ABC):
 
     # Only the node calls these methods. Clients cannot.
     _raft_own_use: tuple[str, ...] = ("open", "save", "copy", "close", "run_version")
+    # Types of answers that cannot be sent, each with a function that converts it.
+    _raft_conversions: tuple[tuple[type, Callable[[Any], Any]], ...] = ()
+    # A hash of the first state, which must be the same on all nodes.
+    _raft_origin = ""
 
     @abc.abstractmethod
     def open(self, folder: Path) -> str | None:
@@ -56,6 +60,10 @@ class OnDisk(abc.ABC):
         """Surrounds each command of this version, and the switch to it."""
         return contextlib.nullcontext()
 
+    def _raft_is_held(self) -> bool:
+        """Whether commands wait for the current thread."""
+        return False
+
     def _raft_problem(self) -> str:
         """Why the node must stop, even if a command has caught the exception."""
         return ""
@@ -80,6 +88,16 @@ class DiskHost(Host):
                     "manage the files: give your method another name"
                 )
         super().__init__(machine, on)
+        for kind, convert in machine._raft_conversions:
+            self.messages.codec.write_as(kind, convert)
+
+    def check_free(self) -> None:
+        """Refuses to wait for the object while it waits for the current thread."""
+        if self.machine._raft_is_held():
+            raise RuntimeError(
+                f"{self.name} waits for the end of `with ….db:`, so this call would never return: make it "
+                "before or after the block. To read and write in one step, use one @replicated method"
+            )
 
     def open(self, folder: str | Path) -> str | None:
         """Opens a state, and returns the node's mark."""
@@ -137,7 +155,11 @@ class DiskHost(Host):
 
     def _run(self, command: Any, _is_due: bool) -> Any:
         with self.machine._raft_changing(self.running):
-            return self._runs.apply(command)
+            answer = self._runs.apply(command)
+        if self.machine._raft_origin and isinstance(self._runs, Calls) and command.get("wait") is True:
+            # The caller does not see this, but nodes compare it.
+            answer["tables"] = self.machine._raft_origin
+        return answer
 
     def run_version(self, version: int) -> None:
         """Switches to each version in turn, because each may convert the state of the one before."""

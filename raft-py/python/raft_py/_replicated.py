@@ -7,13 +7,14 @@ import functools
 import inspect
 import sys
 import threading
+import time
 import warnings
 import weakref
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from raft_py import _exit
-from raft_py._errors import BadRequestError, ConfigError, NotRunningError
+from raft_py._errors import BadRequestError, ConfigError, NotRunningError, RaftError
 
 if sys.version_info >= (3, 14):
     import annotationlib
@@ -26,6 +27,8 @@ _Method = TypeVar("_Method", bound=Callable[..., Any])
 _Shared = TypeVar("_Shared")
 # How long a call waits until this node has applied it too, once the cluster has.
 _LOCAL_SECONDS = 5.0
+# How long the first call waits for a new cluster to switch to the version of the class.
+_SWITCH_SECONDS = 5.0
 # Methods that only the node calls.
 _OWN_USE = ("restore", "run_version", "snapshot")
 
@@ -107,7 +110,7 @@ def replicated(method: Any = None, *, since: int = 1) -> Any:
         if here.mode == "apply" and here.host is link.host:
             return method(self, *arguments, **named)
         _check_arguments(method.__name__, parameters, arguments, named)
-        return link.send(method.__name__, arguments, named)
+        return link.send(method.__name__, arguments, named, parameters.since)
 
     call._raft_parameters = parameters  # type: ignore[attr-defined]
     return call
@@ -115,7 +118,8 @@ def replicated(method: Any = None, *, since: int = 1) -> Any:
 
 def latest(shared: _Shared, *, timeout: float | None = None) -> _Shared:
     """Returns a replicated object, once this node's copy has every change that was acknowledged before the
-    call, on whichever node. Later commands go on changing it, so two reads can see two states.
+    call, on whichever node. Later commands go on changing it, so two reads can see two states. A new
+    cluster gets up to 5 seconds to switch to the `version` of the class.
 
     It blocks its thread: a coroutine writes `await asyncio.to_thread(latest, users)`.
 
@@ -150,6 +154,15 @@ def latest(shared: _Shared, *, timeout: float | None = None) -> _Shared:
         raise _gone(shared, "brought up to date")
     link.catch_up(node, timeout)
     return shared
+
+
+def wake(shared: object) -> None:
+    """Lets an object's node find out that it must stop. Only a command can stop it, so this proposes one that
+    no codec can read. It does not wait: the caller may hold up the object."""
+    link = _links.get(id(shared))
+    if link is not None:
+        with contextlib.suppress(RuntimeError):  # The interpreter is about to end.
+            threading.Thread(target=link.wake, daemon=True).start()
 
 
 AT_ONCE = "nodes need its result at once, so write it without async and yield"
@@ -234,8 +247,9 @@ class Link:
 
     def __init__(self, node: RaftNode, host: Host, name: str) -> None:
         self.node, self.host, self.name = weakref.ref(node), host, name
+        self._has_caught_up = False
 
-    def send(self, name: str, arguments: tuple[Any, ...], named: dict[str, Any]) -> Any:
+    def send(self, name: str, arguments: tuple[Any, ...], named: dict[str, Any], since: int) -> Any:
         """Makes a call on every node, and returns its result."""
         node = self.node()
         if here.mode == "apply":
@@ -249,6 +263,8 @@ class Link:
             )
         if node is None:
             raise _gone(parts_of(self.host.machine)[self.name])
+        if not self._has_caught_up and self.host.running < self.host.version:
+            self.catch_up(node, None)
         command: dict[str, Any] = {"call": name, "args": list(arguments), "wait": True}
         if named:
             command["named"] = named
@@ -259,17 +275,49 @@ class Link:
         except BadRequestError as error:
             if str(error) != _missing(name):
                 raise
+            advice = "A new method needs @replicated(since=VERSION)"
+            if since > 1:
+                advice = f"The cluster switches to version {since} once all members have it and are connected"
             raise BadRequestError(
                 f"{name}() was refused: some nodes may still run earlier code, without this method. "
-                "Restart them with the new code. A new method needs @replicated(since=VERSION)"
+                f"Restart them with the new code. {advice}"
             ) from None
         self.host.wait_for(done["index"], _LOCAL_SECONDS, lambda: node.is_running)
         return done["answer"]
 
     def catch_up(self, node: RaftNode, timeout: float | None) -> None:
         """Waits until this node's copy has all acknowledged commands."""
-        # The question waits for them. No codec can read an empty one, so it never reaches the object.
+        host = self.host
+        host.check_free()
+        began = time.monotonic()
+        self._ask(node, timeout)
+        if not self._has_caught_up and self._is_switch_near(node):
+            limit = began + (node._timeout if timeout is None else timeout)
+            until = min(limit, time.monotonic() + _SWITCH_SECONDS)
+            while host.running < host.version and node.is_running and time.monotonic() < until:
+                time.sleep(0.005)
+            self._ask(node, timeout)  # `run_version` may still be at work.
+        self._has_caught_up = True
+
+    def _ask(self, node: RaftNode, timeout: float | None) -> None:
+        # The question waits for all earlier commands. No codec can read it, so it never reaches the object.
         node._calls().query(b"", "linearizable", timeout, self.host.on)
+
+    def _is_switch_near(self, node: RaftNode) -> bool:
+        """A cluster begins with version 1, and switches once all members are connected. That is soon if it is
+        new or has one member. In a rolling restart it is not, and no call must wait for it."""
+        host = self.host
+        return host.running < host.version and (host.index == 0 or len(node.status()["members"]) == 1)
+
+    def wake(self) -> None:
+        """Proposes a command without effect, until one has stopped the node or was applied."""
+        node = self.node()
+        running = None if node is None else node._node
+        while node is not None and running is not None and node._node is running and not self.host.failure:
+            with contextlib.suppress(RaftError):
+                running.propose(b"wake", None, self.host.on)
+                return
+            time.sleep(1)
 
 
 _links: dict[int, Link] = {}

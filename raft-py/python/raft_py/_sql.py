@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import itertools
 import os
-import re
 import sqlite3
 import threading
 import weakref
@@ -19,7 +18,8 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from raft_py._errors import BadRequestError
-from raft_py._sql_rules import COMMITS, OWN, refused_action, refused_text, statements
+from raft_py._sql_errors import DAMAGED, MISSING, OF_THIS_MACHINE, UNBOUND, failed
+from raft_py._sql_rules import COMMITS, OWN, is_frame, refused_action, refused_text, statements
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -27,18 +27,43 @@ if TYPE_CHECKING:
 # The rows of the node's table.
 _SCRATCH, MARK, TABLES, VERSION = range(4)
 
-# Before Python 3.11, only the text tells errors apart.
-_DAMAGED = re.compile("database disk image is malformed|file is not a database|malformed database schema")
-_OF_THIS_MACHINE = re.compile(
-    "database or disk is full|disk I/O error|unable to open|attempt to write a read"
-)
-_UNBOUND = re.compile("binding|parameters are of unsupported type", re.IGNORECASE)
+_numbers = itertools.count()
 
 
-class Rows:
-    """The result of a statement. It works like an `sqlite3.Cursor`, but has fetched all rows already."""
+class Cursor:
+    """Works like an `sqlite3.Cursor`, but fetches all rows of a statement at once."""
 
-    def __init__(self, cursor: sqlite3.Cursor) -> None:
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+        self.arraysize = 1
+        self.description: Any = None
+        self.lastrowid: int | None = None
+        self.rowcount = -1
+        self._rows: Iterator[Any] = iter(())
+
+    def execute(self, sql: str, parameters: Any = ()) -> Self:
+        """As `Connection.execute`."""
+        self.close()
+        self.connection._run(sqlite3.Cursor.execute, sql, parameters, self)
+        return self
+
+    def executemany(self, sql: str, parameters: Iterable[Any]) -> Self:
+        """As `Connection.executemany`."""
+        self.close()
+        self.connection._run(sqlite3.Cursor.executemany, sql, parameters, self)
+        return self
+
+    def executescript(self, script: str) -> Self:
+        """As `Connection.executescript`."""
+        for statement in statements(script):
+            self.execute(statement)
+        return self
+
+    def close(self) -> None:
+        """Drops the remaining rows."""
+        self._rows = iter(())
+
+    def _take(self, cursor: sqlite3.Cursor) -> None:
         self._rows = iter(cursor.fetchall())
         self.description = cursor.description
         self.lastrowid = cursor.lastrowid
@@ -54,9 +79,9 @@ class Rows:
         """Returns the next row, or None."""
         return next(self._rows, None)
 
-    def fetchmany(self, size: int = 1) -> list[Any]:
-        """Returns up to so many rows."""
-        return list(itertools.islice(self._rows, size))
+    def fetchmany(self, size: int | None = None) -> list[Any]:
+        """Returns up to so many rows; `arraysize` by default."""
+        return list(itertools.islice(self._rows, self.arraysize if size is None else size))
 
     def fetchall(self) -> list[Any]:
         """Returns the remaining rows."""
@@ -67,11 +92,17 @@ class Connection:
     """Works like an `sqlite3.Connection`. Commands can change the database. Everything else can read it, from
     any thread: each statement runs between two commands."""
 
-    def __init__(self, await_open: Callable[[], object]) -> None:
+    def __init__(self, await_open: Callable[[], object], on_damage: Callable[[], object]) -> None:
         self._await_open = await_open
+        self._on_damage = on_damage
         self._lock = threading.RLock()
         self._sqlite: sqlite3.Connection | None = None
+        self._saved: sqlite3.Connection | None = None
+        """Reads the state of the last `_save`, until the copy has it."""
         self._file: Path | None = None
+        self._readers: list[int] = []
+        """The thread that is in `with` outside of a command, once for each block."""
+        self._is_converting = False
         self._is_command = False
         self._is_read_only = False
         self._is_own = False
@@ -79,24 +110,28 @@ class Connection:
         self._problem = ""
         _all.add(self)
 
-    def execute(self, sql: str, parameters: Any = ()) -> Rows:
+    def cursor(self) -> Cursor:
+        """Returns a new cursor."""
+        return Cursor(self)
+
+    def execute(self, sql: str, parameters: Any = ()) -> Cursor:
         """Runs one statement.
 
         Raises:
             sqlite3.IntegrityError: it violates a constraint.
             BadRequestError: the parameters do not fit it.
             sqlite3.ProgrammingError: it is refused. The message says why.
+            StatementError: SQLite cannot run it in a command, for another reason that all nodes have.
         """
-        return self._run(sqlite3.Cursor.execute, sql, parameters)
+        return self.cursor().execute(sql, parameters)
 
-    def executemany(self, sql: str, parameters: Iterable[Any]) -> Rows:
+    def executemany(self, sql: str, parameters: Iterable[Any]) -> Cursor:
         """Runs one statement for each of the parameters."""
-        return self._run(sqlite3.Cursor.executemany, sql, parameters)
+        return self.cursor().executemany(sql, parameters)
 
-    def executescript(self, script: str) -> None:
+    def executescript(self, script: str) -> Cursor:
         """Runs several statements. Unlike the method of `sqlite3`, it does not commit."""
-        for statement in statements(script):
-            self.execute(statement)
+        return self.cursor().executescript(script)
 
     def commit(self) -> None:
         """Raises `sqlite3.ProgrammingError`: after a restart, committed commands would be applied twice."""
@@ -113,6 +148,8 @@ class Connection:
         try:
             if self._is_command:
                 self._own(f"SAVEPOINT {OWN}_block")
+            else:
+                self._readers.append(threading.get_ident())
         except BaseException:
             self._lock.release()
             raise
@@ -124,6 +161,8 @@ class Connection:
         try:
             if self._is_command:
                 self._end_savepoint(f"{OWN}_block", is_kept=kind is None)
+            else:
+                self._readers.pop()
         finally:
             self._lock.release()
 
@@ -136,9 +175,11 @@ class Connection:
             self._lock.release()
             self._await_open()
 
-    def _run(self, run: Callable[..., object], sql: str, parameters: Any) -> Rows:
+    def _run(self, run: Callable[..., object], sql: str, parameters: Any, result: Cursor) -> None:
         self._acquire()
         try:
+            if self._is_converting and is_frame(sql):
+                return
             if self._is_command and (refusal := refused_text(sql)):
                 raise sqlite3.ProgrammingError(refusal)
             self._allow_writes(self._is_command)
@@ -146,9 +187,9 @@ class Connection:
             with contextlib.closing(self._cursor()) as cursor:
                 try:
                     run(cursor, sql, parameters)
-                    return Rows(cursor)
-                except (sqlite3.Error, MemoryError, OverflowError, ValueError) as error:
-                    raise self._explained(error) from None
+                    result._take(cursor)
+                except (sqlite3.Error, sqlite3.Warning, MemoryError, OverflowError, ValueError) as error:
+                    raise self._explained(sql, error) from None
         finally:
             self._lock.release()
 
@@ -161,7 +202,7 @@ class Connection:
             raise sqlite3.OperationalError(self._problem)
         return self._sqlite.cursor()
 
-    def _explained(self, error: Exception) -> Exception:
+    def _explained(self, sql: str, error: Exception) -> Exception:
         """Returns the exception for the program. One that can be an answer is the same on every Python."""
         text = str(error)
         if self._refusal:
@@ -169,20 +210,41 @@ class Connection:
         if isinstance(error, sqlite3.IntegrityError):
             return sqlite3.IntegrityError(text)
         is_misuse = isinstance(error, (sqlite3.ProgrammingError, sqlite3.InterfaceError, ValueError))
-        if isinstance(error, (OverflowError, UnicodeEncodeError)) or (is_misuse and _UNBOUND.search(text)):
+        if isinstance(error, (OverflowError, UnicodeEncodeError)) or (is_misuse and UNBOUND.search(text)):
             return BadRequestError("the number or the types of the values do not fit the SQL statement")
         if not self._is_command and "readonly" in text:
             return sqlite3.ProgrammingError("only apply and @replicated methods can change the database")
         self._note(error)
-        return error
+        if self._problem:
+            return type(error)(self._problem)
+        if not self._is_command or self._is_converting:
+            return error
+        # A ValueError may also come from the program's iterator for `executemany`.
+        is_foreign = isinstance(error, ValueError) and "null character" not in text
+        if is_foreign or (MISSING.match(text) and not self._compiles(sql)):
+            return error
+        return failed(sql, error)
+
+    def _compiles(self, sql: str) -> bool:
+        """Whether only the values are at fault. The search term of a MATCH can name a missing column too."""
+        with contextlib.closing(self._cursor()) as cursor:
+            try:
+                # With the number, SQLite has not compiled this for earlier tables.
+                cursor.execute(f"EXPLAIN /* {next(_numbers)} */ {sql}")
+            except sqlite3.Error as error:
+                self._note(error)
+                return not isinstance(error, sqlite3.OperationalError)  # It lacks its parameters.
+        return True
 
     def _note(self, error: Exception) -> None:
         """Remembers a failure that other nodes do not have. No answer may depend on it."""
-        is_local = isinstance(error, MemoryError) or _OF_THIS_MACHINE.match(str(error))
-        if _DAMAGED.match(str(error)) and self._file is not None:
+        is_local = isinstance(error, MemoryError) or OF_THIS_MACHINE.match(str(error))
+        if DAMAGED.match(str(error)) and self._file is not None:
             self._problem = f"{self._file} was damaged: {error}. Restart the node, which makes it anew"
             with contextlib.suppress(OSError):
                 self._file.unlink()
+            if not self._is_command and not self._is_own:
+                self._on_damage()
         elif is_local and (self._is_command or self._is_own):
             self._problem = (
                 f"cannot write {self._file}: {str(error) or 'out of memory'}. No command is lost. Make room "
@@ -194,6 +256,8 @@ class Connection:
     ) -> int:
         if self._is_own:
             return sqlite3.SQLITE_OK
+        if action == sqlite3.SQLITE_ANALYZE and first == OWN:
+            return sqlite3.SQLITE_IGNORE  # Its number of rows differs between nodes.
         refusal = refused_action(action, first, second, schema, is_command=self._is_command)
         self._refusal = self._refusal or refusal
         return sqlite3.SQLITE_DENY if refusal else sqlite3.SQLITE_OK
@@ -239,7 +303,7 @@ class Connection:
         self._sqlite, self._file = sqlite, file
         self._problem, self._is_read_only = "", False
         sqlite.set_authorizer(self._authorize)
-        self._unchecked(sqlite.cursor(), "BEGIN IMMEDIATE")
+        self._begin()
         self._own(f"CREATE TABLE IF NOT EXISTS {OWN} (id INTEGER PRIMARY KEY, value)")
 
     @contextlib.contextmanager
@@ -261,16 +325,76 @@ class Connection:
             finally:
                 self._is_command = False
 
+    @contextlib.contextmanager
+    def _conversion(self) -> Iterator[None]:
+        """A command that creates or alters tables. Foreign keys are checked only at its end, and have no
+        actions: otherwise, dropping a table to rebuild it would delete the rows that refer to it."""
+        with self._lock:
+            ((has_keys,),) = self._own("PRAGMA foreign_keys")
+            if has_keys:
+                self._switch_keys("OFF")
+            self._is_converting = True
+            try:
+                with self._command():
+                    yield
+                    if has_keys:
+                        self._check_keys()
+            finally:
+                self._is_converting = False
+                if has_keys and not self._problem:
+                    self._switch_keys("ON")
+
+    def _switch_keys(self, setting: str) -> None:
+        """SQLite allows this only between transactions. The file then is no snapshot's state, so it loses its
+        mark: until the next snapshot, a restart unpacks the last one."""
+        self._commit(None)
+        self._begin(f"PRAGMA foreign_keys = {setting}")
+
+    def _check_keys(self) -> None:
+        for table, parent in self._own('SELECT "table", parent FROM pragma_foreign_key_check LIMIT 1'):
+            raise sqlite3.IntegrityError(
+                f"a row of {table} refers to no row of {parent}. Foreign keys have no actions in `tables` "
+                "and `run_version`: delete or update such rows yourself"
+            )
+
+    def _commit(self, mark: str | None) -> None:
+        self._allow_writes(True)
+        self._put(MARK, mark)
+        self._own("COMMIT")
+
+    def _begin(self, *before: str) -> None:
+        assert self._sqlite is not None
+        for sql in (*before, "BEGIN IMMEDIATE"):
+            self._unchecked(self._sqlite.cursor(), sql)
+
     def _save(self, mark: str) -> None:
         with self._lock:
-            assert self._sqlite is not None
-            self._allow_writes(True)
-            self._put(MARK, mark)
-            self._own("COMMIT")
-            self._unchecked(self._sqlite.cursor(), "BEGIN IMMEDIATE")
+            assert self._file is not None
+            self._drop_saved()
+            self._commit(mark)
+            self._begin()
+            # A conversion may commit before the copy begins. An open read keeps the saved state for it.
+            uri = f"{self._file.absolute().as_uri()}?mode=ro"
+            self._saved = sqlite3.connect(uri, uri=True, isolation_level=None, check_same_thread=False)
+            for sql in ("BEGIN", f"SELECT count(*) FROM {OWN}"):
+                self._unchecked(self._saved.cursor(), sql)
+
+    def _copy(self, target: sqlite3.Connection) -> None:
+        """Copies the saved state, once. It needs no lock: `_save` and `_close` wait for it."""
+        assert self._saved is not None
+        try:
+            self._saved.backup(target)
+        finally:
+            self._drop_saved()
+
+    def _drop_saved(self) -> None:
+        saved, self._saved = self._saved, None
+        if saved is not None:
+            saved.close()
 
     def _close(self) -> None:
         with self._lock:
+            self._drop_saved()
             sqlite, self._sqlite = self._sqlite, None
             if sqlite is not None:
                 sqlite.close()
@@ -287,8 +411,8 @@ def _leave_to_parent() -> None:
         if connection._sqlite is not None:
             import ctypes
 
-            ctypes.pythonapi.Py_IncRef(ctypes.py_object(connection._sqlite))
-            connection._sqlite = None
+            ctypes.pythonapi.Py_IncRef(ctypes.py_object((connection._sqlite, connection._saved)))
+            connection._sqlite = connection._saved = None
 
 
 os.register_at_fork(after_in_child=_leave_to_parent)

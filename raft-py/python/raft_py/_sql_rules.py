@@ -31,7 +31,33 @@ _IN_TEXT = (
     (r"\b(date|time|datetime|julianday|unixepoch|strftime|timediff)\s*\([^()]*'\w+'", _DIFFERS),
     (r"\b(OR\s|CONFLICT\s|RAISE\s*\()\s*ROLLBACK\b", "it would undo earlier commands too. Use ABORT"),
     (r"\bINITIALLY\s+DEFERRED\b", "it would be checked only at the next snapshot. Leave it out"),
+    (r"^VACUUM\b", "it would commit. Set PRAGMA auto_vacuum = FULL in the method `configure`"),
 )
+_FRAME = re.compile(
+    r"(BEGIN(\s+(DEFERRED|IMMEDIATE|EXCLUSIVE))?|COMMIT|END)(\s+TRANSACTION)?|"
+    r"PRAGMA\s+(defer_)?foreign_keys\s*=\s*(\w+|'')",
+    re.IGNORECASE,
+)
+
+# Pragmas that the node depends on: the values that `configure` may set, and the reason.
+_NEEDED = {
+    "journal_mode": (("wal",), "the node needs WAL to undo commands and to copy the database"),
+    "locking_mode": (("normal",), "a second connection copies the database"),
+    "synchronous": (("normal", "full", "extra", "1", "2", "3"), "a power failure could damage the database"),
+    "query_only": ((), "the node sets it around each command"),
+}
+
+
+def refused_setting(pragma: str, value: str) -> str:
+    """Returns why `configure` must not set a pragma, or "". Both arguments are in lower case."""
+    allowed, reason = _NEEDED.get(pragma, ((value,), ""))
+    return "" if value in allowed else f"PRAGMA {pragma} = {value} is refused: {reason}"
+
+
+def is_frame(sql: str) -> bool:
+    """Whether a statement only begins or commits, or switches foreign keys. Dumps and scripts that rebuild
+    tables have those, and the node does the same around them."""
+    return _FRAME.fullmatch(_bare(sql).rstrip("; \t\n")) is not None
 
 
 def refused_action(
@@ -57,11 +83,16 @@ def refused_action(
 @functools.lru_cache(maxsize=256)
 def refused_text(sql: str) -> str:
     """Returns why a command must not run this statement, or ""."""
-    bare = _QUOTED.sub(_emptied, sql)
+    bare = _bare(sql)
     for pattern, reason in _IN_TEXT:
         if found := re.search(pattern, bare, re.IGNORECASE):
             return f"{found[0]} is refused: {reason}"
     return ""
+
+
+def _bare(sql: str) -> str:
+    """Returns a statement without its comments and texts."""
+    return _QUOTED.sub(_emptied, sql).strip()
 
 
 def _emptied(quoted: re.Match[str]) -> str:

@@ -5,32 +5,40 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import sqlite3
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from raft_py._errors import ConfigError
 from raft_py._log import tell
+from raft_py._messages import has_method
 from raft_py._on_disk import OnDisk
-from raft_py._replicated import latest
-from raft_py._sql import MARK, TABLES, VERSION, Connection, Rows
-from raft_py._sql_rules import OWN
+from raft_py._replicated import latest, wake
+from raft_py._sql import MARK, TABLES, VERSION, Connection, Cursor
+from raft_py._sql_errors import StatementError
+from raft_py._sql_rules import OWN, refused_setting
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-__all__ = ["Connection", "Database", "OnDisk", "Rows"]
+__all__ = ["Connection", "Cursor", "Database", "OnDisk", "StatementError"]
 
 _FILE = "state.sqlite3"
 _IN_MEMORY = Path(":memory:")
+# It lies beside the state's folder, which a restart without a snapshot empties.
+_FIRST_TABLES = "tables"
+_ADVICE = "Change it back, raise the version, and alter the tables in run_version"
 _PRAGMAS = (
-    # A copy reads the last commit while commands go on.
-    "journal_mode = WAL",
     "journal_size_limit = 67108864",
     # A commit that a power failure undoes only makes the node unpack its snapshot.
     "synchronous = NORMAL",
     "foreign_keys = ON",
 )
+
+
+def _hash(tables: str) -> str:
+    return hashlib.blake2b(" ".join(tables.split()).encode(), digest_size=8).hexdigest()
 
 
 class Database(OnDisk):
@@ -51,25 +59,28 @@ class Database(OnDisk):
     [('ann', 30)]
 
     Each command is applied as a whole or not at all. Its caller gets `sqlite3.IntegrityError`,
-    `BadRequestError` and what the class lists in `errors`. Any other exception stops the node.
+    `StatementError`, `sqlite3.ProgrammingError` for a refused statement, `BadRequestError`, and what the
+    class lists in `errors`. Any other exception stops the node, as does a statement that names a missing
+    table, column or function. An `sqlite3.Row` in an answer arrives as a dictionary.
 
     Only the database is state: attributes of the object are neither saved nor restored.
     """
 
     tables = ""
-    """The SQL that creates the first state. Never change it: raise `version`, and alter the tables in
-    `run_version`."""
-    errors: Any = (sqlite3.IntegrityError,)
+    """The SQL that creates the first state, such as a dump. Never change it: raise `version`, and alter the
+    tables in `run_version`."""
+    errors: Any = (sqlite3.IntegrityError, sqlite3.ProgrammingError, StatementError)
     db: Connection
     """The database. Commands can change it, and every thread can read it."""
 
     _raft_own_use = (*OnDisk._raft_own_use, "configure")
+    _raft_conversions = ((sqlite3.Row, dict),)
     _raft_version = 1
 
     def __new__(cls, *_arguments: Any, **_named: Any) -> Self:
         # Not in `__init__`, which a subclass may replace.
         self = super().__new__(cls)
-        self.db = Connection(lambda: latest(self))
+        self.db = Connection(lambda: latest(self), lambda: wake(self))
         return self
 
     def __init__(self) -> None:
@@ -87,21 +98,32 @@ class Database(OnDisk):
         """The node calls this; see `OnDisk`."""
         db = self.db
         with db._lock:
-            db._open(self._connect(folder / _FILE, _PRAGMAS), folder / _FILE)
+            # With WAL, a copy reads the last commit while commands go on.
+            db._open(self._connect(folder / _FILE, "WAL"), folder / _FILE)
             mark: str | None = db._get(MARK)
             self._raft_version = db._get(VERSION) or 1
-            if mark is None:
-                with db._command():
+            if db._get(TABLES) is None:
+                self._raft_check_first_tables(folder.parent / _FIRST_TABLES)
+                with db._conversion():
                     db.executescript(self.tables)
-                    db._put(TABLES, self.tables)
+                    db._put(TABLES, _hash(self.tables))
                     db._put(VERSION, 1)
-            elif db._get(TABLES).split() != self.tables.split():
+            self._raft_origin = db._get(TABLES)
+            if self._raft_origin != _hash(self.tables):
                 kind = type(self).__name__
-                tell(
-                    f"{kind}.tables has changed, which has no effect on the existing database. Change it "
-                    f"back, raise {kind}.version, and alter the tables in run_version"
-                )
+                tell(f"{kind}.tables has changed, which has no effect on the existing database. {_ADVICE}")
         return mark
+
+    def _raft_check_first_tables(self, file: Path) -> None:
+        """Refuses to apply the log to other tables than the last time."""
+        first = file.read_text(errors="replace").strip("\0") if file.exists() else ""
+        if not first:
+            file.write_text(_hash(self.tables))
+        elif first != _hash(self.tables):
+            raise ConfigError(
+                f"{type(self).__name__}.tables has changed since this node first ran, so its copy would "
+                f"differ. {_ADVICE}. If the earlier tables were a mistake of this node only, delete {file}"
+            )
 
     def save(self, mark: str) -> None:
         """The node calls this; see `OnDisk`."""
@@ -109,15 +131,12 @@ class Database(OnDisk):
 
     def copy(self, folder: Path) -> None:
         """The node calls this; see `OnDisk`."""
-        assert self.db._file is not None
-        source = sqlite3.connect(f"{self.db._file.absolute().as_uri()}?mode=ro", uri=True)
-        with contextlib.closing(source):
-            target = self._connect(folder / _FILE, ("journal_mode = OFF", "synchronous = OFF"))
-            with contextlib.closing(target):
-                source.backup(target)
-                # A backup copies pages without looking at them. Damage must not reach the other nodes.
-                target.row_factory = None
-                (verdict,) = target.execute("PRAGMA quick_check(1)").fetchone()
+        with contextlib.closing(self._connect(folder / _FILE, "OFF")) as target:
+            target.execute("PRAGMA synchronous = OFF")
+            self.db._copy(target)
+            # A backup copies pages without looking at them. Damage must not reach the other nodes.
+            target.row_factory = None
+            (verdict,) = target.execute("PRAGMA quick_check(1)").fetchone()
         if verdict != "ok":
             raise sqlite3.DatabaseError(verdict)
 
@@ -125,22 +144,47 @@ class Database(OnDisk):
         """The node calls this; see `OnDisk`."""
         self.db._close()
 
-    def _connect(self, file: Path, pragmas: tuple[str, ...]) -> sqlite3.Connection:
+    def _connect(self, file: Path, journal_mode: str) -> sqlite3.Connection:
         connection = sqlite3.connect(file, isolation_level=None, check_same_thread=False)
         try:
-            for pragma in pragmas:
+            for pragma in _PRAGMAS:
                 connection.execute(f"PRAGMA {pragma}").close()
-            self.configure(connection)
+            self._raft_configure(connection)
+            # This comes last: it writes the file's header, which fixes `auto_vacuum` and `page_size`.
+            connection.execute(f"PRAGMA journal_mode = {journal_mode}").close()
         except BaseException:
             connection.close()
             raise
         return connection
 
+    def _raft_configure(self, connection: sqlite3.Connection) -> None:
+        """Calls `configure`, and watches its pragmas."""
+        kind = type(self).__name__
+        settings: dict[str, str] = {}
+
+        def authorize(action: int, name: str | None, value: str | None, *_: object) -> int:
+            if action != sqlite3.SQLITE_PRAGMA or name is None or value is None:
+                return sqlite3.SQLITE_OK
+            settings[name.lower()] = value.lower()
+            return sqlite3.SQLITE_IGNORE if name.lower() == "journal_mode" else sqlite3.SQLITE_OK
+
+        connection.set_authorizer(authorize)
+        self.configure(connection)
+        connection.set_authorizer(lambda *_: sqlite3.SQLITE_OK)  # None needs Python 3.11.
+        for pragma, value in settings.items():
+            if refusal := refused_setting(pragma, value):
+                raise ConfigError(f"{kind}.configure cannot be used: {refusal}")
+        with contextlib.closing(connection.cursor()) as cursor:
+            cursor.row_factory = None
+            is_wanted = settings.get("auto_vacuum", "none") not in ("none", "0")
+            if is_wanted and cursor.execute("PRAGMA auto_vacuum").fetchall() == [(0,)]:
+                tell(f"{kind}.configure sets auto_vacuum, which has no effect on the existing database")
+
     def _raft_check(self) -> None:
-        db = Connection(lambda: None)
+        db = Connection(lambda: None, lambda: None)
         try:
-            db._open(self._connect(_IN_MEMORY, _PRAGMAS), _IN_MEMORY)
-            with db._command():
+            db._open(self._connect(_IN_MEMORY, "MEMORY"), _IN_MEMORY)
+            with db._conversion():
                 db.executescript(self.tables)
         except sqlite3.Error as error:
             raise ConfigError(f"{type(self).__name__}.tables cannot be used: {error}") from None
@@ -149,11 +193,15 @@ class Database(OnDisk):
 
     @contextlib.contextmanager
     def _raft_changing(self, version: int) -> Iterator[None]:
-        with self.db._command():
-            if version != self._raft_version:
+        is_new = version != self._raft_version
+        with self.db._conversion() if is_new and has_method(self, "run_version") else self.db._command():
+            if is_new:
                 self.db._own(f"UPDATE {OWN} SET value = ? WHERE id = ?", version, VERSION)
                 self._raft_version = version
             yield
+
+    def _raft_is_held(self) -> bool:
+        return threading.get_ident() in self.db._readers
 
     def _raft_problem(self) -> str:
         return self.db._problem
