@@ -284,9 +284,10 @@ exported!(
         queue.get()?.begin(Job::Query { on: name(on)?, question }, user_data)
     }
 
-    /// Sends a request of the HTTP API: a write with a condition, a deletion, a transaction, a listing, a
-    /// call on leases or members, or one for the status. A write is executed only once. The event's value is
-    /// the answer, in JSON.
+    /// Sends a request of the HTTP API. A write is executed only once. The event's value is the answer, in
+    /// JSON. Nodes and clients offer the same paths below /api: set, delete, txn, operations such as
+    /// increment, keys, leases, members, transfer, snapshot, tokens, status and why. For others, and for the
+    /// parameters `consistency` and `timeout_ms`, the call returns RAFT_BAD_REQUEST.
     ///
     /// `request`: the method and the path, such as "POST /api/txn" or "GET /api/keys?prefix=jobs/". `json`:
     /// the body, or NULL for none.
@@ -307,9 +308,10 @@ exported!(
         queue.get()?.begin(Job::Request { line, json: json.to_owned() }, user_data)
     }
 
-    /// Watches keys, with a `query` as for raft_node_watch(). Each event has the changes at one revision as
-    /// its value, in the JSON of raft_watch_next(). The first one has an empty list of changes: the watch has
-    /// begun, and reports everything after that revision.
+    /// Watches keys, with a `query` as for raft_node_watch(), such as "prefix=jobs/". Each event has the
+    /// changes at one revision as its value, in the JSON of raft_watch_next(). The first one with RAFT_OK has
+    /// an empty list of changes: the watch has begun, and reports everything after that revision. An outage
+    /// may be reported before it.
     ///
     /// An event with a failure and with `more` reports an outage. The watch then goes on, and misses nothing.
     /// It ends with a failure without `more`, such as RAFT_COMPACTED if it was paused for too long.

@@ -42,12 +42,24 @@
 //! }
 //! ```
 //!
+//! A member of a real cluster has its peers and a data directory:
+//!
+//! ```
+//! use raft_node::config::{Config, Storage, parse_peers};
+//!
+//! let mut config = Config::new("a".parse()?, 7000);
+//! config.host = "10.0.0.1".into();
+//! config.peers = parse_peers("a=10.0.0.1:7000,b=10.0.0.2:7000,c=10.0.0.3:7000")?;
+//! config.storage = Storage::Directory("/var/lib/bank".into());
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
 //! | for | use |
 //! | --- | --- |
 //! | a type of your own | [`App`] and [`Replicated`] |
 //! | tests with several nodes that stop and restart | [`testing`] |
 //! | a large state, or commands in your own encoding | [`machine`] |
-//! | the built-in key-value store | [`Node`], or [`client`] in a program without a node |
+//! | the built-in key-value store | [`Node`] with a [`Session`], or [`client`] in a program without a node |
 //! | programs without an async runtime | [`blocking`] |
 //! | your own network and disk | [`raft_core`] |
 //!
@@ -86,6 +98,7 @@ mod system;
 pub use api::error::{RequestError, StartError};
 pub use api::value;
 pub use disk::offline;
+pub use embedded::Session;
 pub use embedded::replicated::Replicated;
 pub use embedded::testing;
 pub use failure::{Failure, FailureCode};

@@ -17,8 +17,8 @@ pub enum RequestError {
     /// The deadline passed, or the leader changed, after a write was sent. The write may have happened, or
     /// may still happen.
     #[error(
-        "no answer in time: the write may or may not have happened, or may still happen; read the state \
-         before you repeat it"
+        "the leader changed, the node stopped or the time ran out before an answer came: the write may or \
+         may not have happened, or may still happen; read the state before you repeat it"
     )]
     Unknown,
     /// The node failed after a write was sent. The write may have happened, or may still happen.

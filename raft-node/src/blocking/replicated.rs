@@ -1,14 +1,18 @@
 //! A blocking node that replicates a Rust type, and a client for the cluster.
 
 use std::marker::PhantomData;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use super::wait::AtHome;
-use super::{Call, Client, Failure, Node};
-use crate::client::ClientConfig;
+use super::{Call, Client, Failure, FailureCode, Node};
+use crate::client::{ClientConfig, Status};
 use crate::embedded::replicated::{self, encoded, name_in, proposed, replied};
 use crate::machine::{App, Machine};
 use crate::settings::config::Config;
+
+/// The time left for a call that has waited for the status until its deadline.
+const LEAST_TIME: Duration = Duration::from_millis(1);
 
 /// A blocking [`Replicated`](crate::Replicated): a node with a copy of an [`App`]. Dropping it stops it.
 ///
@@ -143,24 +147,43 @@ impl<A: App> Replicated<A> {
 #[derive(Debug)]
 pub struct AppClient<A> {
     client: Client,
-    /// The object's name; `None` for the founding object.
-    on: Option<String>,
+    /// The object's name.
+    name: String,
+    /// Whether it is the founding object, once a node has said so.
+    is_founding: OnceLock<bool>,
     app: PhantomData<fn() -> A>,
 }
 
 impl<A: App> AppClient<A> {
-    /// Creates a client. It connects when it is first used.
+    /// Creates a client for the object named [`App::NAME`]. It connects when it is first used.
     ///
     /// # Errors
     /// As [`Client::new`].
     pub fn new(config: ClientConfig) -> Result<AppClient<A>, Failure> {
-        Ok(AppClient { client: Client::new(config)?, on: None, app: PhantomData })
+        let client = Client::new(config)?;
+        Ok(AppClient { client, name: A::NAME.to_owned(), is_founding: OnceLock::new(), app: PhantomData })
     }
 
-    /// Addresses the object of this name, instead of the one that the cluster was founded with.
+    /// Addresses the object of this name, instead of [`App::NAME`].
     #[must_use]
     pub fn on(self, name: impl Into<String>) -> AppClient<A> {
-        AppClient { on: Some(name.into()), ..self }
+        AppClient { name: name.into(), is_founding: OnceLock::new(), ..self }
+    }
+
+    /// Returns the name for a request, and the call with the time that is left.
+    ///
+    /// Nodes of release 0.2.0 refuse names, so requests for the founding object have none. To try with a name
+    /// and then without could apply a command twice.
+    fn address<'a>(&self, mut call: Call<'a>) -> Result<(Option<&str>, Call<'a>), Failure> {
+        if self.is_founding.get().is_none() {
+            let deadline = Instant::now() + call.time(self.client.inner().timeout())?;
+            let status = self.client.wait(call, async |client| client.status().await)?;
+            if let Some(is_founding) = is_founding(&self.name, &status)? {
+                self.is_founding.get_or_init(|| is_founding);
+            }
+            call.timeout = Some(deadline.saturating_duration_since(Instant::now()).max(LEAST_TIME));
+        }
+        Ok(((self.is_founding.get() != Some(&true)).then_some(&self.name), call))
     }
 
     /// As [`Replicated::propose`].
@@ -168,7 +191,9 @@ impl<A: App> AppClient<A> {
     /// # Errors
     /// As [`Replicated::propose`].
     pub fn propose(&self, command: &A::Command, call: Call<'_>) -> Result<A::Answer, Failure> {
-        proposed(&self.client.propose_on(self.on.as_deref(), encoded(command)?, call)?)
+        let command = encoded(command)?;
+        let (on, call) = self.address(call)?;
+        proposed(&self.client.propose_on(on, command, call)?)
     }
 
     /// As [`Replicated::query`]. A stale answer comes from any node.
@@ -176,12 +201,41 @@ impl<A: App> AppClient<A> {
     /// # Errors
     /// As [`Replicated::query`].
     pub fn query(&self, question: &A::Question, call: Call<'_>) -> Result<A::Reply, Failure> {
-        replied(&self.client.query_on(self.on.as_deref(), encoded(question)?, call)?)
+        let question = encoded(question)?;
+        let (on, call) = self.address(call)?;
+        replied(&self.client.query_on(on, question, call)?)
     }
 
     /// Returns the client, for the status of the cluster and its members.
     #[must_use]
     pub fn client(&self) -> &Client {
         &self.client
+    }
+}
+
+/// Tells whether the object of this name is the founding one. Returns `None` if the node lacks it: a request
+/// with the name then finds out whether the cluster has it.
+fn is_founding(name: &str, status: &Status) -> Result<Option<bool>, Failure> {
+    match &status.state_machine {
+        Some(founding) if founding.name == name => Ok(Some(true)),
+        // Only old releases list no objects, and they have no others.
+        Some(founding) if status.objects.is_empty() => {
+            let message = format!("the request is for {name}, and this cluster runs only {}", founding.name);
+            Err(Failure::new(FailureCode::OtherStateMachine, message))
+        }
+        _ => Ok(status.objects.iter().any(|object| object.name == name).then_some(false)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_to_an_old_node_have_no_name() {
+        let status = r#"{"node_id":"a","state":"leader","term":1,"state_machine":{"name":"bank"}}"#;
+        let status: Status = serde_json::from_str(status).unwrap();
+        assert_eq!(is_founding("bank", &status), Ok(Some(true)));
+        assert_eq!(is_founding("shop", &status).unwrap_err().code, FailureCode::OtherStateMachine);
     }
 }

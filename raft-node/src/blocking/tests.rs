@@ -166,7 +166,7 @@ fn a_node_and_a_client_do_the_same() {
     serves_operators(&node);
     serves_operators(&client);
     let needs_http = node.request(Request::Get { path: "/api/watch" }, Call::default()).unwrap_err();
-    assert_eq!(needs_http.message, "there is no read /api/watch");
+    assert_eq!(needs_http.message, "GET /api/watch is not offered as a request: use the call that watches");
     node.stop(Call::default()).unwrap();
     node.stop(Call::default()).unwrap();
     let after = node.set("k", bytes("x"), Call::default()).unwrap_err();

@@ -3,8 +3,10 @@
 
 mod calls;
 pub(crate) mod replicated;
+mod session;
 pub mod testing;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use calls::{Calls, LONGEST, Options, document};
+pub use session::Session;

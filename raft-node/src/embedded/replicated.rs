@@ -10,7 +10,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Calls, Options};
+use super::{Calls, Options, Session};
 use crate::failure::{Failure, FailureCode};
 use crate::machine::{App, Machine, decode, encode};
 use crate::node::{Consistency, Node};
@@ -86,7 +86,7 @@ impl<A: App> Replicated<A> {
     ///
     /// # Errors
     /// See [`FailureCode`]. The command may have been applied only if [`Failure::maybe_happened`] says so.
-    /// `BadRequest` if the cluster runs a version before [`App::since`].
+    /// `BadRequest` if the cluster runs a version before [`App::since`], or if JSON cannot hold the command.
     pub async fn propose(&self, command: &A::Command) -> Result<A::Answer, Failure> {
         let command = encoded(command)?;
         proposed(&self.calls.propose(Some(&self.name), command, self.options).await?)
@@ -148,6 +148,13 @@ impl<A> Replicated<A> {
         }
     }
 
+    /// Returns the calls on the store, and on objects that are no [`App`]. They have this one's time limit and
+    /// consistency, and their writes are applied once, too.
+    #[must_use]
+    pub fn session(&self) -> Session {
+        Session { calls: self.calls.clone(), options: self.options }
+    }
+
     /// Returns the node, for its leader, its status, its metrics and its members.
     #[must_use]
     pub fn node(&self) -> &Node {
@@ -183,7 +190,7 @@ pub(crate) fn name_in<A: App>(machine: &Machine) -> Result<Arc<str>, Failure> {
 }
 
 /// Encodes a command or a question.
-pub(crate) fn encoded(text: &impl Serialize) -> Result<Bytes, Failure> {
+pub(crate) fn encoded<T: Serialize + DeserializeOwned>(text: &T) -> Result<Bytes, Failure> {
     encode(text).map_err(Failure::bad_request)
 }
 

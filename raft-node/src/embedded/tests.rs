@@ -1,3 +1,4 @@
+use std::collections::HashMap;
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -10,7 +11,7 @@ use socket2::{Domain, Socket, Type};
 use crate::config::Storage;
 use crate::core::types::LogIndex;
 use crate::machine::{Bytes, Committed};
-use crate::node::Consistency;
+use crate::node::{Consistency, Value};
 use crate::{App, Config, FailureCode, Replicated, testing};
 
 /// Adds numbers, and answers with the sum.
@@ -68,6 +69,70 @@ async fn each_proposal_is_applied_once_while_leaders_crash() {
     assert_eq!(answers, (1..=total).collect::<Vec<_>>());
     for counter in counters.iter() {
         assert_eq!(counter.query(&()).await, Ok(total));
+    }
+}
+
+#[tokio::test]
+async fn a_session_applies_keys_and_bytes_once_while_the_leader_crashes() {
+    let counters = testing::start(3, Counter::default).await.unwrap();
+    let leader = counters.leader().await.unwrap();
+    let session = counters[(leader + 1) % 3].session();
+    let write = async |key: String| {
+        for _ in 0..10 {
+            session.set(&key, Value::Json("1".into())).await.unwrap();
+            session.propose_on(Some("counter"), "1".into()).await.unwrap();
+        }
+    };
+    let crash = async {
+        while session.query_on(None, "null".into()).await.unwrap() == "0" {}
+        counters.crash(leader).await;
+    };
+    tokio::join!(join_all((0..16).map(|n| write(n.to_string()))), crash);
+    assert_eq!(session.query_on(None, "null".into()).await.unwrap(), "160");
+    let listed = session.request(crate::api::Request::Get { path: "/api/keys" }).await.unwrap();
+    assert_eq!(listed.matches(r#""version":10"#).count(), 16, "{listed}");
+    session.delete("0").await.unwrap();
+    assert!(session.get("0").await.unwrap().is_none());
+    assert_eq!(session.keys("").await.unwrap().len(), 15);
+}
+
+/// Answers with the bits of all floats so far.
+#[derive(Default, Serialize, Deserialize)]
+struct Floats(HashMap<String, u64>);
+
+impl App for Floats {
+    const NAME: &'static str = "floats";
+    type Command = f64;
+    type Answer = HashMap<String, u64>;
+    type Question = ();
+    type Reply = HashMap<String, u64>;
+
+    fn apply(&mut self, float: f64) -> HashMap<String, u64> {
+        self.0.insert(float.to_string(), float.to_bits());
+        self.0.clone()
+    }
+
+    fn query(&self, (): ()) -> HashMap<String, u64> {
+        self.0.clone()
+    }
+}
+
+#[tokio::test]
+async fn nodes_agree_on_floats_and_hash_maps_from_the_start_and_after_a_snapshot() {
+    let mut nodes = testing::start(3, Floats::default).await.unwrap();
+    let mut expected = HashMap::new();
+    for n in 1..=20 {
+        let float = f64::from(n) / 7.0 * 0.1;
+        expected.insert(float.to_string(), float.to_bits());
+        assert_eq!(nodes[0].propose(&float).await.unwrap(), expected);
+        if n == 10 {
+            nodes[0].node().snapshot(None).await.unwrap();
+            let leader = nodes.leader().await.unwrap();
+            nodes.restart(leader).await.unwrap();
+        }
+    }
+    for node in nodes.iter() {
+        assert_eq!(node.query(&()).await.unwrap(), expected);
     }
 }
 

@@ -199,4 +199,4 @@ pub(crate) enum Said {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -57,7 +57,7 @@ fn patient() -> Call<'static> {
 }
 
 /// Returns the configurations of nodes that form a cluster.
-fn cluster(ids: &[&str], dir: &Path) -> Vec<Config> {
+pub(crate) fn cluster(ids: &[&str], dir: &Path) -> Vec<Config> {
     let ports: Vec<TcpListener> = ids.iter().map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
     let address = |port: &TcpListener| port.local_addr().unwrap();
     let peers: BTreeMap<NodeId, String> = ids
@@ -374,7 +374,9 @@ fn a_question_or_an_answer_that_goes_wrong_stops_no_node() {
         assert!(applied.maybe_happened() && applied.message.contains("was applied"), "{applied}");
         assert_eq!(node.query(&0, patient()).unwrap(), BTreeMap::new());
         let endpoints = vec![node.node().inner().config().advertised()];
-        let client = AppClient::<Sum>::new(ClientConfig { endpoints, ..ClientConfig::default() }).unwrap();
+        let client = AppClient::<Sum>::new(ClientConfig { endpoints, ..ClientConfig::default() })
+            .unwrap()
+            .on("fragile");
         let applied = client.propose(&0, patient()).unwrap_err();
         assert!(applied.maybe_happened() && applied.message.contains("has another type"), "{applied}");
     }

@@ -112,9 +112,9 @@ impl Queue {
         Ok(())
     }
 
-    /// Begins to watch keys. The first event has no changes: it says that the watch has begun. After an
-    /// event that reports an outage, the watch goes on and misses nothing. It pauses while many events are
-    /// unread.
+    /// Begins to watch keys. The first event without a failure has no changes: it says that the watch has
+    /// begun. After an event that reports an outage, the watch goes on and misses nothing since then. It
+    /// pauses while many events are unread.
     ///
     /// # Errors
     /// As [`Queue::begin`].

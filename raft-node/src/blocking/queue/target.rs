@@ -12,6 +12,7 @@ use crate::blocking::{Failure, Request, Value, WatchRequest};
 use crate::client::Client;
 use crate::embedded::{Calls, LONGEST, Options};
 use crate::node::Key;
+use crate::server::endpoints::local::Local;
 
 /// A call with one result.
 #[derive(Debug)]
@@ -42,7 +43,7 @@ pub enum Job {
         /// The question.
         question: Bytes,
     },
-    /// Sends a [`Request`] of the HTTP API.
+    /// Sends a [`Request`] of the HTTP API. A client offers the same ones as a node.
     Request {
         /// The method and the path, such as `POST /api/txn`.
         line: String,
@@ -62,7 +63,10 @@ impl Job {
                 Err(Failure::bad_request("the name of the state machine is empty: give a name, or none"))
             }
             Job::Propose { .. } | Job::Query { .. } => Ok(None),
-            Job::Request { line, json } => parse(line, json).map(|_| None),
+            Job::Request { line, json } => {
+                Local::new(parse(line, json)?)?;
+                Ok(None)
+            }
         }
     }
 

@@ -108,3 +108,53 @@ fn a_watch_that_is_not_read_pauses_and_misses_nothing() {
         assert!(event.more && matches!(event.outcome, Ok(Outcome::Changes(at, _)) if at == revision));
     }
 }
+
+fn queues_of(node: &Arc<Node>, timeout: Duration) -> (Client, [Queue; 2]) {
+    let endpoints = vec![node.inner().config().advertised()];
+    let client = Client::new(ClientConfig { endpoints, timeout, ..ClientConfig::default() }).unwrap();
+    let queues = [queue_of(node), Queue::of_client(&client).unwrap()];
+    (client, queues)
+}
+
+#[test]
+fn nodes_and_clients_offer_the_same_requests() {
+    let node = node();
+    let (_client, queues) = queues_of(&node, PATIENCE);
+    let request = |line: &str| Job::Request { line: line.to_owned(), json: String::new() };
+    for queue in queues {
+        for (line, advice) in [
+            ("GET /api/get/x", "calls that set and get a key"),
+            ("POST /api/propose?on=hits", "calls that propose"),
+            ("GET /api/watch", "call that watches"),
+            ("GET /metrics", "HTTP client"),
+            ("GET /readyz", "HTTP client"),
+            ("GET /api/nothing", "there is no read /api/nothing"),
+        ] {
+            let refused = queue.begin(request(line), 0).unwrap_err();
+            assert!(refused.code == FailureCode::BadRequest && refused.message.contains(advice), "{refused}");
+        }
+        for name in ["keys?prefix=a", "leases", "members", "status", "why", "tokens"] {
+            queue.begin(request(&format!("GET /api/{name}")), 0).unwrap();
+            until(|| queue.take()).outcome.unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_watch_that_begins_without_a_leader_waits_for_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut configs = crate::machine::tests::cluster(&["a", "b"], dir.path());
+    configs[0].request_timeout = Duration::from_millis(300);
+    let node = Arc::new(Node::start(configs[0].clone()).unwrap());
+    let (_client, queues) = queues_of(&node, Duration::from_millis(300));
+    for queue in &queues {
+        queue.watch(watch_request("/api/watch").unwrap(), 0).unwrap();
+        let event = until(|| queue.take());
+        assert!(event.more && event.outcome.is_err(), "{:?}", event.outcome);
+    }
+    let _other = Node::start(configs[1].clone()).unwrap();
+    for queue in &queues {
+        let event = until(|| queue.take().filter(|event| event.outcome.is_ok() || !event.more));
+        assert!(matches!(event.outcome, Ok(Outcome::Changes(..))), "{:?}", event.outcome);
+    }
+}

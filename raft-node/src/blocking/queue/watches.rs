@@ -31,9 +31,13 @@ fn outcome_of(changes: &Changes) -> Outcome {
 }
 
 pub(super) async fn follow_keys(target: &Target, request: WatchRequest, reporter: &Reporter) -> Failure {
-    let mut source = match target.watch(request.clone()).await {
-        Ok(source) => source,
-        Err(failure) => return failure,
+    let mut source = loop {
+        match target.watch(request.clone()).await {
+            Ok(source) => break source,
+            Err(failure) if is_outage(&failure) => reporter.report(Err(failure)).await,
+            Err(failure) => return failure,
+        }
+        sleep(PAUSE).await;
     };
     let revision = source.progress()();
     reporter.report(Ok(outcome_of(&Changes { revision, changes: Vec::new() }))).await;

@@ -38,7 +38,8 @@ pub type Copying = Box<dyn FnOnce() -> Result<(), String> + Send>;
 /// use std::fs;
 /// use std::path::{Path, PathBuf};
 ///
-/// use raft_node::machine::{Bytes, Committed, Copying, OnDisk};
+/// use raft_node::machine::{Bytes, Committed, Copying, Machine, OnDisk};
+/// use raft_node::{Config, Node, Session};
 ///
 /// /// Counts commands. Its file has the count and the mark.
 /// #[derive(Default)]
@@ -74,6 +75,16 @@ pub type Copying = Box<dyn FnOnce() -> Result<(), String> + Send>;
 ///         let target = folder.join("count");
 ///         Box::new(move || fs::copy(file, target).map(drop).map_err(|error| error.to_string()))
 ///     }
+/// }
+///
+/// #[tokio::main]
+/// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+///     let machine = Machine::on_disk("counter", Counter::default());
+///     let session = Session::new(Node::start_with(Config::for_tests("solo".parse()?), machine)?);
+///     session.propose_on(Some("counter"), "one more".into()).await?;
+///     assert_eq!(session.query_on(Some("counter"), Bytes::new()).await?, "1");
+///     session.node().stop().await;
+///     Ok(())
 /// }
 /// ```
 pub trait OnDisk: Send + 'static {

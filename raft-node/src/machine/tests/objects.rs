@@ -65,6 +65,11 @@ fn the_store_and_objects_keep_their_states_through_a_snapshot_and_a_restart() {
     let more = AppClient::<Sum>::new(client_of(&configs[0])).unwrap().on("more");
     assert_eq!(more.propose(&10, patient()).unwrap(), Ok(30));
     assert_eq!(more.query(&(), patient()).unwrap().0, 30);
+    let tally = AppClient::<Tally<1>>::new(client_of(&configs[0])).unwrap();
+    assert_eq!(tally.query(&(), patient()), Ok(200), "a client asks the object of its type");
+    tally.propose(&super::Early::Add(1), patient()).unwrap();
+    assert_eq!(tally.query(&(), patient()), Ok(201));
+    assert_eq!(tally.on("less").query(&(), patient()).unwrap_err().code, FailureCode::OtherStateMachine);
     let shown = status(sums[0].node());
     let names: Vec<&Json> = shown["objects"].as_array().unwrap().iter().map(|it| &it["name"]).collect();
     assert_eq!(names, ["more", "sum", "tally"]);

@@ -32,12 +32,13 @@ impl<'a> Local<'a> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let is_local =
             |route: &Route| matches!(route.run, Run::Json(_)) || Described::at(route.path).is_some();
-        let Some(Found { route, named }) =
-            router::find(&method, path).ok().filter(|found| is_local(found.route))
-        else {
+        let Ok(Found { route, named }) = router::find(&method, path) else {
             let what = if method == Method::GET { "read".to_owned() } else { format!("write {method}") };
             return Err(wrong(format!("there is no {what} {path}")));
         };
+        if !is_local(route) {
+            return Err(wrong(format!("{method} {path} is not offered as a request: {}", instead_of(route))));
+        }
         // The options of the call have these.
         let in_call = [Param::Consistency, Param::TimeoutMs, Param::LongTimeoutMs];
         let known: Vec<Param> =
@@ -66,5 +67,15 @@ impl<'a> Local<'a> {
         // Over HTTP, the operations of the store also read conditions from headers.
         let operation = Described::at(self.route.path).expect("`new` accepts no other rows");
         write_if(node, Conditional::read(&asked.body, operation)?, asked.write_options()).await
+    }
+}
+
+/// Says how a program gets the answer of an endpoint that needs HTTP.
+fn instead_of(route: &Route) -> &'static str {
+    match route.path.split('/').nth(2) {
+        Some("get" | "raw" | "state_machine") => "use the calls that set and get a key, or GET /api/keys",
+        Some("propose" | "query") => "use the calls that propose and query",
+        Some("watch") => "use the call that watches",
+        _ => "send it with an HTTP client",
     }
 }

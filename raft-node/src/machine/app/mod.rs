@@ -1,16 +1,31 @@
 //! State machines that are an ordinary Rust type: serde encodes their commands, answers and snapshots.
 
+mod floats;
+mod json;
+mod survey;
+#[cfg(test)]
+mod tests;
+
 use std::any::TypeId;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use ciborium::Value;
 use raft_core::state_machine::{Committed, RestoreError, StateMachine};
+use raft_core::types::Level;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::hosted::{fail, next_piece};
 use super::questions::failed;
+use floats::read_exactly;
+use json::encode_sorted;
+use survey::{Format, Survey};
+
+pub(crate) use json::{decode, encode};
+
+/// Begins a snapshot that was taken at [`Level::RIGHTS`] or later. No CBOR begins with this byte.
+const EXACT: u8 = 0xff;
 
 /// A replicated type. Each node has a copy, and every copy applies the same commands in the same order.
 ///
@@ -18,7 +33,20 @@ use super::questions::failed;
 /// numbers, or depend on the order of a `HashSet`. Put such values into the command instead.
 ///
 /// Commands, answers, questions and replies travel as JSON, so every HTTP client can use them. Nodes refuse
-/// those that serde cannot read. Snapshots are CBOR.
+/// those that serde cannot read. Snapshots are CBOR. These encodings have limits:
+///
+/// | value | in a command or question | in an answer or reply | in the state |
+/// | --- | --- | --- | --- |
+/// | `Some(None)`, `Some(())`, `Some(Value::Null)` | refused | becomes `None` | snapshots are refused |
+/// | an infinite float, NaN | refused | becomes `None`, or an error | kept |
+/// | a map with tuples or structs as keys | refused | an error | kept |
+/// | the order of a map, such as an `IndexMap` | kept | answers are sorted | snapshots are sorted |
+///
+/// A command whose answer gives an error is applied all the same. While snapshots are refused, the log grows,
+/// and the node names the field. An answer must not contain a `HashSet`, because nodes compare their answers.
+///
+/// Until all members run release 0.3.0 or a later one, nodes apply commands as 0.2.0 does: a float in a
+/// command may change in its last digit, and a `HashMap` in an answer stops the nodes.
 ///
 /// Later code must read all earlier commands and snapshots: the log and the other nodes have them. So give
 /// new fields `#[serde(default)]`, and renamed ones an `alias`. A node that finds a command in its log that
@@ -133,27 +161,6 @@ fn since<A: App>(command: &Bytes) -> Result<u32, String> {
     }
 }
 
-/// Encodes a command or a question.
-///
-/// # Errors
-/// Why serde could not.
-pub(crate) fn encode(value: &impl Serialize) -> Result<Bytes, String> {
-    serde_json::to_vec(value)
-        .map(Bytes::from)
-        .map_err(|error| format!("it cannot be encoded as JSON: {error}"))
-}
-
-/// Decodes an answer or a reply.
-///
-/// # Errors
-/// Why it cannot be read.
-pub(crate) fn decode<T: DeserializeOwned>(answer: &Bytes) -> Result<T, String> {
-    if answer.is_empty() {
-        return Err("the state machine could not encode it as JSON: see the log of a node".to_owned());
-    }
-    serde_json::from_slice(answer).map_err(|error| format!("it has another type: {error}"))
-}
-
 /// Runs an [`App`] as a [`StateMachine`].
 pub(super) struct AppMachine<A> {
     app: A,
@@ -161,6 +168,9 @@ pub(super) struct AppMachine<A> {
     stop: fn(String) -> !,
     /// The version that the cluster runs, in tests without nodes. Nothing has checked the commands there.
     tested: Option<u32>,
+    /// Whether commands have exact floats, and answers have sorted keys. Older releases have neither, so this
+    /// begins at a level. The node does not repeat the level after a snapshot, which therefore contains this.
+    is_exact: bool,
     /// The rest of the snapshot that is being taken.
     frozen: Option<Bytes>,
     /// Why the frozen state cannot become a snapshot.
@@ -171,7 +181,15 @@ pub(super) struct AppMachine<A> {
 
 impl<A: App> AppMachine<A> {
     pub(super) fn new(app: A, stop: fn(String) -> !) -> AppMachine<A> {
-        AppMachine { app, stop, tested: None, frozen: None, problem: None, restoring: Vec::new() }
+        AppMachine {
+            app,
+            stop,
+            tested: None,
+            is_exact: false,
+            frozen: None,
+            problem: None,
+            restoring: Vec::new(),
+        }
     }
 
     /// Whether a node would have refused the command, in tests without nodes.
@@ -180,7 +198,8 @@ impl<A: App> AppMachine<A> {
     }
 
     fn read_command(&self, Committed { index, command }: &Committed<'_>) -> A::Command {
-        match serde_json::from_slice(command) {
+        let read = if self.is_exact { read_exactly(command) } else { serde_json::from_slice(command) };
+        match read {
             Ok(command) => command,
             // Nodes refuse commands that they cannot read, so other code has proposed this one.
             Err(error) => (self.stop)(format!(
@@ -199,8 +218,9 @@ impl<A: App> AppMachine<A> {
         if count == 0 {
             return Vec::new();
         }
-        let answers = self.app.apply_batch(commands).into_iter();
-        let answers: Vec<_> = answers.map(|answer| serde_json::to_vec(&answer)).collect();
+        let is_exact = self.is_exact;
+        let encode = |answer| if is_exact { encode_sorted(&answer) } else { serde_json::to_vec(&answer) };
+        let answers: Vec<_> = self.app.apply_batch(commands).into_iter().map(encode).collect();
         if answers.len() != count {
             (self.stop)(format!(
                 "apply_batch of the state machine {} gave {} answers to {count} commands: it has to give one \
@@ -250,6 +270,21 @@ fn read<A: DeserializeOwned>(snapshot: &[u8]) -> Result<A, String> {
     })
 }
 
+/// Takes a snapshot that gives the same state again. Serde can write much that it cannot read, or reads as
+/// something else. Without its log, no node could start from that.
+fn exact_snapshot<A: Serialize + DeserializeOwned>(app: &A) -> Result<Bytes, String> {
+    let unreadable = |reason| {
+        format!(
+            "{reason}. Correct its type, for example with #[serde(default)] for a field that is not always \
+             written"
+        )
+    };
+    let taken = snapshot(app).map_err(unreadable)?;
+    let copy = read::<A>(&taken).map_err(unreadable)?;
+    Survey::of(app, Format::Cbor).check(|| Some(copy))?;
+    Ok(taken)
+}
+
 impl<A: App> StateMachine for AppMachine<A> {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         let accepted = batch.iter().filter(|committed| !self.is_refused(committed.command));
@@ -267,13 +302,17 @@ impl<A: App> StateMachine for AppMachine<A> {
     }
 
     fn query(&self, query: &Bytes) -> Bytes {
-        let question = match serde_json::from_slice(query) {
+        let question = match read_exactly(query) {
             Ok(question) => question,
             Err(error) => return failed(&format!("the question cannot be read: {error}")),
         };
         serde_json::to_vec(&self.app.query(question))
             .unwrap_or_else(|error| fail(format!("the reply cannot be encoded as JSON: {error}")))
             .into()
+    }
+
+    fn level_raised(&mut self, level: Level) {
+        self.is_exact = level >= Level::RIGHTS;
     }
 
     fn version_raised(&mut self, version: u32) {
@@ -286,17 +325,16 @@ impl<A: App> StateMachine for AppMachine<A> {
     }
 
     fn freeze(&mut self) {
-        // Serde can write much that it cannot read. Without its log, no node could start from that.
-        let taken = snapshot(&self.app).and_then(|taken| read::<A>(&taken).map(|_| taken));
+        let taken = exact_snapshot(&self.app);
         self.problem = taken.as_ref().err().map(|reason| {
             format!(
-                "serde cannot write the state of {} and read it again: {reason}. Correct its type, for \
-                 example with #[serde(default)] for a field that is not always written, and restart the \
-                 nodes with it",
+                "serde cannot write the state of {} and read it again: {reason}, and restart the nodes with it",
                 A::NAME
             )
         });
-        self.frozen = taken.ok();
+        let marked =
+            |taken: Bytes| if self.is_exact { [&[EXACT], &taken[..]].concat().into() } else { taken };
+        self.frozen = taken.ok().map(marked);
     }
 
     fn next_piece(&mut self) -> Option<Bytes> {
@@ -319,29 +357,13 @@ impl<A: App> StateMachine for AppMachine<A> {
     fn restored(&mut self) -> Result<(), RestoreError> {
         let snapshot = std::mem::take(&mut self.restoring);
         self.frozen = None;
-        self.app = read(&snapshot).map_err(RestoreError::new)?;
+        let after_mark = snapshot.strip_prefix(&[EXACT]);
+        self.app = read(after_mark.unwrap_or(&snapshot)).map_err(RestoreError::new)?;
+        self.is_exact = after_mark.is_some();
         Ok(())
     }
 
     fn abandon_restore(&mut self) {
         self.restoring = Vec::new();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::HashMap;
-
-    use super::*;
-
-    #[test]
-    fn equal_maps_have_equal_snapshots() {
-        let ascending: HashMap<(u8, String), f64> = (0..50).map(|n| ((n, n.to_string()), 0.5)).collect();
-        let descending: HashMap<(u8, String), f64> =
-            (0..50).rev().map(|n| ((n, n.to_string()), 0.5)).collect();
-        let taken = snapshot(&ascending).unwrap();
-        assert_eq!(taken, snapshot(&descending).unwrap());
-        let restored: HashMap<(u8, String), f64> = ciborium::from_reader(&taken[..]).unwrap();
-        assert_eq!(restored, ascending);
     }
 }
