@@ -87,5 +87,7 @@ def test_the_rust_that_is_shown_is_what_runs(start: str, example: str) -> None:
 
 
 def test_the_settings_that_are_shown_are_in_a_doctest() -> None:
-    (shown,) = [block.text for block in blocks(REPOSITORY / "docs/rust.md") if block.text.startswith("config.")]
+    (shown,) = [
+        block.text for block in blocks(REPOSITORY / "docs/rust.md") if block.text.startswith("config.")
+    ]
     assert shown in (REPOSITORY / "raft-node/src/lib.rs").read_text().replace("//! ", "")

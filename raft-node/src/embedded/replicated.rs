@@ -148,8 +148,8 @@ impl<A> Replicated<A> {
         }
     }
 
-    /// Returns the calls on the store, and on objects that are no [`App`]. They have this one's time limit and
-    /// consistency, and their writes are applied once, too.
+    /// Returns the calls on the store, and on objects that are no [`App`]. They have this one's time limit
+    /// and consistency, and their writes are applied once, too.
     #[must_use]
     pub fn session(&self) -> Session {
         Session { calls: self.calls.clone(), options: self.options }

@@ -25,7 +25,7 @@ use survey::{Format, Survey};
 pub(crate) use json::{decode, encode};
 
 /// Begins a snapshot that was taken at [`Level::RIGHTS`] or later. No CBOR begins with this byte.
-const EXACT: u8 = 0xff;
+const EXACT: u8 = 0x1c;
 
 /// A replicated type. Each node has a copy, and every copy applies the same commands in the same order.
 ///
