@@ -16,23 +16,34 @@ pub(crate) const STOPPING: &str = "STOPPING=1";
 /// systemd may be busy, with the start of a whole machine for example. Its queue is full then. Without
 /// `READY=1` it would wait for ever for a node that serves, so a thread waits for room in the queue.
 pub(crate) fn tell(state: &'static str) {
-    let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty()) else { return };
-    let send = move || {
-        if let Err(error) = send(&socket, state) {
-            tracing::warn!(socket = %socket.display(), %error, "systemd could not be told: {state}");
-        }
-    };
-    if let Err(error) = thread::Builder::new().name("notify".into()).spawn(send) {
-        tracing::warn!(%error, "systemd could not be told: {state}");
+    if let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty()) {
+        warn_of(send(&socket, state), &socket, state);
     }
 }
 
-/// Waits as long as the receiver's queue is full.
-fn send(socket: &OsStr, state: &str) -> io::Result<()> {
+fn warn_of(sent: io::Result<()>, socket: &OsStr, state: &str) {
+    if let Err(error) = sent {
+        tracing::warn!(socket = %socket.display(), %error, "systemd could not be told: {state}");
+    }
+}
+
+/// Sends at once if the queue has room, because the process may end before a new thread runs.
+fn send(socket: &OsStr, state: &'static str) -> io::Result<()> {
     let sender = UnixDatagram::unbound()?;
     let address = address(socket)?;
+    sender.set_nonblocking(true)?;
+    match send_to(&sender, &address, state) {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => sender.set_nonblocking(false)?,
+        sent => return sent,
+    }
+    let socket = socket.to_owned();
+    let wait = move || warn_of(send_to(&sender, &address, state), &socket, state);
+    thread::Builder::new().name("notify".into()).spawn(wait).map(drop)
+}
+
+fn send_to(sender: &UnixDatagram, address: &SocketAddr, state: &str) -> io::Result<()> {
     loop {
-        match sender.send_to_addr(state.as_bytes(), &address) {
+        match sender.send_to_addr(state.as_bytes(), address) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             sent => return sent.map(drop),
         }
@@ -63,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_state_arrives_at_a_file_and_at_a_name() {
+    fn the_state_arrives_at_once_at_a_file_and_at_a_name() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("notify");
         let mut places = vec![file.into_os_string()];
@@ -73,6 +84,7 @@ mod tests {
         for place in places {
             assert!(send(&place, READY).is_err(), "nobody listens at {}", place.display());
             let receiver = UnixDatagram::bind_addr(&address(&place).unwrap()).unwrap();
+            receiver.set_nonblocking(true).unwrap();
             send(&place, READY).unwrap();
             let mut buffer = [0; 64];
             let length = receiver.recv(&mut buffer).unwrap();
@@ -88,11 +100,10 @@ mod tests {
         let others = UnixDatagram::unbound().unwrap();
         others.set_nonblocking(true).unwrap();
         while others.send_to(b"STATUS=busy", &place).is_ok() {}
-        let told = thread::spawn(move || send(place.as_os_str(), READY));
+        send(place.as_os_str(), READY).unwrap();
         receiver.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
         let mut buffer = [0; 64];
         while receiver.recv(&mut buffer).unwrap() != READY.len() {}
         assert!(buffer.starts_with(READY.as_bytes()));
-        told.join().unwrap().unwrap();
     }
 }
