@@ -70,6 +70,7 @@ int main(int argc, char **argv)
     raft_state_machine bank = {
         .size = sizeof bank, .name = "bank", .version = 1, .user_data = balance, .apply = apply,
         .query = query, .snapshot = snapshot, .restore = restore, .run_version = NULL, .destroy = NULL,
+        .open = NULL, .save = NULL, .copy = NULL, .close = NULL,
     };
     raft_node_config *config = NULL;
     raft_node *node = NULL;
