@@ -147,27 +147,28 @@ impl<A: App> Replicated<A> {
 #[derive(Debug)]
 pub struct AppClient<A> {
     client: Client,
-    /// The object's name.
-    name: String,
+    /// The object's name, if the program has given one.
+    on: Option<String>,
     /// Whether it is the founding object, once a node has said so.
     is_founding: OnceLock<bool>,
     app: PhantomData<fn() -> A>,
 }
 
 impl<A: App> AppClient<A> {
-    /// Creates a client for the object named [`App::NAME`]. It connects when it is first used.
+    /// Creates a client for the object named [`App::NAME`], or for the founding object if the cluster has no
+    /// other. It connects when it is first used.
     ///
     /// # Errors
     /// As [`Client::new`].
     pub fn new(config: ClientConfig) -> Result<AppClient<A>, Failure> {
         let client = Client::new(config)?;
-        Ok(AppClient { client, name: A::NAME.to_owned(), is_founding: OnceLock::new(), app: PhantomData })
+        Ok(AppClient { client, on: None, is_founding: OnceLock::new(), app: PhantomData })
     }
 
     /// Addresses the object of this name, instead of [`App::NAME`].
     #[must_use]
     pub fn on(self, name: impl Into<String>) -> AppClient<A> {
-        AppClient { name: name.into(), is_founding: OnceLock::new(), ..self }
+        AppClient { on: Some(name.into()), is_founding: OnceLock::new(), ..self }
     }
 
     /// Returns the name for a request, and the call with the time that is left.
@@ -175,15 +176,18 @@ impl<A: App> AppClient<A> {
     /// Nodes of release 0.2.0 refuse names, so requests for the founding object have none. To try with a name
     /// and then without could apply a command twice.
     fn address<'a>(&self, mut call: Call<'a>) -> Result<(Option<&str>, Call<'a>), Failure> {
+        let name = self.on.as_deref().unwrap_or(A::NAME);
         if self.is_founding.get().is_none() {
             let deadline = Instant::now() + call.time(self.client.inner().timeout())?;
             let status = self.client.wait(call, async |client| client.status().await)?;
-            if let Some(is_founding) = is_founding(&self.name, &status)? {
+            let only =
+                status.state_machine.as_ref().filter(|_| self.on.is_none() && status.objects.len() <= 1);
+            if let Some(is_founding) = is_founding(only.map_or(name, |only| &only.name), &status)? {
                 self.is_founding.get_or_init(|| is_founding);
             }
             call.timeout = Some(deadline.saturating_duration_since(Instant::now()).max(LEAST_TIME));
         }
-        Ok(((self.is_founding.get() != Some(&true)).then_some(&self.name), call))
+        Ok(((self.is_founding.get() != Some(&true)).then_some(name), call))
     }
 
     /// As [`Replicated::propose`].

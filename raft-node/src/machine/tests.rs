@@ -374,9 +374,7 @@ fn a_question_or_an_answer_that_goes_wrong_stops_no_node() {
         assert!(applied.maybe_happened() && applied.message.contains("was applied"), "{applied}");
         assert_eq!(node.query(&0, patient()).unwrap(), BTreeMap::new());
         let endpoints = vec![node.node().inner().config().advertised()];
-        let client = AppClient::<Sum>::new(ClientConfig { endpoints, ..ClientConfig::default() })
-            .unwrap()
-            .on("fragile");
+        let client = AppClient::<Sum>::new(ClientConfig { endpoints, ..ClientConfig::default() }).unwrap();
         let applied = client.propose(&0, patient()).unwrap_err();
         assert!(applied.maybe_happened() && applied.message.contains("has another type"), "{applied}");
     }
