@@ -12,13 +12,7 @@
 
 #include <raft.h>
 
-#define CHECK(condition)                                                                           \
-    do {                                                                                           \
-        if (!(condition)) {                                                                        \
-            fprintf(stderr, "line %d: %s: %s\n", __LINE__, #condition, raft_last_error_message()); \
-            exit(1);                                                                               \
-        }                                                                                          \
-    } while (0)
+#include "check.h"
 
 enum { PATIENCE_MS = 120000, MANY = 300 };
 

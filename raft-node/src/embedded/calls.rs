@@ -209,7 +209,7 @@ fn client_id(name: &str) -> Result<ClientId, Failure> {
     ClientId::new(name.as_bytes()).map_err(|error| Failure::bad_request(error.to_string()))
 }
 
-fn parse_key(text: &str) -> Result<Key, Failure> {
+pub(crate) fn parse_key(text: &str) -> Result<Key, Failure> {
     Key::new(text).map_err(|error| Failure::bad_request(error.to_string()))
 }
 

@@ -8,5 +8,5 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use calls::{Calls, LONGEST, Options, document};
+pub(crate) use calls::{Calls, LONGEST, Options, document, parse_key};
 pub use session::Session;

@@ -10,7 +10,7 @@ use crate::blocking::wait::Waiter;
 use crate::blocking::watch::Source;
 use crate::blocking::{Failure, Request, Value, WatchRequest};
 use crate::client::Client;
-use crate::embedded::{Calls, LONGEST, Options};
+use crate::embedded::{Calls, LONGEST, Options, parse_key};
 use crate::node::Key;
 use crate::server::endpoints::local::Local;
 
@@ -56,9 +56,7 @@ impl Job {
     /// Checks what can be checked at once. Returns the key of a set or a get.
     pub(super) fn key(&self) -> Result<Option<Key>, Failure> {
         match self {
-            Job::Set { key, .. } | Job::Get { key } => {
-                Key::new(key).map(Some).map_err(|error| Failure::bad_request(error.to_string()))
-            }
+            Job::Set { key, .. } | Job::Get { key } => parse_key(key).map(Some),
             Job::Propose { on, .. } | Job::Query { on, .. } if on.as_deref() == Some("") => {
                 Err(Failure::bad_request("the name of the state machine is empty: give a name, or none"))
             }

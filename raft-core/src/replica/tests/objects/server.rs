@@ -169,7 +169,10 @@ impl Server {
             snapshot_every: SnapshotEvery::default(),
             now: Time::ZERO,
         };
-        let replica = Replica::with_parts(stored, parts, options);
+        Server::of(Replica::with_parts(stored, parts, options))
+    }
+
+    fn of(replica: Replica) -> Server {
         Server {
             replica,
             now: Time::ZERO,
@@ -196,17 +199,7 @@ impl Server {
     pub(super) fn follower(&self, start: impl FnOnce(Stored) -> Replica) -> Server {
         let log = EntryLog::new(self.log.clone());
         let hard_state = HardState { term: Term(1), voted_for: None };
-        let mut replica = start(Stored { commit_hint: log.last_index(), log, hard_state, ..stored(&["n1"]) });
-        // The only voter would lead at once.
-        replica.consensus.put_election_off();
-        Server {
-            replica,
-            now: Time::ZERO,
-            requests: 0,
-            replies: BTreeMap::new(),
-            log: vec![],
-            written: vec![],
-        }
+        Server::of(start(Stored { commit_hint: log.last_index(), log, hard_state, ..stored(&["n1"]) }))
     }
 
     /// Lets another server apply this one's log in strict order.
