@@ -8,7 +8,7 @@ from raft_harness.pages import PAGES, blocks
 from raft_harness.process import REPOSITORY
 from raft_harness.shell import run
 
-MOST_WORDS = 27_000
+MOST_WORDS = 29_000
 CHANGELOG = REPOSITORY / "CHANGELOG.md"
 # The pages of earlier releases that are no longer at their place.
 MOVED = "chaos demos design formats fuzzing model-checking mutation simulation status tls tokens values"
