@@ -97,6 +97,7 @@
 //! | [`access`] | access tokens |
 //! | [`outcome`], [`task`], [`notice`] | results of commands; operators' tasks; events that operators see |
 //! | [`record`] | recordings of a replica's events, and their replay |
+//! | [`chronicle`] | what a server remembers for its operator: elections, rare events, rates |
 //! | [`describe`] | messages, events, actions and log entries in words |
 #![no_std]
 #![forbid(unsafe_code)]
@@ -105,6 +106,7 @@ extern crate alloc;
 
 pub mod access;
 mod checksum;
+pub mod chronicle;
 pub mod consensus;
 pub mod describe;
 pub mod disk;

@@ -178,11 +178,11 @@ pub struct Consensus {
     pub(crate) cluster_id: Option<ClusterId>,
     pub(crate) role: RoleState,
     /// When this server starts an election, unless it hears from a leader first.
-    election_deadline: Time,
+    pub(crate) election_deadline: Time,
     /// When this server last heard from the leader of the current term. For the shortest election timeout
     /// after that, the server refuses candidates, except those that stand at the leader's request
     /// (dissertation §4.2.3).
-    leader_heard: Option<Time>,
+    pub(crate) leader_heard: Option<Time>,
     /// Until this time, the server repeats failed pre-votes quickly, because the leader's process has died.
     eager_until: Option<Time>,
     /// Why voters refused this server in the last failed election. For the operator.

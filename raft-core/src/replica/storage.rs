@@ -215,7 +215,7 @@ impl Replica {
 
     /// The batch with the latest term, vote and records. An answer that is given now may leave once this
     /// batch is durable. Entries are tracked separately.
-    pub(super) fn state_needed(&self) -> WriteSeq {
+    pub(crate) fn state_needed(&self) -> WriteSeq {
         if self.consensus.has_unwritten_state() { self.storage.next_seq } else { self.storage.state_seq }
     }
 
@@ -225,7 +225,7 @@ impl Replica {
     }
 
     /// Whether a batch is durable.
-    pub(super) fn is_stored(&self, seq: WriteSeq) -> bool {
+    pub(crate) fn is_stored(&self, seq: WriteSeq) -> bool {
         seq <= self.storage.durable_seq
     }
 }
