@@ -259,7 +259,8 @@ impl Level {
     /// tokens.
     pub const TRANSACTIONS: Level = Level(3);
 
-    /// Adds what access tokens of 0.3.0 need.
+    /// Adds objects beside the store, more rights of access tokens, and the store's
+    /// [`Request`](crate::kv::Request).
     pub const RIGHTS: Level = Level(4);
 
     /// The highest level that this release understands.

@@ -1,7 +1,7 @@
 //! What the owner of a token may do with the store.
 
 use super::{Change, Token, TokenRole, Tokens};
-use crate::kv::{Command, Effect, Keys, Listing, Operation, Query, Set};
+use crate::kv::{Command, Effect, Keys, Listing, Operation, Query, Request, Set, Transaction};
 
 impl Token {
     /// Whether the token has no limits but its role.
@@ -31,11 +31,7 @@ impl Token {
         self.role.includes(TokenRole::Write)
             && match command {
                 Command::Set { key, .. } | Command::Delete { key } => self.has_key(key.as_str().as_bytes()),
-                Command::Transact(transaction) => {
-                    let mut conditions = transaction.blocks.iter().flat_map(|block| &block.conditions);
-                    conditions.all(|condition| self.has_keys(&condition.keys))
-                        && transaction.operations().all(|operation| self.allows_operation(operation))
-                }
+                Command::Transact(transaction) => self.allows_transaction(transaction),
                 Command::Grant { .. } | Command::Keep { .. } | Command::Revoke { .. } => true,
                 // Only leaders send this.
                 Command::Expire { .. } => false,
@@ -57,10 +53,28 @@ impl Token {
         }
     }
 
+    /// Whether the token's owner may send this request. The store checks the leases.
+    #[must_use]
+    pub fn allows_request(&self, request: &Request) -> bool {
+        (request.is_read() || self.role.includes(TokenRole::Write))
+            && match request {
+                Request::Transact(transaction) => self.allows_transaction(transaction),
+                Request::Query(query) => self.allows_query(query),
+                Request::Grant { .. } | Request::Revoke { .. } | Request::KeepAll { .. } => true,
+                Request::Compact { .. } | Request::Hash { .. } => self.has_all_keys(),
+            }
+    }
+
     /// Whether the token's owner may use this key.
     #[must_use]
     pub fn has_key(&self, key: &[u8]) -> bool {
         self.has_all_keys() || self.prefixes.iter().any(|prefix| key.starts_with(prefix))
+    }
+
+    fn allows_transaction(&self, transaction: &Transaction) -> bool {
+        let mut conditions = transaction.blocks.iter().flat_map(|block| &block.conditions);
+        conditions.all(|condition| self.has_keys(&condition.keys))
+            && transaction.operations().all(|operation| self.allows_operation(operation))
     }
 
     fn allows_operation(&self, operation: &Operation) -> bool {
@@ -94,7 +108,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::kv::{Attach, Condition, Key, LeaseId, Show, Transaction, Value};
+    use crate::kv::{Attach, Condition, Key, LeaseId, Show, Value};
 
     fn token(role: TokenRole, prefixes: &[&'static str]) -> Token {
         let prefixes = prefixes.iter().map(|prefix| Bytes::from_static(prefix.as_bytes())).collect();
@@ -158,6 +172,29 @@ mod tests {
             (Keys::all(), false),
         ] {
             assert_eq!(limited.has_keys(&keys), is_allowed, "{keys:?}");
+        }
+    }
+
+    #[test]
+    fn requests_need_the_role_and_the_keys() {
+        let writer = token(TokenRole::Write, &["app/"]);
+        let reader = token(TokenRole::Read, &["app/"]);
+        for (key, is_allowed) in [("app/x", true), ("c", false)] {
+            let transactions = commands(key).into_iter().filter_map(|command| match command {
+                Command::Transact(transaction) => Some(Request::Transact(transaction)),
+                _ => None,
+            });
+            for request in transactions.chain(queries(key).into_iter().map(Request::Query)) {
+                assert_eq!(writer.allows_request(&request), is_allowed, "{request:?}");
+                assert_eq!(reader.allows_request(&request), is_allowed && request.is_read(), "{request:?}");
+            }
+        }
+        for request in
+            [Request::Compact { revision: crate::types::LogIndex(1) }, Request::Hash { revision: None }]
+        {
+            assert!(!writer.allows_request(&request), "{request:?}");
+            assert!(token(TokenRole::Write, &[]).allows_request(&request));
+            assert_eq!(token(TokenRole::Read, &[]).allows_request(&request), request.is_read());
         }
     }
 

@@ -11,7 +11,7 @@ use crate::access;
 use crate::entry::{self, Entry, Payload, Sequence};
 pub use crate::kv::shown::is_command;
 use crate::kv::shown::{keys, text, value};
-use crate::kv::{Command, Comparison, Condition, Operand, Operation, Transaction};
+use crate::kv::{Command, Comparison, Condition, Operand, Operation, Request, Transaction};
 use crate::members::{Configuration, Member, MemberRole};
 use crate::types::{NodeId, Term};
 
@@ -56,6 +56,9 @@ pub fn command(command: &entry::Command) -> String {
         return "opens a client's session".to_owned();
     }
     let inner = access::without_caller(&command.data);
+    if let Some(request) = Request::decode(&inner) {
+        return store_request(request);
+    }
     match Command::decode(&inner) {
         Some(command) => store_command(&command),
         None if !inner.is_empty() && access::machine_command(&inner).is_none() => {
@@ -85,6 +88,17 @@ fn store_command(command: &Command) -> String {
         Command::Expire { leases } => {
             format!("end expired leases: {}", listed(leases, |(lease, _)| lease.to_string(), ", "))
         }
+    }
+}
+
+fn store_request(request: Request) -> String {
+    match request {
+        Request::Transact(transaction) => self::transaction(&transaction),
+        Request::Grant { lease, ttl_ms } => store_command(&Command::Grant { lease, ttl_ms }),
+        Request::Revoke { lease } => store_command(&Command::Revoke { lease }),
+        Request::KeepAll { leases } => format!("keep leases: {}", listed(&leases, ToString::to_string, ", ")),
+        Request::Compact { revision } => format!("compact the history before revision {revision}"),
+        Request::Query(_) | Request::Hash { .. } => "a query".to_owned(),
     }
 }
 

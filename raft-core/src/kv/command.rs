@@ -239,7 +239,7 @@ pub struct Excerpt {
 /// From this length on, the log keeps no more memory for a command than it needs.
 const LONG: usize = 4096;
 
-fn encode<T: Serialize>(thing: &T, size_hint: usize) -> Bytes {
+pub(super) fn encode<T: Serialize>(thing: &T, size_hint: usize) -> Bytes {
     let mut out = Vec::with_capacity(size_hint);
     out.push(VERSION);
     let mut out = encoding::append(thing, out);
@@ -249,7 +249,16 @@ fn encode<T: Serialize>(thing: &T, size_hint: usize) -> Bytes {
     out.into()
 }
 
-fn decode<T: DeserializeOwned>(data: &[u8]) -> Option<T> {
+pub(super) fn encode_answer<T: Serialize>(answer: &T) -> Bytes {
+    // Memory of the exact length takes one allocation, any other takes two.
+    let mut short = [VERSION; 32];
+    match postcard::to_slice(answer, &mut short[1..]).map(|encoded| encoded.len()) {
+        Ok(length) => Bytes::copy_from_slice(&short[..=length]),
+        Err(_) => encode(answer, 2 * short.len()),
+    }
+}
+
+pub(super) fn decode<T: DeserializeOwned>(data: &[u8]) -> Option<T> {
     let (&VERSION, rest) = data.split_first()? else { return None };
     match postcard::take_from_bytes(rest) {
         Ok((thing, [])) => Some(thing),
@@ -290,12 +299,7 @@ impl Command {
 
 impl Answer {
     pub(super) fn encode(&self) -> Bytes {
-        // Memory of the exact length takes one allocation, any other takes two.
-        let mut short = [VERSION; 32];
-        match postcard::to_slice(self, &mut short[1..]).map(|encoded| encoded.len()) {
-            Ok(length) => Bytes::copy_from_slice(&short[..=length]),
-            Err(_) => encode(self, 2 * short.len()),
-        }
+        encode_answer(self)
     }
 
     /// Decodes an answer; `Unreadable` if the bytes are not an answer.

@@ -1,11 +1,12 @@
 //! The store's latest changes. They answer watchers, and queries about an earlier revision.
 //!
-//! Each server keeps as many as fit into [`History::ROOM`]. They are no part of the replicated state: a
-//! server that has restored a snapshot begins anew.
+//! Each server keeps as many as fit into its own room. They are no part of the replicated state: a server
+//! that has restored a snapshot begins anew, with the last revision (`last_revision.rs`).
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::keys::{KeyValue, Keys};
@@ -26,6 +27,14 @@ pub struct Change {
 impl Change {
     fn stored(&self) -> &Stored {
         self.after.as_ref().or(self.before.as_ref()).expect("what changes exists before or after")
+    }
+
+    pub(super) fn before(&self) -> Option<&Stored> {
+        self.before.as_ref()
+    }
+
+    pub(super) fn shared_key(&self) -> Bytes {
+        self.stored().shared_key()
     }
 
     /// The memory that only the history keeps in use: the old item, and the change itself.
@@ -98,17 +107,34 @@ pub struct ChangesPage {
 }
 
 /// The latest changes, by revision.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct History {
     changes: VecDeque<Change>,
     bytes: usize,
     /// All changes after this revision are here.
     begins: LogIndex,
+    /// The most bytes that the history keeps in use.
+    room: usize,
+}
+
+impl Default for History {
+    fn default() -> History {
+        History::new(64 << 20)
+    }
 }
 
 impl History {
-    /// The most bytes that the history keeps in use.
-    const ROOM: usize = 64 << 20;
+    /// The room that every server has. It is part of the format of snapshots.
+    pub(super) const LEAST_ROOM: usize = 4 << 20;
+
+    pub(super) fn new(room: usize) -> History {
+        History {
+            changes: VecDeque::new(),
+            bytes: 0,
+            begins: LogIndex::ZERO,
+            room: room.max(Self::LEAST_ROOM),
+        }
+    }
 
     /// All changes after this revision are here.
     pub(super) fn begins(&self) -> LogIndex {
@@ -117,7 +143,7 @@ impl History {
 
     /// Forgets all changes, because a snapshot has replaced the state.
     pub(super) fn begin_at(&mut self, revision: LogIndex) {
-        *self = History { begins: revision, ..History::default() };
+        *self = History { begins: revision, ..History::new(self.room) };
     }
 
     pub(super) fn add(&mut self, revision: LogIndex, before: Option<Stored>, after: Option<Stored>) {
@@ -128,7 +154,7 @@ impl History {
         let change = Change { revision, before, after };
         self.bytes += change.cost();
         self.changes.push_back(change);
-        while self.bytes > Self::ROOM {
+        while self.bytes > self.room {
             self.forget_oldest();
         }
     }
@@ -145,6 +171,13 @@ impl History {
     /// The changes after a revision, in their order.
     pub(super) fn after(&self, revision: LogIndex) -> impl Iterator<Item = &Change> {
         self.changes.range(self.changes.partition_point(|change| change.revision <= revision)..)
+    }
+
+    /// What the changes after a revision have added to the sum of the items' digests.
+    pub(super) fn digest_after(&self, revision: LogIndex) -> u64 {
+        let digest = |stored: &Option<Stored>| stored.as_ref().map_or(0, Stored::digest);
+        let added = |change: &Change| digest(&change.after).wrapping_sub(digest(&change.before));
+        self.after(revision).map(added).fold(0, u64::wrapping_add)
     }
 
     /// Returns the changes of the selected keys after a revision. A page ends after about `most` bytes, and

@@ -8,6 +8,7 @@ use super::command::{Answer, Command};
 use super::keys::{Keys, Listing, Show};
 use super::limits::LIMITED;
 use super::operation::{Attach, Effect, Operation, Set};
+use super::request::Request;
 use super::stored::{CommandRef, ValueRef};
 use super::transaction::{Block, Comparison, Condition, Operand, Transaction};
 use super::value::Value;
@@ -21,8 +22,24 @@ pub(super) fn of_encoded(command: &[u8]) -> Level {
             | CommandRef::Delete { key: _ },
         ) => Level::FIRST,
         None if command.starts_with(&[LIMITED]) => Level::RIGHTS,
-        // Every member gives the same answer to a command that none can read.
-        None => Command::decode(command).map_or(Level::FIRST, |command| of_command(&command)),
+        None => {
+            let level = Command::decode(command).map(|command| of_command(&command));
+            let level = level.or_else(|| Request::decode(command).map(|request| of_request(&request)));
+            // Every member gives the same answer to a command that none can read.
+            level.unwrap_or(Level::FIRST)
+        }
+    }
+}
+
+fn of_request(request: &Request) -> Level {
+    match request {
+        Request::Transact(Transaction { blocks }) => highest(blocks.iter().map(of_block)).max(Level::RIGHTS),
+        Request::Grant { lease: _, ttl_ms: _ }
+        | Request::Revoke { lease: _ }
+        | Request::KeepAll { leases: _ }
+        | Request::Compact { revision: _ }
+        | Request::Query(_)
+        | Request::Hash { revision: _ } => Level::RIGHTS,
     }
 }
 

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use super::command::VERSION;
 use super::keys::Keys;
 use super::lease::{LeaseId, Leases};
+use super::request;
 use crate::encoding;
 
 /// The first byte of a command with limits.
@@ -32,7 +33,7 @@ pub(crate) fn may_use_leases(command: &[u8]) -> bool {
 /// Whether a command creates a lease that is not for one key.
 #[must_use]
 pub(crate) fn grants_lease(command: &[u8]) -> bool {
-    matches!(command, [VERSION, 3, ..])
+    matches!(command, [VERSION, 3, ..] | [VERSION, request::KIND, 1, ..])
 }
 
 /// Adds the prefixes of the keys that the client may use.

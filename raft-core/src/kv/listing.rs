@@ -56,6 +56,11 @@ impl Store {
         fill(self.select(&listing.keys), listing, most)
     }
 
+    /// The oldest revision that can be read.
+    pub(super) fn oldest_state(&self) -> LogIndex {
+        self.history.begins().max(self.compacted)
+    }
+
     /// Lists keys as they were at a revision.
     pub(super) fn listing_at(&self, listing: &Listing, revision: Option<LogIndex>) -> Listed {
         let current = self.revision;
@@ -63,8 +68,8 @@ impl Store {
         if revision > current {
             return Listed::Future { current };
         }
-        if revision < self.history.begins() {
-            return Listed::Compacted { oldest: self.history.begins() };
+        if revision < self.oldest_state() {
+            return Listed::Compacted { oldest: self.oldest_state() };
         }
         if revision == current {
             return Listed::Page { page: self.listing(listing, Self::PAGE_BYTES), revision };

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::command::Command;
 use super::operation::{Effect, Operation, Set};
+use super::request::Request;
 use super::store::Store;
 use super::stored::CommandRef;
 use super::transaction::{Block, Transaction};
@@ -75,8 +76,10 @@ impl Store {
         match CommandRef::decode(command) {
             Some(CommandRef::Set { key, .. }) => self.growth_by(key.as_bytes(), command.len() as u64),
             Some(CommandRef::Delete { .. }) => Growth::default(),
-            None => match Command::decode(command) {
-                Some(Command::Transact(transaction)) => self.growth_by_all(&transaction),
+            None => match (Command::decode(command), Request::decode(command)) {
+                (Some(Command::Transact(transaction)), _) | (_, Some(Request::Transact(transaction))) => {
+                    self.growth_by_all(&transaction)
+                }
                 _ => Growth::default(),
             },
         }
@@ -178,7 +181,8 @@ mod tests {
             assert_eq!(store.outgrown_by(&command, KEYS), None);
         }
         let increment = transaction(Operation::Increment { key: "c".into(), by: 1 });
-        for command in [set("c", ""), transaction(setting("c")), increment] {
+        let request = Request::Transact(Transaction::new(vec![], vec![setting("c")], vec![])).encode();
+        for command in [set("c", ""), transaction(setting("c")), increment, request] {
             assert_eq!(store.outgrown_by(&command, KEYS), Some(Outgrown::Keys));
             assert_eq!(store.outgrown_by(&command, Room { keys: 3, ..KEYS }), None);
         }

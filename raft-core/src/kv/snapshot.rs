@@ -20,14 +20,23 @@
 //! ```text
 //! then           version u8 · 5 u8 · leases with their limits, in the order of their ids
 //! ```
+//!
+//! From [`Level::RIGHTS`](crate::types::Level::RIGHTS) on, a snapshot has the end of the history
+//! (`last_revision.rs`):
+//!
+//! ```text
+//! first piece    version u8 · 6 u8 · as with 2, then the last compaction and the number of changes
+//! last pieces    version u8 · 7 u8 · the keys that changed last, with their items before
+//! ```
 
 use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
+use alloc::vec::{self, Vec};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::items::Items;
+use super::last_revision::{self, Changed, HistoryHead};
 use super::lease::Leases;
 use super::store::Store;
 use super::stored::Stored;
@@ -46,6 +55,8 @@ const FULL_HEAD: u8 = 2;
 const LEASES: u8 = 3;
 const FULL_ITEMS: u8 = 4;
 const LIMITED_LEASES: u8 = 5;
+const HISTORY_HEAD: u8 = 6;
+const CHANGES: u8 = 7;
 
 /// The maximum number of keys read in one call.
 const LOOKS: usize = 4096;
@@ -73,7 +84,7 @@ struct LeasesHead {
 /// key keeps its own revision. Returns `None` if it is not the first piece of a store.
 #[must_use]
 pub fn raise_revision(piece: &[u8], to: LogIndex) -> Option<Bytes> {
-    let [VERSION, kind @ (HEAD | FULL_HEAD), head @ ..] = piece else { return None };
+    let [VERSION, kind @ (HEAD | FULL_HEAD | HISTORY_HEAD), head @ ..] = piece else { return None };
     let (head, rest) = postcard::take_from_bytes::<Head>(head).ok()?;
     let mut raised = encoding::append(&Head { revision: to, ..head }, [VERSION, *kind].to_vec());
     raised.extend_from_slice(rest);
@@ -101,6 +112,8 @@ pub(super) struct Taking {
     pub(super) items: Frozen<Stored, ()>,
     /// The unfinished piece; empty if none was begun.
     piece: Vec<u8>,
+    /// The changes of the last revision that are in no piece yet.
+    changes: vec::IntoIter<Changed>,
 }
 
 /// A snapshot that is being restored.
@@ -108,6 +121,8 @@ pub(super) struct Taking {
 struct Restoring {
     head: Option<Head>,
     leases_head: Option<LeasesHead>,
+    history_head: Option<HistoryHead>,
+    changes: Vec<Changed>,
     leases: Leases,
     items: Items,
     digest: u64,
@@ -151,11 +166,21 @@ impl Store {
     pub(super) fn freeze_items(&mut self) {
         let head = Head { revision: self.revision, digest: self.items_digest, keys: self.items.len() as u64 };
         let is_full = self.has_transactions;
-        let mut first = encoding::append(&head, [VERSION, if is_full { FULL_HEAD } else { HEAD }].to_vec());
+        let history = self.has_requests.then(|| self.freeze_history());
+        let kind = match (is_full, &history) {
+            (false, _) => HEAD,
+            (true, None) => FULL_HEAD,
+            (true, Some(_)) => HISTORY_HEAD,
+        };
+        let mut first = encoding::append(&head, [VERSION, kind].to_vec());
         if is_full {
             let leases = LeasesHead { digest: self.leases.digest, leases: self.leases.all.len() as u64 };
             first = encoding::append(&leases, first);
         }
+        if let Some((head, _)) = &history {
+            first = encoding::append(head, first);
+        }
+        let changes = history.map(|(_, changes)| changes).unwrap_or_default().into_iter();
         let items = Frozen::new(&self.items);
         self.thaw_items();
         if is_full {
@@ -163,7 +188,7 @@ impl Store {
         }
         let head = Some(first.into());
         let has_limits = self.leases.limited > 0;
-        self.snapshots.taking = Some(Taking { head, is_full, has_limits, items, piece: Vec::new() });
+        self.snapshots.taking = Some(Taking { head, is_full, has_limits, items, piece: Vec::new(), changes });
     }
 
     pub(super) fn thaw_items(&mut self) {
@@ -172,7 +197,7 @@ impl Store {
     }
 
     pub(super) fn tell_piece(&mut self) -> Option<Bytes> {
-        let Taking { head, is_full, has_limits, items, piece } = self.snapshots.taking.as_mut()?;
+        let Taking { head, is_full, has_limits, items, piece, changes } = self.snapshots.taking.as_mut()?;
         if let Some(head) = head.take() {
             return Some(head);
         }
@@ -189,7 +214,7 @@ impl Store {
             if piece.len() >= PIECE_BYTES { Wants::Enough } else { Wants::More }
         });
         match (has_more, piece.len()) {
-            (false, 0) => None,
+            (false, 0) => last_revision::next_piece([VERSION, CHANGES], changes),
             (true, length) if length < PIECE_BYTES => Some(Bytes::new()),
             _ => Some(core::mem::take(piece).into()),
         }
@@ -202,14 +227,14 @@ impl Store {
             return Err(error);
         }
         self.thaw_items();
-        let Restoring { head, leases_head, leases, items, digest, bytes } = restoring;
+        let Restoring { head, leases_head, history_head, changes, leases, items, digest, bytes } = restoring;
         self.revision = head.map_or(LogIndex::ZERO, |head| head.revision);
         self.items_digest = digest;
         self.bytes = bytes;
         self.has_transactions = leases_head.is_some();
         self.leases.replace(leases);
-        self.history.begin_at(self.revision);
         self.snapshots.discarded.add(core::mem::replace(&mut self.items, items));
+        self.restore_history(history_head.as_ref(), changes);
         Ok(())
     }
 }
@@ -227,6 +252,16 @@ impl Restoring {
                 let (head, leases) = postcard::from_bytes(heads).map_err(|_| unreadable())?;
                 (self.head, self.leases_head) = (Some(head), Some(leases));
                 Ok(())
+            }
+            ([VERSION, HISTORY_HEAD, heads @ ..], None) => {
+                let (head, leases, history) = postcard::from_bytes(heads).map_err(|_| unreadable())?;
+                self.head = Some(head);
+                self.leases_head = Some(leases);
+                self.history_head = Some(history);
+                Ok(())
+            }
+            ([VERSION, CHANGES, changes @ ..], Some(_)) if self.history_head.is_some() => {
+                last_revision::restore_piece(changes, &mut self.changes).ok_or_else(unreadable)
             }
             ([VERSION, kind @ (LEASES | LIMITED_LEASES), leases @ ..], Some(_))
                 if is_full && self.items.is_empty() =>
@@ -285,6 +320,9 @@ impl Restoring {
         if leases != self.leases_head.clone().unwrap_or_default() {
             return Err(RestoreError::new("the leases of the store are not complete"));
         }
+        if self.changes.len() as u64 != self.history_head.as_ref().map_or(0, HistoryHead::changes) {
+            return Err(RestoreError::new("the last changes of the store are not complete"));
+        }
         Ok(())
     }
 }
@@ -307,279 +345,4 @@ impl Store {
 }
 
 #[cfg(test)]
-mod tests {
-    use alloc::format;
-    use alloc::string::ToString;
-    use alloc::vec;
-
-    use proptest::prelude::*;
-
-    use super::super::{Command, Key, Query, QueryAnswer, Value};
-    use super::*;
-    use crate::state_machine::{Committed, StateMachine};
-
-    fn run(store: &mut Store, index: u64, command: &Command) {
-        store.apply(&[Committed { index: LogIndex(index), command: &command.encode() }]);
-    }
-
-    fn set(key: &str, value: Vec<u8>) -> Command {
-        Command::Set { key: Key::new(key).unwrap(), value: Value::Bytes(value.into()) }
-    }
-
-    fn delete(key: &str) -> Command {
-        Command::Delete { key: Key::new(key).unwrap() }
-    }
-
-    /// The complete content of a store, as it answers a query.
-    fn content(store: &Store) -> QueryAnswer {
-        let list = Query::List { prefix: "".into(), after: None, limit: u32::MAX, values: true };
-        QueryAnswer::decode(&store.query(&list.encode()))
-    }
-
-    /// The remaining pieces, without the empty ones.
-    fn pieces(store: &mut Store) -> Vec<Bytes> {
-        core::iter::from_fn(|| store.next_piece()).filter(|piece| !piece.is_empty()).collect()
-    }
-
-    fn restored(store: &mut Store, pieces: &[Bytes]) -> Result<(), RestoreError> {
-        pieces.iter().try_for_each(|piece| store.restore_piece(piece))?;
-        store.restored()
-    }
-
-    fn filled(keys: u64, value: usize) -> Store {
-        let mut store = Store::new();
-        (0..keys).for_each(|n| run(&mut store, n + 1, &set(&format!("{n:08}"), vec![n as u8; value])));
-        store
-    }
-
-    #[test]
-    fn a_store_comes_back_as_it_was() {
-        for (keys, value) in [(0, 0), (1, 0), (1, 1 << 20), (7000, 10), (300, 1000), (3, 65_536)] {
-            let mut store = filled(keys, value);
-            store.freeze();
-            let taken = pieces(&mut store);
-            store.thaw();
-            let mut other = filled(5, 5);
-            restored(&mut other, &taken).unwrap();
-            assert_eq!(
-                (content(&other), other.digest()),
-                (content(&store), store.digest()),
-                "{keys} {value}"
-            );
-            assert_eq!(store.next_piece(), None);
-            let data: usize = taken.iter().map(Bytes::len).sum();
-            let most = PIECE_BYTES + Key::MAX_LEN + value + 64;
-            assert!(taken.iter().all(|piece| piece.len() <= most), "{keys} {value}");
-            assert!(taken.len() <= 2 + data / PIECE_BYTES, "{keys} {value}: {} pieces", taken.len());
-        }
-    }
-
-    #[test]
-    fn a_raised_revision_changes_no_key() {
-        for has_transactions in [false, true] {
-            let mut store = filled(3, 10);
-            store.has_transactions = has_transactions;
-            store.freeze();
-            let mut taken = pieces(&mut store);
-            let items = |store: &Store| match content(store) {
-                QueryAnswer::Page(page) => (page.entries, page.revision),
-                other => panic!("not a page: {other:?}"),
-            };
-            let (entries, revision) = items(&store);
-            assert_eq!(revision, LogIndex(3));
-            taken[0] = raise_revision(&taken[0], LogIndex(1 << 50)).unwrap();
-            assert_eq!(raise_revision(&taken[1], LogIndex(1 << 50)), None);
-            restored(&mut store, &taken).unwrap();
-            assert_eq!(items(&store), (entries, LogIndex(1 << 50)));
-            assert_eq!(store.oldest(), LogIndex(1 << 50));
-        }
-    }
-
-    #[test]
-    fn until_all_is_there_the_state_is_the_one_before() {
-        let mut store = filled(2000, 100);
-        store.freeze();
-        let taken = pieces(&mut store);
-        let mut other = filled(3, 3);
-        let before = (content(&other), other.digest());
-        for piece in &taken {
-            other.restore_piece(piece).unwrap();
-            assert_eq!((content(&other), other.digest()), before);
-        }
-        other.abandon_restore();
-        assert_eq!(
-            restored(&mut other, &taken[1..]).unwrap_err().to_string(),
-            "the pieces of the store are not in order"
-        );
-        assert_eq!((content(&other), other.digest()), before);
-        restored(&mut other, &taken).unwrap();
-        assert_eq!(content(&other), content(&store));
-    }
-
-    #[test]
-    fn pieces_that_make_no_store_are_refused_and_forgotten() {
-        let mut store = filled(2000, 100);
-        store.freeze();
-        let taken = pieces(&mut store);
-        let swapped = [taken[0].clone(), taken[2].clone(), taken[1].clone()];
-        let short = &taken[..taken.len() - 1];
-        let version = [Bytes::from_static(&[9, 0])];
-        let mut cut = taken.clone();
-        cut[1] = cut[1].slice(..cut[1].len() - 1);
-        let mut flipped = taken.clone();
-        let mut bytes = flipped[1].to_vec();
-        *bytes.last_mut().unwrap() ^= 1;
-        flipped[1] = bytes.into();
-        let cases: [(&[Bytes], &str); 8] = [
-            (&[], "the first piece of the store is missing"),
-            (&taken[1..], "the pieces of the store are not in order"),
-            (&swapped, "the keys of the store are not in order"),
-            (short, "2000 keys with digest"),
-            (&version, "a piece of the store is of another version"),
-            (&[Bytes::new()], "a piece of the store is of another version"),
-            (&cut, "a piece of the store cannot be read"),
-            (&flipped, "2000 keys with digest"),
-        ];
-        for (pieces, expected) in cases {
-            let mut other = filled(3, 3);
-            let before = content(&other);
-            let reason = restored(&mut other, pieces).unwrap_err().to_string();
-            assert!(reason.starts_with(expected), "{reason}");
-            assert_eq!(content(&other), before);
-            restored(&mut other, &taken).unwrap();
-        }
-        // Cut the piece at every place within an item.
-        for missing in 1..113 {
-            let mut other = Store::new();
-            other.restore_piece(&taken[0]).unwrap();
-            let cut = taken[1].slice(..taken[1].len() - missing);
-            let reason = other.restore_piece(&cut).unwrap_err().to_string();
-            assert_eq!(reason, "a piece of the store cannot be read", "{missing} bytes are missing");
-        }
-    }
-
-    #[test]
-    fn a_piece_ends_with_the_item_that_makes_it_long_enough() {
-        let first = |value: usize| {
-            let mut store = filled(2, value);
-            store.freeze();
-            pieces(&mut store)[1].len()
-        };
-        let lengths: Vec<usize> = (PIECE_BYTES - 40..PIECE_BYTES).map(first).collect();
-        assert!(lengths.iter().all(|length| *length >= PIECE_BYTES), "{lengths:?}");
-        assert!(lengths.contains(&PIECE_BYTES), "one item was just enough: {lengths:?}");
-    }
-
-    #[test]
-    fn what_is_replaced_is_freed_bit_by_bit() {
-        let mut store = filled(3000, 1);
-        let mut empty = Store::new();
-        empty.freeze();
-        let nothing = pieces(&mut empty);
-        restored(&mut store, &nothing).unwrap();
-        let left = |store: &Store| store.snapshots.discarded.left();
-        assert_eq!((store.digest(), left(&store)), (empty.digest(), 3000));
-        store.time_is(crate::types::Time::ZERO);
-        assert_eq!(left(&store), 3000 - FREED);
-        store.time_is(crate::types::Time::ZERO);
-        store.time_is(crate::types::Time::ZERO);
-        assert_eq!(left(&store), 0);
-    }
-
-    #[test]
-    fn what_was_restored_in_vain_is_freed_although_nothing_is_applied() {
-        let mut from = filled(100, 1);
-        let mut to = Store::new();
-        from.freeze();
-        for piece in pieces(&mut from) {
-            to.restore_piece(&piece).expect("a good piece");
-        }
-        to.abandon_restore();
-        assert_eq!(to.snapshots.discarded.left(), 100);
-        to.time_is(crate::types::Time::ZERO);
-        assert_eq!(to.snapshots.discarded.left(), 0);
-    }
-
-    #[test]
-    fn a_freeze_that_nobody_finishes_is_thawed() {
-        let mut store = filled(5000, 100);
-        store.freeze();
-        store.next_piece();
-        store.next_piece();
-        (0..5000).for_each(|n| run(&mut store, 6000 + n, &delete(&format!("{n:08}"))));
-        store.thaw();
-        assert!(store.snapshots.discarded_changes.left() > 4000);
-        store.freeze();
-        let mut other = filled(1, 1);
-        restored(&mut other, &pieces(&mut store)).unwrap();
-        assert_eq!((content(&other), other.digest()), (content(&store), store.digest()));
-    }
-
-    /// A call stays short even if many new keys lie between two old ones.
-    #[test]
-    fn a_piece_that_takes_long_to_find_comes_later() {
-        let mut store = Store::new();
-        run(&mut store, 1, &set("a", vec![1]));
-        run(&mut store, 2, &set("z", vec![2]));
-        store.freeze();
-        (0..2 * LOOKS as u64).for_each(|n| run(&mut store, 3 + n, &set(&format!("m{n}"), vec![])));
-        let lengths: Vec<usize> =
-            core::iter::from_fn(|| store.next_piece()).map(|piece| piece.len()).collect();
-        assert!(matches!(lengths[..], [_, 0, 0, 14]), "{lengths:?}");
-    }
-
-    #[derive(Clone, Debug)]
-    enum Step {
-        Set(u8, u16),
-        Delete(u8),
-        Piece,
-    }
-
-    fn step() -> impl Strategy<Value = Step> {
-        prop_oneof![
-            (any::<u8>(), any::<u16>()).prop_map(|(key, length)| Step::Set(key, length)),
-            any::<u8>().prop_map(Step::Delete),
-            Just(Step::Piece),
-        ]
-    }
-
-    fn apply(store: &mut Store, index: u64, step: &Step) {
-        match step {
-            Step::Set(key, length) => {
-                run(store, index, &set(&format!("{key}"), vec![*key; usize::from(*length)]))
-            }
-            Step::Delete(key) => run(store, index, &delete(&format!("{key}"))),
-            Step::Piece => {}
-        }
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig::with_cases(32))]
-        #[test]
-        fn the_pieces_are_those_of_the_freeze_whatever_is_applied_meanwhile(
-            before in proptest::collection::vec(step(), 0..60),
-            after in proptest::collection::vec(step(), 0..60),
-        ) {
-            let mut store = Store::new();
-            (1..).zip(&before).for_each(|(index, step)| apply(&mut store, index, step));
-            store.freeze();
-            let still = pieces(&mut store);
-            let at_freeze = content(&store);
-            let digest = store.digest();
-            store.thaw();
-
-            store.freeze();
-            let mut taken = vec![];
-            for (index, step) in (1000..).zip(&after) {
-                apply(&mut store, index, step);
-                if matches!(step, Step::Piece) {
-                    taken.extend(store.next_piece().filter(|piece| !piece.is_empty()));
-                }
-            }
-            taken.extend(pieces(&mut store));
-            prop_assert_eq!(&taken, &still);
-            restored(&mut store, &taken).unwrap();
-            prop_assert_eq!((content(&store), store.digest()), (at_freeze, digest));
-        }
-    }
-}
+mod tests;

@@ -11,9 +11,11 @@ use super::history::{Change, History};
 use super::items::Items;
 use super::keys::Keys;
 use super::lease::{LeaseId, Leases};
-use super::operation::{Refusal, Written};
+use super::operation::Written;
+use super::request::Request;
 use super::snapshot::Snapshots;
 use super::stored::{CommandRef, Stored};
+use super::transact::MissingKey;
 use super::value::Key;
 use super::{level, limits};
 use crate::hash;
@@ -35,6 +37,12 @@ pub struct Store {
     /// Whether the cluster runs at [`Level::TRANSACTIONS`] or above. Until then, each change of a key
     /// counts as its creation, as if the key had been new.
     pub(super) has_transactions: bool,
+    /// Whether the cluster runs at [`Level::RIGHTS`] or above.
+    pub(super) has_requests: bool,
+    /// The revision of the last compaction; zero if there was none.
+    pub(super) compacted: LogIndex,
+    /// Other servers may lack the changes up to this revision, because their snapshots did not have them.
+    pub(super) shared_after: LogIndex,
     pub(super) history: History,
     pub(super) snapshots: Snapshots,
 }
@@ -49,15 +57,27 @@ impl Store {
         Store::default()
     }
 
+    /// An empty store that remembers so many bytes of changes instead of 64 MiB, but at least 4 MiB.
+    #[must_use]
+    pub fn with_history(bytes: usize) -> Store {
+        Store { history: History::new(bytes), ..Store::default() }
+    }
+
     /// The log index at which the store last changed; zero if it never did.
     #[must_use]
     pub fn revision(&self) -> LogIndex {
         self.revision
     }
 
-    /// The store knows all changes after this revision.
+    /// A new watch can get all changes after this revision.
     #[must_use]
     pub fn oldest(&self) -> LogIndex {
+        self.history.begins().max(LogIndex(self.compacted.0.saturating_sub(1)))
+    }
+
+    /// The store knows all changes after this revision, even if they were compacted.
+    #[must_use]
+    pub fn remembers_after(&self) -> LogIndex {
         self.history.begins()
     }
 
@@ -66,36 +86,58 @@ impl Store {
         self.history.after(revision)
     }
 
-    fn apply_one(&mut self, index: LogIndex, command: &Bytes) -> Answer {
-        match CommandRef::decode(command) {
+    fn apply_one(&mut self, index: LogIndex, command: &Bytes) -> Bytes {
+        let answer = match CommandRef::decode(command) {
             Some(CommandRef::Set { key, value }) => {
                 let written = self.put(Stored::new(command, key, value, index));
                 if self.has_transactions { Answer::Written(written) } else { Answer::Set }
             }
             Some(CommandRef::Delete { key }) => Answer::Deleted(self.delete(index, key.as_bytes()).is_some()),
-            None => self.apply_later_command(index, command),
-        }
+            None => return self.apply_later_command(index, command),
+        };
+        answer.encode()
     }
 
-    /// Applies a command that needs [`Level::TRANSACTIONS`].
-    fn apply_later_command(&mut self, index: LogIndex, command: &Bytes) -> Answer {
+    /// Applies a command that needs [`Level::TRANSACTIONS`] or more.
+    fn apply_later_command(&mut self, index: LogIndex, command: &Bytes) -> Bytes {
         let (limits, inner) = limits::split(command);
+        if let Some(request) = Request::decode(&inner).filter(|_| self.has_requests) {
+            return self.apply_request(index, request, limits).encode();
+        }
         let answer = match Command::decode(&inner).filter(|_| self.has_transactions) {
-            Some(Command::Transact(transaction)) => self.transact(index, &transaction, limits.as_ref()),
+            Some(Command::Transact(transaction)) => {
+                self.transact(index, &transaction, limits.as_ref(), MissingKey::IsCreated)
+            }
             Some(Command::Grant { lease, ttl_ms }) => self.grant(index, lease, ttl_ms, limits),
-            Some(Command::Keep { lease }) if !self.leases.may_be_kept_by(lease, limits.as_ref()) => {
-                Answer::Refused(Refusal::LeaseOfOthers(lease))
-            }
-            Some(Command::Revoke { lease }) if !self.leases.belongs_to(lease, limits.as_ref()) => {
-                Answer::Refused(Refusal::LeaseOfOthers(lease))
-            }
-            Some(Command::Keep { lease }) => self.keep(index, lease),
-            Some(Command::Revoke { lease }) => self.revoke(index, lease),
+            Some(Command::Keep { lease }) => match self.keep(index, lease, limits.as_ref()) {
+                Ok(ttl_ms) => Answer::Leased { lease, ttl_ms },
+                Err(refusal) => Answer::Refused(refusal),
+            },
+            Some(Command::Revoke { lease }) => self.revoke(index, lease, limits.as_ref()),
             Some(Command::Expire { leases }) => self.expire(index, &leases),
             Some(Command::Set { .. } | Command::Delete { .. }) | None => Answer::Unreadable,
         };
         debug_assert!(level::of_answer(&answer) <= level::of_encoded(command), "{answer:?} needs a level");
-        answer
+        answer.encode()
+    }
+
+    pub(super) fn answer(&self, query: Query) -> QueryAnswer {
+        match query {
+            Query::Get { key } => QueryAnswer::Item(self.stored(key.as_str().as_bytes()).map(Stored::item)),
+            Query::GetShort { key, most } => match self.stored(key.as_str().as_bytes()).map(Stored::item) {
+                Some(item) if item.value.len() > most as usize => QueryAnswer::Long,
+                item => QueryAnswer::Item(item),
+            },
+            Query::List { prefix, after, limit, values } => {
+                QueryAnswer::Page(self.list(&prefix, after.as_deref(), limit, values))
+            }
+            Query::Excerpts { prefix, after, limit, most } => {
+                QueryAnswer::Excerpts(self.excerpts(&prefix, after.as_deref(), limit, most))
+            }
+            Query::Range { listing, revision } => QueryAnswer::Listed(self.listing_at(&listing, revision)),
+            Query::Changes { keys, after, previous } => self.changes(&keys, after, previous),
+            Query::Leases { after, limit, keys } => QueryAnswer::Leases(self.leases(after, limit, keys)),
+        }
     }
 
     /// Writes an item whose revision is the current log index.
@@ -172,7 +214,7 @@ impl Store {
     }
 
     fn changes(&self, keys: &Keys, after: LogIndex, previous: bool) -> QueryAnswer {
-        let oldest = self.history.begins();
+        let oldest = self.oldest();
         if after < oldest {
             return QueryAnswer::Compacted { oldest };
         }
@@ -228,36 +270,14 @@ impl Store {
 
 impl StateMachine for Store {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
-        batch.iter().map(|committed| self.apply_one(committed.index, committed.command).encode()).collect()
+        batch.iter().map(|committed| self.apply_one(committed.index, committed.command)).collect()
     }
 
     fn query(&self, query: &Bytes) -> Bytes {
-        let answer = match Query::decode(query) {
-            Some(Query::Get { key }) => {
-                QueryAnswer::Item(self.stored(key.as_str().as_bytes()).map(Stored::item))
-            }
-            Some(Query::GetShort { key, most }) => {
-                match self.stored(key.as_str().as_bytes()).map(Stored::item) {
-                    Some(item) if item.value.len() > most as usize => QueryAnswer::Long,
-                    item => QueryAnswer::Item(item),
-                }
-            }
-            Some(Query::List { prefix, after, limit, values }) => {
-                QueryAnswer::Page(self.list(&prefix, after.as_deref(), limit, values))
-            }
-            Some(Query::Excerpts { prefix, after, limit, most }) => {
-                QueryAnswer::Excerpts(self.excerpts(&prefix, after.as_deref(), limit, most))
-            }
-            Some(Query::Range { listing, revision }) => {
-                QueryAnswer::Listed(self.listing_at(&listing, revision))
-            }
-            Some(Query::Changes { keys, after, previous }) => self.changes(&keys, after, previous),
-            Some(Query::Leases { after, limit, keys }) => {
-                QueryAnswer::Leases(self.leases(after, limit, keys))
-            }
-            None => QueryAnswer::Unreadable,
-        };
-        answer.encode()
+        if let Some(request) = Request::decode(query) {
+            return self.read_request(request).encode();
+        }
+        Query::decode(query).map_or(QueryAnswer::Unreadable, |query| self.answer(query)).encode()
     }
 
     fn as_any(&self) -> Option<&dyn Any> {
@@ -270,15 +290,24 @@ impl StateMachine for Store {
 
     fn is_repeatable(&self, command: &Bytes) -> bool {
         Command::decode(command).is_some_and(|command| command.is_repeatable())
+            || Request::decode(command).is_some_and(|request| request.is_repeatable())
     }
 
     fn level_raised(&mut self, level: Level) {
+        if !self.has_requests {
+            self.shared_after = self.revision;
+        }
         self.has_transactions = level >= Level::TRANSACTIONS;
+        self.has_requests = level >= Level::RIGHTS;
     }
 
     fn digest(&self) -> u64 {
         let all = self.items_digest.wrapping_add(self.leases.digest);
-        all.wrapping_add(hash::of_words([self.revision.0]))
+        // Without a compaction, the digest is that of earlier releases.
+        all.wrapping_add(match self.compacted {
+            LogIndex::ZERO => hash::of_words([self.revision.0]),
+            compacted => hash::of_words([self.revision.0, compacted.0]),
+        })
     }
 
     fn time_is(&mut self, now: Time) {

@@ -14,6 +14,8 @@ use super::*;
 use crate::state_machine::{Committed, StateMachine};
 use crate::types::{Level, LogIndex, Time};
 
+mod requests;
+
 fn store() -> Store {
     let mut store = Store::new();
     store.level_raised(Level::TRANSACTIONS);

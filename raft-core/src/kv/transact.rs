@@ -7,7 +7,7 @@ use core::cmp::Ordering;
 use bytes::Bytes;
 
 use super::command::Answer;
-use super::keys::{KeyValue, Keys};
+use super::keys::{KeyValue, Keys, Listing};
 use super::lease::{Lease, LeaseId};
 use super::limits::Prefixes;
 use super::operation::{Attach, Effect, Operation, OperationResult, Refusal, Set, Written};
@@ -27,6 +27,13 @@ enum Step<'a> {
     Run(&'a Operation),
 }
 
+/// What happens to a set with [`Attach::Same`] if its key does not exist.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum MissingKey {
+    IsCreated,
+    IsRefused,
+}
+
 impl Store {
     /// The most keys that one command deletes. More would delay all other requests for too long.
     pub const MOST_DELETED: u64 = 100_000;
@@ -36,12 +43,13 @@ impl Store {
         index: LogIndex,
         transaction: &Transaction,
         limits: Option<&Prefixes>,
+        missing: MissingKey,
     ) -> Answer {
         if !transaction.is_valid() {
             return Answer::Unreadable;
         }
         let (succeeded, steps) = self.choose(transaction);
-        if let Err(refusal) = self.check(&steps, limits) {
+        if let Err(refusal) = self.check(&steps, limits, missing) {
             return Answer::Refused(refusal);
         }
         for operation in operations(&steps) {
@@ -52,6 +60,26 @@ impl Store {
         let mut room = Self::PAGE_BYTES;
         let results = steps.iter().map(|step| self.take_step(index, step, &mut room)).collect();
         Answer::Transacted(Transacted { succeeded, results })
+    }
+
+    /// Runs a transaction that changes nothing.
+    pub(super) fn read_transaction(&self, transaction: &Transaction) -> Answer {
+        if !transaction.is_valid() {
+            return Answer::Unreadable;
+        }
+        let (succeeded, steps) = self.choose(transaction);
+        let mut room = Self::PAGE_BYTES;
+        let read = |step: &Step<'_>| match *step {
+            Step::Nested { succeeded, operations } => {
+                Some(OperationResult::Transacted { succeeded, operations })
+            }
+            Step::Run(Operation::Get(listing)) => Some(self.run_get(listing, &mut room)),
+            Step::Run(_) => None,
+        };
+        match steps.iter().map(read).collect() {
+            Some(results) => Answer::Transacted(Transacted { succeeded, results }),
+            None => Answer::Unreadable,
+        }
     }
 
     /// Checks the conditions of all blocks. Returns whether those of the first one hold, and the operations
@@ -92,7 +120,12 @@ impl Store {
 
     /// Checks everything that could make an operation fail, so that a transaction runs completely or not
     /// at all.
-    fn check(&self, steps: &[Step<'_>], limits: Option<&Prefixes>) -> Result<(), Refusal> {
+    fn check(
+        &self,
+        steps: &[Step<'_>],
+        limits: Option<&Prefixes>,
+        missing: MissingKey,
+    ) -> Result<(), Refusal> {
         let mut written = BTreeSet::new();
         for operation in operations(steps) {
             if let Some(key) = operation.effect().written_key()
@@ -106,7 +139,7 @@ impl Store {
         for operation in operations(steps) {
             match operation.effect() {
                 Effect::Set(set) => {
-                    self.check_set(set, limits)?;
+                    self.check_set(set, limits, missing)?;
                     if set.previous {
                         length += self.stored(&set.key).map_or(0, Stored::len);
                     }
@@ -130,8 +163,9 @@ impl Store {
         Ok(())
     }
 
-    fn check_set(&self, set: &Set, limits: Option<&Prefixes>) -> Result<(), Refusal> {
-        if set.value.is_none() && self.stored(&set.key).is_none() {
+    fn check_set(&self, set: &Set, limits: Option<&Prefixes>, missing: MissingKey) -> Result<(), Refusal> {
+        let needs_key = set.value.is_none() || (set.lease, missing) == (Attach::Same, MissingKey::IsRefused);
+        if needs_key && self.stored(&set.key).is_none() {
             return Err(Refusal::NoSuchKey(set.key.clone()));
         }
         match set.lease {
@@ -159,13 +193,16 @@ impl Store {
             Effect::Set(set) => self.run_set(index, set),
             Effect::Update { key, .. } => self.run_update(index, key, operation),
             Effect::Delete { keys, previous } => self.run_delete(index, keys, previous),
-            Effect::Get(listing) => {
-                let page = self.listing(listing, *room);
-                *room = room.saturating_sub(page.items.iter().map(KeyValue::size).sum());
-                OperationResult::Got(page)
-            }
+            Effect::Get(listing) => self.run_get(listing, room),
             Effect::Transact(_) => unreachable!("nested transactions are steps of their own"),
         }
+    }
+
+    /// `room` is what the answer has left for keys and values, in bytes.
+    fn run_get(&self, listing: &Listing, room: &mut usize) -> OperationResult {
+        let page = self.listing(listing, *room);
+        *room = room.saturating_sub(page.items.iter().map(KeyValue::size).sum());
+        OperationResult::Got(page)
     }
 
     fn run_update(&mut self, index: LogIndex, key: &[u8], update: &Operation) -> OperationResult {
@@ -229,14 +266,23 @@ impl Store {
         Answer::Leased { lease: id, ttl_ms }
     }
 
-    pub(super) fn keep(&mut self, index: LogIndex, lease: LeaseId) -> Answer {
-        match self.leases.keep(lease, index) {
-            Some(ttl_ms) => Answer::Leased { lease, ttl_ms },
-            None => Answer::Refused(Refusal::NoSuchLease(lease)),
+    /// Lets a lease last its full time again, and returns that time in milliseconds.
+    pub(super) fn keep(
+        &mut self,
+        index: LogIndex,
+        lease: LeaseId,
+        limits: Option<&Prefixes>,
+    ) -> Result<u64, Refusal> {
+        if !self.leases.may_be_kept_by(lease, limits) {
+            return Err(Refusal::LeaseOfOthers(lease));
         }
+        self.leases.keep(lease, index).ok_or(Refusal::NoSuchLease(lease))
     }
 
-    pub(super) fn revoke(&mut self, index: LogIndex, lease: LeaseId) -> Answer {
+    pub(super) fn revoke(&mut self, index: LogIndex, lease: LeaseId, limits: Option<&Prefixes>) -> Answer {
+        if !self.leases.belongs_to(lease, limits) {
+            return Answer::Refused(Refusal::LeaseOfOthers(lease));
+        }
         if !self.leases.contains(lease) {
             return Answer::Refused(Refusal::NoSuchLease(lease));
         }

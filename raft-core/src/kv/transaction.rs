@@ -104,6 +104,14 @@ impl Transaction {
         self.operations().all(|operation| matches!(operation.effect(), Effect::Get(_) | Effect::Transact(_)))
     }
 
+    /// About how many bytes the keys and values take that the transaction may write.
+    pub(super) fn written_bytes(&self) -> usize {
+        let bytes = |effect: Effect<'_>| {
+            effect.written_key().map_or(0, Bytes::len) + effect.given_value().map_or(0, Value::len)
+        };
+        self.operations().map(Operation::effect).map(bytes).sum()
+    }
+
     /// Whether the blocks form one tree and all keys are valid.
     pub(super) fn is_valid(&self) -> bool {
         let mut nested = vec![false; self.blocks.len()];

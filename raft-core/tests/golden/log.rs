@@ -158,8 +158,27 @@ pub(crate) fn raise(log: &mut Log) {
     // A lease with limits.
     let grant = kv::Command::Grant { lease: Some(kv::LeaseId(9)), ttl_ms: 1000 }.encode();
     log.entry(3, command(None, Caller::Token(TokenId(log.last.index)).call(&grant)));
+    for request in requests(log.last.index) {
+        log.entry(3, command(None, request.encode()));
+    }
     log.entry(3, Payload::Snapshot);
     log.frame(&[Record::CommitHint(log.last.index)]);
+}
+
+/// The last revision that these leave has created one key and changed another.
+fn requests(last: LogIndex) -> Vec<kv::Request> {
+    let set = |key: &'static str, lease| {
+        kv::Operation::Set(kv::Set { key: key.into(), value: Some(json("4")), lease, previous: false })
+    };
+    let both = vec![set("name", kv::Attach::Same), set("new", kv::Attach::Nothing)];
+    let lease = kv::LeaseId(10);
+    vec![
+        kv::Request::Transact(kv::Transaction::new(Vec::new(), both, Vec::new())),
+        kv::Request::Grant { lease: Some(lease), ttl_ms: 1000 },
+        kv::Request::KeepAll { leases: vec![lease, kv::LeaseId(7)] },
+        kv::Request::Revoke { lease },
+        kv::Request::Compact { revision: last },
+    ]
 }
 
 /// Commands that need a level of their own. The last ones leave a lease with a key.

@@ -108,7 +108,8 @@ fn command(command: &Command) -> String {
         Some(kv::Command::Set { key, value: given }) => format!("set {key} {}", value(&given)),
         Some(kv::Command::Delete { key }) => format!("delete {key}"),
         Some(other) => format!("{other:?}"),
-        None => "no command".to_owned(),
+        None => kv::Request::decode(&command.data)
+            .map_or_else(|| "no command".to_owned(), |request| format!("{request:?}")),
     };
     let Some(step) = &command.session else { return what };
     let client = String::from_utf8_lossy(step.client.as_bytes()).into_owned();

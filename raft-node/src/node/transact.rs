@@ -4,12 +4,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raft_core::kv::{
-    Answer, Attach, Command, LeaseId, LeaseInfo, Operation, Query, QueryAnswer, Set, Transacted, Transaction,
+    Answer, Attach, Command, LeaseId, LeaseInfo, Operation, Query, QueryAnswer, Reply, Request, Response,
+    Set, Transacted, Transaction,
 };
 use raft_core::replica::Outcome;
 use raft_core::types::{Level, LogIndex};
 
-use super::{Node, ReadOptions, Value, WriteOptions, answer_of, check_json, clock, misfit};
+use super::{Node, ReadOptions, Value, WriteOptions, answer_of, check_json, clock, misfit, session_answer};
 use crate::api::error::RequestError;
 use crate::node::access::Caller;
 
@@ -48,12 +49,7 @@ impl Node {
         transaction: Transaction,
         options: WriteOptions,
     ) -> Result<(Transacted, LogIndex), RequestError> {
-        for operation in transaction.operations() {
-            self.check_size("the value", operation.effect().given_value().map_or(0, Value::len))?;
-            if let Operation::Set(Set { lease: Attach::New { ttl_ms }, .. }) = operation {
-                check_ttl(Duration::from_millis(*ttl_ms))?;
-            }
-        }
+        self.check_operations(&transaction)?;
         match self.change(Command::Transact(transaction), options).await? {
             (Answer::Transacted(result), revision) => Ok((result, revision)),
             (Answer::Unreadable, _) => {
@@ -61,6 +57,51 @@ impl Node {
             }
             (other, _) => Err(misfit(other)),
         }
+    }
+
+    fn check_operations(&self, transaction: &Transaction) -> Result<(), RequestError> {
+        for operation in transaction.operations() {
+            self.check_size("the value", operation.effect().given_value().map_or(0, Value::len))?;
+            if let Operation::Set(Set { lease: Attach::New { ttl_ms }, .. }) = operation {
+                check_ttl(Duration::from_millis(*ttl_ms))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs a request, and returns its result with the store's revision. A [read](Request::is_read) uses the
+    /// options `read`, and needs no log entry. Any other request uses `write`.
+    ///
+    /// # Errors
+    /// As [`Node::set`] and [`Node::get`]. The store's refusals are in the response.
+    pub async fn execute(
+        &self,
+        request: &Request,
+        read: ReadOptions,
+        write: WriteOptions,
+    ) -> Result<Response, RequestError> {
+        self.caller.check_request(request)?;
+        match request {
+            Request::Transact(transaction) => {
+                let mut values =
+                    transaction.operations().filter_map(|operation| operation.effect().given_value());
+                values.try_for_each(check_json)?;
+                self.check_operations(transaction)?;
+            }
+            Request::Grant { ttl_ms, .. } => check_ttl(Duration::from_millis(*ttl_ms))?,
+            _ => {}
+        }
+        let data = self.check_length(request.encode())?;
+        let answer = if request.is_read() {
+            self.ask_machine(data, read).await?
+        } else {
+            session_answer(&self.commit_at_level(data, write).await?)?.clone()
+        };
+        let mut response = Response::decode(&answer).ok_or_else(|| misfit(&answer))?;
+        if let Reply::Found(QueryAnswer::Leases(leases)) = &mut response.reply {
+            self.hide_keys(leases);
+        }
+        Ok(response)
     }
 
     /// Creates a lease. Its keys are deleted when it has not been kept for `ttl`. Without an id, it gets a
@@ -111,17 +152,22 @@ impl Node {
         options: WriteOptions,
     ) -> Result<(Answer, LogIndex), RequestError> {
         self.caller.check_command(&command)?;
-        let data = command.encode();
-        let size = data.len();
-        let limit = 2 * self.config().max_value_bytes.max(LEAST_ROOM);
-        if size > limit {
-            return Err(RequestError::TooLarge { what: "the transaction", size, limit });
-        }
+        let data = self.check_length(command.encode())?;
         let outcome = self.commit_at_level(data, options).await?;
         match answer_of(&outcome)? {
             Answer::Refused(refusal) => Err(RequestError::Refused(refusal)),
             answer => Ok((answer, outcome.index)),
         }
+    }
+
+    /// Returns an encoded command, unless it is too long.
+    fn check_length(&self, data: Bytes) -> Result<Bytes, RequestError> {
+        let size = data.len();
+        let limit = 2 * self.config().max_value_bytes.max(LEAST_ROOM);
+        if size > limit {
+            return Err(RequestError::TooLarge { what: "the transaction", size, limit });
+        }
+        Ok(data)
     }
 
     /// Commits a command. If the cluster's level is too low for it, tries again for a moment.
@@ -156,11 +202,16 @@ impl Node {
     ) -> Result<Vec<LeaseInfo>, RequestError> {
         match self.ask_store(&Query::Leases { after, limit, keys }, options).await? {
             QueryAnswer::Leases(mut leases) => {
-                leases.iter_mut().for_each(|lease| lease.keys.retain(|key| self.caller.sees(key)));
+                self.hide_keys(&mut leases);
                 Ok(leases)
             }
             other => Err(misfit(other)),
         }
+    }
+
+    /// Removes the keys that the caller may not see.
+    fn hide_keys(&self, leases: &mut [LeaseInfo]) {
+        leases.iter_mut().for_each(|lease| lease.keys.retain(|key| self.caller.sees(key)));
     }
 
     /// Checks that the caller may use all keys of a lease. From [`Level::RIGHTS`] on, the store does that

@@ -76,7 +76,7 @@ impl Herald {
     /// Returns how many watchers got something.
     fn hand_out_now(&mut self, store: &Store) -> usize {
         let before = std::mem::replace(&mut self.seen, store.revision());
-        if store.oldest() > before {
+        if store.remembers_after() > before {
             // A snapshot has replaced the store.
             self.watchers.send_to_history(before);
         }
@@ -89,9 +89,10 @@ impl Herald {
         // The others get everything first, so that this watcher can join them.
         self.hand_out_now(store);
         let after = watched.queue().taken;
-        let oldest = store.oldest();
-        if after < oldest {
-            return self.watchers.end_compacted(watched, oldest);
+        // A compaction does not end a watch that runs already.
+        let needed = if watched.queue().was_current { store.remembers_after() } else { store.oldest() };
+        if after < needed {
+            return self.watchers.end_compacted(watched, store.oldest());
         }
         let mut queue = watched.queue();
         let mut last = after;
@@ -357,6 +358,23 @@ mod tests {
         let late = shown.watch(Keys::all(), false, 1);
         assert_eq!(late.queue().ended, Some(RequestError::Compacted { oldest }));
         assert_eq!(shown.watchers.figures().too_slow, 1, "the other one was never up to date");
+    }
+
+    #[test]
+    fn a_compaction_ends_only_watches_that_begin_before_it() {
+        let mut shown = Shown::new();
+        shown.store.level_raised(raft_core::types::Level::RIGHTS);
+        let running = shown.watch(Keys::all(), false, 0);
+        // So much that the watcher has to read the history.
+        (0..4).for_each(|_| shown.set("a", 200_000));
+        let command = kv::Request::Compact { revision: LogIndex(4) }.encode();
+        shown.store.apply(&[Committed { index: LogIndex(5), command: &command }]);
+        shown.herald.hand_out(&shown.store, Time::ZERO);
+        assert_eq!(shown.take_all(&running).len(), 4);
+        let early = shown.watch(Keys::all(), false, 2);
+        assert_eq!(early.queue().ended, Some(RequestError::Compacted { oldest: LogIndex(3) }));
+        let in_time = shown.watch(Keys::all(), false, 3);
+        assert_eq!(shown.take_all(&in_time).len(), 1);
     }
 
     #[test]

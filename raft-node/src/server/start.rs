@@ -24,7 +24,8 @@ impl Node {
     /// # Errors
     /// As [`Node::start`].
     pub fn start_with(config: Config, machine: impl Into<Machine>) -> Result<Node, StartError> {
-        Node::start_replicating(config, Replicates::new(Store::new(), machine.into()))
+        let store = Store::with_history(config.history_mib.saturating_mul(1 << 20));
+        Node::start_replicating(config, Replicates::new(store, machine.into()))
     }
 
     pub(crate) fn start_replicating(config: Config, replicates: Replicates) -> Result<Node, StartError> {

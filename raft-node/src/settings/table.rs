@@ -235,6 +235,10 @@ pub const SETTINGS: &[Setting] = &[
         "The size of the recording of what the node does, in MiB, at most 65536; it contains keys and \
          values; 0 records nothing [default: 64]",
     ),
+    number("history-mib", |config| &mut config.history_mib).everywhere(
+        "Memory for the latest changes, which watches and reads of earlier revisions need, in MiB, at \
+         least 4 [default: 64]",
+    ),
     number("snapshot-mib", |config| &mut config.snapshot_mib).everywhere(
         "How many MiB the log grows before the node takes a snapshot and deletes the older log, at most \
          65536; 0 takes no automatic snapshots [default: 64]",

@@ -109,6 +109,7 @@ class RaftNode(Store):
         io_threads: int | None = None,
         record_mib: int | None = None,
         snapshot_mib: int | None = None,
+        history_mib: int | None = None,
         allow_origin: Iterable[str] | None = None,
         max_connections: int | None = None,
         max_requests: int | None = None,
@@ -154,6 +155,8 @@ class RaftNode(Store):
                 64 by default. 0 switches it off.
             snapshot_mib: how much the log grows before the next snapshot, which replaces the older part of
                 the log, in MiB; 64 by default. 0 switches automatic snapshots off.
+            history_mib: memory for the latest changes, which watches and reads of earlier revisions need, in
+                MiB; 64 by default.
             allow_origin: web pages of other servers that may use the node, such as `http://localhost:5173`.
                 `*` allows all pages.
             max_connections: the most open connections; 16384 by default.

@@ -371,6 +371,22 @@ fn a_token_cannot_touch_a_lease_for_keys_that_it_does_not_have() {
     }
 }
 
+#[test]
+fn requests_obey_the_limits_of_leases() {
+    let (mut guard, jobs, app) = teams(Level::RIGHTS);
+    let mut send = |index, caller: Caller, request: kv::Request| {
+        kv::Response::decode(&run(&mut guard, index, &caller.call(&request.encode()))).unwrap().reply
+    };
+    for (id, caller) in [(3, jobs), (4, app), (5, Caller::Member)] {
+        send(id, caller, kv::Request::Grant { lease: Some(LeaseId(id)), ttl_ms: 1000 });
+    }
+    let refusal = |id| Refusal::LeaseOfOthers(LeaseId(id));
+    let kept = send(6, app, kv::Request::KeepAll { leases: [3, 4, 5].map(LeaseId).into() });
+    assert_eq!(kept, kv::Reply::Kept(vec![Err(refusal(3)), Ok(1000), Err(refusal(5))]));
+    let revoked = send(7, app, kv::Request::Revoke { lease: LeaseId(3) });
+    assert_eq!(revoked, kv::Reply::Answer(Answer::Refused(refusal(3))));
+}
+
 /// Older releases let it happen, and all members must do the same.
 #[test]
 fn below_its_level_the_rule_for_leases_does_not_hold() {

@@ -102,6 +102,15 @@ impl Caller {
         self.check_keys(|token| token.allows_query(query))
     }
 
+    /// Checks that the caller may send a request to the store.
+    ///
+    /// # Errors
+    /// `Forbidden`.
+    pub(crate) fn check_request(&self, request: &kv::Request) -> Result<(), RequestError> {
+        self.check_role(if request.is_read() { TokenRole::Read } else { TokenRole::Write })?;
+        self.check_keys(|token| token.allows_request(request))
+    }
+
     /// Checks that the caller's token has the keys that something is about.
     ///
     /// # Errors

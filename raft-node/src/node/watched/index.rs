@@ -10,15 +10,16 @@ use raft_core::kv::Keys;
 #[derive(Debug)]
 pub(super) struct Index<T> {
     keys: HashMap<Bytes, Vec<T>>,
-    prefixes: BTreeMap<Bytes, Vec<T>>,
-    /// Ranges that are neither a key nor a prefix. Each change is compared with all of them.
-    ranges: Vec<(Keys, T)>,
+    /// The watchers of ranges, by the prefix that all keys of the range have. A range that lacks some keys
+    /// with its prefix is stored too, and compared with each such key.
+    prefixes: BTreeMap<Bytes, Vec<(Option<Keys>, T)>>,
 }
 
 enum Kind {
     Key(Bytes),
     Prefix(Bytes),
-    Range,
+    /// Some of the keys with this prefix.
+    Within(Bytes),
 }
 
 impl Kind {
@@ -29,14 +30,16 @@ impl Kind {
             Keys::Range { from, to: Some(to) } if to.strip_suffix(&[0]) == Some(from) => {
                 Kind::Key(from.clone())
             }
-            Keys::Range { .. } => Kind::Range,
+            Keys::Range { from, to } => {
+                Kind::Within(from.slice(..to.as_ref().map_or(0, |to| common_length(from, to))))
+            }
         }
     }
 }
 
 impl<T> Default for Index<T> {
     fn default() -> Index<T> {
-        Index { keys: HashMap::new(), prefixes: BTreeMap::new(), ranges: Vec::new() }
+        Index { keys: HashMap::new(), prefixes: BTreeMap::new() }
     }
 }
 
@@ -44,8 +47,10 @@ impl<T> Index<T> {
     pub(super) fn add(&mut self, keys: &Keys, watcher: T) {
         match Kind::of(keys) {
             Kind::Key(key) => self.keys.entry(key).or_default().push(watcher),
-            Kind::Prefix(prefix) => self.prefixes.entry(prefix).or_default().push(watcher),
-            Kind::Range => self.ranges.push((keys.clone(), watcher)),
+            Kind::Prefix(prefix) => self.prefixes.entry(prefix).or_default().push((None, watcher)),
+            Kind::Within(prefix) => {
+                self.prefixes.entry(prefix).or_default().push((Some(keys.clone()), watcher))
+            }
         }
     }
 
@@ -57,19 +62,19 @@ impl<T> Index<T> {
                     self.keys.remove(&key);
                 }
             }
-            Kind::Prefix(prefix) => {
+            Kind::Prefix(prefix) | Kind::Within(prefix) => {
+                let is_it = |(_, watcher): &(Option<Keys>, T)| is_it(watcher);
                 if self.prefixes.get_mut(&prefix).is_some_and(|watchers| is_empty_without(watchers, is_it)) {
                     self.prefixes.remove(&prefix);
                 }
             }
-            Kind::Range => self.ranges.retain(|(_, watcher)| !is_it(watcher)),
         }
     }
 
     /// All watchers.
     pub(super) fn all(&self) -> impl Iterator<Item = &T> {
-        let by_name = self.keys.values().chain(self.prefixes.values()).flatten();
-        by_name.chain(self.ranges.iter().map(|(_, watcher)| watcher))
+        let of_ranges = self.prefixes.values().flatten().map(|(_, watcher)| watcher);
+        self.keys.values().flatten().chain(of_ranges)
     }
 
     /// Calls `found` with each watcher of a key.
@@ -77,26 +82,32 @@ impl<T> Index<T> {
         if let Some(watchers) = self.keys.get(key) {
             watchers.iter().for_each(&mut found);
         }
-        for (_, watcher) in self.ranges.iter().filter(|(keys, _)| keys.contains(key)) {
-            found(watcher);
-        }
         // Every prefix of a text comes before it. The last known prefix up to `bound` either is one of
         // `bound`, or shows how long the remaining ones can be.
         let mut bound = key;
         let up_to = |bound| (Bound::Unbounded, Bound::Included(bound));
         while let Some((prefix, watchers)) = self.prefixes.range::<[u8], _>(up_to(bound)).next_back() {
-            let common = std::iter::zip(&prefix[..], bound).take_while(|(a, b)| a == b).count();
+            let common = common_length(prefix, bound);
             if common < prefix.len() {
                 bound = &bound[..common];
                 continue;
             }
-            watchers.iter().for_each(&mut found);
+            for (range, watcher) in watchers {
+                if range.as_ref().is_none_or(|range| range.contains(key)) {
+                    found(watcher);
+                }
+            }
             match common.checked_sub(1) {
                 Some(shorter) => bound = &bound[..shorter],
                 None => return,
             }
         }
     }
+}
+
+/// The number of bytes with which both texts begin.
+fn common_length(one: &[u8], other: &[u8]) -> usize {
+    std::iter::zip(one, other).take_while(|(a, b)| a == b).count()
 }
 
 /// Removes a watcher from a list. Returns whether none is left.

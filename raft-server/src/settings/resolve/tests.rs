@@ -264,6 +264,13 @@ const ROWS: &[Row] = &[
         place: |s| s.config.record_mib.to_string(),
     },
     Row {
+        name: "history-mib",
+        given: ["4", "5", "6"],
+        bad: "all",
+        default: "64",
+        place: |s| s.config.history_mib.to_string(),
+    },
+    Row {
         name: "snapshot-mib",
         given: ["0", "1", "2"],
         bad: "64M",

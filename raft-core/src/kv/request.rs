@@ -1,0 +1,150 @@
+//! Requests whose responses have the store's revision, with their encoding.
+//!
+//! Programs match on [`Command`](super::Command), [`Query`] and their answers, so those get no new variants.
+//! [`Request`] and [`Reply`] can grow. A new variant goes last: its position is the format.
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::command::{self, Answer, Query, QueryAnswer, VERSION};
+use super::lease::LeaseId;
+use super::operation::Refusal;
+use super::transaction::Transaction;
+use crate::types::LogIndex;
+
+/// The byte after the version. No command, query or answer has it there.
+pub(super) const KIND: u8 = 64;
+
+/// A request to the store. A [read](Request::is_read) is sent as a query. Any other request is sent as a
+/// command, and needs [`Level::RIGHTS`](crate::types::Level::RIGHTS).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Request {
+    /// Runs a transaction like [`Command::Transact`](super::Command::Transact), with one more refusal: a key
+    /// must exist to keep its lease with [`Attach::Same`](super::Attach::Same).
+    Transact(Transaction),
+    /// Creates a lease.
+    Grant {
+        /// Its id; `None` for a free one.
+        lease: Option<LeaseId>,
+        /// How long it lasts unless it is kept.
+        ttl_ms: u64,
+    },
+    /// Ends a lease and deletes its keys.
+    Revoke {
+        /// The lease.
+        lease: LeaseId,
+    },
+    /// Lets leases last their full time again.
+    KeepAll {
+        /// The leases.
+        leases: Vec<LeaseId>,
+    },
+    /// Makes every server refuse reads of earlier revisions, and new watches of earlier changes.
+    Compact {
+        /// The first revision that stays.
+        revision: LogIndex,
+    },
+    /// Answers a query.
+    Query(Query),
+    /// Returns a hash of all keys with their values and properties.
+    Hash {
+        /// The revision; `None` for the current one.
+        revision: Option<LogIndex>,
+    },
+}
+
+/// The response to a [`Request`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Response {
+    /// The log index at which the store last changed, this request included; zero if it never did.
+    pub revision: LogIndex,
+    /// The result.
+    pub reply: Reply,
+}
+
+/// The result of a [`Request`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Reply {
+    /// To `Transact`, `Grant` and `Revoke`.
+    Answer(Answer),
+    /// To `Query`.
+    Found(QueryAnswer),
+    /// To `KeepAll`: for each lease, how many milliseconds it lasts from now on.
+    Kept(Vec<Result<u64, Refusal>>),
+    /// To `Compact`.
+    Done,
+    /// To `Hash`.
+    Hash {
+        /// The hash, which is the same on every server.
+        hash: u64,
+        /// The revision of the last compaction; zero if there was none.
+        compacted: LogIndex,
+    },
+    /// To `Hash`: the revision is forgotten. To `Compact`: it is not after that of the last compaction.
+    Compacted {
+        /// The oldest revision that can be read.
+        oldest: LogIndex,
+    },
+    /// To `Hash` and `Compact`: the store has not reached the revision.
+    Future,
+}
+
+impl Request {
+    /// Whether the request changes nothing, so that it needs no log entry.
+    #[must_use]
+    pub fn is_read(&self) -> bool {
+        match self {
+            Request::Transact(transaction) => transaction.only_reads(),
+            Request::Query(_) | Request::Hash { .. } => true,
+            Request::Grant { .. }
+            | Request::Revoke { .. }
+            | Request::KeepAll { .. }
+            | Request::Compact { .. } => false,
+        }
+    }
+
+    /// Whether the request may be executed twice.
+    pub(super) fn is_repeatable(&self) -> bool {
+        matches!(self, Request::KeepAll { .. }) || self.is_read()
+    }
+
+    /// Encodes the request, as a command or as a query.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        let content = match self {
+            Request::Transact(transaction) => transaction.written_bytes(),
+            _ => 0,
+        };
+        command::encode(&(KIND, self), content + 48)
+    }
+
+    /// Decodes a request; `None` if the bytes are not a request that this version knows.
+    #[must_use]
+    pub fn decode(data: &[u8]) -> Option<Request> {
+        decode(data)
+    }
+}
+
+impl Response {
+    pub(super) fn encode(&self) -> Bytes {
+        command::encode_answer(&(KIND, self))
+    }
+
+    /// Decodes a response; `None` if the bytes are not one.
+    #[must_use]
+    pub fn decode(data: &[u8]) -> Option<Response> {
+        decode(data)
+    }
+}
+
+fn decode<T: DeserializeOwned>(data: &[u8]) -> Option<T> {
+    if !data.starts_with(&[VERSION, KIND]) {
+        return None;
+    }
+    command::decode::<(u8, T)>(data).map(|(_, thing)| thing)
+}
