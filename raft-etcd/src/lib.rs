@@ -1,3 +1,37 @@
-//! etcd's v3 API in terms of the store, without sockets, threads or clocks.
-
+//! etcd's v3 API in terms of the store, without sockets, threads, clocks or randomness. A node serves it, and
+//! the simulator runs the same code.
+//!
+//! | module | has |
+//! | --- | --- |
+//! | [`messages`], [`json`] | etcd's messages, in protobuf and in the JSON of its gateway |
+//! | [`calls`] | each call as an async function that asks a [`Backend`] |
+//! | [`watch`] | a stream of watches |
+//!
+//! A revision is a log index. So revisions grow as etcd's do, but with gaps.
+//!
+//! While a cluster is below [`Level::RIGHTS`](raft_core::types::Level::RIGHTS), during a rolling upgrade,
+//! `Compact` and `ignore_lease` fail with [`Error::NOT_CAPABLE`]. The other calls use older commands, and
+//! some need one more read.
 #![forbid(unsafe_code)]
+
+mod backend;
+pub mod calls;
+mod convert;
+mod error;
+mod header;
+pub mod json;
+pub mod messages;
+#[cfg(test)]
+mod tests;
+pub mod watch;
+
+pub use backend::Backend;
+pub use error::{Code, Error};
+pub use header::{Origin, cluster_id, member_id};
+pub use prost::Message;
+
+/// The release of etcd whose behaviour this crate has. Clients choose their features by it.
+pub const VERSION: &str = "3.5.16";
+
+/// The same for a whole cluster.
+pub const CLUSTER_VERSION: &str = "3.5.0";

@@ -1,0 +1,41 @@
+//! The node as the calls see it.
+
+use raft_core::kv::{Answer, Changes, Command, Keys, Request, Response};
+use raft_core::replica::Consistency;
+use raft_core::types::{Level, LogIndex};
+
+use crate::error::Error;
+use crate::header::Origin;
+
+/// One member of a cluster, used in the name of one caller. It checks the caller's rights and the sizes.
+///
+/// The calls wait for nothing but these futures. So they need no runtime: the simulator polls them by hand.
+pub trait Backend: Sync {
+    /// The most keys that one query lists. The replica does nothing else while it lists them.
+    const PART: u32 = 1024;
+
+    /// Returns the member's ids and its term.
+    fn origin(&self) -> Origin;
+
+    /// Returns the cluster's level. It may be out of date.
+    fn level(&self) -> Level;
+
+    /// Returns 64 random bits.
+    fn random(&self) -> u64;
+
+    /// Commits a command. Returns its answer and its log index.
+    fn commit(&self, command: Command) -> impl Future<Output = Result<(Answer, LogIndex), Error>> + Send;
+
+    /// Executes a request: a read as a query with this consistency, any other as a command. Fails with
+    /// [`Error::NOT_CAPABLE`] if the cluster's level is too low for it.
+    fn execute(
+        &self,
+        request: Request,
+        consistency: Consistency,
+    ) -> impl Future<Output = Result<Response, Error>> + Send;
+
+    /// Waits for the first change of these keys after a revision. Fails with [`Error::COMPACTED`] if the
+    /// member has forgotten that revision, and with [`Error::CANCELED`] once the caller has gone.
+    fn next_change(&self, keys: Keys, after: LogIndex)
+    -> impl Future<Output = Result<Changes, Error>> + Send;
+}

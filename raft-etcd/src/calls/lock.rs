@@ -1,0 +1,222 @@
+//! The services Lock and Election.
+//!
+//! Each contender creates the key `NAME/LEASE`, with its lease in hexadecimal. The oldest key wins. Go's
+//! package `concurrency` does the same through KV and Watch, so both kinds of clients exclude each other.
+
+use bytes::Bytes;
+use raft_core::kv::{Keys, Listing, Show};
+use raft_core::replica::Consistency;
+use raft_core::types::LogIndex;
+
+use super::lease::lease_grant;
+use super::range::read;
+use super::txn::txn;
+use super::write::delete_range;
+use crate::backend::Backend;
+use crate::convert;
+use crate::error::Error;
+use crate::messages::{
+    CampaignRequest, CampaignResponse, Compare, CompareTarget, DeleteRangeRequest, HeaderResponse, KeyValue,
+    LeaderKey, LeaderRequest, LeaderResponse, LeaseGrantRequest, LockRequest, LockResponse, ProclaimRequest,
+    PutRequest, RangeRequest, RequestOp, ResignRequest, TxnRequest, TxnResponse, UnlockRequest,
+};
+
+/// A contender without a lease gets one of so many seconds, which nobody keeps.
+const DEFAULT_TTL: i64 = 60;
+
+/// Waits for a lock. If the waiting fails, this tries to delete the caller's key.
+pub async fn lock(backend: &impl Backend, request: LockRequest) -> Result<LockResponse, Error> {
+    let own = enter(backend, request.name, request.lease, None).await?;
+    let revision = win(backend, &own).await?.ok_or(Error::SESSION_EXPIRED)?;
+    Ok(LockResponse { header: backend.origin().header(revision), key: own.key })
+}
+
+/// Releases a lock.
+pub async fn unlock(backend: &impl Backend, request: UnlockRequest) -> Result<HeaderResponse, Error> {
+    let request = DeleteRangeRequest { key: request.key, ..DeleteRangeRequest::default() };
+    Ok(HeaderResponse { header: delete_range(backend, request).await?.header })
+}
+
+/// Waits to win an election. If the waiting fails, this tries to delete the caller's key.
+pub async fn campaign(backend: &impl Backend, request: CampaignRequest) -> Result<CampaignResponse, Error> {
+    let own = enter(backend, request.name, request.lease, Some(request.value)).await?;
+    let revision = win(backend, &own).await?.ok_or(Error::ELECTION_NOT_LEADER)?;
+    Ok(CampaignResponse { header: backend.origin().header(revision), leader: Some(own) })
+}
+
+/// Changes the leader's value.
+pub async fn proclaim(backend: &impl Backend, request: ProclaimRequest) -> Result<HeaderResponse, Error> {
+    let own = request.leader.ok_or(Error::LEADER_KEY_MISSING)?;
+    // No key has the revision 0, so the condition would hold for a missing key.
+    if own.rev == 0 {
+        return Err(Error::ELECTION_NOT_LEADER);
+    }
+    let response = if_created(backend, &own, vec![put(&own, request.value)], Vec::new()).await?;
+    if response.succeeded {
+        Ok(HeaderResponse { header: response.header })
+    } else {
+        Err(Error::ELECTION_NOT_LEADER)
+    }
+}
+
+/// Gives up leadership. Does nothing if the caller has lost it already.
+pub async fn resign(backend: &impl Backend, request: ResignRequest) -> Result<HeaderResponse, Error> {
+    leave(backend, &request.leader.ok_or(Error::LEADER_KEY_MISSING)?).await
+}
+
+/// Returns the leader of an election.
+pub async fn leader(backend: &impl Backend, request: LeaderRequest) -> Result<LeaderResponse, Error> {
+    let (contenders, revision) = contenders(backend, &request.name, Show::Values).await?;
+    let kv = contenders.into_iter().next().ok_or(Error::ELECTION_NO_LEADER)?;
+    Ok(LeaderResponse { header: backend.origin().header(revision), kv: Some(kv) })
+}
+
+/// Follows an election: `Observe`.
+#[derive(Debug)]
+pub struct Observer {
+    name: Bytes,
+    /// The leader as it was last reported, and the revision of that report.
+    known: Option<(KeyValue, LogIndex)>,
+}
+
+impl Observer {
+    /// Begins to follow an election.
+    #[must_use]
+    pub fn new(request: LeaderRequest) -> Observer {
+        Observer { name: request.name, known: None }
+    }
+
+    /// Returns the current leader at first. After that, waits for a new value or a new leader.
+    pub async fn next(&mut self, backend: &impl Backend) -> Result<LeaderResponse, Error> {
+        let (kv, revision) = match self.next_value(backend).await? {
+            Some(proclaimed) => proclaimed,
+            None => self.next_leader(backend).await?,
+        };
+        self.known = Some((kv.clone(), revision));
+        Ok(LeaderResponse { header: backend.origin().header(revision), kv: Some(kv) })
+    }
+
+    /// Waits for the known leader's next value. Returns `None` if the leader may have changed.
+    async fn next_value(&self, backend: &impl Backend) -> Result<Option<(KeyValue, LogIndex)>, Error> {
+        let Some((known, revision)) = &self.known else { return Ok(None) };
+        match backend.next_change(Keys::One(known.key.clone()), *revision).await {
+            Ok(mut next) => {
+                let put = next.changes.pop().filter(|changed| !changed.deleted);
+                Ok(put.map(|changed| (convert::key_value(changed.now), next.revision)))
+            }
+            Err(error) if error == Error::COMPACTED => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn next_leader(&self, backend: &impl Backend) -> Result<(KeyValue, LogIndex), Error> {
+        loop {
+            let (contenders, revision) = contenders(backend, &self.name, Show::Values).await?;
+            let is_new = |first: &KeyValue| self.known.as_ref().is_none_or(|(known, _)| known != first);
+            if let Some(first) = contenders.into_iter().next().filter(is_new) {
+                return Ok((first, revision));
+            }
+            wait(backend, keys_of(&self.name), revision).await?;
+        }
+    }
+}
+
+/// Creates the caller's key, unless it exists. A `value` replaces that of an existing key.
+async fn enter(
+    backend: &impl Backend,
+    name: Bytes,
+    mut lease: i64,
+    value: Option<Bytes>,
+) -> Result<LeaderKey, Error> {
+    if lease == 0 {
+        lease = lease_grant(backend, LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
+    }
+    let sign = if lease < 0 { "-" } else { "" };
+    let key = [&name[..], format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat().into();
+    let mut own = LeaderKey { name, key, rev: 0, lease };
+    let get = RequestOp {
+        request_range: Some(RangeRequest { key: own.key.clone(), ..RangeRequest::default() }),
+        ..RequestOp::default()
+    };
+    let create = vec![put(&own, value.clone().unwrap_or_default()), get.clone()];
+    let mut response = if_created(backend, &own, create, vec![get]).await?;
+    let found = response.responses.pop().and_then(|last| last.response_range?.kvs.pop());
+    let found = found.ok_or_else(|| Error::unexpected(&response))?;
+    own.rev = found.create_revision;
+    if let Some(value) = value.filter(|value| *value != found.value) {
+        proclaim(backend, ProclaimRequest { leader: Some(own.clone()), value }).await?;
+    }
+    Ok(own)
+}
+
+/// Waits until the caller's key is the oldest. Returns that revision, or `None` if the key is gone.
+async fn win(backend: &impl Backend, own: &LeaderKey) -> Result<Option<LogIndex>, Error> {
+    let won = wait_for_turn(backend, own).await;
+    if won.is_err() {
+        // If this fails too, the key ends with its lease.
+        drop(leave(backend, own).await);
+    }
+    won
+}
+
+async fn wait_for_turn(backend: &impl Backend, own: &LeaderKey) -> Result<Option<LogIndex>, Error> {
+    loop {
+        let (contenders, revision) = contenders(backend, &own.name, Show::Keys).await?;
+        let is_own = |kv: &KeyValue| kv.key == own.key && kv.create_revision == own.rev;
+        match contenders.iter().position(is_own) {
+            None => return Ok(None),
+            Some(0) => return Ok(Some(revision)),
+            // Each contender watches only the one before it, so a release wakes only one.
+            Some(place) => wait(backend, Keys::One(contenders[place - 1].key.clone()), revision).await?,
+        }
+    }
+}
+
+/// Waits until these keys may have changed after a revision.
+async fn wait(backend: &impl Backend, keys: Keys, after: LogIndex) -> Result<(), Error> {
+    match backend.next_change(keys, after).await {
+        Err(error) if error != Error::COMPACTED => Err(error),
+        _ => Ok(()),
+    }
+}
+
+async fn leave(backend: &impl Backend, own: &LeaderKey) -> Result<HeaderResponse, Error> {
+    let delete = DeleteRangeRequest { key: own.key.clone(), ..DeleteRangeRequest::default() };
+    let delete = RequestOp { request_delete_range: Some(delete), ..RequestOp::default() };
+    Ok(HeaderResponse { header: if_created(backend, own, vec![delete], Vec::new()).await?.header })
+}
+
+/// Returns the contenders from the oldest on, and the store's revision.
+async fn contenders(
+    backend: &impl Backend,
+    name: &[u8],
+    show: Show,
+) -> Result<(Vec<KeyValue>, LogIndex), Error> {
+    let listing = Listing { keys: keys_of(name), descending: false, limit: u32::MAX, show };
+    let (found, revision) = read(backend, &listing, None, Consistency::Linearizable).await?;
+    let mut contenders: Vec<KeyValue> = found.items.into_iter().map(convert::key_value).collect();
+    contenders.sort_by_key(|kv| kv.create_revision);
+    Ok((contenders, revision))
+}
+
+fn keys_of(name: &[u8]) -> Keys {
+    Keys::starting_with(&[name, b"/"].concat())
+}
+
+fn put(own: &LeaderKey, value: Bytes) -> RequestOp {
+    let put = PutRequest { key: own.key.clone(), value, lease: own.lease, ..PutRequest::default() };
+    RequestOp { request_put: Some(put), ..RequestOp::default() }
+}
+
+/// Runs a transaction whose condition is that the caller's key was created at the revision that it knows.
+async fn if_created(
+    backend: &impl Backend,
+    own: &LeaderKey,
+    success: Vec<RequestOp>,
+    failure: Vec<RequestOp>,
+) -> Result<TxnResponse, Error> {
+    let key = own.key.clone();
+    let compare =
+        Compare { target: CompareTarget::CREATE, key, create_revision: own.rev, ..Compare::default() };
+    Box::pin(txn(backend, TxnRequest { compare: vec![compare], success, failure })).await
+}

@@ -1,0 +1,261 @@
+//! `Txn`: a transaction becomes one of the store. If it has no writes, it needs no log entry.
+
+use raft_core::kv::{
+    Block, Comparison, Condition, Keys, Listing, Operand, Operation, OperationResult, Page, Show,
+    Transaction, Value,
+};
+use raft_core::replica::Consistency;
+use raft_core::types::LogIndex;
+
+use super::check::{self, Chosen};
+use super::range::{self, Found};
+use super::{store, write};
+use crate::backend::Backend;
+use crate::convert;
+use crate::error::{Code, Error};
+use crate::header::Origin;
+use crate::messages::{
+    Compare, CompareResult, CompareTarget, RangeRequest, RangeResponse, RequestOp, ResponseHeader,
+    ResponseOp, TxnRequest, TxnResponse,
+};
+
+/// Runs a transaction.
+///
+/// Members differ in the revisions that they remember, so a command cannot read an earlier one. Such ranges
+/// are read first. If one fails, a transaction with writes fails too, even if its other branch would run.
+pub async fn txn(backend: &impl Backend, request: TxnRequest) -> Result<TxnResponse, Error> {
+    check::txn(&request)?;
+    let mut plan = Plan::default();
+    plan.add(&request)?;
+    let is_stale = plan.is_serializable && !plan.needs_leader && !plan.has_writes;
+    let consistency = if is_stale { Consistency::Stale } else { Consistency::Linearizable };
+    let mut earlier = Vec::new();
+    for request in plan.earlier {
+        let listing = range::listing(request);
+        let read = Box::pin(range::read(backend, &listing, range::revision(request), consistency)).await;
+        earlier.push(match read {
+            Err(error) if plan.has_writes || error.code != Code::OutOfRange => return Err(error),
+            read => (request, read.map(|(found, _)| found)),
+        });
+    }
+    let (transacted, revision) =
+        store::transact(backend, Transaction { blocks: plan.blocks }, consistency).await?;
+    let has_changed = transacted.results.iter().any(store::is_change);
+    let mut results = Results {
+        left: transacted.results.into_iter(),
+        earlier,
+        before: LogIndex(revision.0 - u64::from(has_changed)),
+        after: revision,
+        changed: Vec::new(),
+    };
+    let response = results.response(backend, &request, transacted.succeeded).await?;
+    Ok(TxnResponse { header: backend.origin().header(revision), ..response })
+}
+
+/// The store's form of a transaction.
+#[derive(Default)]
+struct Plan<'a> {
+    blocks: Vec<Block>,
+    /// The ranges that name a revision.
+    earlier: Vec<&'a RangeRequest>,
+    has_writes: bool,
+    /// Whether any range accepts a stale answer.
+    is_serializable: bool,
+    /// Whether any range does not.
+    needs_leader: bool,
+}
+
+impl<'a> Plan<'a> {
+    /// Adds a transaction and those within it. Returns the position of its block.
+    fn add(&mut self, request: &'a TxnRequest) -> Result<u32, Error> {
+        let position = self.blocks.len();
+        self.blocks.push(Block::default());
+        let conditions = request.compare.iter().filter_map(|compare| condition(compare).transpose());
+        self.blocks[position] = Block {
+            conditions: conditions.collect::<Result<_, _>>()?,
+            then: self.branch(&request.success)?,
+            otherwise: self.branch(&request.failure)?,
+        };
+        Ok(position as u32)
+    }
+
+    fn branch(&mut self, requests: &'a [RequestOp]) -> Result<Vec<Operation>, Error> {
+        let mut operations = Vec::with_capacity(requests.len());
+        for request in requests {
+            let request = check::chosen(request)?;
+            self.has_writes |= matches!(request, Chosen::Put(_) | Chosen::Delete(_));
+            match request {
+                Chosen::Range(request) => self.add_range(request, &mut operations),
+                Chosen::Put(request) => operations.push(write::set(request)),
+                Chosen::Delete(request) => operations.push(write::delete(request)),
+                Chosen::Txn(request) => operations.push(Operation::Transact(self.add(request)?)),
+            }
+        }
+        Ok(operations)
+    }
+
+    fn add_range(&mut self, request: &'a RangeRequest, operations: &mut Vec<Operation>) {
+        self.is_serializable |= request.serializable;
+        self.needs_leader |= !request.serializable;
+        if range::revision(request).is_some() {
+            return self.earlier.push(request);
+        }
+        let listing = range::listing(request);
+        let count = needs_count(&listing).then(|| Listing { show: Show::Count, ..listing.clone() });
+        operations.push(Operation::Get(listing));
+        operations.extend(count.map(Operation::Get));
+    }
+}
+
+/// Whether the limit may hide keys, so that a second operation must count them.
+fn needs_count(listing: &Listing) -> bool {
+    listing.limit < u32::MAX && listing.show != Show::Count && !matches!(listing.keys, Keys::One(_))
+}
+
+/// Returns the store's form of a condition, or `None` if it always holds.
+fn condition(compare: &Compare) -> Result<Option<Condition>, Error> {
+    let unknown = |field, number| {
+        Error::new(Code::InvalidArgument, format!("a compare has the unknown {field} {number}"))
+    };
+    let keys = convert::keys(&compare.key, &compare.range_end);
+    let is = match compare.result {
+        CompareResult::EQUAL => Comparison::Equal,
+        CompareResult::GREATER => Comparison::Greater,
+        CompareResult::LESS => Comparison::Less,
+        CompareResult::NOT_EQUAL => Comparison::Not,
+        other => return Err(unknown("result", other)),
+    };
+    let operand = match compare.target {
+        CompareTarget::VERSION => u64::try_from(compare.version).map(Operand::Version),
+        CompareTarget::CREATE => u64::try_from(compare.create_revision).map(Operand::Created),
+        CompareTarget::MOD => u64::try_from(compare.mod_revision).map(Operand::Revision),
+        CompareTarget::VALUE => Ok(Operand::Value(Value::Bytes(compare.value.clone()))),
+        CompareTarget::LEASE if matches!(is, Comparison::Equal | Comparison::Not) => {
+            Ok(Operand::Lease(convert::lease(compare.lease).0))
+        }
+        CompareTarget::LEASE => u64::try_from(compare.lease).map(Operand::Lease),
+        other => return Err(unknown("target", other)),
+    };
+    // Every key's numbers are greater than a negative operand.
+    Ok(match (operand, is) {
+        (Ok(operand), _) => Some(Condition { keys, is, operand }),
+        (Err(_), Comparison::Greater | Comparison::Not) => None,
+        (Err(_), _) => Some(Condition { keys, is: Comparison::Less, operand: Operand::Version(0) }),
+    })
+}
+
+/// Turns the store's flat results into the tree of responses.
+struct Results<'a> {
+    left: std::vec::IntoIter<OperationResult>,
+    earlier: Vec<(&'a RangeRequest, Result<Found, Error>)>,
+    /// Revisions that show the store before and after the transaction.
+    before: LogIndex,
+    after: LogIndex,
+    /// The keys that the operations so far have changed.
+    changed: Vec<Keys>,
+}
+
+impl Results<'_> {
+    async fn response(
+        &mut self,
+        backend: &impl Backend,
+        request: &TxnRequest,
+        succeeded: bool,
+    ) -> Result<TxnResponse, Error> {
+        let mut outer = Vec::new();
+        let (mut response, mut requests) = begin(request, succeeded);
+        loop {
+            let mut next = ResponseOp::default();
+            match requests.next().map(check::chosen).transpose()? {
+                Some(Chosen::Range(request)) => {
+                    let found = self.found(backend, request).await?;
+                    let response = range::response(request, found);
+                    next.response_range = Some(RangeResponse { header: self.header(), ..response });
+                }
+                Some(Chosen::Put(request)) => {
+                    let result = self.written(Keys::One(request.key.clone()))?;
+                    next.response_put = Some(write::put_response(result, self.header())?);
+                }
+                Some(Chosen::Delete(request)) => {
+                    let result = self.written(convert::keys(&request.key, &request.range_end))?;
+                    next.response_delete_range = Some(write::delete_response(result, self.header())?);
+                }
+                Some(Chosen::Txn(request)) => {
+                    let (nested, nested_requests) = match self.left.next() {
+                        Some(OperationResult::Transacted { succeeded, .. }) => begin(request, succeeded),
+                        other => return Err(Error::unexpected(&other)),
+                    };
+                    outer.push((response, requests));
+                    response = nested;
+                    requests = nested_requests;
+                    continue;
+                }
+                None => {
+                    let Some(parent) = outer.pop() else { return Ok(response) };
+                    next.response_txn = Some(response);
+                    (response, requests) = parent;
+                }
+            }
+            response.responses.push(next);
+        }
+    }
+
+    /// The header of an operation has only the revision that the store shows at that point.
+    fn header(&self) -> Option<ResponseHeader> {
+        Origin::default().header(if self.changed.is_empty() { self.before } else { self.after })
+    }
+
+    fn written(&mut self, keys: Keys) -> Result<OperationResult, Error> {
+        let result = self.left.next().ok_or_else(|| Error::unexpected(&"too few results"))?;
+        if store::is_change(&result) {
+            self.changed.push(keys);
+        }
+        Ok(result)
+    }
+
+    fn page(&mut self) -> Result<Page, Error> {
+        match self.left.next() {
+            Some(OperationResult::Got(page)) => Ok(page),
+            other => Err(Error::unexpected(&other)),
+        }
+    }
+
+    async fn found(&mut self, backend: &impl Backend, request: &RangeRequest) -> Result<Found, Error> {
+        if let Some(position) = self.earlier.iter().position(|(earlier, _)| *earlier == request) {
+            return self.earlier.swap_remove(position).1;
+        }
+        let listing = range::listing(request);
+        let page = self.page()?;
+        let count = if needs_count(&listing) { self.page()?.count } else { page.count };
+        if page.more && page.count < u64::from(listing.limit) {
+            return Box::pin(self.read_again(backend, &listing)).await.map_err(store::after_write);
+        }
+        Ok(Found { items: page.items, count })
+    }
+
+    /// Reads a range that was too long for the answer to a command. A transaction changes a key only once. So
+    /// the range saw each key either as it was before the transaction, or as it is after it.
+    async fn read_again(&self, backend: &impl Backend, listing: &Listing) -> Result<Found, Error> {
+        let read =
+            |listing, revision| range::read(backend, listing, Some(revision), Consistency::Linearizable);
+        if self.changed.is_empty() {
+            return Ok(read(listing, self.before).await?.0);
+        }
+        let all = Listing { limit: u32::MAX, ..listing.clone() };
+        let is_changed = |key: &[u8]| self.changed.iter().any(|keys| keys.contains(key));
+        let mut items = read(&all, self.before).await?.0.items;
+        items.retain(|item| !is_changed(&item.key));
+        items.extend(read(&all, self.after).await?.0.items.into_iter().filter(|item| is_changed(&item.key)));
+        items.sort_by(|a, b| if listing.descending { b.key.cmp(&a.key) } else { a.key.cmp(&b.key) });
+        let count = items.len() as u64;
+        items.truncate(listing.limit as usize);
+        Ok(Found { items, count })
+    }
+}
+
+/// Returns an empty response, and the operations that ran.
+fn begin(request: &TxnRequest, succeeded: bool) -> (TxnResponse, std::slice::Iter<'_, RequestOp>) {
+    let requests = if succeeded { &request.success } else { &request.failure };
+    let responses = Vec::with_capacity(requests.len());
+    (TxnResponse { header: Some(ResponseHeader::default()), succeeded, responses }, requests.iter())
+}

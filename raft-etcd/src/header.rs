@@ -1,0 +1,44 @@
+//! The ids of members and clusters, and the header of each response.
+
+use raft_core::types::{ClusterId, LogIndex, NodeId};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::messages::ResponseHeader;
+
+/// Returns the number by which etcd's clients know a member. It is never 0, and no release may change it.
+#[must_use]
+pub fn member_id(node: &NodeId) -> u64 {
+    xxh3_64(node.as_str().as_bytes()).max(1)
+}
+
+/// Returns the number by which etcd's clients know a cluster. It is never 0, and no release may change it.
+#[must_use]
+pub fn cluster_id(cluster: ClusterId) -> u64 {
+    xxh3_64(&cluster.0.to_le_bytes()).max(1)
+}
+
+/// The member that answers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Origin {
+    /// See [`cluster_id`].
+    pub cluster_id: u64,
+    /// See [`member_id`].
+    pub member_id: u64,
+    /// The member's current term.
+    pub term: u64,
+}
+
+impl Origin {
+    /// Returns the header of a response, as its field holds it.
+    #[must_use]
+    pub fn header(self, revision: LogIndex) -> Option<ResponseHeader> {
+        let Origin { cluster_id, member_id, term } = self;
+        Some(ResponseHeader { cluster_id, member_id, revision: shown(revision), raft_term: term })
+    }
+}
+
+/// Returns the store's revision as clients see it. A new store of etcd has the revision 1, and some clients
+/// refuse 0. The log's first entry is never a command, so no key has the revision 1.
+pub(crate) fn shown(revision: LogIndex) -> i64 {
+    revision.0.max(1).cast_signed()
+}

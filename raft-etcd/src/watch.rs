@@ -1,0 +1,292 @@
+//! A stream of watches. It takes a client's requests and the store's changes, and returns the responses in
+//! the order in which the client must get them.
+//!
+//! The caller owns a source of changes for each watch. It opens the source when [`Stream::create`] asks for
+//! one, and drops it when the watch ends.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use raft_core::kv::{Changed, Changes, Keys};
+use raft_core::types::LogIndex;
+
+use crate::convert;
+use crate::error::Error;
+use crate::header::Origin;
+use crate::messages::{Event, EventType, FilterType, KeyValue, WatchCreateRequest, WatchResponse};
+
+/// The usual size of a full response. gRPC clients accept 4 MiB unless they are told otherwise.
+pub const MESSAGE_BYTES: usize = 1 << 20;
+
+/// The id in a response that belongs to no single watch.
+const NO_WATCH: i64 = -1;
+
+/// The watches of one stream, and the responses that wait to be sent.
+#[derive(Debug)]
+pub struct Stream {
+    watches: BTreeMap<i64, Watch>,
+    /// The search for a free id begins here.
+    next_id: i64,
+    waiting: VecDeque<Waiting>,
+    /// The size of all waiting events.
+    bytes: usize,
+    message_bytes: usize,
+    /// The client has asked for a report of progress, up to this revision at least.
+    owed: Option<LogIndex>,
+}
+
+/// A watch that needs its source of changes.
+#[derive(Debug)]
+pub struct Opening {
+    /// The id of the watch.
+    pub id: i64,
+    /// The keys to watch.
+    pub keys: Keys,
+    /// The source must give all changes after this revision. The store has reached it.
+    pub since: LogIndex,
+    /// Whether the source must give what the keys held before.
+    pub previous: bool,
+    current: LogIndex,
+    watch: Watch,
+}
+
+#[derive(Debug)]
+struct Watch {
+    /// The client has all changes up to this revision, or does not want them.
+    after: LogIndex,
+    wants_puts: bool,
+    wants_deletes: bool,
+    wants_fragments: bool,
+    wants_progress: bool,
+    /// Whether there was no event since the last [`Stream::notify_progress`].
+    is_quiet: bool,
+}
+
+/// A response without its header.
+#[derive(Debug)]
+struct Waiting {
+    response: WatchResponse,
+    revision: LogIndex,
+    bytes: usize,
+}
+
+impl Stream {
+    /// Creates a stream whose responses have about `message_bytes` at most. Only a single revision can make
+    /// one longer, and only if its watch does not accept fragments.
+    #[must_use]
+    pub fn new(message_bytes: usize) -> Stream {
+        let watches = BTreeMap::new();
+        Stream { watches, next_id: 0, waiting: VecDeque::new(), bytes: 0, message_bytes, owed: None }
+    }
+
+    /// Handles a request for a new watch. `current` is the store's revision. Returns `None` if the request is
+    /// refused. Otherwise call [`Stream::opened`] or [`Stream::refuse`] before the next request.
+    pub fn create(&mut self, request: WatchCreateRequest, current: LogIndex) -> Option<Opening> {
+        // The copies let go of the buffer that the request came in.
+        let key = Bytes::copy_from_slice(if request.key.is_empty() { &[0] } else { &request.key });
+        let keys = convert::keys(&key, &Bytes::copy_from_slice(&request.range_end));
+        let refusal = if request.start_revision < 0 {
+            Some(Error::COMPACTED.text)
+        } else if matches!(&keys, Keys::Range { from, to: Some(to) } if to <= from) {
+            Some("mvcc: watcher range is empty".into())
+        } else if request.watch_id != 0 && self.watches.contains_key(&request.watch_id) {
+            Some("mvcc: duplicate watch ID provided on the WatchStream".into())
+        } else {
+            None
+        };
+        if let Some(reason) = refusal {
+            self.push_refusal(reason.into_owned(), current);
+            return None;
+        }
+        let after = match request.start_revision {
+            0 => current,
+            start => LogIndex(start.cast_unsigned() - 1),
+        };
+        let watch = Watch {
+            after,
+            wants_puts: !request.filters.contains(&FilterType::NOPUT),
+            wants_deletes: !request.filters.contains(&FilterType::NODELETE),
+            wants_fragments: request.fragment,
+            wants_progress: request.progress_notify,
+            is_quiet: true,
+        };
+        let id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
+        Some(Opening { id, keys, since: after.min(current), previous: request.prev_kv, current, watch })
+    }
+
+    fn free_id(&mut self) -> i64 {
+        while self.watches.contains_key(&self.next_id) {
+            self.next_id += 1;
+        }
+        self.next_id += 1;
+        self.next_id - 1
+    }
+
+    /// Begins a watch whose source is open.
+    pub fn opened(&mut self, opening: Opening) {
+        self.watches.insert(opening.id, opening.watch);
+        let created = WatchResponse { watch_id: opening.id, created: true, ..WatchResponse::default() };
+        self.push(created, opening.current);
+    }
+
+    /// Refuses a watch whose source could not be opened.
+    pub fn refuse(&mut self, error: &Error, current: LogIndex) {
+        self.push_refusal(reason(error), current);
+    }
+
+    fn push_refusal(&mut self, cancel_reason: String, current: LogIndex) {
+        self.push(WatchResponse { created: true, cancel_reason, ..canceled(NO_WATCH) }, current);
+    }
+
+    /// Ends a watch at the client's request. Returns whether it existed.
+    pub fn cancel(&mut self, id: i64, current: LogIndex) -> bool {
+        self.remove(canceled(id), current)
+    }
+
+    /// Ends a watch because the store knows only the changes after `oldest`.
+    pub fn compacted(&mut self, id: i64, oldest: LogIndex, current: LogIndex) {
+        let compact_revision = oldest.0.cast_signed() + 1;
+        self.remove(WatchResponse { compact_revision, ..canceled(id) }, current);
+    }
+
+    /// Ends a watch for another reason.
+    pub fn end(&mut self, id: i64, error: &Error, current: LogIndex) {
+        self.remove(WatchResponse { cancel_reason: reason(error), ..canceled(id) }, current);
+    }
+
+    fn remove(&mut self, last: WatchResponse, current: LogIndex) -> bool {
+        let existed = self.watches.remove(&last.watch_id).is_some();
+        if existed {
+            self.push(last, current);
+        }
+        existed
+    }
+
+    /// Adds the next revision from a watch's source.
+    pub fn changed(&mut self, id: i64, changes: Changes) {
+        let Changes { revision, mut changes } = changes;
+        let Some(watch) = self.watches.get_mut(&id).filter(|watch| revision > watch.after) else { return };
+        watch.after = revision;
+        changes.retain(|changed| if changed.deleted { watch.wants_deletes } else { watch.wants_puts });
+        if changes.is_empty() {
+            return;
+        }
+        watch.is_quiet = false;
+        let wants_fragments = watch.wants_fragments;
+        let bytes: usize = changes.iter().map(size).sum();
+        self.bytes += bytes;
+        let mut last = match self.waiting.pop_back_if(|last| last.takes(id, bytes, self.message_bytes)) {
+            Some(last) => Waiting { revision, ..last },
+            None => Waiting::for_events(id, revision),
+        };
+        for changed in changes {
+            let bytes = size(&changed);
+            if wants_fragments && last.bytes > 0 && last.bytes + bytes > self.message_bytes {
+                last.response.fragment = true;
+                self.waiting.push_back(std::mem::replace(&mut last, Waiting::for_events(id, revision)));
+            }
+            last.bytes += bytes;
+            last.response.events.push(event(changed, revision));
+        }
+        self.waiting.push_back(last);
+    }
+
+    /// Handles a request for progress. `current` is the store's revision.
+    pub fn request_progress(&mut self, current: LogIndex) {
+        self.owed = self.owed.max(Some(current));
+    }
+
+    /// Whether the client waits for [`Stream::report_progress`].
+    #[must_use]
+    pub fn owes_progress(&self) -> bool {
+        self.owed.is_some()
+    }
+
+    /// Answers a request for progress, if all watches have come far enough. `reached` returns the revision up
+    /// to which a watch's source has given all changes to [`Stream::changed`].
+    ///
+    /// A client resumes every watch after the reported revision. So that revision may be neither ahead of any
+    /// source, nor behind any event or start.
+    pub fn report_progress(&mut self, reached: impl Fn(i64) -> LogIndex) {
+        let Some(owed) = self.owed else { return };
+        let mut slowest = LogIndex(u64::MAX);
+        let mut needed = owed;
+        let mut starts_later = false;
+        for (id, watch) in &self.watches {
+            let reached = reached(*id);
+            slowest = slowest.min(reached);
+            needed = needed.max(watch.after);
+            starts_later |= watch.after > reached.max(owed);
+        }
+        if self.watches.is_empty() || starts_later {
+            // No report is true now, and the store may never reach that start.
+            self.owed = None;
+        } else if slowest >= needed {
+            self.owed = None;
+            self.push(WatchResponse { watch_id: NO_WATCH, ..WatchResponse::default() }, slowest);
+        }
+    }
+
+    /// Reports the progress of each watch that asked for regular reports, unless it had events since the last
+    /// call. `reached` is as for [`Stream::report_progress`].
+    pub fn notify_progress(&mut self, reached: impl Fn(i64) -> LogIndex) {
+        for (id, watch) in self.watches.iter_mut().filter(|(_, watch)| watch.wants_progress) {
+            let revision = reached(*id);
+            if std::mem::replace(&mut watch.is_quiet, true) && revision >= watch.after {
+                self.waiting.push_back(Waiting::for_events(*id, revision));
+            }
+        }
+    }
+
+    /// Whether enough events wait for a full response. Send them before you add more.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.bytes >= self.message_bytes
+    }
+
+    /// Takes the next response to send.
+    pub fn next_response(&mut self, origin: Origin) -> Option<WatchResponse> {
+        let Waiting { response, revision, bytes } = self.waiting.pop_front()?;
+        self.bytes -= bytes;
+        Some(WatchResponse { header: origin.header(revision), ..response })
+    }
+
+    fn push(&mut self, response: WatchResponse, revision: LogIndex) {
+        self.waiting.push_back(Waiting { response, revision, bytes: 0 });
+    }
+}
+
+impl Waiting {
+    /// A response without events so far. If it gets none, it reports progress.
+    fn for_events(watch_id: i64, revision: LogIndex) -> Waiting {
+        Waiting { response: WatchResponse { watch_id, ..WatchResponse::default() }, revision, bytes: 0 }
+    }
+
+    /// Whether the response has events of this watch, and room for more.
+    fn takes(&self, id: i64, bytes: usize, most: usize) -> bool {
+        self.response.watch_id == id && !self.response.events.is_empty() && self.bytes + bytes <= most
+    }
+}
+
+fn canceled(watch_id: i64) -> WatchResponse {
+    WatchResponse { watch_id, canceled: true, ..WatchResponse::default() }
+}
+
+/// Writes an error as etcd does in this place: with the words of Go's gRPC before it.
+fn reason(error: &Error) -> String {
+    format!("rpc error: code = {:?} desc = {error}", error.code)
+}
+
+/// About how many bytes the event of a change has.
+fn size(changed: &Changed) -> usize {
+    changed.now.size() + changed.previous.as_ref().map_or(0, |previous| previous.size())
+}
+
+fn event(changed: Changed, revision: LogIndex) -> Event {
+    let prev_kv = changed.previous.map(convert::key_value);
+    if !changed.deleted {
+        return Event { kind: EventType::PUT, kv: Some(convert::key_value(changed.now)), prev_kv };
+    }
+    let kv = KeyValue { key: changed.now.key, mod_revision: revision.0.cast_signed(), ..KeyValue::default() };
+    Event { kind: EventType::DELETE, kv: Some(kv), prev_kv }
+}
