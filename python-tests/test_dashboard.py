@@ -109,7 +109,7 @@ def test_it_is_live_by_one_stream(well: Cluster, server: Node | Alone, open_dash
         dashboard.page.wait_for_selector(f'#rows > li[data-key="live"] >> text="{n}"')
     assert dashboard.text("#fact-keys") == "1"
     paths = [url.removeprefix(dashboard.url) for url in dashboard.requests]
-    assert paths.count("api/dashboard/events") == 1
+    assert paths.count("api/dashboard/events?changes") == 1
     asked = {path.partition("?")[0] for path in paths if path.startswith("api/")}
     assert asked == {"api/dashboard/events", "api/dashboard/contents"}, "it asks for nothing again and again"
 

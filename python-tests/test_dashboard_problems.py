@@ -69,7 +69,7 @@ def test_it_names_the_cause_and_keeps_the_events(
         route.fulfill(content_type="text/event-stream", body=f"event: cluster\ndata: {event}\n\n")
 
     dashboard = open_dashboard(leader, size=NARROW)
-    dashboard.page.route("**/api/dashboard/events", report)
+    dashboard.page.route("**/api/dashboard/events?changes", report)
     dashboard.page.reload()
     dashboard.wait_level("ok")
     # Nothing fits on a full disk, so it does not answer either.

@@ -18,6 +18,7 @@ DOCUMENTED = {
     "/api/append_entries": "post",
     "/metrics": "get",
     "/api/why": "get",
+    "/api/history": "get",
     "/api/recording": "get",
     "/api/transfer": "post",
     "/api/snapshot": "post",
@@ -93,7 +94,7 @@ def test_answers_are_as_described(shared_cluster: Cluster, document: dict[str, A
     check(document, "/api/session", "post", http.post("/api/session", {"client": "c"}))
     check(document, "/api/snapshot", "post", http.post("/api/snapshot", {}))
     for node in shared_cluster:
-        for path in ("/health", "/api/status", "/api/why"):
+        for path in ("/health", "/api/status", "/api/why", "/api/history"):
             check(document, path, "get", node.http.get(path))
     stale = {"term": 0, "last_log_index": 0, "last_log_term": 0, "candidate_id": "node_0"}
     check(document, "/api/vote", "post", http.post("/api/vote", stale))

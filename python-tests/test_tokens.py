@@ -44,6 +44,7 @@ ROUTES: dict[str, list[tuple[str, str, Any]]] = {
         ("GET", "/api/leases/1", None),
         ("GET", "/api/status", None),
         ("GET", "/api/why", None),
+        ("GET", "/api/history", None),
         ("GET", "/api/members", None),
         ("GET", "/metrics", None),
         ("GET", "/api/watch?prefix=app/", None),

@@ -151,7 +151,7 @@ pub(crate) fn removal(node_id: &str, force: bool) -> String {
 /// writes have no number in a session. A test compares this with the table of routes.
 pub(crate) fn is_for_operators(target: &str) -> bool {
     let name = target.split(['/', '?']).nth(2);
-    matches!(name, Some("status" | "why" | "members" | "transfer" | "snapshot" | "tokens"))
+    matches!(name, Some("status" | "why" | "history" | "members" | "transfer" | "snapshot" | "tokens"))
 }
 
 /// Decides how long an operator's change may take, and whether the client may repeat it.

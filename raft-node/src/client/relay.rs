@@ -6,6 +6,7 @@ use bytes::Bytes;
 use hyper::Method;
 use hyper::header::HeaderMap;
 
+use super::administration::{is_for_operators, order};
 use super::ask::{Ask, Once};
 use super::connection::Answer;
 use super::{Client, ClientError};
@@ -31,8 +32,12 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub(crate) async fn relay(&self, relay: Relay) -> Result<Answer, ClientError> {
-        let ask = Ask::new(relay.method, relay.target, relay.content_type, relay.body);
-        let ask = Ask { once: relay.write.as_ref().map(Once::Headers), ..ask };
+        let ask = if is_for_operators(&relay.target) {
+            order(relay.method, relay.target, relay.body)
+        } else {
+            let ask = Ask::new(relay.method, relay.target, relay.content_type, relay.body);
+            Ask { once: relay.write.as_ref().map(Once::Headers), ..ask }
+        };
         self.with_timeout(relay.timeout.unwrap_or(self.timeout)).send(&ask).await
     }
 }

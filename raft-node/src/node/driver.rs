@@ -11,6 +11,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use raft_core::chronicle::Chronicle;
 use raft_core::disk::WriteSeq;
 use raft_core::message::Message;
 use raft_core::parts::is_for_object;
@@ -58,6 +59,7 @@ struct Ending {
 pub(super) struct Driver {
     node: Node,
     replica: Replica,
+    chronicle: Chronicle,
     /// Declared before `disk`, so that it is dropped first: the disk holds the lock of the data directory.
     recorder: Recorder,
     disk: Box<dyn Disk>,
@@ -93,6 +95,7 @@ impl Driver {
         let limiter = Limiter::new(node.config().limits, Arc::clone(&node.shared.figures));
         Driver {
             node,
+            chronicle: Chronicle::new(now, &replica),
             replica,
             recorder,
             disk,
@@ -202,6 +205,7 @@ impl Driver {
 
     fn step(&mut self, now: Time, event: Event) {
         self.recorder.step(now, &event);
+        self.chronicle.before_step(now, &self.replica, &event);
         self.replica.step(now, event);
     }
 
@@ -287,6 +291,9 @@ impl Driver {
             Input::Explain { respond } => {
                 let _ = respond.send(self.explain());
             }
+            Input::History { since, with_text, respond } => {
+                let _ = respond.send(self.chronicle.report(self.now(), &self.replica, since, with_text));
+            }
             Input::Beginning { respond } => {
                 let _ = respond.send(beginning(&self.replica));
             }
@@ -351,7 +358,7 @@ impl Driver {
 
     /// Carries out the replica's actions, and those that follow from writes that need no time.
     fn act(&mut self, now: Time) {
-        while let Some(seq) = self.carry_out() {
+        while let Some(seq) = self.carry_out(now) {
             self.node.figures().persisted.set(seq.0);
             self.step(now, Event::Persisted(seq));
         }
@@ -365,11 +372,12 @@ impl Driver {
 
     /// Carries out the replica's actions in their order. Messages and answers are collected, and leave
     /// together. Returns the last write, if the disk keeps no log.
-    fn carry_out(&mut self) -> Option<WriteSeq> {
+    fn carry_out(&mut self, now: Time) -> Option<WriteSeq> {
         let mut done = None;
         let mut ending = Ending::default();
         let actions = self.replica.drain();
         self.recorder.drained(&self.replica, actions.len());
+        self.chronicle.after_drain(now, &self.replica, &actions);
         self.node.objects().follow(&self.replica);
         for action in actions {
             match action {

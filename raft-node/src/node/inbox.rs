@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raft_core::chronicle::Report;
 use raft_core::entry::{Command, Entry};
 use raft_core::log::StoredEntries;
 use raft_core::message::Message;
@@ -43,6 +44,12 @@ pub(crate) enum Input {
     },
     Explain {
         respond: oneshot::Sender<Explanation>,
+    },
+    /// Requests the chronicle's changes after `since`. The log's entries show keys only `with_text`.
+    History {
+        since: u64,
+        with_text: bool,
+        respond: oneshot::Sender<Report>,
     },
     /// Requests the entry before the log's first, and the oldest snapshot that the log continues.
     Beginning {

@@ -10,6 +10,7 @@ mod driver;
 mod ending;
 mod explain;
 mod failed_node;
+mod history;
 pub(crate) mod inbox;
 mod join;
 mod leadership;

@@ -5,3 +5,9 @@ pub(crate) mod platform;
 pub mod text;
 pub mod threads;
 pub(crate) mod under_way;
+
+/// Returns the wall clock's time, in microseconds since 1970.
+pub(crate) fn unix_micros() -> u64 {
+    let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
+}

@@ -181,6 +181,12 @@ pub(crate) enum ClientCommand {
     Status,
     /// Explain why there is no leader or what else is wrong, and what to do
     Why,
+    /// Tell what has happened: elections with their causes, how long writes were down, and slow disks
+    History {
+        /// Also show each vote, role and connection
+        #[arg(long)]
+        all: bool,
+    },
     /// Check a node as GET /livez and /readyz do, for containers; ends with exit code 3 if it is not well
     Probe {
         /// What the node has to be

@@ -10,7 +10,7 @@ use raft_node::text;
 use raft_node::value::{from_json, string_to_json};
 
 use super::args::{Change, ClientCommand, Health, Options, Output};
-use super::{change, demo, members, record, show, tokens, written};
+use super::{change, demo, history, members, record, show, tokens, written};
 use crate::failure::{Failure, NO, UNAVAILABLE};
 
 /// The kind of stdout.
@@ -76,6 +76,7 @@ pub(super) async fn carry_out(
         }
         ClientCommand::Probe { health } => probe(client, health).await,
         ClientCommand::Why => print(&show::why(&client.why().await?, output)),
+        ClientCommand::History { all } => print(&history::show(&client.histories().await?, all, output)?),
         ClientCommand::Transfer { node } => {
             print(&show::transferred(&client.transfer(node.as_deref()).await?, output))
         }

@@ -4,6 +4,7 @@ pub(crate) mod args;
 mod call;
 mod change;
 mod demo;
+mod history;
 mod lock;
 mod members;
 mod record;

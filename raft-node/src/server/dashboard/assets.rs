@@ -38,6 +38,7 @@ const MODULES: &[(&str, &str)] = &[
     ("login.js", include_str!("page/login.js")),
     ("older.js", include_str!("page/older.js")),
     ("api.js", include_str!("page/api.js")),
+    ("patches.js", include_str!("page/patches.js")),
     ("feed.js", include_str!("page/feed.js")),
     ("model.js", include_str!("page/model.js")),
     ("summary.js", include_str!("page/summary.js")),

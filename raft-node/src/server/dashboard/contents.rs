@@ -4,10 +4,12 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use raft_core::kv::{Excerpt, ExcerptPage};
+use raft_core::types::LogIndex;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::node::{ListRequest, Node, Value};
+use super::search::{Found, search};
+use crate::node::{Consistency, ListRequest, Node, ReadOptions, Value};
 use crate::server::http::problem::Problem;
 use crate::server::http::query::Query;
 use crate::server::http::reply::{self, Response};
@@ -26,6 +28,26 @@ pub(crate) struct Contents<'a> {
     more: bool,
     /// The log index at which the store last changed; 0 if it never did.
     revision: u64,
+    /// With `contains` or `folders`: how many keys match, on all pages.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    count: Option<u64>,
+    /// With `folders`: the folders of this page. They stand between its items.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    folders: Option<Vec<Folder<'a>>>,
+    /// With `contains` or `folders`, if more follows: the `after` of the next page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    after: Option<&'a str>,
+}
+
+/// The keys that begin with a prefix that ends in `/`.
+#[derive(Serialize, ToSchema)]
+#[schema(as = DashboardFolder)]
+struct Folder<'a> {
+    prefix: &'a str,
+    keys: u64,
 }
 
 /// A key and the beginning of its value.
@@ -54,14 +76,18 @@ struct Item<'a> {
 /// # Errors
 /// As for every read.
 pub(crate) async fn contents(node: &Node, query: Query) -> Result<Response, Problem> {
+    let limit = query.limit.unwrap_or(MOST).min(MOST);
     let options = query.read_options();
-    let Query { prefix, after, limit, .. } = query;
+    if query.folders || query.contains.is_some() {
+        let found = search(node, &query, limit as usize).await?;
+        return Ok(reply::json(render(&with_values(node, &found, options).await?, Some(&found))));
+    }
+    let Query { prefix, after, .. } = query;
     let mut prefixes = node.visible_within(prefix).into_iter();
     let list = async |prefix, limit| {
         let request = ListRequest { prefix, after: after.clone(), limit, values: true };
         node.excerpts(request, EXCERPT, options).await
     };
-    let limit = limit.unwrap_or(MOST).min(MOST);
     let mut page = list(prefixes.next().unwrap_or_default(), limit).await?;
     for prefix in prefixes {
         let left = limit.saturating_sub(u32::try_from(page.entries.len()).unwrap_or(limit));
@@ -73,10 +99,24 @@ pub(crate) async fn contents(node: &Node, query: Query) -> Result<Response, Prob
         }
         page.entries.extend(next.entries);
     }
-    Ok(reply::json(render(&page)))
+    Ok(reply::json(render(&page, None)))
 }
 
-fn render(page: &ExcerptPage) -> Vec<u8> {
+/// Reads the beginnings of the values of the keys that a search has found.
+async fn with_values(node: &Node, found: &Found, options: ReadOptions) -> Result<ExcerptPage, Problem> {
+    // The search has made this node catch up.
+    let options = ReadOptions { consistency: Consistency::Stale, ..options };
+    let mut entries = Vec::new();
+    for name in found.names.iter().filter(|name| name.keys.is_none()) {
+        let request = ListRequest { prefix: name.text.clone(), after: None, limit: 1, values: true };
+        let first = node.excerpts(request, EXCERPT, options).await?.entries;
+        // The key may have been deleted meanwhile.
+        entries.extend(first.into_iter().filter(|(key, _)| key.as_str() == name.text));
+    }
+    Ok(ExcerptPage { entries, more: found.more, revision: LogIndex(found.revision) })
+}
+
+fn render(page: &ExcerptPage, found: Option<&Found>) -> Vec<u8> {
     let items = page.entries.iter().map(|(key, excerpt)| {
         let Excerpt { start, length, revision, version, lease } = excerpt;
         let lease = lease.map(|lease| lease.to_string());
@@ -94,7 +134,16 @@ fn render(page: &ExcerptPage) -> Vec<u8> {
             lease,
         }
     });
-    let contents = Contents { items: items.collect(), more: page.more, revision: page.revision.0 };
+    let names = found.map_or(&[][..], |found| &found.names);
+    let folders = names.iter().filter_map(|name| Some(Folder { prefix: &name.text, keys: name.keys? }));
+    let contents = Contents {
+        items: items.collect(),
+        more: page.more,
+        revision: page.revision.0,
+        count: found.map(|found| found.count),
+        folders: found.map(|_| folders.collect()),
+        after: names.last().filter(|_| page.more).map(|name| name.text.as_str()),
+    };
     serde_json::to_vec(&contents).expect("encoding into memory")
 }
 
@@ -108,7 +157,6 @@ fn whole_characters(text: &[u8]) -> &str {
 mod tests {
     use bytes::Bytes;
     use raft_core::kv::LeaseId;
-    use raft_core::types::LogIndex;
 
     use super::*;
     use crate::node::Key;
@@ -132,6 +180,6 @@ mod tests {
             r#"{"key":"b","bytes":true,"start":"/wA=","length":2,"revision":7,"version":3,"#,
             r#""lease":"18446744073709551615"}],"more":true,"revision":9}"#
         );
-        assert_eq!(String::from_utf8(render(&page)).unwrap(), expected);
+        assert_eq!(String::from_utf8(render(&page, None)).unwrap(), expected);
     }
 }

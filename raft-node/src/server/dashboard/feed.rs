@@ -9,7 +9,8 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::sleep;
 
-use super::frame::{self, Reach, View};
+use super::changes::Moment;
+use super::frame::{Reach, View};
 use super::watching::{EVERY, Source, Targets, Told};
 use crate::node::{Members, Node};
 use crate::server::http::problem::{Code, Problem};
@@ -18,6 +19,8 @@ use crate::server::http::problem::{Code, Problem};
 const VIEWERS: usize = 64;
 /// The longest time between two events. Events also show that the connection works.
 const BEAT: Duration = Duration::from_millis(200);
+/// While only time passes, a page that gets changes gets every second event.
+const IDLE: Duration = Duration::from_millis(350);
 /// How long the first event waits until all members have been asked.
 const FIRST: Duration = Duration::from_millis(300);
 
@@ -25,7 +28,7 @@ const FIRST: Duration = Duration::from_millis(300);
 #[derive(Debug)]
 pub(crate) struct Feed {
     source: Source,
-    frames: watch::Sender<Bytes>,
+    frames: watch::Sender<Option<Arc<Moment>>>,
     places: Arc<Semaphore>,
     poller: Mutex<Option<JoinHandle<()>>>,
     ended: watch::Receiver<bool>,
@@ -34,7 +37,7 @@ pub(crate) struct Feed {
 /// A page that watches.
 #[derive(Debug)]
 pub(crate) struct Viewer {
-    frames: watch::Receiver<Bytes>,
+    frames: watch::Receiver<Option<Arc<Moment>>>,
     ended: watch::Receiver<bool>,
     /// A node, for what the viewer may do. `None` if everybody may watch.
     node: Option<Node>,
@@ -53,7 +56,7 @@ impl Feed {
     pub(crate) fn new(source: Source, ended: watch::Receiver<bool>) -> Arc<Feed> {
         Arc::new(Feed {
             source,
-            frames: watch::Sender::new(Bytes::new()),
+            frames: watch::Sender::new(None),
             places: Arc::new(Semaphore::new(VIEWERS)),
             poller: Mutex::default(),
             ended,
@@ -72,7 +75,7 @@ impl Feed {
         let mut poller = self.poller.lock();
         let mut frames = self.frames.subscribe();
         if poller.as_ref().is_none_or(JoinHandle::is_finished) {
-            self.frames.send_replace(Bytes::new());
+            self.frames.send_replace(None);
             *poller = Some(tokio::spawn(Arc::clone(self).poll()));
         }
         frames.mark_changed();
@@ -124,8 +127,8 @@ impl Feed {
             if incomplete && start.elapsed() < FIRST {
                 continue;
             }
-            let served_by = targets.served_by.as_deref();
-            self.frames.send_replace(frame::event(served_by, &views, Instant::now()));
+            let number = self.frames.borrow().as_ref().map_or(0, |last| last.number + 1);
+            self.frames.send_replace(Some(Moment::new(number, targets.served_by.clone(), views)));
         }
     }
 
@@ -160,7 +163,10 @@ async fn ask(targets: Arc<Targets>, board: Arc<Board>, position: usize) {
 
 impl Viewer {
     /// Sends events to the page until the server stops, the page is closed, or its token is revoked.
-    pub(crate) async fn pass_on(mut self, to: mpsc::Sender<Bytes>) {
+    /// They are whole frames, unless the page `wants_changes`.
+    pub(crate) async fn pass_on(mut self, to: mpsc::Sender<Bytes>, wants_changes: bool) {
+        let sees_keys = self.node.as_ref().is_none_or(Node::sees_all_keys);
+        let mut known: Option<Arc<Moment>> = None;
         loop {
             tokio::select! {
                 biased;
@@ -173,8 +179,18 @@ impl Viewer {
                 return drop(to.send(Problem::from(error).last_event()).await);
             }
             // A slow viewer misses events, and gets the newest one when it reads again.
-            let frame = self.frames.borrow_and_update().clone();
-            if !frame.is_empty() && to.send(frame).await.is_err() {
+            let Some(moment) = self.frames.borrow_and_update().clone() else { continue };
+            let event = if wants_changes {
+                let changes = moment.changes(known.as_deref(), sees_keys);
+                if changes.is_idle && known.as_ref().is_some_and(|known| moment.at < known.at + IDLE) {
+                    continue;
+                }
+                known = Some(moment);
+                changes.event
+            } else {
+                moment.whole()
+            };
+            if to.send(event).await.is_err() {
                 return;
             }
         }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::client::{Explanation, Status};
+use crate::client::{Explanation, Followed, Status};
 use crate::node;
 
 /// Whether a member answers: `unknown` before the first attempt, `silent` if no answer comes in time,
@@ -44,6 +44,8 @@ pub(crate) struct View {
     pub(crate) why: Option<Explanation>,
     /// When it last answered.
     pub(crate) heard: Option<Instant>,
+    /// What it remembers.
+    pub(crate) history: Followed,
 }
 
 impl View {
@@ -57,7 +59,7 @@ impl View {
         let essence = |view: &View| {
             let status = view.status.as_ref();
             let role = status.map(|s| (s.state.clone(), s.term, s.leader_id.clone(), s.failed.is_some()));
-            (view.reach, role, status.map(|s| s.members.clone()))
+            (view.reach, role, status.map(|s| s.members.clone()), view.history.since())
         };
         essence(self) != essence(before)
     }
@@ -95,25 +97,31 @@ struct Member<'a> {
     why: Option<&'a Explanation>,
 }
 
-/// Creates an event. `served_by` is `None` for a standalone dashboard.
-pub(crate) fn event(served_by: Option<&str>, views: &[View], now: Instant) -> Bytes {
-    let age = |heard: Instant| {
-        let age = now.checked_duration_since(heard).unwrap_or(Duration::ZERO);
-        u64::try_from(age.as_millis()).unwrap_or(u64::MAX)
-    };
-    let members = views.iter().map(|view| Member {
-        node_id: view.node_id.as_deref(),
-        address: &view.address,
-        reach: view.reach,
-        error: view.error.as_deref(),
-        age_ms: view.heard.map(age),
-        status: view.status.as_ref(),
-        why: view.why.as_ref(),
-    });
-    let mut event = b"event: cluster\ndata: ".to_vec();
-    let frame = Frame { served_by, members: members.collect() };
+impl<'a> Frame<'a> {
+    /// `served_by` is `None` for a standalone dashboard.
+    pub(crate) fn new(served_by: Option<&'a str>, views: &'a [View], now: Instant) -> Frame<'a> {
+        let age = |heard: Instant| {
+            let age = now.checked_duration_since(heard).unwrap_or(Duration::ZERO);
+            u64::try_from(age.as_millis()).unwrap_or(u64::MAX)
+        };
+        let members = views.iter().map(|view| Member {
+            node_id: view.node_id.as_deref(),
+            address: &view.address,
+            reach: view.reach,
+            error: view.error.as_deref(),
+            age_ms: view.heard.map(age),
+            status: view.status.as_ref(),
+            why: view.why.as_ref(),
+        });
+        Frame { served_by, members: members.collect() }
+    }
+}
+
+/// Creates a server-sent event.
+pub(crate) fn event(name: &str, data: &impl Serialize) -> Bytes {
+    let mut event = format!("event: {name}\ndata: ").into_bytes();
     // The JSON has no line breaks, which would end the event: `to_writer` adds none, and strings escape them.
-    serde_json::to_writer(&mut event, &frame).expect("encoding into memory");
+    serde_json::to_writer(&mut event, data).expect("encoding into memory");
     event.extend_from_slice(b"\n\n");
     event.into()
 }
@@ -129,7 +137,7 @@ mod tests {
         view.error = Some("a\n\ndata: b\r\u{2028}".into());
         view.heard = now.checked_sub(Duration::from_millis(1500));
         view.status = Some(Status { node_id: "node_0".into(), ..Status::default() });
-        let event = event(Some("node_1"), &[view], now);
+        let event = event("cluster", &Frame::new(Some("node_1"), &[view], now));
         let text = std::str::from_utf8(&event).unwrap();
         let data = text.strip_prefix("event: cluster\ndata: ").unwrap().strip_suffix("\n\n").unwrap();
         assert!(!data.contains(['\n', '\r']));

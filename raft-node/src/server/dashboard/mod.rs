@@ -4,14 +4,16 @@
 //! addresses of the nodes to show. Both use the same files (`assets`) and the same stream of events (`feed`).
 //!
 //! While a page is open, its server asks all members for their state several times a second, and sends the
-//! answers to all pages. If the node that served a page fails, the page uses another node. `http::origins`
+//! answers to all pages (`changes`). If the node that served a page fails, the page uses another node. `http::origins`
 //! allows such requests from the page of another member. The page of a standalone server always uses that
 //! server, which passes requests to a node that works (`endpoints::gateway`).
 
 mod assets;
+mod changes;
 mod contents;
 mod feed;
 mod frame;
+mod search;
 mod standalone;
 mod watching;
 
@@ -21,6 +23,7 @@ pub use standalone::{Alone, DashboardError};
 
 use std::sync::Arc;
 
+use hyper::Uri;
 use tokio::sync::mpsc;
 use tokio::sync::watch::Receiver;
 
@@ -73,14 +76,21 @@ impl Dashboard {
     ///
     /// # Errors
     /// 404 for an unknown file; 429 if too many pages are watching.
-    pub(crate) fn serve(&self, part: Part, file: &str, caller: Option<&Node>) -> Result<Response, Problem> {
+    pub(crate) fn serve(
+        &self,
+        part: Part,
+        file: &str,
+        uri: &Uri,
+        caller: Option<&Node>,
+    ) -> Result<Response, Problem> {
         match part {
             Part::Document => Ok(self.page()),
             Part::File => assets::asset(file),
             Part::Events => {
                 let viewer = self.feed.view(caller.cloned())?;
                 let (to, events) = mpsc::channel(1);
-                tokio::spawn(viewer.pass_on(to));
+                // Older releases ignore the query, and send whole frames. The page reads both.
+                tokio::spawn(viewer.pass_on(to, uri.query() == Some("changes")));
                 Ok(reply::events(events))
             }
         }

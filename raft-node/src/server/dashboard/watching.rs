@@ -2,13 +2,16 @@
 
 use std::time::{Duration, Instant};
 
+use raft_core::chronicle::Report;
+use raft_core::types::Level;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch::Receiver;
 
 use super::frame::{Reach, View};
-use crate::client::{Client, Probe, Status, Unanswered};
+use crate::client::{Client, Followed, Probe, Status, Unanswered};
 use crate::node::{MemberStatus, Members, Node};
+use crate::system::unix_micros;
 
 /// How often each member is asked for its status.
 pub(crate) const EVERY: Duration = Duration::from_millis(150);
@@ -142,6 +145,13 @@ impl Target {
             }
         };
         let now = Instant::now();
+        let mut history = before.history;
+        // Older releases keep no history.
+        if status.latest_level < Level::RIGHTS.0 {
+            history = Followed::default();
+        } else if self.follow(&mut history).await == Some(false) {
+            self.follow(&mut history).await;
+        }
         let why = if is_to_explain(&status, before.status.as_ref(), now >= *closer) {
             *closer = now + LOOK_CLOSER;
             self.ask("/api/why").await.ok()
@@ -156,7 +166,20 @@ impl Target {
             status: Some(status),
             why,
             heard: Some(now),
+            history,
         }
+    }
+
+    /// Adds what the member has noted since it was last asked. Returns false if it has restarted, and `None`
+    /// if it does not answer.
+    async fn follow(&self, history: &mut Followed) -> Option<bool> {
+        let since = history.since();
+        let asked_us = unix_micros();
+        let later: Report = match &self.way {
+            Way::Other(probe) => probe.ask(&format!("/api/history?since={since}"), PATIENCE).await.ok()?,
+            Way::Own { node, .. } => tokio::time::timeout(PATIENCE, node.history(since)).await.ok()?.ok()?,
+        };
+        Some(history.take(later, asked_us))
     }
 
     async fn ask<T: DeserializeOwned>(&self, target: &str) -> Result<T, Unanswered> {

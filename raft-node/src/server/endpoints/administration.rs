@@ -1,4 +1,4 @@
-//! Endpoints for operators: leadership transfers, membership changes and snapshots.
+//! Endpoints for operators: leadership transfers, membership changes, snapshots and the history.
 
 use raft_core::types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -77,6 +77,11 @@ pub(super) struct SnapshotAnswer {
 /// Parses a node id. Errors name the field.
 pub(super) fn node_id(field: &str, text: &str) -> Result<NodeId, RequestError> {
     NodeId::new(text).map_err(|error| RequestError::Invalid(format!("field `{field}`: {error}")))
+}
+
+/// `GET /api/history`.
+pub(super) async fn history(asked: Asked<'_>) -> Answer {
+    document(&asked.node.history(asked.query.since.map_or(0, |since| since.0)).await?)
 }
 
 /// `POST /api/transfer`.

@@ -93,7 +93,7 @@ impl Api {
             Run::Json(handler) => Box::pin(call.answer_json(handler)).await,
             Run::Http(handler) => handler(&mut call).await,
             Run::Page(_) if !features::DASHBOARD => Err(dashboard::missing()),
-            Run::Page(part) => self.dashboard.serve(part, call.named, Some(call.node)),
+            Run::Page(part) => self.dashboard.serve(part, call.named, &call.parts.uri, Some(call.node)),
             Run::Upgrade => Err(Problem::bad_request(
                 "only members of the cluster use this path, with the header `Upgrade: raft`",
             )),

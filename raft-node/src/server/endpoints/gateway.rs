@@ -1,10 +1,12 @@
 //! The server of the standalone dashboard. It serves the page, and passes the page's requests to a node.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use hyper::header::{CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
+use tokio::sync::mpsc;
 use tokio::sync::watch::Receiver;
 
 use super::route::{Mark, Route, Run};
@@ -25,9 +27,12 @@ use crate::server::http::input;
 use crate::server::http::origins::Origins;
 use crate::server::http::problem::{COMMAND_DIFFERS, Code, Problem};
 use crate::server::http::query::{Param, Query};
-use crate::server::http::reply::{self, Body, Response};
+use crate::server::http::reply::{self, Body, BrokenOff, Response};
 use crate::server::http::server;
 use crate::settings::config::{self, Limits};
+
+/// How long a node may take for the snapshot of a backup, and for each part of it.
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Alone {
     /// Serves until `shutdown` becomes true or its sender is dropped. Call it in a tokio runtime with I/O and
@@ -83,17 +88,42 @@ impl Gateway {
         }
         let Found { route, named } = router::find(&parts.method, parts.uri.path())?;
         if let Run::Page(part) = route.run {
-            return self.dashboard.serve(part, named, None);
+            return self.dashboard.serve(part, named, &parts.uri, None);
         }
         if !route.is(Mark::Relayed) {
             let detail = "this is a dashboard: ask a node, whose address is on the page";
             return Err(Problem::new(Code::NotFound, detail));
+        }
+        if route.is(Mark::Stream) {
+            return self.backup(route, parts).await;
         }
         let relay = self.relay(route, parts, body, activity).await?;
         let page = if route.is(Mark::Listing) { Some(self.answers.wait(LISTING).await?) } else { None };
         let answer = self.client.relay(relay).await.map_err(problem)?;
         let grant = self.answers.fit(page, answer.body.len())?;
         Ok(response(answer, grant))
+    }
+
+    /// Passes a backup on while it arrives. A backup that is incomplete or damaged breaks the response off.
+    async fn backup(&self, route: &Route, parts: &Parts) -> Result<Response, Problem> {
+        let query = Query::parse(parts.uri.query(), route.params)?;
+        let (to, chunks) = mpsc::channel(1);
+        if parts.method != Method::HEAD {
+            let client = self.client.with_consistency(query.consistency);
+            let client = client.with_timeout(query.timeout.unwrap_or(BACKUP_TIMEOUT));
+            let mut backup = client.backup().await.map_err(problem)?;
+            tokio::spawn(async move {
+                while let Ok(Some(chunk)) = backup.next().await {
+                    if to.send(Ok(chunk)).await.is_err() {
+                        return;
+                    }
+                }
+                if backup.finish().is_err() {
+                    drop(to.send(Err(BrokenOff)).await);
+                }
+            });
+        }
+        Ok(reply::file("backup", chunks))
     }
 
     /// Creates the request for the node. Checks here what can be checked without a node.

@@ -13,6 +13,7 @@ use super::administration::{
     self, MemberAnswer, MemberRequest, SnapshotAnswer, SnapshotRequest, TransferAnswer, TransferRequest,
 };
 use super::asked::document;
+use super::openapi::history::History;
 use super::openapi::shapes::{REQUEST, TRANSACTION};
 use super::openapi::{self, schemas};
 use super::route::Mark::{AlsoByQuery, Conditional, Listing, Relayed, Stream, Urgent};
@@ -258,6 +259,13 @@ fn state() -> Vec<Route> {
             .gives(&[json::<Explanation>()])
             .pages(Pages::Both)
             .json(|asked| Box::pin(async move { document(&asked.node.explain().await) })),
+        report("GET /api/history", "history", "The node's elections, rare events and rates since its start")
+            .details("The node keeps them in memory. Only the texts of log entries show keys or values.")
+            .params(&[SinceSeq])
+            .gives(&[json::<History>()])
+            .problems(&[Code::Failed])
+            .pages(Pages::Both)
+            .json(|asked| Box::pin(administration::history(asked))),
         row("GET /metrics", "metrics", "Metrics for Prometheus")
             .gives(&[any("text/plain"), any("application/openmetrics-text")])
             .need(Need::Token(TokenRole::Read))
@@ -305,7 +313,8 @@ fn page() -> Vec<Route> {
         )
         .details(
             "Each server-sent event is named `cluster` and has one `DashboardEvent` as JSON. While somebody \
-             watches, this node asks every member, and sends at least five events a second.",
+             watches, this node asks every member, and sends at least five events a second. The page \
+             itself asks for a shorter form, which may change with each release.",
         )
         .gives(&[events::<Frame<'_>>()])
         .problems(&[Code::Overloaded])
@@ -318,8 +327,10 @@ fn page() -> Vec<Route> {
             "dashboard_contents",
             "A part of the store, with the beginning of each value",
         )
-        .details("In the order of the keys' bytes.")
-        .params(&[Prefix, Limit, After, Consistency, TimeoutMs])
+        .details(
+            "In the order of the keys' bytes. `contains` and `folders` look at all keys with the prefix.",
+        )
+        .params(&[Prefix, Contains, Folders, Limit, After, Consistency, TimeoutMs])
         .gives(&[json::<Contents<'_>>()])
         .pages(Pages::Members)
         .marks(&[Relayed])
@@ -338,6 +349,7 @@ fn members() -> Vec<Route> {
                  `another_leads` if a different server was elected.",
             )
             .bodies(&[json::<TransferRequest>()], &[json::<TransferAnswer>()])
+            .marks(&[Relayed])
             .json(|asked| Box::pin(administration::transfer(asked))),
         report("GET /api/members", "members", "Lists the members, as far as this node knows")
             .gives(&[json::<Members>()])
@@ -351,6 +363,7 @@ fn members() -> Vec<Route> {
                  `already_member`, `no_such_member`, `would_lose_quorum`, `last_voter` …",
             )
             .bodies(&[json::<MemberRequest>()], &[json::<MemberAnswer>()])
+            .marks(&[Relayed])
             .json(|asked| Box::pin(administration::change_members(asked))),
         order("DELETE /api/members/{id}", "remove_member", "Removes a member")
             .details(
@@ -360,7 +373,7 @@ fn members() -> Vec<Route> {
             )
             .params(&[NodeId, Force, TimeoutMs])
             .gives(&[json::<MemberAnswer>()])
-            .marks(&[AlsoByQuery])
+            .marks(&[AlsoByQuery, Relayed])
             .json(|asked| Box::pin(administration::remove_member(asked))),
     ]
 }
@@ -378,6 +391,7 @@ fn saves() -> Vec<Route> {
             )
             .params(&[LongTimeoutMs])
             .bodies(&[json::<SnapshotRequest>()], &[json::<SnapshotAnswer>()])
+            .marks(&[Relayed])
             .json(|asked| Box::pin(administration::snapshot(asked))),
         row("GET /api/backup", "backup", "Returns a snapshot of the whole state")
             .details(
@@ -391,7 +405,7 @@ fn saves() -> Vec<Route> {
             .problems(&[Code::Conflict, Code::NoLeader, Code::Timeout])
             .problems(file_problems)
             .need(Need::Backup)
-            .marks(&[Stream])
+            .marks(&[Stream, Relayed])
             .http(|call| Box::pin(files::backup(call))),
         row("GET /api/recording", "recording", "The flight recorder's recording")
             .details(

@@ -53,6 +53,12 @@ pub(crate) enum Param {
     Previous,
     /// The object that a command or a question is for.
     On,
+    /// As `Since`, but a change of the node's history.
+    SinceSeq,
+    /// A text that keys must contain.
+    Contains,
+    /// Whether keys are grouped by `/`.
+    Folders,
 }
 
 impl Param {
@@ -76,9 +82,11 @@ impl Param {
             Param::Order => "order",
             Param::Count => "count",
             Param::Revision => "revision",
-            Param::Since => "since",
+            Param::Since | Param::SinceSeq => "since",
             Param::Previous => "previous",
             Param::On => "on",
+            Param::Contains => "contains",
+            Param::Folders => "folders",
         }
     }
 }
@@ -137,6 +145,8 @@ pub(crate) struct Query {
     pub(crate) since: Option<LogIndex>,
     pub(crate) previous: bool,
     pub(crate) on: Option<Box<str>>,
+    pub(crate) contains: Option<Box<str>>,
+    pub(crate) folders: bool,
 }
 
 impl Query {
@@ -196,12 +206,14 @@ impl Query {
             Param::To => self.to = Some(value.into_owned()),
             Param::Order => self.descending = is_second(param, &value, ["ascending", "descending"])?,
             Param::Count => self.count = switch(param, &value)?,
-            Param::Revision | Param::Since => {
+            Param::Revision | Param::Since | Param::SinceSeq => {
                 let revision = number(&value).ok_or_else(|| bad(param, &value, "a whole number"))?;
-                let slot = if param == Param::Since { &mut self.since } else { &mut self.revision };
+                let slot = if param == Param::Revision { &mut self.revision } else { &mut self.since };
                 *slot = Some(LogIndex(revision));
             }
             Param::On => self.on = Some(value.into()),
+            Param::Contains => self.contains = Some(value.into()),
+            Param::Folders => self.folders = switch(param, &value)?,
             Param::Previous => self.previous = switch(param, &value)?,
             Param::BytesAs => {
                 let is_base64 = is_second(param, &value, ["text", "base64"])?;

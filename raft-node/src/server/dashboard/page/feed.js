@@ -8,10 +8,11 @@
 
 import { eventsOf } from "./events.js";
 import { credentials } from "./login.js";
+import { Patches } from "./patches.js";
 import { HERE, isFrom, pageOf } from "./place.js";
 
-const PATH = "api/dashboard/events";
-/** A stream that says nothing for this long is given up: events come at least every 200 ms. */
+const PATH = "api/dashboard/events?changes";
+/** A stream that says nothing for this long is given up: events come at least every 400 ms. */
 const SILENCE_MS = 1200;
 /** The pauses after rounds in which no node answered. */
 const PAUSES_MS = [200, 400, 800, 1000];
@@ -32,6 +33,7 @@ export class Feed {
   #up = new Map();
   #served = false;
   #ledAt = 0;
+  #patches = new Patches();
 
   /** The page of the node that sends the stream. */
   base = HERE;
@@ -100,7 +102,7 @@ export class Feed {
           return;
         }
         this.#arm();
-        this.#take(JSON.parse(data));
+        this.#take(this.#patches.take(name, JSON.parse(data)));
         if (document.hidden) this.#rest();
       }
     }

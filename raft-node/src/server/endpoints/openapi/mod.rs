@@ -1,5 +1,6 @@
 //! The OpenAPI 3.1 description of the HTTP API.
 
+pub(super) mod history;
 mod operations;
 mod rules;
 pub(super) mod schemas;

@@ -259,6 +259,9 @@ fn query_parameter(param: Param, is_required: bool) -> Parameter {
         Param::On => {
             ("The object's name. Without it, the state machine that founded the cluster.", id_schema())
         }
+        Param::SinceSeq => ("Only events and samples with a higher `seq`.", whole_number(0, u64::MAX)),
+        Param::Contains => ("Only keys that contain this, in capital or small letters.", text()),
+        Param::Folders => ("`true` groups the keys that have a `/` after the prefix.", switch()),
         Param::Previous => ("`true` adds what each key held before.", switch()),
         Param::BytesAs => (
             "How bytes appear: with `text` (default) as a string if they are UTF-8; with `base64` always as \

@@ -1,0 +1,35 @@
+//! The node's chronicle, for operators.
+
+use raft_core::chronicle::Report;
+
+use super::{Input, Node};
+use crate::api::error::RequestError;
+use crate::system::unix_micros;
+
+/// JavaScript's numbers hold 53 bits.
+const RUN_BITS: u32 = 53;
+
+impl Node {
+    /// Returns what this node remembers since its start: elections and other rare events, the rates of the
+    /// last hour, and the end of its log. Only events and samples with a `seq` above `since` are included.
+    /// It needs no leader.
+    ///
+    /// # Errors
+    /// `Failed` if the event loop has panicked or waits for an object that hangs; `ShuttingDown`.
+    pub async fn history(&self, since: u64) -> Result<Report, RequestError> {
+        let with_text = self.sees_all_keys();
+        let asked = self.inquire(|respond| Input::History { since, with_text, respond });
+        let Some(report) = Box::pin(self.unless_stuck(asked)).await else {
+            let stuck = || RequestError::Failed { reason: self.explain_silence(None).summary };
+            return Err(if self.is_over() { self.gone() } else { stuck() });
+        };
+        let uptime = super::driver::elapsed(self.shared.origin);
+        let origin_us = unix_micros().saturating_sub(uptime.as_micros());
+        Ok(Report { run: self.shared.process >> (u64::BITS - RUN_BITS), origin_us, ..report })
+    }
+
+    /// Whether the caller may read all keys.
+    pub(crate) fn sees_all_keys(&self) -> bool {
+        self.caller.check_all_keys().is_ok()
+    }
+}

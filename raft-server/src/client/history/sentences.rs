@@ -1,0 +1,106 @@
+//! Says in a sentence what an event means. The member that noted it is the subject.
+
+use raft_node::core::chronicle::{Happening, Note, SnapshotStep};
+use raft_node::core::notice::Role;
+use raft_node::core::types::NodeId;
+
+/// Formats microseconds in the largest unit that says enough.
+pub(super) fn duration(micros: u64) -> String {
+    let seconds = micros / 1_000_000;
+    match micros {
+        0..10_000 => format!("{:.1} ms", micros as f64 / 1e3),
+        10_000..1_000_000 => format!("{} ms", micros / 1000),
+        1_000_000..120_000_000 => format!("{:.1} s", micros as f64 / 1e6),
+        120_000_000..7_200_000_000 => format!("{} min", seconds / 60),
+        _ => format!("{} h {} min", seconds / 3600, seconds / 60 % 60),
+    }
+}
+
+/// Returns the sentence for an event that operators always see.
+pub(super) fn notable(note: &Note) -> Option<String> {
+    let lasted = |since_us: &u64| duration(note.at_us.saturating_sub(*since_us));
+    Some(match &note.happening {
+        Happening::Started { empty: true, .. } => "started without data".to_owned(),
+        Happening::Started { last_index, .. } => format!("started with its log up to entry {last_index}"),
+        Happening::Disconnected { peer, process_died: true } => format!("saw the process of {peer} end"),
+        Happening::Disconnected { peer, .. } => format!("lost its connection to {peer}"),
+        Happening::Undone { from, to, writes, leader, .. } => {
+            let entries =
+                if from == to { format!("entry {from}") } else { format!("entries {from} to {to}") };
+            let writes = if *writes == 1 { "1 write".to_owned() } else { format!("{writes} writes") };
+            format!(
+                "replaced {entries} with those of {leader}: this undid {writes} that nobody had confirmed"
+            )
+        }
+        Happening::Paused { since_us } => format!("was paused or busy for {}", lasted(since_us)),
+        Happening::Stopping => "was told to stop".to_owned(),
+        Happening::DiskFull { reason } => format!("has a full disk: {reason}"),
+        Happening::DiskHasRoom => "has room on its disk again".to_owned(),
+        Happening::DiskHangs { since_us } => format!("has waited {} for its disk", lasted(since_us)),
+        Happening::DiskAnswers { since_us } => format!("got its disk's answer after {}", lasted(since_us)),
+        Happening::Failed { reason } => format!("failed: {reason}"),
+        Happening::Wiped { peer } => {
+            format!("has lost its data: {peer} knows it with another data directory")
+        }
+        Happening::WentBack { peer } => format!("has an old copy of its data: {peer} knows of later writes"),
+        Happening::NewDisk { peer } => format!("met {peer} with another data directory"),
+        Happening::Admitted if note.term.0 > 0 => "may vote with its new data directory".to_owned(),
+        Happening::Members { index, voters, learners, joint: false } if index.0 > 1 => {
+            let learn =
+                if learners.is_empty() { String::new() } else { format!("; learners: {}", list(learners)) };
+            format!("has new members from entry {index} on. Voters: {}{learn}", list(voters))
+        }
+        Happening::Removed { peer } => format!("is not a member, says {peer}"),
+        Happening::Unwelcome { peer, reason } => format!("does not work with {peer}: {reason}"),
+        Happening::Snapshot { step, index, peer, reason, .. } => {
+            let index = index.unwrap_or_default();
+            let peer = peer.as_ref().map_or("", NodeId::as_str);
+            match step {
+                SnapshotStep::Taken => format!("took a snapshot up to entry {index}"),
+                SnapshotStep::Sending => format!("sends its snapshot to {peer}"),
+                SnapshotStep::Receiving => return None,
+                SnapshotStep::Installed => format!("installed a snapshot up to entry {index}"),
+                SnapshotStep::Failed => format!("gave up a snapshot: {}", reason.as_deref().unwrap_or("")),
+            }
+        }
+        _ => return None,
+    })
+}
+
+/// Returns the sentence for a step of the protocol.
+pub(super) fn detail(note: &Note) -> Option<String> {
+    let term = note.term;
+    let vote = |pre_vote: &bool| if *pre_vote { "pre-vote" } else { "vote" };
+    Some(match &note.happening {
+        Happening::Heard { leader, .. } => format!("heard {leader} for the last time"),
+        Happening::Role { role, reason, .. } => {
+            let role = match role {
+                Role::Follower | Role::Learner => "a follower",
+                Role::PreCandidate => "a pre-candidate",
+                Role::Candidate => "a candidate",
+                Role::Leader => "the leader",
+            };
+            format!("became {role} in term {term}: {reason}")
+        }
+        Happening::Following { leader } => format!("follows {leader} in term {term}"),
+        Happening::Asked { peer, sent: true, pre_vote, for_term, .. } => {
+            format!("asked {peer} for its {} in term {for_term}", vote(pre_vote))
+        }
+        Happening::Answered { peer, sent: true, pre_vote, reason, .. } => match reason {
+            None => format!("gave {peer} its {}", vote(pre_vote)),
+            Some(reason) => format!("refused {peer} its {}: {reason}", vote(pre_vote)),
+        },
+        Happening::Saved { voted_for, since_us } => {
+            let vote = voted_for.as_ref().map_or(String::new(), |id| format!(" and its vote for {id}"));
+            format!("saved term {term}{vote} in {}", duration(note.at_us.saturating_sub(*since_us)))
+        }
+        Happening::HandOver { peer, sent: true } => format!("told {peer} to take over"),
+        Happening::Connected { peer } => format!("connected to {peer}"),
+        Happening::Level { level } => format!("runs at level {level}"),
+        _ => return None,
+    })
+}
+
+pub(super) fn list(members: &[NodeId]) -> String {
+    members.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
+}
