@@ -143,10 +143,17 @@ impl Stream {
         self.remove(canceled(id), current)
     }
 
-    /// Ends a watch because the store knows only the changes after `oldest`.
-    pub fn compacted(&mut self, id: i64, oldest: LogIndex, current: LogIndex) {
+    /// Reports that a watch's source has ended, because the store knows only the changes after `oldest`.
+    /// Returns whether the watch ends too. A watch with a later start goes on: open its source again, since
+    /// `oldest`.
+    #[must_use]
+    pub fn compacted(&mut self, id: i64, oldest: LogIndex, current: LogIndex) -> bool {
+        if self.watches.get(&id).is_some_and(|watch| watch.after >= oldest) {
+            return false;
+        }
         let compact_revision = oldest.0.cast_signed() + 1;
         self.remove(WatchResponse { compact_revision, ..canceled(id) }, current);
+        true
     }
 
     /// Ends a watch for another reason.

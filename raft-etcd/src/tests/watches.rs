@@ -51,10 +51,19 @@ fn watches_get_free_ids_or_a_refusal() {
     ];
     assert_eq!(found, expected);
     assert!(stream.cancel(1, LogIndex(1)) && !stream.cancel(1, LogIndex(1)));
-    stream.compacted(2, LogIndex(6), LogIndex(9));
+    assert!(stream.compacted(2, LogIndex(6), LogIndex(9)));
     let ends: Vec<_> =
         sent(&mut stream).iter().map(|sent| (sent.watch_id, sent.canceled, sent.compact_revision)).collect();
     assert_eq!(ends, [(1, true, 0), (2, true, 7)]);
+}
+
+#[test]
+fn a_compaction_up_to_its_start_does_not_end_a_watch() {
+    let mut stream = Stream::new(MESSAGE_BYTES);
+    watch(&mut stream, &Alone::new(), json!({"start_revision": 9}));
+    assert!(!stream.compacted(0, LogIndex(8), LogIndex(12)));
+    assert_eq!(sent(&mut stream).len(), 1);
+    assert!(stream.compacted(0, LogIndex(9), LogIndex(12)));
 }
 
 #[test]
