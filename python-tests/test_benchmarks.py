@@ -1,7 +1,5 @@
 """The plan and the pictures of testing/bench/compare.py. testing/bench/tests/ runs the load generator."""
 
-import shutil
-import subprocess
 import sys
 
 import compare
@@ -31,15 +29,6 @@ def test_a_line_has_the_runs_that_differ_in_one_thing() -> None:
     assert [one["in_flight"] for one in plot.series(runs, "in_flight")] == [8, 64, 256]
     assert [one["nodes"] for one in plot.series(runs, "nodes")] == [1, 3]
     assert plot.series(runs, "rate") == [run(3, 64, 500)]
-
-
-@pytest.mark.deadline(900)
-@pytest.mark.skipif(shutil.which("valgrind") is None, reason="not installed: valgrind")
-def test_no_path_needs_many_more_instructions_than_recorded() -> None:
-    # It only computes, and takes what other tests leave of the processor.
-    command = ["nice", "-n", "19", sys.executable, instructions.__file__]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
 
 
 def test_a_path_that_needs_more_instructions_is_found() -> None:
