@@ -99,12 +99,14 @@ impl Node {
     }
 
     /// Waits until the store takes commands. Beside a founding object, that needs a level which a new cluster
-    /// reaches soon after its first election.
-    pub(super) async fn wait_for_store(&self, timeout: Option<Duration>) -> Result<(), RequestError> {
+    /// reaches soon after its first election. Returns the options with the time that is left.
+    pub(super) async fn wait_for_store(&self, options: &WriteOptions) -> Result<WriteOptions, RequestError> {
+        let patience = self.patience(options.timeout);
         let has_it = |peer: &End| peer.level >= Level::RIGHTS;
         let opens = self.objects().store_opens();
-        let waited = self.wait_for_part(opens, has_it, "runs an older one", self.patience(timeout)).await?;
-        waited.map_err(|obstacle| self.no_store(&obstacle))
+        let waited = self.wait_for_part(opens, has_it, "runs an older one", patience).await?;
+        waited.map_err(|obstacle| self.no_store(&obstacle))?;
+        Ok(WriteOptions { timeout: Some(patience.left()), ..options.clone() })
     }
 
     /// Waits for a part that the cluster runs once every member `has_it`. The inner error says which member

@@ -22,9 +22,10 @@ const CHECK: Duration = Duration::from_millis(100);
 impl Node {
     /// Commits a command in the caller's name.
     pub(super) async fn commit(&self, data: Bytes, options: &WriteOptions) -> Result<Outcome, RequestError> {
-        if !self.objects().has_store() && !is_for_object(&data) && machine_command(&data).is_some() {
-            Box::pin(self.wait_for_store(options.timeout)).await?;
-        }
+        let must_wait =
+            !self.objects().has_store() && !is_for_object(&data) && machine_command(&data).is_some();
+        let shortened = if must_wait { Some(Box::pin(self.wait_for_store(options)).await?) } else { None };
+        let options = shortened.as_ref().unwrap_or(options);
         let called = self.called(&data);
         let outcome = self.propose_command(called.clone(), options).await?;
         if !is_refused(&outcome) {
