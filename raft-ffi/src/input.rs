@@ -36,7 +36,6 @@ pub(crate) const CONDITION: Limit = Limit { what: "the value of the condition", 
 pub(crate) const TRANSACTION: Limit = Limit { what: "the transaction", ..JSON };
 pub(crate) const QUERY: Limit = Limit { what: "the query", bytes: 32_768, too_long: RAFT_BAD_REQUEST };
 pub(crate) const REQUEST: Limit = Limit { what: "the request", ..QUERY };
-pub(crate) const MACHINE: Limit = Limit { what: "the name of the state machine", ..KEY };
 
 /// A text argument of a configuration.
 pub(crate) const fn setting(what: &'static str) -> Limit {

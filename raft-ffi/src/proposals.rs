@@ -22,7 +22,7 @@ fn value_of(answer: Bytes) -> raft_value {
 }
 
 /// Reads the name of an object. NULL stands for the founding object.
-fn name_of(on: &Text) -> Result<Option<&str>, Problem> {
+pub(crate) fn name_of(on: &Text) -> Result<Option<&str>, Problem> {
     (!on.is_null()).then(|| on.read(setting("the object's name"))).transpose()
 }
 

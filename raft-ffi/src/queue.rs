@@ -13,9 +13,10 @@ use serde_json::json;
 use crate::both::both;
 use crate::exported::exported;
 use crate::handle::{self, Handle, Home};
-use crate::input::{self, JSON, KEY, MACHINE, Named, Object, QUERY, REQUEST, Text};
+use crate::input::{self, JSON, KEY, Named, Object, QUERY, REQUEST, Text};
 use crate::output::Out;
 use crate::problem::{Outcome, Problem, status_of};
+use crate::proposals::name_of;
 use crate::status::raft_status;
 use crate::status::raft_status::RAFT_OK;
 use crate::store::{not_set, value_of_kind};
@@ -203,11 +204,6 @@ pub unsafe extern "C" fn raft_queue_next(queue: *const raft_queue, event: *mut r
     true
 }
 
-/// Reads the name of a state machine.
-fn name(on: Text) -> Result<Option<String>, Problem> {
-    if on.is_null() { Ok(None) } else { Ok(Some(on.read(MACHINE)?.to_owned())) }
-}
-
 exported!(
     /// Sets a key, like raft_node_set(). The event has the new revision.
     ///
@@ -262,7 +258,7 @@ exported!(
     ) -> Outcome {
         // SAFETY: guaranteed by the caller.
         let command = unsafe { input::bytes(command, size, "the command") }?;
-        queue.get()?.begin(Job::Propose { on: name(on)?, command }, user_data)
+        queue.get()?.begin(Job::Propose { on: name_of(&on)?.map(str::to_owned), command }, user_data)
     }
 
     /// Asks a question, like raft_node_query(). Otherwise like raft_queue_propose().
@@ -281,7 +277,7 @@ exported!(
     ) -> Outcome {
         // SAFETY: guaranteed by the caller.
         let question = unsafe { input::bytes(question, size, "the question") }?;
-        queue.get()?.begin(Job::Query { on: name(on)?, question }, user_data)
+        queue.get()?.begin(Job::Query { on: name_of(&on)?.map(str::to_owned), question }, user_data)
     }
 
     /// Sends a request of the HTTP API. A write is executed only once. The event's value is the answer, in

@@ -145,7 +145,7 @@ class AsyncRaftClient(Calls):
 
     async def propose(self, command: Any, *, on: str | None = None, timeout: float | None = None) -> Any:
         """As `RaftClient.propose`."""
-        messages = self._messages.get(on) or self._messages[None]
+        messages = self._messages[on]
         data = messages.codec.encode(command, "the command")
         answer = await self._wait(self._native.propose, data, timeout, on)
         return messages.read_answer(answer)
@@ -159,7 +159,7 @@ class AsyncRaftClient(Calls):
         timeout: float | None = None,
     ) -> Any:
         """As `RaftClient.query`."""
-        messages = self._messages.get(on) or self._messages[None]
+        messages = self._messages[on]
         data = messages.codec.encode(question, "the question")
         answer = await self._wait(self._native.query, data, consistency, timeout, on)
         return messages.read_answer(answer)

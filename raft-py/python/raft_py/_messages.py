@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from raft_py._classes import Classes
@@ -99,6 +99,16 @@ def setting(machine: object, name: str) -> Any:
 def has_method(machine: object, name: str) -> bool:
     """Whether a state machine has one of the optional methods."""
     return callable(getattr(type(machine), name, None))
+
+
+class MessagesByObject:
+    """The messages of each object, by its name. Those under None also serve for every unknown name."""
+
+    def __init__(self, known: Mapping[str | None, Messages]) -> None:
+        self._known = {None: Messages(None), **known}
+
+    def __getitem__(self, name: str | None) -> Messages:
+        return self._known.get(name) or self._known[None]
 
 
 def _listed(owner: type, name: str) -> list[type[Any]]:

@@ -26,7 +26,7 @@ from raft_py._errors import (
     RaftTimeoutError,
 )
 from raft_py._machine import Host
-from raft_py._messages import Messages
+from raft_py._messages import MessagesByObject
 from raft_py._objects import NodeInside, hosts_of
 from raft_py._replicated import connect, here
 from raft_py._store import Store, addresses
@@ -193,7 +193,7 @@ class RaftNode(Store):
         self._settings = _native.Settings(given)
         self._timeout = 5.0 if request_timeout is None else request_timeout
         self._hosts = hosts_of(state_machine, shared)
-        self._messages = {None: Messages(None), **{host.on: host.messages for host in self._hosts}}
+        self._messages = MessagesByObject({host.on: host.messages for host in self._hosts})
         self._was_started = False
         for hosted in self._hosts:
             hosted.comparison = Comparison(hosted.messages.owners)

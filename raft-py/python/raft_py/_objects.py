@@ -8,7 +8,7 @@ from typing import Any, NoReturn
 from raft_py import _native
 from raft_py._errors import ConfigError
 from raft_py._machine import NAME, Host
-from raft_py._messages import Messages
+from raft_py._messages import Messages, MessagesByObject
 from raft_py._on_disk import host_of
 from raft_py._replicated import parts_of
 
@@ -33,12 +33,10 @@ def hosts_of(state_machine: object | None, shared: Mapping[str, object] | None) 
     return hosts
 
 
-def messages_of(
-    state_machine: object | None, shared: Mapping[str, object] | None
-) -> dict[str | None, Messages]:
-    """Returns how a client encodes the calls of each object. None stands for all other objects."""
+def messages_of(state_machine: object | None, shared: Mapping[str, object] | None) -> MessagesByObject:
+    """Returns how a client encodes the calls of each object."""
     machines = [(None, state_machine), *_checked(shared).items()]
-    return {name: Messages(machine) for name, machine in machines}
+    return MessagesByObject({name: Messages(machine) for name, machine in machines})
 
 
 class NodeInside:

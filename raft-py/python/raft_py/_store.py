@@ -13,7 +13,7 @@ from raft_py import _native, _requests
 from raft_py._calls import BlockingCalls
 from raft_py._items import Items
 from raft_py._lease import Lease
-from raft_py._messages import Messages
+from raft_py._messages import MessagesByObject
 from raft_py._replicated import check_may_wait
 from raft_py._requests import AnyLease, Page, Request
 from raft_py._types import Consistency, Value
@@ -42,7 +42,7 @@ class Store(BlockingCalls):
     # The time limit of calls that have none.
     _timeout: float
     # By the name of the object. None stands for all others.
-    _messages: dict[str | None, Messages]
+    _messages: MessagesByObject
 
     def _calls(self) -> _native.Node | _native.Client:
         raise NotImplementedError
@@ -83,7 +83,7 @@ class Store(BlockingCalls):
             OutcomeUnknownError: the command may have been applied, or may still be applied.
         """
         check_may_wait("propose")
-        messages = self._messages.get(on) or self._messages[None]
+        messages = self._messages[on]
         answer = self._calls().propose(messages.codec.encode(command, "the command"), timeout, on)
         return messages.read_answer(answer)
 
@@ -103,7 +103,7 @@ class Store(BlockingCalls):
             NoLeaderError, UnreachableError, RaftTimeoutError: no node could answer in time.
         """
         check_may_wait("query")
-        messages = self._messages.get(on) or self._messages[None]
+        messages = self._messages[on]
         data = messages.codec.encode(question, "the question")
         return messages.read_answer(self._calls().query(data, consistency, timeout, on))
 
