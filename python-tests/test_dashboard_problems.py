@@ -4,20 +4,18 @@ import json
 import re
 import threading
 import time
-from collections.abc import Iterator
 from contextlib import suppress
 from http.client import HTTPConnection, HTTPException
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from pathlib import Path
 
 import pytest
 from conftest import CALM, MakeCluster
 from playwright.sync_api import Browser, Route, expect
 from raft_harness import Cluster, Joining, eventually
-from raft_harness.browser import ARGUMENTS, BROWSER, NARROW, Dashboard
+from raft_harness.browser import NARROW, Dashboard
 from raft_harness.browser_fixtures import MakeAlone, OpenDashboard
 from raft_harness.cluster import Node
-from raft_harness.namespaces import NamespaceCluster, why_not
+from raft_harness.namespaces import NamespaceCluster
 from raft_harness.ports import free_ports
 from raft_harness.proxy import SlowProxy
 from raft_harness.sick_disk import SickCluster, SmallDiskCluster, SmallDiskNode
@@ -114,32 +112,6 @@ def test_a_learners_full_disk_is_shown(make_cluster: MakeCluster, open_dashboard
     dashboard.wait_text("#health-note", "small has a full disk. 1 more may be lost.")
     assert dashboard.find("#health").get_attribute("data-level") == "degraded"
     assert "Make room on this disk" in dashboard.text(f'.answer[data-node="{small.node_id}"]')
-
-
-@pytest.fixture
-def network(make_cluster: MakeCluster) -> NamespaceCluster:
-    """Three nodes whose links can be cut."""
-    reason = why_not()
-    if reason is not None:
-        pytest.skip(reason)
-    cluster = make_cluster(3, kind=NamespaceCluster, arguments=CALM)
-    assert isinstance(cluster, NamespaceCluster)
-    cluster.start()
-    cluster.wait_for_leader()
-    return cluster
-
-
-@pytest.fixture
-def browser_inside(browser: Browser, network: NamespaceCluster, tmp_path: Path) -> Iterator[Browser]:
-    """A browser that reaches every node, whatever links between them are cut."""
-    starter = tmp_path / "chromium"
-    starter.write_text(f'#!/bin/sh\nexec ip netns exec {network.hub} {BROWSER} "$@"\n')
-    starter.chmod(0o755)
-    *arguments, resolver_rules = ARGUMENTS
-    arguments.append(f"{resolver_rules}, EXCLUDE 10.77.0.*")
-    inside = browser.browser_type.launch(executable_path=starter, args=arguments)
-    yield inside
-    inside.close()
 
 
 def test_the_page_of_a_node_that_is_cut_off_goes_on_with_another(

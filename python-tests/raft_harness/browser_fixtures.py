@@ -8,9 +8,10 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser
 
-from raft_harness.browser import BROWSER, Alone, Dashboard, chromium
+from raft_harness.browser import ARGUMENTS, BROWSER, Alone, Dashboard, chromium
 from raft_harness.c_door import need
 from raft_harness.cluster import Cluster, Node
+from raft_harness.namespaces import NamespaceCluster, why_not
 
 OpenDashboard = Callable[..., Dashboard]
 MakeAlone = Callable[[Cluster], Alone]
@@ -67,3 +68,30 @@ def make_alone(tmp_path: Path) -> Iterator[MakeAlone]:
     yield make
     for alone in made:
         alone.kill()
+
+
+@pytest.fixture
+def network(make_cluster: Callable[..., Cluster]) -> NamespaceCluster:
+    """Three nodes whose links can be cut."""
+    reason = why_not()
+    if reason is not None:
+        pytest.skip(reason)
+    calm = ("--election-timeout-min", "1000", "--election-timeout-max", "2000")
+    cluster = make_cluster(3, kind=NamespaceCluster, arguments=calm)
+    assert isinstance(cluster, NamespaceCluster)
+    cluster.start()
+    cluster.wait_for_leader()
+    return cluster
+
+
+@pytest.fixture
+def browser_inside(browser: Browser, network: NamespaceCluster, tmp_path: Path) -> Iterator[Browser]:
+    """A browser that reaches every node, whatever links between them are cut."""
+    starter = tmp_path / "chromium"
+    starter.write_text(f'#!/bin/sh\nexec ip netns exec {network.hub} {BROWSER} "$@"\n')
+    starter.chmod(0o755)
+    *arguments, resolver_rules = ARGUMENTS
+    arguments.append(f"{resolver_rules}, EXCLUDE 10.77.0.*")
+    inside = browser.browser_type.launch(executable_path=starter, args=arguments)
+    yield inside
+    inside.close()

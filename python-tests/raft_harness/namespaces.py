@@ -112,6 +112,7 @@ class NamespaceCluster(Cluster):
         run("ip", "-n", self.hub, "link", "add", "bridge", "type", "bridge")
         run("ip", "-n", self.hub, "addr", "add", "10.77.0.254/24", "dev", "bridge")
         run("ip", "-n", self.hub, "link", "set", "bridge", "up")
+        run("ip", "-n", self.hub, "link", "set", "lo", "up")
         for n, node in enumerate(self._hosts()):
             namespace = node.namespace
             run("ip", "netns", "add", namespace)

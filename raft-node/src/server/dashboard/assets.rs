@@ -25,12 +25,28 @@ const PAGE: &str = include_str!("page/index.html");
 const MAIN: &str = "main.js";
 
 /// The name, media type and text of each file except the page and its script.
-const FILES: &[(&str, &str, &str)] =
-    &[("style.css", CSS, include_str!("page/style.css")), ("icon.svg", SVG, include_str!("page/icon.svg"))];
+const FILES: &[(&str, &str, &str)] = &[
+    ("style.css", CSS, concat!(include_str!("page/style.css"), include_str!("page/picture/picture.css"))),
+    ("icon.svg", SVG, include_str!("page/icon.svg")),
+];
 
 /// The modules of the script. Each stands after those that it imports.
 const MODULES: &[(&str, &str)] = &[
     ("dom.js", include_str!("page/dom.js")),
+    ("picture/words.js", include_str!("page/picture/words.js")),
+    ("picture/clocks.js", include_str!("page/picture/clocks.js")),
+    ("picture/scene.js", include_str!("page/picture/scene.js")),
+    ("picture/past.js", include_str!("page/picture/past.js")),
+    ("picture/causes.js", include_str!("page/picture/causes.js")),
+    ("picture/incidents.js", include_str!("page/picture/incidents.js")),
+    ("picture/story.js", include_str!("page/picture/story.js")),
+    ("picture/sketch.js", include_str!("page/picture/sketch.js")),
+    ("picture/spans.js", include_str!("page/picture/spans.js")),
+    ("picture/hour.js", include_str!("page/picture/hour.js")),
+    ("picture/lanes.js", include_str!("page/picture/lanes.js")),
+    ("picture/ballot.js", include_str!("page/picture/ballot.js")),
+    ("picture/logs.js", include_str!("page/picture/logs.js")),
+    ("picture/picture.js", include_str!("page/picture/picture.js")),
     ("values.js", include_str!("page/values.js")),
     ("place.js", include_str!("page/place.js")),
     ("theme.js", include_str!("page/theme.js")),
@@ -43,6 +59,8 @@ const MODULES: &[(&str, &str)] = &[
     ("model.js", include_str!("page/model.js")),
     ("summary.js", include_str!("page/summary.js")),
     ("members.js", include_str!("page/members.js")),
+    ("happened.js", include_str!("page/happened.js")),
+    ("remembered.js", include_str!("page/remembered.js")),
     ("history.js", include_str!("page/history.js")),
     ("outcome.js", include_str!("page/outcome.js")),
     ("changes.js", include_str!("page/changes.js")),
@@ -95,9 +113,9 @@ fn join(modules: &[(&str, &str)]) -> String {
         for line in text.lines() {
             let exported = line.strip_prefix("export ");
             exports.extend(exported.and_then(declared));
-            match line.strip_prefix("import ").and_then(|import| import.split_once(" from \"./")) {
-                Some((names, file)) => {
-                    let file = file.trim_end_matches(['"', ';']);
+            match line.strip_prefix("import ").and_then(|import| import.split_once(" from \"")) {
+                Some((names, path)) => {
+                    let file = imported(name, path.trim_end_matches(['"', ';']));
                     script.push_str(&format!("const {names} = modules[\"{file}\"];"));
                 }
                 None => script.push_str(exported.unwrap_or(line)),
@@ -107,6 +125,16 @@ fn join(modules: &[(&str, &str)]) -> String {
         script.push_str(&format!("modules[\"{name}\"] = {{ {} }};\n}}\n", exports.join(", ")));
     }
     script
+}
+
+/// Returns the name of the module that a relative path means in the module `importer`. Modules are at most
+/// one folder deep.
+fn imported(importer: &str, path: &str) -> String {
+    let folder = importer.rfind('/').map_or("", |slash| &importer[..=slash]);
+    match path.strip_prefix("../") {
+        Some(above) => above.to_owned(),
+        None => format!("{folder}{}", path.trim_start_matches("./")),
+    }
 }
 
 /// Returns the name that a line of a script declares.
@@ -202,14 +230,16 @@ mod tests {
         assert_eq!(joined, expected);
         for (position, (name, text)) in MODULES.iter().enumerate() {
             for import in text.lines().filter(|line| line.starts_with("import")) {
-                let file = import.split('"').nth(1).unwrap();
-                let is_before = MODULES[..position].iter().any(|(before, _)| format!("./{before}") == file);
+                let file = imported(name, import.split('"').nth(1).unwrap());
+                let is_before = MODULES[..position].iter().any(|(before, _)| *before == file);
                 assert!(is_before && import.ends_with(';'), "{name}: {import}");
             }
         }
+        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/src/server/dashboard/page");
         let there =
-            std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/server/dashboard/page")).unwrap();
-        let there = there.filter(|file| file.as_ref().unwrap().path().extension().unwrap() == "js").count();
+            ["", "/picture"].iter().flat_map(|folder| std::fs::read_dir(format!("{page}{folder}")).unwrap());
+        let there = there.filter(|file| file.as_ref().unwrap().path().extension() == Some("js".as_ref()));
+        let there = there.count();
         assert_eq!(MODULES.len(), there, "a module is missing");
     }
 

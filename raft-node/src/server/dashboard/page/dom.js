@@ -1,6 +1,6 @@
 // Making and changing elements. Text stays text: nothing here reads it as HTML.
 
-const SVG = document.querySelector("svg").namespaceURI;
+export const SVG = document.querySelector("svg").namespaceURI;
 
 export const byId = (id) => document.getElementById(id);
 

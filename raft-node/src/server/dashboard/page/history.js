@@ -1,9 +1,14 @@
-// Lists the events since the page was opened: the differences between one model and the next.
+// Lists the recent events: those that the nodes remember, and those that only this page has seen, which are the
+// differences between one model and the next.
 
-import { byId, h, hidden, shape } from "./dom.js";
+import { byId, hidden } from "./dom.js";
 import { AILMENTS, OUT_OF_REACH } from "./model.js";
+import { pastOf, signatureOf } from "./picture/past.js";
+import { paint } from "./picture/sketch.js";
+import { clock } from "./picture/words.js";
+import { remembered } from "./remembered.js";
 
-const MOST = 50;
+const MOST = 100;
 /** Events come several times a second. Changes during a longer silence have no known time. */
 const GAP_MS = 5000;
 
@@ -59,39 +64,67 @@ export function differences(before, after) {
   }
   if (after.leader !== null && (after.leader.id !== before.leader?.id || after.leader.status.term !== before.leader.status.term)) {
     events.push(["leader", `${after.leader.id} leads, in term ${after.leader.status.term}`]);
-  } else if (after.leader === null && before.leader !== null && after.term !== null) {
+  } else if (after.leader === null && before.leader !== null && after.term !== null && !after.members.some(({ history }) => history)) {
     events.push(["candidate", "There is no leader"]);
   }
   return events;
 }
 
-/** A time of the day, with its date where that is not today's. */
-function clock(time, now) {
-  const date = time.toDateString() === now.toDateString() ? "" : `${time.toLocaleDateString("en-GB", { day: "numeric", month: "short" })}, `;
-  return date + time.toLocaleTimeString("en-GB");
+/** The time of an event: exact if a node noted it, else as well as this page knows it. */
+function timeOf({ at, after }, scene) {
+  const datetime = new Date(at).toISOString();
+  if (after === undefined) return ["time", { datetime }, clock(at, scene, "ms")];
+  if (at - after <= GAP_MS) return ["time", { datetime, title: "When this page saw it" }, clock(at, scene)];
+  const title = `Between ${clock(after, scene)} and ${clock(at, scene)}: this page was asleep or cut off`;
+  return ["time", { datetime, title }, `after ${clock(after, scene)}`];
 }
 
 export class History {
   #before = null;
+  #scene = null;
+  #signature = null;
+  #remembered = [];
+  #seen = [];
 
-  show(model) {
-    if (model.level === "unknown") return;
-    if (this.#before !== null) {
-      for (const [kind, words] of differences(this.#before, model)) this.add(kind, words);
-    }
-    this.#before = model;
+  /** `onChosen(at)` is called when the user clicks on an event. */
+  constructor(onChosen) {
+    byId("history").addEventListener("click", ({ target }) => {
+      const item = target.closest("li");
+      if (item !== null && getSelection().isCollapsed) onChosen(Number(item.dataset.at));
+    });
   }
 
-  /** Adds what was seen just now, and happened since the model before. */
-  add(kind, words) {
-    const list = byId("history");
-    const now = new Date();
-    const before = new Date(this.#before?.now ?? now);
-    const isVague = now - before > GAP_MS;
-    const time = h("time", { datetime: now.toISOString() }, isVague ? `after ${clock(before, now)}` : clock(now, now));
-    if (isVague) time.title = `Between ${clock(before, now)} and ${clock(now, now)}: this page was asleep or cut off`;
-    list.prepend(h("li", { "data-state": kind }, shape(kind), h("span", { class: "what" }, words), time));
-    while (list.childElementCount > MOST) list.lastElementChild.remove();
-    hidden(byId("no-history"), true);
+  show(model, scene) {
+    if (model.level === "unknown") return;
+    const after = this.#scene?.now;
+    const changes = this.#before === null ? [] : differences(this.#before, model);
+    this.#seen = [...this.#seen, ...changes.map(([state, words]) => ({ state, words, after, at: scene.now }))].slice(-MOST);
+    this.#before = model;
+    this.#scene = scene;
+    const signature = signatureOf(scene.nodes);
+    if (signature !== this.#signature) this.#remembered = remembered(pastOf(scene.nodes));
+    this.#signature = signature;
+    this.#list();
+  }
+
+  /** Adds an event of the page itself. It is listed with the next model. */
+  add(state, words) {
+    if (this.#scene !== null) this.#seen.push({ state, words, after: this.#scene.now, at: this.#scene.now });
+  }
+
+  #list() {
+    const isRemembered = (seen) => this.#remembered.some(({ words, seenAs = words, at }) => {
+      return seenAs === seen.words && at > seen.after - GAP_MS && at < seen.at + GAP_MS;
+    });
+    const all = [...this.#remembered, ...this.#seen.filter((seen) => !isRemembered(seen))];
+    const events = all.sort((one, other) => one.at - other.at).slice(-MOST).reverse();
+    const item = (event) => {
+      const shape = ["svg", { class: "shape", "aria-hidden": "true" }, ["use", { href: `#shape-${event.state}` }]];
+      const what = ["span", { class: "what" }, event.words];
+      return ["li", { "data-state": event.state, "data-at": event.at }, shape, what, timeOf(event, this.#scene)];
+    };
+    paint(byId("history"), ...events.map(item));
+    hidden(byId("history"), events.length === 0);
+    hidden(byId("no-history"), events.length > 0);
   }
 }

@@ -5,11 +5,13 @@ import { Changes } from "./changes.js";
 import { Contents } from "./contents.js";
 import { age, attribute, byId, text } from "./dom.js";
 import { Feed } from "./feed.js";
+import { Happened, nodeOf } from "./happened.js";
 import { History } from "./history.js";
 import { Login } from "./login.js";
 import { Members } from "./members.js";
 import { read, without } from "./model.js";
 import { Operations } from "./operations.js";
+import { Scenes } from "./picture/scene.js";
 import { Summary } from "./summary.js";
 
 /** After this time, the page calls its data old. */
@@ -21,6 +23,8 @@ const SLEPT_MS = 5000;
 
 let model = null;
 let heardAt = 0;
+/** The time of the last event on the clock of its sender, with which the histories are aligned. */
+let sentAt = 0;
 let cut = true;
 let followed = null;
 let tickedAt = Date.now();
@@ -32,6 +36,7 @@ const feed = new Feed({
     const now = Date.now();
     if (heardAt !== 0 && now - heardAt > OLD_MS) awakeSince = now;
     heardAt = now;
+    sentAt = event.now_us === undefined ? now : event.now_us / 1000;
     cut = false;
     login.done();
     if (followed !== null && event.served_by !== followed) history.add("follower", `This page follows ${event.served_by} now`);
@@ -63,7 +68,9 @@ const api = new Api(feed);
 const changes = new Changes(api, () => contents.refresh());
 const operations = new Operations(changes);
 const contents = new Contents(api, changes, operations);
-const history = new History();
+const scenes = new Scenes();
+const happened = new Happened();
+const history = new History((at) => happened.open(at));
 const members = new Members();
 const summary = new Summary();
 
@@ -76,7 +83,9 @@ function show() {
   attribute(document.body, "data-old", String(old));
   members.show(model, now, cut);
   summary.show(model, old);
-  history.show(model);
+  const scene = scenes.of(model.members.map(nodeOf), sentAt);
+  happened.show(scene);
+  history.show(model, scene);
   if (old) contents.lost();
   else if (!cut) contents.show(model);
 }

@@ -1,0 +1,70 @@
+"""The picture of elections in a browser: what it shows, and whether everybody can use it."""
+
+from dataclasses import dataclass
+from importlib.resources import files
+from typing import Any
+
+from playwright.sync_api import Page
+
+MESSAGES = """rows => rows.map(row => [
+  row.dataset.kind, row.dataset.from, row.dataset.to, row.cells[0].textContent,
+  row.cells[2].dataset.at === undefined ? null : Number(row.cells[2].dataset.at),
+])"""
+# Labels that cover each other, or leave their drawing.
+MISPLACED = """drawings => drawings.flatMap(drawing => {
+  const frame = drawing.getBoundingClientRect();
+  const texts = [...drawing.querySelectorAll("text")].map(text => [text.textContent, text.getBoundingClientRect()]);
+  const covers = (a, b) => a.left < b.right - 1 && a.right > b.left + 1 && a.top < b.bottom - 3 && a.bottom > b.top + 3;
+  const isOut = box => box.left < frame.left - 2 || box.right > frame.right + 2;
+  return texts.filter(([, box], at) => isOut(box) || texts.slice(0, at).some(([, other]) => covers(box, other)))
+    .map(([words]) => words);
+})"""
+
+
+@dataclass(frozen=True)
+class Message:
+    """A row of the table of messages. `arrived` is in milliseconds of the scene's clock."""
+
+    kind: str
+    sender: str
+    receiver: str
+    text: str
+    arrived: float | None
+
+
+@dataclass(frozen=True)
+class Told:
+    """What the picture tells of the incident that it shows. The steps are without their times."""
+
+    cause: str
+    title: str
+    facts: str
+    steps: list[str]
+    messages: list[Message]
+
+
+def told(page: Page) -> Told:
+    picture = page.locator(".picture")
+    rows: list[list[Any]] = picture.locator(".table tbody tr").evaluate_all(MESSAGES)
+    steps = picture.locator(".story:not([hidden]) .steps li")
+    return Told(
+        cause=picture.get_attribute("data-cause") or "",
+        title=picture.locator(".headline").inner_text(),
+        facts=picture.locator(".subline").inner_text(),
+        steps=steps.evaluate_all("steps => steps.map(step => step.lastChild.textContent.trim())"),
+        messages=[Message(*row) for row in rows],
+    )
+
+
+def assert_fits(page: Page) -> None:
+    """The page is no wider than its window, and each label of the drawings can be read."""
+    assert page.evaluate("() => document.documentElement.scrollWidth - innerWidth") <= 0
+    assert page.locator(".picture svg").evaluate_all(MISPLACED) == []
+
+
+def assert_accessible(page: Page) -> None:
+    """axe finds nothing."""
+    if not page.evaluate("() => 'axe' in window"):
+        page.evaluate(files("axe_playwright_python").joinpath("axe.min.js").read_text())
+    found = page.evaluate("() => axe.run({ resultTypes: ['violations'], preload: false })")["violations"]
+    assert [(rule["id"], [node["html"] for node in rule["nodes"]]) for rule in found] == []

@@ -1,0 +1,110 @@
+// Finds out when and why a leader lost its cluster. It names a cause only if an event shows it: otherwise the cause is
+// "silent", which says only that the heartbeats ended.
+
+import { SLACK } from "./past.js";
+import { majorityOf } from "./words.js";
+
+/** A leader that hands over because it stops is gone within so many milliseconds. */
+export const STOP_MS = 2000;
+/** A heartbeat that was sent so much after the last one that arrived is another one. */
+const LATER_MS = 5;
+
+/** Takes a time for each follower. Returns the last moment up to which they made a majority with the leader. */
+function lastMajority(times, voters) {
+  const latest = times.toSorted((one, other) => other - one);
+  return latest[Math.min(Math.max(majorityOf(voters) - 2, 0), latest.length - 1)] ?? null;
+}
+
+/** When a majority last heard the leader; null if no follower has missed it. */
+function lastHeard(past, reign, end) {
+  const heard = new Map();
+  for (const { kind, node, term, at } of past.events) {
+    if (term !== reign.term || at > end) continue;
+    if (kind === "heard") heard.set(node, at);
+    if (kind === "following" && at > heard.get(node)) heard.delete(node);
+  }
+  return lastMajority([...heard.values()], past.voters);
+}
+
+/** The sign with which a problem of a disk began, if the problem lasted until `at`. */
+function ailing(signs, at, begins, ends) {
+  const last = signs.findLast(
+    (sign) => sign.at <= at + SLACK && [begins, ends, "started"].includes(sign.sign),
+  );
+  return last?.sign === begins ? last : undefined;
+}
+
+function handedOver(past, reign, signs, attempt) {
+  const order = past.messages.findLast(({ kind, to, term }) => {
+    return kind === "timeout_now" && to === attempt.node && term === reign.term;
+  });
+  const began = Math.min(order?.arrives ?? attempt.at, attempt.at);
+  const disk =
+    ailing(signs, began, "disk_full", "disk_has_room") ?? ailing(signs, began, "disk_hangs", "disk_answers");
+  const isStop = ({ sign, at }) => ["stopping", "died"].includes(sign) && Math.abs(at - began) < STOP_MS;
+  return {
+    cause: disk?.sign ?? (signs.some(isStop) ? "stopped" : "transfer"),
+    began,
+    evidence: disk,
+    successor: attempt.node,
+  };
+}
+
+/** The cause if a process has ended. Its next start may show that its disk was lost, too. */
+export function causeOfDeath(signs, death) {
+  const later = signs.filter(({ at }) => at > death.at);
+  const next = later.findIndex(({ sign }) => sign === "died");
+  const life = (next < 0 ? later : later.slice(0, next)).map(({ sign }) => sign);
+  return ["went_back", "lost_disk"].find((sign) => life.includes(sign)) ?? "died";
+}
+
+/** Whether a node did nothing for most of a time. */
+function wasPaused(past, node, from, to) {
+  return past.signs.some(({ sign, subject, since, at }) => {
+    return (
+      sign === "paused" && subject === node && Math.min(at, to) - Math.max(since, from) > (to - from) / 2
+    );
+  });
+}
+
+/** The cause if the leader's process lived on. `first` is the first attempt to replace it. */
+function fellSilent(past, reign, heard, first) {
+  const { leader, resigned } = reign;
+  const isOwn = ({ kind, node, at }) => kind === "sent" && node === leader && at >= reign.from;
+  const sent = resigned === null ? undefined : past.events.find(isOwn);
+  const missed = first?.at ?? resigned?.at;
+  if (heard !== null && wasPaused(past, leader, heard, missed))
+    return { cause: "paused", began: heard, sent };
+  if (resigned?.reason === "its disk hangs") return { cause: "disk_hangs", began: resigned.at, sent };
+  if (resigned?.reason === "it is no longer a member") return { cause: "removed", began: resigned.at, sent };
+  if (sent !== undefined && resigned.reason.startsWith("a majority was not heard")) {
+    const answered = lastMajority(sent.answered, past.voters) ?? reign.from;
+    const isOneWay = heard === null || Math.abs(heard - answered) > (resigned.at - answered) / 2;
+    if (isOneWay) return { cause: "unanswered", began: answered, sent };
+  }
+  if (heard === null) return { cause: "unknown", began: missed ?? null, sent };
+  const wasSending = sent?.beats.filter(({ at }) => at > heard + LATER_MS).length > 1;
+  const wasListening = first === undefined || !wasPaused(past, first.node, heard, missed);
+  return { cause: wasSending && wasListening ? "cut" : "silent", began: heard, sent };
+}
+
+/**
+ * Returns the `cause` of the end of a reign, and the time at which that end `began`, or null if nothing shows it.
+ * `attempts` are those to replace the leader, and `end` is the time at which one succeeded.
+ */
+export function endOf(past, reign, attempts, end) {
+  const signs = past.signs.filter(({ subject }) => subject === reign.leader);
+  const transfer = attempts.find(({ trigger, term }) => trigger === "transfer" && term === reign.term + 1);
+  if (transfer !== undefined) return handedOver(past, reign, signs, transfer);
+  const heard = lastHeard(past, reign, end);
+  const first = attempts.find(({ at }) => at >= (heard ?? reign.from));
+  const missed = Math.min(first?.at ?? end, reign.resigned?.at ?? end) + SLACK;
+  const last = signs.find(
+    ({ sign, at }) => ["died", "failed"].includes(sign) && at > reign.from && at <= missed,
+  );
+  if (last?.sign === "failed") return { cause: "failed", began: last.at };
+  if (last !== undefined) return { cause: causeOfDeath(signs, last), began: last.at };
+  const restart = signs.find(({ sign, at }) => sign === "started" && at > reign.from && at <= missed);
+  if (restart !== undefined && heard === null) return { cause: "start", began: restart.at };
+  return fellSilent(past, reign, heard, first);
+}

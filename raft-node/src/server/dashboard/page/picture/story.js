@@ -1,0 +1,311 @@
+// Tells an incident in sentences, with the words of the Raft paper.
+
+import { SLACK } from "./past.js";
+import { clock, counted, lasting, listed, majorityOf } from "./words.js";
+
+/** A story tells the first and the last attempts, and counts those between them. */
+const TOLD_ATTEMPTS = 3;
+const TOLD_SIGNS = 8;
+
+const HEARTBEATS = "Each heartbeat of the leader resets the followers’ election timers.";
+
+/** Each cause in a few words, for the node that it is about. */
+const CAUSES = {
+  start: () => "the servers started",
+  died: (node) => `${node}’s process ended`,
+  lost_disk: (node) => `${node} lost its disk`,
+  went_back: (node) => `${node}’s disk went back in time`,
+  failed: (node) => `${node} stopped working`,
+  paused: (node) => `${node} was paused`,
+  cut: (node) => `${node} was cut off`,
+  silent: (node) => `${node} fell silent, for a reason that no history shows`,
+  unanswered: (node) => `a majority stopped answering ${node}`,
+  disk_full: (node) => `${node}’s disk filled up`,
+  disk_hangs: (node) => `${node}’s disk stopped answering`,
+  transfer: (node) => `${node} handed over`,
+  stopped: (node) => `${node} handed over, and its process ended`,
+  removed: (node) => `${node} left the cluster`,
+  lonely: (node) => `${node} stopped hearing the leader`,
+  unknown: () => "no history shows the reason",
+};
+
+/** The first step of an election, where no sign tells it. */
+const OPENINGS = {
+  paused: (node) => `${HEARTBEATS} Then ${node} is paused, and sends no more.`,
+  cut: (node) => `${HEARTBEATS} Then ${node} is cut off: it keeps sending them, but they do not arrive.`,
+  silent: (node) =>
+    `${HEARTBEATS} Then no more arrive from ${node}. It may be paused, cut off or switched off.`,
+  unanswered: (node) =>
+    `${node} hears from a majority for the last time. Without one, it can commit nothing.`,
+  lonely: (node) => `${HEARTBEATS} Then no more arrive at ${node}.`,
+  start: () => "Servers start as followers. Each waits for a leader until its election timer runs out.",
+};
+
+function undone({ subject, from, to, writes, leader }) {
+  const entries = from === to ? `entry ${from}` : `entries ${from} to ${to}`;
+  const lost =
+    writes === 0 ? "" : ` That undoes ${counted(writes, "write")}, which no client was told had succeeded.`;
+  return `${subject} drops its uncommitted ${entries}, because the log of the leader ${leader} differs.${lost}`;
+}
+
+function resigned({ subject, reason }) {
+  if (reason.startsWith("a majority was not heard")) {
+    return `${subject} has not heard from a majority for an election timeout, and steps down.`;
+  }
+  const isOutdated = reason.includes("later term") || reason === "a leader was heard";
+  return isOutdated
+    ? `${subject} learns of a later term, and steps down.`
+    : `${subject} steps down: ${reason}.`;
+}
+
+const SIGNS = {
+  died: ({ subject, kind }) =>
+    `${subject}’s process ends.${kind === "crashed" ? "" : " The others see its connections close."}`,
+  stopping: ({ subject }) => `${subject} is told to stop.`,
+  started: ({ subject, empty }) => `${subject} starts again${empty ? ", with an empty disk" : ""}.`,
+  paused: ({ subject, since, at }) => `${subject} runs again, after a pause of ${lasting(at - since)}.`,
+  failed: ({ subject, reason }) => `${subject} stops working: ${reason}.`,
+  following: ({ subject, leader, term }) =>
+    `${subject} hears from ${leader}, and follows it in term ${term}.`,
+  lost_disk: ({ subject }) =>
+    `${subject} has lost its log and its votes. It may not vote until it has the log again.`,
+  went_back: ({ subject }) =>
+    `${subject}’s disk has an older state than before. It may not vote until it has the log again.`,
+  admitted: ({ subject }) => `${subject} may vote again.`,
+  installed: ({ subject, index }) =>
+    `${subject} installs the leader’s snapshot, which ends at entry ${index}.`,
+  removed: ({ subject }) => `${subject} learns that it is no member any more.`,
+  disk_full: ({ subject }) => `${subject}’s disk is full. It should lead only if no other server can.`,
+  disk_has_room: ({ subject }) => `${subject}’s disk has room again.`,
+  disk_hangs: ({ subject }) =>
+    `${subject}’s disk does not answer, so it can store neither entries nor a vote.`,
+  disk_answers: ({ subject, since, at }) => `${subject}’s disk answers again, after ${lasting(at - since)}.`,
+  undone,
+  resigned,
+};
+
+/** The answers of a round that came in time. */
+const answersOf = (round, end) => round.answers.filter(({ at, arrives }) => (arrives ?? at) <= end + SLACK);
+
+/** The voters that granted a round, in the order in which their answers arrived. */
+const grantsOf = (round, end) =>
+  answersOf(round, end)
+    .filter(({ kind }) => kind === "yes")
+    .map(({ from }) => from);
+
+function refusalsOf(round, end) {
+  const reasons = new Map();
+  for (const { kind, from, reason } of answersOf(round, end)) {
+    if (kind === "no") reasons.set(reason, new Set([...(reasons.get(reason) ?? []), from]));
+  }
+  const refusal = ([reason, voters]) => {
+    return ` ${listed([...voters])} ${voters.size === 1 ? "refuses:" : "refuse, each because"} ${reason}.`;
+  };
+  return [...reasons].map(refusal).join("");
+}
+
+/** How many servers vote: the candidate, and those that it asked. */
+function votersOf(past, round) {
+  const asked = new Set(round.requests.filter(({ sent }) => sent !== null).map(({ to }) => to));
+  return asked.size > 0 ? asked.size + 1 : past.voters;
+}
+
+function preVote(attempt, { isFirst, tries, end }) {
+  const { node, pre, vote, trigger } = attempt;
+  const timer = `${node}’s election timer runs out${isFirst ? " first: their lengths are random" : ""}. It asks`;
+  const opening = { timer, death: `${node} does not wait for its timer. It asks` }[trigger] ?? `${node} asks`;
+  const until = vote?.at ?? end;
+  const grants = grantsOf(pre, until);
+  const yes = grants.length === 0 ? "" : ` ${listed(grants)} ${grants.length === 1 ? "says" : "say"} yes.`;
+  const again = tries > 1 ? ` It asks ${tries} times, and its term stays the same.` : "";
+  return `${opening} whether it could win (a pre-vote).${yes}${refusalsOf(pre, until)}${again}`;
+}
+
+/** The steps of a round of votes: the candidacy, and its result. */
+function voting(past, { node, term, vote }, won) {
+  const voters = votersOf(past, vote);
+  const asks =
+    voters === 1 ? "and votes for itself" : "votes for itself, and sends RequestVote to the others";
+  const steps = [
+    {
+      at: vote.at,
+      node,
+      text: `${node} becomes a candidate in term ${term}${voters === 1 ? "" : ","} ${asks}.`,
+    },
+  ];
+  const hasWon = won?.term === term && won.leader === node;
+  const end = hasWon ? won.from : Infinity;
+  const grants = grantsOf(vote, end).slice(0, hasWon ? majorityOf(voters) - 1 : voters);
+  const yes =
+    grants.length === 0 ? "" : `${listed(grants)} ${grants.length === 1 ? "votes" : "vote"} for ${node}.`;
+  const answers = `${yes}${refusalsOf(vote, end)}`.trim();
+  if (hasWon) {
+    const majority = `${majorityOf(voters)} of ${voters} ${voters === 1 ? "is" : "are"} a majority`;
+    steps.push({ at: won.from, node, text: `${answers} ${majority}: ${node} leads term ${term}.`.trim() });
+  } else if (answers !== "") {
+    const last = vote.answers.at(-1);
+    steps.push({
+      at: last.arrives ?? last.at,
+      node,
+      text: `${answers} ${node} has ${grants.length + 1} of ${voters} votes.`,
+    });
+  }
+  return steps;
+}
+
+/** The terms in which several candidates stood and none won, each told when the next attempt shows that. */
+function splitVotes(attempts) {
+  const candidacies = attempts.filter(({ vote }) => vote !== null);
+  return [...new Set(candidacies.map(({ term }) => term))].flatMap((term) => {
+    const rivals = candidacies.filter((attempt) => attempt.term === term);
+    const next = attempts.find((attempt) => attempt.term > term && attempt.at > rivals.at(-1).vote.at);
+    if (rivals.length < 2 || next === undefined) return [];
+    const names = listed(rivals.map(({ node }) => node));
+    const text = `${names} have split the vote: term ${term} has no leader. New random timers make another tie unlikely.`;
+    return [{ at: next.at, node: null, text }];
+  });
+}
+
+function stepsOfAttempts(past, { attempts, won, isElection }) {
+  const failed = (node) => attempts.filter((attempt) => attempt.node === node && attempt.vote === null);
+  const distinct = attempts.filter((attempt) => attempt.vote !== null || failed(attempt.node)[0] === attempt);
+  const left = distinct
+    .slice(TOLD_ATTEMPTS, -TOLD_ATTEMPTS)
+    .filter(({ node, term }) => term !== won?.term || node !== won.leader);
+  const told = distinct.filter((attempt) => !left.includes(attempt));
+  const steps = told.flatMap((attempt) => {
+    const { node, at, pre, vote } = attempt;
+    const tries = vote === null ? failed(node).reduce((sum, { pre }) => sum + pre.count, 0) : 1;
+    const context = {
+      isFirst: isElection && past.voters > 1 && attempt === attempts[0],
+      tries,
+      end: won?.from ?? Infinity,
+    };
+    const isAlone = vote !== null && votersOf(past, vote) === 1;
+    const asking = pre === null || isAlone ? [] : [{ at, node, text: preVote(attempt, context) }];
+    return [...asking, ...(vote === null ? [] : voting(past, attempt, won))];
+  });
+  const more =
+    left.length === 0
+      ? []
+      : [
+          {
+            at: left[0].at,
+            node: null,
+            text: `${counted(left.length, "more attempt fails", "more attempts fail")}.`,
+          },
+        ];
+  return [...splitVotes(told), ...steps, ...more];
+}
+
+/** The steps that only the old and the new leader take. */
+function stepsOfLeaders({ node, began, successor, sent, won }) {
+  const steps = [];
+  if (successor !== undefined) {
+    const text = `${node} has brought ${successor}’s log up to date, and tells it to stand for election at once (TimeoutNow).`;
+    steps.push({ at: began, node, text });
+  }
+  if (sent !== undefined && sent.unconfirmed !== null && sent.last_index > sent.commit_index) {
+    const entries = counted(sent.last_index - sent.commit_index, "entry", "entries");
+    const text = `${node} appends ${entries} to its log, but cannot commit without the answers of a majority.`;
+    steps.push({ at: sent.unconfirmed, node, text });
+  }
+  if (won && won.committed !== null) {
+    const text = `${won.leader} commits an entry of its own term, and with it all earlier entries. Writes succeed from here on.`;
+    steps.push({ at: won.committed, node: won.leader, text, isLast: true });
+  }
+  return steps;
+}
+
+/** The steps of an incident, each with `at`, `node` and `text`. `marks` are further steps. */
+export function stepsOf(past, incident, marks = []) {
+  const { cause, began, node, isElection } = incident;
+  const hasOpening = cause in OPENINGS && (isElection || cause === "lonely");
+  const opening = hasOpening ? [{ at: began, node, text: OPENINGS[cause](node) }] : [];
+  if (cause === "paused" && !isElection)
+    opening.push({ at: began, node, text: `${node} is paused: it does nothing.` });
+  const isTold = ({ sign, at, since }) => {
+    if (sign === "paused") return cause === "paused" && since < began + (at - since);
+    return sign in SIGNS && !(sign === "started" && cause === "start");
+  };
+  const signs = incident.signs.filter(isTold).slice(0, TOLD_SIGNS);
+  const told = signs.map((sign) => ({ at: sign.at, node: sign.subject, text: SIGNS[sign.sign](sign) }));
+  const leaders = stepsOfLeaders(incident);
+  const before = leaders.filter(({ isLast }) => !isLast);
+  const after = leaders.filter(({ isLast }) => isLast);
+  const steps = [...marks, ...opening, ...told, ...before, ...stepsOfAttempts(past, incident), ...after];
+  return steps.sort((one, other) => one.at - other.at);
+}
+
+function titleOf({ isElection, cause, node, old, won, began }) {
+  if (!isElection) return CAUSES[cause](node);
+  if (won === null)
+    return old === null ? "No leader has been elected yet" : `No leader has followed ${old.leader} yet`;
+  const time = lasting(Math.max(won.from - began, 0));
+  if (old === null || cause === "start") return `${won.leader} won the election of term ${won.term}`;
+  return old.leader === won.leader
+    ? `${won.leader} led again after ${time}`
+    : `${won.leader} took over from ${old.leader} in ${time}`;
+}
+
+/** The `title` of an incident, and the `facts` below it. `leaders` are the reigns with their ends. */
+export function headlineOf(incident, leaders, scene) {
+  const { isElection, cause, node, won, began, signs } = incident;
+  const facts = [clock(began, scene)];
+  if (isElection) facts.push(CAUSES[cause](node));
+  if (won && won.committed !== null && cause !== "start")
+    facts.push(`no write could commit for ${lasting(won.committed - began)}`);
+  const reign = isElection ? undefined : leaders.find(({ from, until }) => from <= began && began < until);
+  if (reign !== undefined) facts.push(`${reign.leader} led term ${reign.term}`);
+  const writes = Math.max(0, ...signs.filter(({ sign }) => sign === "undone").map(({ writes }) => writes));
+  if (writes > 0) facts.push(`${counted(writes, "unconfirmed write was", "unconfirmed writes were")} undone`);
+  return { title: titleOf(incident), facts };
+}
+
+const MESSAGES = {
+  pre_vote: ({ to, term }) => `asks ${to} for a pre-vote for term ${term}`,
+  vote: ({ to, term }) => `asks ${to} for its vote in term ${term}`,
+  yes: ({ to, isPre, term }) => (isPre ? `would vote for ${to}` : `votes for ${to} in term ${term}`),
+  no: ({ to, isPre, reason }) => `refuses ${to} its ${isPre ? "pre-vote" : "vote"}: ${reason}`,
+};
+
+/** The messages of an incident's attempts, each with a `text` that follows the name of its sender. */
+export function messagesIn({ attempts }) {
+  const rounds = attempts.flatMap(({ pre, vote }) => [pre, vote]).filter((round) => round !== null);
+  const messages = rounds.flatMap(({ requests, answers }) => [...requests, ...answers]);
+  return messages
+    .map((message) => ({ ...message, text: MESSAGES[message.kind](message) }))
+    .sort((a, b) => a.at - b.at);
+}
+
+/** Says where the last entry is. `nodes` have logs, and `isCommitted` takes an entry. */
+export function whereIsTheWrite(nodes, voters, isCommitted) {
+  const leader = nodes
+    .filter(({ state }) => state === "leader")
+    .sort((one, other) => other.term - one.term)[0];
+  const last = leader?.log.entries.at(-1);
+  if (last === undefined) return "No server leads, so no entry can be committed.";
+  const isSame = (entry) => (other) =>
+    other.index === entry.index && other.term === entry.term && other.durable !== false;
+  const holders = (entry) =>
+    nodes.filter(({ voter, log }) => voter !== false && log.entries.some(isSame(entry)));
+  const open = leader.log.entries.find((entry) => !isCommitted(entry));
+  if (open !== undefined) {
+    const count = holders(open).length;
+    const where = `Entry ${open.index}${open.label ? ` (${open.label})` : ""} is on ${count} of ${counted(voters, "server")}.`;
+    if (open.term < leader.term) {
+      return `${where} It is of an earlier term, so counting copies does not commit it: only an entry of term ${leader.term} can.`;
+    }
+    const waits =
+      count < majorityOf(voters) ? `once ${majorityOf(voters)} have stored it` : "once it hears of that";
+    return `${where} ${leader.id} commits it ${waits}.`;
+  }
+  const isStray = (entry) =>
+    !isCommitted(entry) && entry.term < leader.term && entry.index >= leader.log.entries[0].index;
+  const strays = nodes.filter(({ log }) => log.entries.some(isStray)).map(({ id }) => id);
+  const rest =
+    strays.length === 0
+      ? ""
+      : ` The leader’s entries will replace the uncommitted ones of ${listed(strays)}.`;
+  return `All entries up to ${last.index} are committed: a majority has stored them.${rest}`;
+}

@@ -1,0 +1,105 @@
+// Finds the events worth listing in what the nodes remember.
+//
+// Each has its time `at`, the `state` whose shape it gets, and `words`. If the page may have seen the same event itself,
+// under other words, `seenAs` has those.
+
+import { amount, lasting, listed } from "./picture/words.js";
+
+/** A shorter pause is not listed. */
+const PAUSE_MS = 1000;
+
+const healed = (node, words) => ["follower", words, `${node} is well again`];
+const lostData = (node, words) => ["failed", words, `${node} has lost data, and gets it from the others`];
+
+const SIGNS = {
+  died: (node) => ["down", `${node} went down`],
+  paused: (node, { since, at }) =>
+    at - since < PAUSE_MS ? null : ["silent", `${node} was paused for ${lasting(at - since)}`],
+  failed: (node) => ["failed", `${node} has stopped working`],
+  resigned: (node, { reason }) => ["follower", `${node} stops leading: ${reason}`],
+  disk_full: (node) => ["failed", `${node} has a full disk`],
+  disk_has_room: (node) => healed(node, `${node} has room on its disk again`),
+  disk_hangs: (node) => ["failed", `${node} has a disk that does not answer`],
+  disk_answers: (node) => healed(node, `${node}’s disk answers again`),
+  lost_disk: (node) => lostData(node, `${node} has lost its disk, and gets the data from the others`),
+  went_back: (node) =>
+    lostData(node, `${node} has an older copy of its data, and gets the rest from the others`),
+  undone: (node, { from, to }) => [
+    "candidate",
+    `${node} drops ${to > from ? `entries ${from} to ${to}` : `entry ${from}`}, never committed`,
+  ],
+};
+
+function ofSigns({ signs }) {
+  const last = new Map();
+  return signs.map((event) => {
+    const { sign, subject, at } = event;
+    const before = last.get(subject);
+    if (["died", "started", "stands", "following", "leads"].includes(sign)) last.set(subject, sign);
+    if (sign === "started")
+      return [
+        at,
+        ["follower", `${subject} ${before === undefined ? "started" : "is back"}`, `${subject} is back`],
+      ];
+    if (sign === "stands" && before === "following")
+      return [at, ["pre_candidate", `${subject} hears no leader`]];
+    return [at, SIGNS[sign]?.(subject, event) ?? null];
+  });
+}
+
+/** The changes of the members. A node that catches up notes earlier changes too, which are not listed. */
+function ofMembers({ events }) {
+  const changes = new Map();
+  const current = new Set();
+  for (const event of events) {
+    if (event.kind === "started") current.delete(event.node);
+    if (event.kind === "committed") current.add(event.node);
+    if (event.kind !== "members" || changes.has(event.index)) continue;
+    changes.set(event.index, { ...event, isNews: current.has(event.node) });
+  }
+  const all = [...changes.values()].sort((one, other) => one.index - other.index);
+  const roleIn = ({ voters, learners }, id) =>
+    voters.includes(id) ? "voter" : learners.includes(id) ? "learner" : "none";
+  const describe = (id, before, after) => {
+    if (before === after) return null;
+    if (after === "none") return ["unknown", `${id} is no member any more`];
+    if (after === "learner")
+      return ["learner", before === "none" ? `${id} was added, as a learner` : `${id} is a learner now`];
+    return ["follower", before === "none" ? `${id} was added` : `${id} votes now`];
+  };
+  return all.flatMap((after, position) => {
+    const before = all[position - 1];
+    if (!after.isNews) return [];
+    if (before === undefined)
+      return [
+        [after.at, ["follower", `The members are now ${listed([...after.voters, ...after.learners])}`]],
+      ];
+    const ids = new Set([before, after].flatMap(({ voters, learners }) => [...voters, ...learners]));
+    return [...ids].map((id) => [after.at, describe(id, roleIn(before, id), roleIn(after, id))]);
+  });
+}
+
+/** All nodes take a snapshot at the same entry, and a busy cluster takes many: only the last one is listed. */
+function ofSnapshots({ events }) {
+  const all = events.filter(({ kind }) => kind === "snapshot");
+  const taken = all.filter(({ step }) => step === "taken");
+  const last = taken.find(({ index }) => index === taken.at(-1).index);
+  return all.map((event) => {
+    const { step, node, index, reason, at } = event;
+    if (event === last) return [at, ["unknown", `A snapshot of entry ${amount(index)} was taken`]];
+    if (step === "installed")
+      return [at, ["learner", `${node} installed the snapshot of entry ${amount(index)}`]];
+    return [at, step === "failed" ? ["failed", `${node} gave up a snapshot: ${reason}`] : null];
+  });
+}
+
+/** The events in a past, in no order. */
+export function remembered(past) {
+  const reigns = past.reigns.map(({ leader, term, from }) => [
+    from,
+    ["leader", `${leader} leads, in term ${term}`],
+  ]);
+  return [...ofSigns(past), ...reigns, ...ofMembers(past), ...ofSnapshots(past)]
+    .filter(([, event]) => event !== null)
+    .map(([at, [state, words, seenAs]]) => ({ at, state, words, seenAs }));
+}
