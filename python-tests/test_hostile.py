@@ -188,7 +188,6 @@ def test_a_truncated_body(target: Node) -> None:
         b"GET /health HTTP/1.1\r\n" + b"x: y\r\n" * 10_000 + b"\r\n",
         b"POST /api/set HTTP/1.1\r\ncontent-length: 5\r\ncontent-length: 6\r\n\r\n{}",
         b"POST /api/set HTTP/1.1\r\ncontent-length: 5\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\nGET /",
-        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
         b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + b"\0" * 500,
         b"GET /api/get/%zz HTTP/1.1\r\nhost: x\r\n\r\n",
         b"GET /api/get/%ff HTTP/1.1\r\nhost: x\r\n\r\n",

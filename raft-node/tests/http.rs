@@ -123,7 +123,7 @@ fn the_documented_requests() {
     let term = health["term"].as_u64().unwrap();
     let cluster_id = health["cluster_id"].as_str().unwrap();
     let leader = json!({"status": "ok", "node_id": "node_0", "state": "leader", "leader_id": "node_0",
-        "term": term, "cluster_id": cluster_id});
+        "term": term, "cluster_id": cluster_id, "health": "true"});
     assert_eq!(health, leader);
     let status = node.get("/api/status").json();
     assert_eq!((&status["state"], &status["leader_address"]), (&json!("leader"), &json!(node.address)));

@@ -30,6 +30,17 @@ impl Node {
         !self.is_over() && !*self.shared.stop_requested.borrow()
     }
 
+    /// Returns once [`Node::is_running`] is false.
+    #[cfg(feature = "etcd")]
+    pub(crate) async fn until_stopping(&self) {
+        let mut requested = self.shared.stop_requested.subscribe();
+        tokio::select! {
+            biased;
+            _ = requested.wait_for(|requested| *requested) => {}
+            _ = self.stopped_or_failed() => {}
+        }
+    }
+
     /// Whether the node has released its port and its data directory.
     pub(crate) fn has_ended(&self) -> bool {
         self.shared.ended.has_changed().is_err()

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use hyper::header::HeaderValue;
 use raft_core::access::{self, Change, Changed, Token, TokenRole, Tokens, is_refusal, machine_command};
 use raft_core::kv::Keys;
 use raft_core::parts::is_for_object;
@@ -14,12 +15,49 @@ use tokio::time::sleep;
 use super::{Node, ReadOptions, WriteOptions, session_answer};
 use crate::api::error::RequestError;
 use crate::api::{CreatedToken, NewToken};
-use crate::node::access::{Caller, create, no_token, unknown_token};
+use crate::node::access::{Caller, Visitor, create, no_token, unknown_token};
 
 /// How often a node checks whether the cluster has to require tokens.
 const CHECK: Duration = Duration::from_millis(100);
 
 impl Node {
+    /// Checks that a caller with this header `Authorization` has the role, and all keys if the request
+    /// `is_about_all`. Returns the node with the caller's rights.
+    ///
+    /// # Errors
+    /// `Unauthorized` or `Forbidden`; as [`Node::get`] if the node has to catch up first.
+    pub(crate) async fn admit(
+        &self,
+        authorization: Option<&HeaderValue>,
+        role: TokenRole,
+        is_about_all: bool,
+    ) -> Result<Node, RequestError> {
+        let mut visitor = self.gate().look_at(authorization);
+        // This node may be behind the others: the token may be new, or revoked. Commands and queries are
+        // checked again when this node has caught up.
+        let is_owner = matches!(visitor, Visitor::Known(Caller::Owner(_)));
+        if matches!(visitor, Visitor::Stranger) || (is_owner && (is_about_all || role == TokenRole::Admin)) {
+            Box::pin(self.catch_up(ReadOptions::default())).await?;
+            visitor = self.gate().look_at(authorization);
+        }
+        let caller = match visitor {
+            Visitor::Known(caller) => caller,
+            Visitor::NeedsToken => return Err(no_token()),
+            Visitor::Stranger => return Err(unknown_token()),
+        };
+        caller.check_role(role)?;
+        if is_about_all {
+            caller.check_all_keys()?;
+        }
+        Ok(self.as_caller(caller))
+    }
+
+    /// Returns how the replicated state knows the caller. `None` for nobody.
+    #[cfg(feature = "etcd")]
+    pub(crate) fn caller(&self) -> Option<access::Caller> {
+        self.caller.named()
+    }
+
     /// Commits a command in the caller's name.
     pub(super) async fn commit(&self, data: Bytes, options: &WriteOptions) -> Result<Outcome, RequestError> {
         let must_wait =

@@ -160,10 +160,41 @@ impl Node {
         }
     }
 
+    /// Commits any command whose values need no check of their JSON. The store's refusals are in the answer.
+    ///
+    /// # Errors
+    /// As [`Node::set`].
+    #[cfg(feature = "etcd")]
+    pub(crate) async fn run_command(
+        &self,
+        command: &Command,
+        options: WriteOptions,
+    ) -> Result<(Answer, LogIndex), RequestError> {
+        let data = self.encode(command)?;
+        let outcome = if let Command::Set { value, .. } = command {
+            self.check_size("the value", value.len())?;
+            self.commit(data, &options).await?
+        } else {
+            if let Command::Transact(transaction) = command {
+                self.check_operations(transaction)?;
+            }
+            if let Command::Revoke { lease } = command {
+                Box::pin(self.check_lease(*lease)).await?;
+            }
+            Box::pin(self.commit_at_level(self.check_length(data)?, options)).await?
+        };
+        Ok((answer_of(&outcome)?, outcome.index))
+    }
+
+    /// Returns the most bytes of an encoded command.
+    pub(crate) fn longest_command(&self) -> usize {
+        2 * self.config().max_value_bytes.max(LEAST_ROOM)
+    }
+
     /// Returns an encoded command, unless it is too long.
     fn check_length(&self, data: Bytes) -> Result<Bytes, RequestError> {
         let size = data.len();
-        let limit = 2 * self.config().max_value_bytes.max(LEAST_ROOM);
+        let limit = self.longest_command();
         if size > limit {
             return Err(RequestError::TooLarge { what: "the transaction", size, limit });
         }

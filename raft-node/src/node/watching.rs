@@ -132,7 +132,6 @@ impl Node {
     /// See [`RequestError`]; `TooManyWatchers` if the node has as many as it allows.
     pub async fn watch(&self, request: WatchRequest) -> Result<Watcher, RequestError> {
         let WatchRequest { keys, since, previous } = request;
-        self.caller.check_keys(|token| token.has_keys(&keys))?;
         let revision = self.revision().await?;
         let since = since.unwrap_or(revision);
         if since > revision {
@@ -148,6 +147,20 @@ impl Node {
                 )));
             }
         }
+        self.watch_since(keys, since, previous).await
+    }
+
+    /// Watches keys after a revision that the cluster is known to have reached. This needs no leader.
+    ///
+    /// # Errors
+    /// As [`Node::watch`].
+    pub(crate) async fn watch_since(
+        &self,
+        keys: Keys,
+        since: LogIndex,
+        previous: bool,
+    ) -> Result<Watcher, RequestError> {
+        self.caller.check_keys(|token| token.has_keys(&keys))?;
         let watched = Watched::new(keys, previous, since, self.caller.clone());
         self.shared.watchers.add(&watched)?;
         let watcher = Watcher { node: self.clone(), watched };

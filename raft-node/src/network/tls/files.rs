@@ -299,7 +299,9 @@ impl OfNode {
                 config.with_single_cert(chain.clone(), key.clone_key())
             })
             .map_err(unusable)?;
+        // The server's order counts. So only clients of gRPC, which offer nothing else, get HTTP/2.
         server.alpn_protocols = vec![b"http/1.1".to_vec()];
+        server.alpn_protocols.extend(cfg!(feature = "etcd").then(|| b"h2".to_vec()));
         let client = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .and_then(|config| {

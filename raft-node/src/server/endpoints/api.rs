@@ -18,37 +18,36 @@ use super::route::{JsonHandler, Mark, Need, Route, Run};
 use super::router::{self, Found};
 use super::routes::ROUTES;
 use super::{accept, store};
-use crate::api::figures::SlowLog;
 use crate::api::protocol::calls::CallHead;
-use crate::node::access::{Caller, Visitor, no_token, unknown_token};
-use crate::node::{Key, Node, ReadOptions, SessionStep};
+use crate::node::access::Caller;
+use crate::node::{Key, Node, SessionStep};
 use crate::server::dashboard::{self, Dashboard};
+use crate::server::etcd::Etcd;
 use crate::server::http::body::{self, RequestBody};
-use crate::server::http::budget::{Budget, Grant, LISTING};
+use crate::server::http::budget::{Budgets, Grant, LISTING};
 use crate::server::http::connections::Connections;
 use crate::server::http::deadlines::Activity;
-use crate::server::http::handler::{Answering, Handler, asks_for};
+use crate::server::http::handler::{Answering, Handler, Http2, asks_for};
 use crate::server::http::input::{self, Media};
 use crate::server::http::origins::{Origins, Pages};
 use crate::server::http::problem::Problem;
 use crate::server::http::query::{Param, Query};
 use crate::server::http::reply::{self, Body, Response};
+use crate::server::http::tally;
 use crate::settings::features;
 use crate::system::text;
 
 /// Everything that handlers need.
 pub(super) struct Api {
     pub(super) node: Node,
-    pub(super) requests: Budget,
-    pub(super) answers: Budget,
-    /// Memory for long values that the node copies from its store.
-    pub(super) copies: Budget,
+    pub(super) budgets: Budgets,
     pub(super) answered: Requests,
     pub(super) connections: Arc<Connections>,
     pub(super) max_value: usize,
     /// The paths of the rows with [`Mark::Stream`].
     streams: Vec<&'static str>,
-    origins: Origins,
+    origins: Arc<Origins>,
+    pub(super) etcd: Etcd,
     dashboard: Dashboard,
 }
 
@@ -68,16 +67,16 @@ pub(crate) struct Call<'a> {
 impl Api {
     /// Event streams end when `shutdown` becomes true.
     pub(super) fn new(node: Node, connections: Arc<Connections>, shutdown: Receiver<bool>) -> Api {
-        let budget = || Budget::new(node.config().limits.buffer_mib << 20);
+        let budgets = Budgets::new(node.config().limits.buffer_mib << 20);
+        let origins = Arc::new(Origins::of_node(node.config()).following(node.members_seen()));
         Api {
-            requests: budget(),
-            answers: budget(),
-            copies: budget(),
+            etcd: Etcd::new(&node, &origins, &budgets),
+            budgets,
             answered: Requests::new(),
             connections,
             max_value: node.config().max_value_bytes,
             streams: ROUTES.iter().filter(|route| route.is(Mark::Stream)).map(|route| route.path).collect(),
-            origins: Origins::of_node(node.config()).following(node.members_seen()),
+            origins,
             dashboard: Dashboard::of_node(&node, shutdown),
             node,
         }
@@ -113,24 +112,7 @@ impl Api {
             Need::Backup => (TokenRole::Backup, true),
             Need::Operator => (TokenRole::Admin, true),
         };
-        let mut visitor = self.node.gate().look_at(authorization);
-        // This node may be behind the others: the token may be new, or revoked. Commands and queries are
-        // checked again when this node has caught up.
-        let is_owner = matches!(visitor, Visitor::Known(Caller::Owner(_)));
-        if matches!(visitor, Visitor::Stranger) || (is_owner && (is_about_all || role == TokenRole::Admin)) {
-            Box::pin(self.node.catch_up(ReadOptions::default())).await?;
-            visitor = self.node.gate().look_at(authorization);
-        }
-        let caller = match visitor {
-            Visitor::Known(caller) => caller,
-            Visitor::NeedsToken => return Err(no_token().into()),
-            Visitor::Stranger => return Err(unknown_token().into()),
-        };
-        caller.check_role(role)?;
-        if is_about_all {
-            caller.check_all_keys()?;
-        }
-        Ok(self.node.as_caller(caller))
+        Ok(self.node.admit(authorization, role, is_about_all).await?)
     }
 
     /// Completes and records the answer to a request.
@@ -149,27 +131,18 @@ impl Api {
 
     /// Records an answered request.
     pub(super) fn count(&self, route: Option<&Route>, status: StatusCode, took: Duration) {
-        let slow = &self.node.figures().slow;
         self.answered.count(route, status, took);
-        if let Some(unlogged) = slow.notices(took) {
-            let (method, route) = requests::named(route);
-            let status = status.as_u16();
-            tracing::warn!(
-                target: SlowLog::TARGET,
-                method,
-                route,
-                status,
-                ?took,
-                unlogged,
-                "a request took long"
-            );
-        }
+        tally::tell_if_slow(&self.node.figures().slow, || requests::named(route), status.as_u16(), took);
     }
 }
 
 impl Handler for Api {
     fn is_short(&self, path: &str) -> bool {
-        !self.streams.iter().any(|stream| path.starts_with(stream))
+        !self.streams.iter().any(|stream| path.starts_with(stream)) && !Etcd::is_long(path)
+    }
+
+    fn http2(&self) -> Option<&dyn Http2> {
+        self.etcd.grpc()
     }
 
     fn always_answers(&self, path: &str) -> bool {
@@ -189,14 +162,19 @@ impl Handler for Api {
 
     async fn handle(&self, parts: &Parts, body: &mut RequestBody, activity: &Activity) -> Response {
         if parts.method == Method::OPTIONS {
-            let allowed = self.origins.preflight(parts, |method| router::pages(method, parts.uri.path()));
-            let answer = allowed.map_or_else(|| router::options(parts.uri.path()), Ok);
+            let path = parts.uri.path();
+            let pages = |method: &Method| router::pages(method, path).or(Etcd::pages(path));
+            let allowed = self.origins.preflight(parts, pages);
+            let answer = allowed.map_or_else(|| router::options(path), Ok);
             let answer = answer.unwrap_or_else(|problem| problem.response());
             self.count(None, answer.status(), activity.taken());
             return answer;
         }
         let Found { route, named } = match router::find(&parts.method, parts.uri.path()) {
             Ok(found) => found,
+            Err(_) if Etcd::has(parts.uri.path()) => {
+                return Box::pin(self.etcd.answer(parts, body, activity)).await;
+            }
             Err(problem) => return self.finish(None, parts, Err(problem), activity),
         };
         if matches!(route.run, Run::Upgrade) && asks_for_stream(&parts.headers) {
@@ -238,7 +216,7 @@ impl Call<'_> {
             [] => (Bytes::new(), None),
             _ => self.body().await.map(|(body, _, grant)| (body, grant))?,
         };
-        let answers = &self.api.answers;
+        let answers = &self.api.budgets.answers;
         let page = if self.route.is(Mark::Listing) { Some(answers.wait(LISTING).await?) } else { None };
         let body =
             Body::from(handler(Asked { node: self.node, named: self.named, query, body, session }).await?);
@@ -280,7 +258,7 @@ impl Call<'_> {
     pub(super) async fn body(&mut self) -> Result<(Bytes, Media, Option<Grant>), Problem> {
         let media = input::media(&self.parts.headers, self.route.media())?;
         let limit = body::limit(self.api.max_value);
-        let (data, grant) = body::read(self.body, limit, &self.api.requests, self.activity).await?;
+        let (data, grant) = body::read(self.body, limit, &self.api.budgets.requests, self.activity).await?;
         Ok((as_utf8(data, media), media, grant))
     }
 }

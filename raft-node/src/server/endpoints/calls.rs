@@ -32,6 +32,8 @@ pub(super) struct Health<'a> {
     term: u64,
     #[schema(value_type = String)]
     cluster_id: Option<String>,
+    /// Always `"true"`. etcd's clients look for it.
+    health: &'a str,
 }
 
 /// The node works.
@@ -73,6 +75,7 @@ pub(super) async fn health(call: &Call<'_>) -> Result<Response, Problem> {
         leader_id: leader_id.as_str(),
         term: status.term.0,
         cluster_id: status.cluster_id.map(|id| id.to_string()),
+        health: "true",
     })?))
 }
 
@@ -111,6 +114,7 @@ async fn open_metrics(node: &Node, api: Option<&Api>) -> String {
         pace: node.pace(),
         figures: node.figures(),
         requests: if let Some(api) = api { &api.answered } else { &Requests::new() },
+        etcd_calls: &api.map(|api| api.etcd.tallies()).unwrap_or_default(),
         connections: api.map_or(0, |api| api.connections.open()),
         watchers: node.watch_figures(),
         backlog: node.backlog(),

@@ -44,9 +44,9 @@ impl Api {
             limit("sessions", MAX_SESSIONS, figures.sessions.get(), figures.session_expired.get()),
             limit("keys", limits.keys, status.keys, figures.too_many_keys.get()),
             limit("store_bytes", store_bytes, figures.store_bytes.get(), figures.store_too_large.get()),
-            budget("request_bytes", &self.requests),
-            budget("answer_bytes", &self.answers),
-            budget("read_bytes", &self.copies),
+            budget("request_bytes", &self.budgets.requests),
+            budget("answer_bytes", &self.budgets.answers),
+            budget("read_bytes", &self.budgets.copies),
         ]
     }
 }

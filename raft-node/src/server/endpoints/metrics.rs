@@ -8,6 +8,7 @@ use super::scrape::{Scrape, sample};
 use crate::api::figures::Figures;
 use crate::node::watched::WatchFigures;
 use crate::node::{Pace, PeerStatus, Reason, Role, Status};
+use crate::server::http::tally::Tally;
 
 /// What a scrape sees.
 pub(super) struct Observed<'a> {
@@ -15,6 +16,8 @@ pub(super) struct Observed<'a> {
     pub(super) pace: &'a Pace,
     pub(super) figures: &'a Figures,
     pub(super) requests: &'a Requests,
+    /// The paths of etcd's calls that were used, with their counts.
+    pub(super) etcd_calls: &'a [(&'static str, &'a Tally)],
     pub(super) limits: &'a [Limit],
     /// Open connections.
     pub(super) connections: usize,
@@ -31,7 +34,7 @@ impl Observed<'_> {
     /// Returns the text of `/metrics` in the OpenMetrics format.
     pub(super) fn render(&self) -> String {
         let mut scrape = Scrape::new();
-        self.requests.add_to(&mut scrape);
+        self.requests.add_to(&mut scrape, self.etcd_calls);
         self.tell_of_node(&mut scrape);
         tell_of_snapshots(&mut scrape, self.status);
         time_turns(&mut scrape, self.pace);

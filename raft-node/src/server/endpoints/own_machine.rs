@@ -99,7 +99,7 @@ fn checked(body: Bytes, media: Media) -> Result<Bytes, Problem> {
 
 fn respond(call: &Call<'_>, answer: Bytes, media: Media, revision: Option<u64>) -> Result<Response, Problem> {
     let body = if media == Media::Json { Body::from(render(answer, revision)) } else { Body::from(answer) };
-    let grant = call.api.answers.take(body.len())?;
+    let grant = call.api.budgets.answers.take(body.len())?;
     Ok(reply::ok(media.name(), body.holding(grant)))
 }
 

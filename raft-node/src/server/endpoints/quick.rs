@@ -113,7 +113,7 @@ async fn try_answer(
         Quick::Get(key, options) => {
             let item = read(api, &node, key.clone(), *options).await?;
             let Item { value, revision } = item.ok_or_else(|| Problem::new(Code::NotFound, NOT_SET))?;
-            let grant = api.answers.take(value.len())?;
+            let grant = api.budgets.answers.take(value.len())?;
             let (media, data) = raw(value);
             Ok(success(media, Some(revision.0), Body::from(data).holding(grant)))
         }

@@ -1,7 +1,7 @@
 //! Counts and times the answered requests, by route.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hyper::StatusCode;
@@ -10,51 +10,36 @@ use prometheus_client::metrics::MetricType;
 use super::route::Route;
 use super::routes::ROUTES;
 use super::scrape::{Labelled, Scrape};
-use crate::api::figures::Timings;
-
-/// The classes of status, 1xx to 5xx.
-const CLASSES: usize = 5;
-/// The codes of a class that are counted one by one. No higher one is in use.
-const CODES: usize = 32;
+use crate::server::http::tally::Tally;
 
 /// Returns the method and path of a route.
 pub(super) fn named(route: Option<&Route>) -> (&'static str, &'static str) {
     route.map_or(("other", "other"), |route| (route.method, route.path))
 }
 
-/// The requests of one route.
-#[derive(Debug, Default)]
-struct Row {
-    /// By class and by the last two digits of the status.
-    codes: [[AtomicU64; CODES]; CLASSES],
-    times: Timings,
-}
-
 /// The answered requests by route, in the order of [`ROUTES`]. The last row has those without a route.
 #[derive(Debug)]
-pub(super) struct Requests(Vec<Row>);
+pub(super) struct Requests(Vec<Tally>);
 
 impl Requests {
     pub(super) fn new() -> Requests {
-        Requests((0..=ROUTES.len()).map(|_| Row::default()).collect())
+        Requests((0..=ROUTES.len()).map(|_| Tally::default()).collect())
     }
 
     /// Counts a request.
     pub(super) fn count(&self, route: Option<&Route>, status: StatusCode, took: Duration) {
-        let status = usize::from(status.as_u16());
-        let class = (status / 100).clamp(1, CLASSES) - 1;
         if let Some(row) = self.0.get(route.map_or(ROUTES.len(), |route| route.position)) {
-            row.codes[class][(status % 100).min(CODES - 1)].fetch_add(1, Ordering::Relaxed);
-            row.times.add(took);
+            row.count(status.as_u16(), Some(took));
         }
     }
 
-    pub(super) fn add_to(&self, scrape: &mut Scrape) {
+    /// Adds the counts. `posts` are those of further paths, which have only the method POST.
+    pub(super) fn add_to(&self, scrape: &mut Scrape, posts: &[(&'static str, &Tally)]) {
         let mut classes = Vec::new();
         let mut codes = Vec::new();
         let mut times = BTreeMap::new();
-        for (at, row) in self.0.iter().enumerate() {
-            let (method, route) = named(ROUTES.get(at));
+        let own = self.0.iter().enumerate().map(|(at, row)| (named(ROUTES.get(at)), row));
+        for ((method, route), row) in own.chain(posts.iter().map(|(path, row)| (("POST", *path), *row))) {
             let labels = vec![("method", method.to_owned()), ("route", route.to_owned())];
             let with = |label, value: String| [&labels[..], &[(label, value)]].concat();
             for (class, counts) in (1..).zip(&row.codes) {

@@ -118,7 +118,7 @@ async fn write_if(
 /// Sends a JSON document whose length is not known in advance.
 pub(super) fn answer(call: &Call<'_>, document: Vec<u8>) -> Result<Response, Problem> {
     let body = Body::from(document);
-    let grant = call.api.answers.take(body.len())?;
+    let grant = call.api.budgets.answers.take(body.len())?;
     Ok(reply::json(body.holding(grant)))
 }
 
@@ -148,7 +148,7 @@ pub(super) async fn read(
     if let Some(item) = node.get_short(key.clone(), SMALL as u32, options).await? {
         return Ok(item);
     }
-    let _copy = api.copies.wait(2 * api.max_value).await?;
+    let _copy = api.budgets.copies.wait(2 * api.max_value).await?;
     // A linearizable read has caught up by now, so this node's own state is recent enough.
     Ok(node.get(key, ReadOptions { consistency: Consistency::Stale, ..options }).await?)
 }
@@ -179,7 +179,7 @@ pub(super) async fn raw_get(call: &Call<'_>) -> Result<Response, Problem> {
     if input::is_known(call.headers(), revision.0) {
         return Ok(not_modified(revision.0));
     }
-    let grant = call.api.answers.take(value.len())?;
+    let grant = call.api.budgets.answers.take(value.len())?;
     let (media, data) = raw(value);
     let mut response = Response::new(Body::from(data).holding(grant));
     let headers = response.headers_mut();
@@ -210,7 +210,7 @@ fn not_modified(revision: u64) -> Response {
 /// `GET /api/state_machine`.
 pub(super) async fn state_machine(call: &Call<'_>) -> Result<Response, Problem> {
     let query = call.query()?;
-    let mut grant = call.api.answers.wait(LISTING).await?;
+    let mut grant = call.api.budgets.answers.wait(LISTING).await?;
     let options = query.read_options();
     let Query { prefix, after, limit, keys_only, bytes_as, .. } = query;
     let request = ListRequest { prefix, after, limit: limit.unwrap_or(u32::MAX), values: !keys_only };

@@ -115,7 +115,7 @@ impl Bounds {
     }
 
     /// Returns the largest request line and headers together.
-    pub(super) fn head_bytes(&self) -> usize {
+    pub(crate) fn head_bytes(&self) -> usize {
         self.head.most as usize
     }
 
@@ -125,7 +125,7 @@ impl Bounds {
     }
 
     /// Returns how long a body may take in total.
-    pub(super) fn body_timeout(&self) -> Duration {
+    pub(crate) fn body_timeout(&self) -> Duration {
         Duration::from_millis(self.body_time.most)
     }
 }

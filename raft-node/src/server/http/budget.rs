@@ -54,6 +54,22 @@ pub(crate) struct Budget {
     refused: Arc<Figure>,
 }
 
+/// The budgets of a node.
+#[derive(Clone, Debug)]
+pub(crate) struct Budgets {
+    pub(crate) requests: Budget,
+    pub(crate) answers: Budget,
+    /// Memory for long values that the node copies from its store.
+    pub(crate) copies: Budget,
+}
+
+impl Budgets {
+    /// Budgets of `each` bytes.
+    pub(crate) fn new(each: usize) -> Budgets {
+        Budgets { requests: Budget::new(each), answers: Budget::new(each), copies: Budget::new(each) }
+    }
+}
+
 impl Budget {
     /// A budget of `total` bytes.
     pub(crate) fn new(total: usize) -> Budget {
@@ -75,11 +91,16 @@ impl Budget {
     /// # Errors
     /// 429 if others hold too much.
     pub(crate) fn take(&self, bytes: usize) -> Result<Option<Grant>, Problem> {
-        if bytes <= SMALL {
-            return Ok(None);
-        }
-        match Arc::clone(&self.left).try_acquire_many_owned(units(bytes)) {
-            Ok(permit) => Ok(Some(self.grant(permit))),
+        if bytes <= SMALL { Ok(None) } else { self.take_any(bytes).map(Some) }
+    }
+
+    /// Reserves memory, however little it is.
+    ///
+    /// # Errors
+    /// 429 if others hold too much.
+    pub(crate) fn take_any(&self, bytes: usize) -> Result<Grant, Problem> {
+        match Arc::clone(&self.left).try_acquire_many_owned(units(bytes.max(1))) {
+            Ok(permit) => Ok(self.grant(permit)),
             Err(_) => Err(busy(&self.refused)),
         }
     }

@@ -39,7 +39,7 @@ const IDLE: Duration = Duration::from_secs(75);
 pub(crate) const CLOSING: Duration = Duration::from_secs(1);
 
 /// How long a client may take to read answers of this length.
-fn time_to_read(bytes: usize) -> Duration {
+pub(crate) fn time_to_read(bytes: usize) -> Duration {
     ANSWER + Duration::from_secs((bytes / SLOWEST) as u64)
 }
 
@@ -58,6 +58,9 @@ enum Phase {
     Idle,
     /// Its answer is a stream. The connection closes when the stream ends.
     Streaming,
+    /// It speaks HTTP/2 and has no stream. It stays open until another connection needs its place.
+    #[cfg_attr(not(feature = "etcd"), expect(dead_code))]
+    Resting,
 }
 
 #[derive(Debug)]
@@ -79,6 +82,8 @@ struct State {
     evicted: bool,
     /// Whether a request reached the handler, so that its answer may be under way.
     asked: bool,
+    /// Whether the request under way ends if the client sends anything more, or closes its sending side.
+    ends_with_input: bool,
     waker: Option<Waker>,
 }
 
@@ -90,7 +95,7 @@ impl State {
             Phase::Fresh => Some(self.since + FRESH),
             Phase::Head => Some(self.since + bounds.head_timeout()),
             Phase::Body => Some((self.since + bounds.body_timeout()).min(self.read_at + BODY_IDLE)),
-            Phase::Working | Phase::Streaming => None,
+            Phase::Working | Phase::Streaming | Phase::Resting => None,
             Phase::Idle => Some(self.since + IDLE),
         };
         let stalled = self.stalled.map(|since| {
@@ -153,6 +158,7 @@ impl Activity {
             told: false,
             evicted: false,
             asked: false,
+            ends_with_input: false,
             waker: None,
         });
         Activity { state, bounds }
@@ -194,6 +200,7 @@ impl Activity {
         let mut state = self.state.lock();
         state.enter(Phase::Idle);
         state.answer_until = Some(state.since + time_to_read(bytes));
+        state.ends_with_input = false;
     }
 
     /// Reports that answers of this length are being sent while other requests are under way.
@@ -209,10 +216,23 @@ impl Activity {
         state.answer_until = None;
     }
 
+    /// Reports that a connection of HTTP/2 has no stream.
+    #[cfg(feature = "etcd")]
+    pub(crate) fn resting(&self) {
+        self.state.lock().enter(Phase::Resting);
+    }
+
+    /// Takes a client that closes its sending side for gone. Otherwise the server would notice that only when it
+    /// writes, and an answer without heartbeats may never be written.
+    #[cfg(feature = "etcd")]
+    pub(crate) fn ends_with_input(&self) {
+        self.state.lock().ends_with_input = true;
+    }
+
     /// Returns since when the connection has been idle, or `None` if a request is under way.
     pub(crate) fn idle_since(&self) -> Option<Instant> {
         let state = self.state.lock();
-        (matches!(state.phase, Phase::Fresh | Phase::Head | Phase::Idle) && !state.evicted)
+        (matches!(state.phase, Phase::Fresh | Phase::Head | Phase::Idle | Phase::Resting) && !state.evicted)
             .then_some(state.since)
     }
 
@@ -246,12 +266,12 @@ impl Activity {
                 state.read_at = Instant::now();
                 self.bounds.body_time.saw((state.read_at - state.since).as_millis() as usize);
             }
-            Phase::Working | Phase::Streaming => {}
+            Phase::Working | Phase::Streaming | Phase::Resting => {}
         }
     }
 
     /// Reports whether the operating system took some of an answer.
-    pub(super) fn on_write(&self, taken: bool) {
+    pub(crate) fn on_write(&self, taken: bool) {
         let mut state = self.state.lock();
         match (taken, state.stalled) {
             (true, Some(_)) => {
@@ -433,13 +453,16 @@ impl Write for Socket {
         self.begins = Arc::strong_count(&self.answering) == 1;
         // Hyper does not read during a long answer, such as a watch. It would notice a reset only when it
         // writes the next event.
-        if !self.begins
-            && let Poll::Ready(Err(reset)) =
-                self.io.inner().socket().poll_peek(cx, &mut ReadBuf::new(&mut [0]))
-        {
-            return Poll::Ready(Err(reset));
+        let ends_with_input = self.activity.state.lock().ends_with_input;
+        if self.begins && !ends_with_input {
+            return Poll::Ready(Ok(()));
         }
-        Poll::Ready(Ok(()))
+        Poll::Ready(match self.io.inner().socket().poll_peek(cx, &mut ReadBuf::new(&mut [0])) {
+            Poll::Ready(Err(reset)) => Err(reset),
+            // With TLS, the end is a message.
+            Poll::Ready(Ok(_)) if ends_with_input => Err(io::ErrorKind::UnexpectedEof.into()),
+            _ => Ok(()),
+        })
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -1,6 +1,7 @@
 //! What a server does with its requests.
 
 use std::pin::Pin;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, EXPECT, HOST, HeaderValue};
@@ -8,12 +9,12 @@ use hyper::http::request::Parts;
 use hyper::{Method, StatusCode, Version};
 
 use super::body::{self, RequestBody};
-use super::deadlines::Activity;
+use super::deadlines::{Activity, Watchdog};
 use super::problem::Problem;
 use super::reply::{Body, Response};
 use crate::api::protocol::RAFT_REVISION;
 use crate::api::protocol::calls::CallHead;
-use crate::network::tls::Caller;
+use crate::network::tls::{Caller, Stream};
 
 /// The work on a call. It is in a box, because it moves several times before it begins.
 pub(crate) type Answering<'a> = Pin<Box<dyn Future<Output = CallAnswer> + Send + 'a>>;
@@ -46,6 +47,22 @@ pub(crate) trait Handler: Send + Sync + 'static {
     fn always_answers(&self, _path: &str) -> bool {
         false
     }
+
+    /// Returns what serves HTTP/2. Without it, the server refuses such connections.
+    fn http2(&self) -> Option<&dyn Http2> {
+        None
+    }
+}
+
+/// Serves connections that begin as those of HTTP/2 do.
+pub(crate) trait Http2: Sync {
+    /// Serves a connection until it ends. `read` has its first bytes.
+    fn serve(
+        &self,
+        stream: Stream,
+        read: Bytes,
+        watched: (Arc<Activity>, Watchdog),
+    ) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;
 }
 
 /// The answer to a call, with the parts of an HTTP response that clients use.

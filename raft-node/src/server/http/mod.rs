@@ -9,6 +9,7 @@
 //! | `body`, `query`, `input`, `json` | read the request |
 //! | `reply`, `rows` | write answers, and long lists in parts |
 //! | `problem`, `refusal` | write errors, and those of requests that hyper would answer itself |
+//! | `tally` | counts and times the answers |
 
 pub(crate) mod body;
 pub(crate) mod bounds;
@@ -27,3 +28,4 @@ pub(crate) mod rows;
 pub(crate) mod server;
 mod short;
 mod slices;
+pub(crate) mod tally;

@@ -4,7 +4,7 @@
 //! user to reach it. Three rules prevent this, but allow the cluster's own dashboards:
 //!
 //! - Requests that change something need a media type that browsers do not send to another origin without
-//!   asking first.
+//!   asking first. etcd's gateway takes any, and looks at the origin instead.
 //! - Only pages from a member may send such requests, and only to the endpoints that the dashboard needs
 //!   ([`Origins::preflight`], [`Origins::let_read`]). A dashboard uses other nodes when its own is gone. The
 //!   pages that the setting `allow_origin` names may use the endpoints for clients.
@@ -147,6 +147,20 @@ impl Origins {
         may.then(|| origin.clone())
     }
 
+    /// Refuses a request from a page that is neither a member's nor allowed. This is for endpoints that accept
+    /// any media type.
+    ///
+    /// # Errors
+    /// 403.
+    #[cfg(feature = "etcd")]
+    pub(crate) fn check_page(&self, headers: &HeaderMap) -> Result<(), Problem> {
+        if headers.contains_key(ORIGIN) && self.permitted(Pages::Both, headers).is_none() {
+            let detail = "pages of this origin may not use the node: name it with --allow-origin";
+            return Err(Problem::new(Code::Forbidden, detail));
+        }
+        Ok(())
+    }
+
     fn is_members(&self, origin: &str) -> bool {
         let is_one_of =
             |host: &str, port| origins(self.schemes, host, port).iter().any(|known| known == origin);
@@ -158,11 +172,21 @@ impl Origins {
     /// # Errors
     /// 403.
     pub(crate) fn check_name(&self, parts: &Parts) -> Result<(), Problem> {
-        let Some(names) = &self.names else { return Ok(()) };
+        if self.names.is_none() {
+            return Ok(());
+        }
         let host = parts.uri.authority().map(|authority| authority.as_str());
         let host = host.or_else(|| parts.headers.get(HOST)?.to_str().ok());
-        // Browsers always send the name, so this is not a browser.
-        let Some(host) = host else { return Ok(()) };
+        // Browsers always send the name, so a request without one is not from a browser.
+        host.map_or(Ok(()), |host| self.check_host(host))
+    }
+
+    /// As [`Origins::check_name`], for the `HOST:PORT` that a request names.
+    ///
+    /// # Errors
+    /// 403.
+    pub(crate) fn check_host(&self, host: &str) -> Result<(), Problem> {
+        let Some(names) = &self.names else { return Ok(()) };
         let bare = without_port(host);
         // No host name ends in a number, so browsers take such a text for an IPv4 address, or refuse it.
         let is_number = bare.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');

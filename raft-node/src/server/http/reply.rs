@@ -174,6 +174,12 @@ pub(crate) fn events_on_demand(events: Rest) -> Response {
     event_stream(Stream::Rest(events))
 }
 
+/// Returns 200 with a stream of this media type, each of whose parts is a chunk.
+#[cfg(feature = "etcd")]
+pub(crate) fn parts(media_type: &'static str, parts: Rest) -> Response {
+    stream(media_type, Stream::Rest(parts))
+}
+
 fn event_stream(events: Stream) -> Response {
     let mut response = stream("text/event-stream", events);
     // Otherwise nginx keeps the events until it has several kilobytes of them.

@@ -1,4 +1,4 @@
-//! Accepts connections and serves HTTP/1.1 on them.
+//! Accepts connections and serves HTTP/1.1 on them. The handler gets those that speak HTTP/2.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -212,7 +212,12 @@ async fn serve_connection<H: Handler>(
             let answer = refusal::too_slow(slow, activity.bounds());
             return Socket::new(stream, Bytes::new(), activity).say_last(answer).await;
         }
-        End::ContinueWithHyper(stream, read) => Socket::new(stream, read, Arc::clone(&activity)),
+        End::ContinueWithHyper(stream, read) => match handler.http2() {
+            Some(http2) if read.starts_with(b"PRI * HTTP/2") => {
+                return http2.serve(stream, read, (activity, watchdog)).await;
+            }
+            _ => Socket::new(stream, read, Arc::clone(&activity)),
+        },
     };
     serve_with_hyper(socket, caller, (activity, watchdog), handler, true).await;
 }

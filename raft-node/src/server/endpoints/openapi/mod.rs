@@ -307,6 +307,7 @@ mod tests {
             pace: &Pace::new(),
             figures: &figures,
             requests: &requests,
+            etcd_calls: &[],
             limits: &[Limit { name: "keys", most: 0, used: 7, refused: 8 }],
             connections: 3,
             watchers: WatchFigures::default(),

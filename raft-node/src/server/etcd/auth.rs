@@ -1,0 +1,33 @@
+//! Lets clients log in. The password is an access token, and the user's name does not matter.
+
+use raft_core::access::TokenRole;
+use raft_core::types::LogIndex;
+use raft_etcd::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, Empty};
+use raft_etcd::{Backend as _, Error};
+
+use super::call::{Call, bearer};
+use super::errors::in_etcd;
+use crate::api::error::RequestError;
+
+/// Checks the token, and returns it for the client's further calls.
+pub(super) async fn authenticate(
+    call: &Call,
+    request: AuthenticateRequest,
+) -> Result<AuthenticateResponse, Error> {
+    if !call.node.gate().has_tokens() {
+        return Err(Error::AUTH_NOT_ENABLED);
+    }
+    match call.node.admit(Some(&bearer(request.password.as_bytes())), TokenRole::Read, false).await {
+        Ok(_) => {
+            Ok(AuthenticateResponse { header: call.origin().header(LogIndex::ZERO), token: request.password })
+        }
+        Err(RequestError::Unauthorized { .. }) => Err(Error::AUTH_FAILED),
+        Err(error) => Err(in_etcd(error)),
+    }
+}
+
+/// Tells whether calls need a token.
+pub(super) async fn status(call: &Call, _: Empty) -> Result<AuthStatusResponse, Error> {
+    let enabled = call.node.gate().needs_token();
+    Ok(AuthStatusResponse { header: call.origin().header(LogIndex::ZERO), enabled, auth_revision: 1 })
+}

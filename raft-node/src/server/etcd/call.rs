@@ -1,0 +1,317 @@
+//! Admits a call, and runs its commands and queries on the node.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use hyper::header::HeaderValue;
+use raft_core::access::TokenRole;
+use raft_core::kv::{self, Changes, Keys, Show};
+use raft_core::types::{Level, LogIndex};
+use raft_etcd::{Backend, Error, Origin};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::errors::in_etcd;
+use super::service::Service;
+use super::wire::Format;
+use crate::api::error::RequestError;
+use crate::client::session::{NoRandomNumbers, Ticket};
+use crate::node::access::Caller;
+use crate::node::{ClientId, Consistency, Node, ReadOptions, Sequence, SessionStep, WriteOptions};
+use crate::server::http::budget::LISTING;
+
+/// How long a call that can do without a leader, or is to fail without one, waits for an election to end.
+pub(super) const ELECTION: Duration = Duration::from_secs(1);
+
+/// What a caller needs, if the cluster requires tokens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Need {
+    Nothing,
+    /// A token with this role. The node itself checks the keys.
+    Token(TokenRole),
+    /// A token with the role `admin` for all keys.
+    Operator,
+}
+
+/// What the headers of a call say.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Metadata {
+    /// The token, as the header `Authorization` of the node's own API has it.
+    pub(super) authorization: Option<HeaderValue>,
+    pub(super) timeout: Option<Duration>,
+    /// Whether the call is to fail on a node without a leader.
+    pub(super) needs_leader: bool,
+}
+
+impl Metadata {
+    /// Reads a header, whose name is in lower case.
+    pub(super) fn note(&mut self, name: &[u8], value: &[u8]) {
+        match name {
+            b"token" | b"authorization" if !value.is_empty() => {
+                self.authorization = Some(bearer(value.strip_prefix(b"Bearer ").unwrap_or(value)));
+            }
+            b"grpc-timeout" => self.timeout = duration(value),
+            b"hasleader" => self.needs_leader = value == b"true",
+            _ => {}
+        }
+    }
+}
+
+/// Returns the header for a token. A text that no header can carry becomes a token that nobody has.
+pub(super) fn bearer(token: &[u8]) -> HeaderValue {
+    HeaderValue::from_bytes(&[b"Bearer ", token].concat()).unwrap_or(HeaderValue::from_static("Bearer ?"))
+}
+
+/// Reads a time as gRPC writes it: up to eight digits, and a unit.
+fn duration(text: &[u8]) -> Option<Duration> {
+    let (unit, digits) = text.split_last()?;
+    let count: u32 = std::str::from_utf8(digits).ok().filter(|digits| digits.len() <= 8)?.parse().ok()?;
+    let unit = match unit {
+        b'H' => Duration::from_secs(3600),
+        b'M' => Duration::from_secs(60),
+        b'S' => Duration::from_secs(1),
+        b'm' => Duration::from_millis(1),
+        b'u' => Duration::from_micros(1),
+        b'n' => Duration::from_nanos(1),
+        _ => return None,
+    };
+    Some(unit * count)
+}
+
+/// A call that was admitted.
+pub(super) struct Call {
+    pub(super) service: Arc<Service>,
+    /// The node, for what the caller may do.
+    pub(super) node: Node,
+    pub(super) format: Format,
+    pub(super) metadata: Metadata,
+    /// For a call that outlives its request: the sender is dropped when the caller has gone.
+    pub(super) caller: Option<watch::Receiver<()>>,
+    /// Whether one of the call's writes was applied.
+    has_written: AtomicBool,
+}
+
+impl Call {
+    /// Checks the caller's token, and that there is a leader if the caller asks for one.
+    pub(super) async fn admit(
+        service: Arc<Service>,
+        format: Format,
+        need: Need,
+        metadata: Metadata,
+    ) -> Result<Call, Error> {
+        if metadata.needs_leader && service.node.leader().leader_id.is_none() {
+            Box::pin(wait_for_leader(&service.node)).await?;
+        }
+        let authorization = metadata.authorization.as_ref();
+        let node = match need {
+            Need::Nothing => Ok(service.node.as_caller(Caller::Nobody)),
+            Need::Token(role) => service.node.admit(authorization, role, false).await,
+            Need::Operator => service.node.admit(authorization, TokenRole::Admin, true).await,
+        };
+        let node = node.map_err(in_etcd)?;
+        service.learn_cluster().await;
+        Ok(Call { service, node, format, metadata, caller: None, has_written: AtomicBool::new(false) })
+    }
+
+    /// Returns a call with the same rights and no deadline.
+    pub(super) fn detached(&self) -> Call {
+        Call {
+            service: Arc::clone(&self.service),
+            node: self.node.clone(),
+            format: self.format,
+            metadata: Metadata { timeout: None, ..self.metadata.clone() },
+            caller: None,
+            has_written: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns the time for each command or query.
+    pub(super) fn timeout(&self) -> Option<Duration> {
+        self.metadata.timeout.map(|timeout| timeout.min(self.node.config().request_timeout))
+    }
+
+    /// Whether the call has changed something, so that it must not be reported as refused.
+    pub(super) fn has_written(&self) -> bool {
+        self.has_written.load(Ordering::Relaxed)
+    }
+
+    /// Returns etcd's error for a step of the call.
+    fn failed(&self, error: RequestError) -> Error {
+        use RequestError::{Failed, NoLeader, Overloaded, ShuttingDown};
+        match error {
+            NoLeader { .. } | ShuttingDown | Overloaded | Failed { .. } if self.has_written() => {
+                Error::TIMEOUT
+            }
+            error => in_etcd(error),
+        }
+    }
+
+    /// Sends a write.
+    ///
+    /// etcd's clients cannot number their writes, so a follower does that for them. It can then send a write
+    /// to the next leader if the first one dies, and the cluster applies it once. A leader needs no numbers:
+    /// its log tells it what became of a write.
+    async fn write<T, F>(&self, attempt: impl Fn(WriteOptions) -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, RequestError>>,
+    {
+        let done = match self.node.leader().is_leader {
+            true => attempt(WriteOptions { session: None, timeout: self.timeout() }).await,
+            false => Box::pin(self.write_numbered(attempt)).await,
+        };
+        let done = done.map_err(|error| self.failed(error))?;
+        self.has_written.store(true, Ordering::Relaxed);
+        Ok(done)
+    }
+
+    async fn write_numbered<T, F>(&self, attempt: impl Fn(WriteOptions) -> F) -> Result<T, RequestError>
+    where
+        F: Future<Output = Result<T, RequestError>>,
+    {
+        let ticket = self.ticket().await?;
+        let sequence = Sequence::Number { number: ticket.number(), answered_below: ticket.answered_below() };
+        let session = Some(SessionStep { client: client_id(ticket.client())?, sequence });
+        match attempt(WriteOptions { session, timeout: self.timeout() }).await {
+            // The write had no effect. The next one opens a new session.
+            Err(RequestError::SessionExpired) => {
+                self.service.sessions.forget(&ticket);
+                attempt(WriteOptions { session: None, timeout: self.timeout() }).await
+            }
+            done => done,
+        }
+    }
+
+    /// Returns a number for a write. Without a leader, many writes may wait here for the same session.
+    async fn ticket(&self) -> Result<Ticket, RequestError> {
+        let open = async |name: String| self.node.open_session(client_id(&name)?, self.timeout()).await;
+        let limit = self.timeout().unwrap_or(self.node.config().request_timeout);
+        match timeout(limit, self.service.sessions.begin(open)).await {
+            Ok(Err(RequestError::Unknown)) | Err(_) => Err(RequestError::NoLeader { reason: String::new() }),
+            Ok(ticket) => ticket,
+        }
+    }
+
+    async fn read(&self, request: &kv::Request, consistency: Consistency) -> Result<kv::Response, Error> {
+        let _memory = match is_listing(request) {
+            true => Some(self.service.budgets.copies.wait(LISTING).await.or(Err(Error::TOO_MANY_REQUESTS))?),
+            false => None,
+        };
+        let shown = LogIndex(self.service.shown.load(Ordering::Relaxed));
+        let ask = |consistency, timeout| {
+            self.node.execute(request, ReadOptions { consistency, timeout }, WriteOptions::default())
+        };
+        let response = ask(consistency, self.timeout()).await.map_err(|error| self.failed(error))?;
+        if response.revision >= shown {
+            return Ok(response);
+        }
+        // A follower can have the answer to a write before it has applied the write. A member of etcd cannot,
+        // so its clients expect to see their own writes in a stale read.
+        Ok(Box::pin(ask(Consistency::Linearizable, Some(ELECTION))).await.unwrap_or(response))
+    }
+
+    /// Notes a revision that the client is about to see.
+    async fn show(&self, revision: LogIndex) {
+        self.service.shown.fetch_max(revision.0, Ordering::Relaxed);
+        self.service.learn_cluster().await;
+    }
+}
+
+impl Backend for Call {
+    fn origin(&self) -> Origin {
+        self.service.origin()
+    }
+
+    fn level(&self) -> Level {
+        self.node.links().level()
+    }
+
+    fn random(&self) -> u64 {
+        // The node has got random numbers at its start. If it gets none now, the store refuses a repeated id.
+        getrandom::u64().unwrap_or(self.node.process())
+    }
+
+    async fn commit(&self, command: kv::Command) -> Result<(kv::Answer, LogIndex), Error> {
+        let (answer, index) = self.write(|options| self.node.run_command(&command, options)).await?;
+        // The index of another command is no revision if the command has changed nothing.
+        self.show(if matches!(answer, kv::Answer::Written(_)) { index } else { LogIndex::ZERO }).await;
+        Ok((answer, index))
+    }
+
+    async fn execute(&self, request: kv::Request, consistency: Consistency) -> Result<kv::Response, Error> {
+        let attempt = |options| self.node.execute(&request, ReadOptions::default(), options);
+        let response = match &request {
+            _ if request.is_read() => self.read(&request, consistency).await?,
+            // To keep a lease twice does no harm.
+            kv::Request::KeepAll { .. } => {
+                Box::pin(attempt(WriteOptions::default())).await.map_err(in_etcd)?
+            }
+            _ => Box::pin(self.write(attempt)).await?,
+        };
+        self.show(response.revision).await;
+        Ok(response)
+    }
+
+    async fn next_change(&self, keys: Keys, after: LogIndex) -> Result<Changes, Error> {
+        let changed = async {
+            loop {
+                let mut watcher = self.node.watch_since(keys.clone(), after, false).await?;
+                match watcher.next().await {
+                    Err(RequestError::NoLeader { .. }) if !self.metadata.needs_leader => {}
+                    next => return next,
+                }
+            }
+        };
+        let Some(mut caller) = self.caller.clone() else { return changed.await.map_err(in_etcd) };
+        tokio::select! {
+            biased;
+            _ = caller.changed() => Err(Error::CANCELED),
+            next = changed => next.map_err(in_etcd),
+        }
+    }
+}
+
+/// Whether the answer to a read can have a whole page of the store.
+fn is_listing(request: &kv::Request) -> bool {
+    match request {
+        kv::Request::Query(kv::Query::Range { listing, .. }) => {
+            matches!(listing.keys, Keys::Range { .. }) && listing.show != Show::Count
+        }
+        request => matches!(request, kv::Request::Transact(_)),
+    }
+}
+
+async fn wait_for_leader(node: &Node) -> Result<(), Error> {
+    let mut changes = node.leadership();
+    let elected = async {
+        while changes.next().await.ok_or(Error::STOPPED)?.leader_id.is_none() {}
+        Ok(())
+    };
+    timeout(ELECTION, elected).await.unwrap_or(Err(Error::NO_LEADER))
+}
+
+fn client_id(name: &str) -> Result<ClientId, RequestError> {
+    ClientId::new(name.as_bytes()).map_err(|error| RequestError::Failed { reason: error.to_string() })
+}
+
+impl From<NoRandomNumbers> for RequestError {
+    fn from(error: NoRandomNumbers) -> RequestError {
+        RequestError::Failed { reason: error.to_string() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timeout_has_digits_and_a_unit() {
+        for (text, millis) in [("2H", 7_200_000), ("1M", 60_000), ("5S", 5000), ("7m", 7), ("4999999u", 4999)]
+        {
+            assert_eq!(duration(text.as_bytes()).map(|time| time.as_millis()), Some(millis));
+        }
+        for text in ["", "S", "5", "5s", "-5S", "123456789n"] {
+            assert_eq!(duration(text.as_bytes()), None, "{text}");
+        }
+    }
+}

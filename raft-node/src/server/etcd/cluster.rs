@@ -1,0 +1,167 @@
+//! Answers the calls about the members and their health.
+
+use raft_core::access::TokenRole;
+use raft_core::types::{LogIndex, NodeId};
+use raft_etcd::messages::{
+    AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, Empty, HashKvRequest, HashResponse,
+    HeaderResponse, HealthCheckRequest, HealthCheckResponse, Member, MemberListRequest, MemberPromoteRequest,
+    MemberRemoveRequest, MembersResponse, MoveLeaderRequest, ResponseHeader, ServingStatus, StatusResponse,
+};
+use raft_etcd::{Backend as _, Code, Error, VERSION, calls, member_id};
+
+use super::call::Call;
+use super::errors::in_etcd;
+use crate::node::{Change, Consistency, MemberStatus, ReadOptions};
+use crate::settings::config::TlsMode;
+
+/// Returns the header of an answer that is not about the store.
+fn header(call: &Call) -> Option<ResponseHeader> {
+    call.origin().header(LogIndex::ZERO).map(|header| ResponseHeader { revision: 0, ..header })
+}
+
+fn is_learner(member: &MemberStatus) -> bool {
+    member.role == "learner"
+}
+
+fn members(call: &Call) -> MembersResponse {
+    let scheme = if call.node.config().tls.mode == TlsMode::Required { "https" } else { "http" };
+    let member = |member: MemberStatus| {
+        let urls = vec![format!("{scheme}://{}", member.address)];
+        Member {
+            id: member_id(&member.node_id),
+            name: member.node_id.to_string(),
+            peer_urls: urls.clone(),
+            client_urls: urls,
+            is_learner: is_learner(&member),
+        }
+    };
+    MembersResponse {
+        header: header(call),
+        members: call.node.members().members.into_iter().map(member).collect(),
+    }
+}
+
+fn find(call: &Call, id: u64) -> Option<MemberStatus> {
+    call.node.members().members.into_iter().find(|member| member_id(&member.node_id) == id)
+}
+
+/// Waits until this node knows the members of the moment of the call.
+async fn catch_up(call: &Call) -> Result<(), Error> {
+    call.node
+        .catch_up(ReadOptions { timeout: call.timeout(), ..ReadOptions::default() })
+        .await
+        .map_err(in_etcd)
+}
+
+/// Lists the members. Some clients ask before they log in, and fail on an error. So a caller that needs a
+/// token and has none is told only of the node that it has reached.
+pub(super) async fn member_list(call: &Call, request: MemberListRequest) -> Result<MembersResponse, Error> {
+    let authorization = call.metadata.authorization.as_ref();
+    if authorization.is_none() && call.node.gate().needs_token() {
+        let mut own = members(call);
+        own.members.retain(|member| member.id == call.origin().member_id);
+        return Ok(own);
+    }
+    call.node.admit(authorization, TokenRole::Read, false).await.map_err(in_etcd)?;
+    if request.linearizable {
+        catch_up(call).await?;
+    }
+    Ok(members(call))
+}
+
+pub(super) async fn member_remove(
+    call: &Call,
+    request: MemberRemoveRequest,
+) -> Result<MembersResponse, Error> {
+    catch_up(call).await?;
+    let id = find(call, request.id).ok_or(Error::MEMBER_NOT_FOUND)?.node_id;
+    call.node.change_members(Change::Remove { id, force: false }, call.timeout()).await.map_err(in_etcd)?;
+    // This node may not have heard of the change yet, and never will if it was removed.
+    let mut left = members(call);
+    left.members.retain(|member| member.id != request.id);
+    Ok(left)
+}
+
+pub(super) async fn member_promote(
+    call: &Call,
+    request: MemberPromoteRequest,
+) -> Result<MembersResponse, Error> {
+    catch_up(call).await?;
+    let member = find(call, request.id).ok_or(Error::MEMBER_NOT_FOUND)?;
+    if !is_learner(&member) {
+        return Err(Error::MEMBER_NOT_LEARNER);
+    }
+    call.node
+        .change_members(Change::Promote { id: member.node_id }, call.timeout())
+        .await
+        .map_err(in_etcd)?;
+    let mut all = members(call);
+    all.members.iter_mut().for_each(|member| member.is_learner &= member.id != request.id);
+    Ok(all)
+}
+
+/// Transfers leadership. Unlike etcd, any node accepts this.
+pub(super) async fn move_leader(call: &Call, request: MoveLeaderRequest) -> Result<HeaderResponse, Error> {
+    let to: NodeId = find(call, request.target_id).ok_or(Error::BAD_TRANSFEREE)?.node_id;
+    call.node.transfer(Some(to), call.timeout()).await.map_err(in_etcd)?;
+    Ok(HeaderResponse { header: header(call) })
+}
+
+pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Error> {
+    let revision = calls::revision(call, Consistency::Stale).await?;
+    let status = call.node.status().await;
+    let mut errors: Vec<String> =
+        status.leader_id.is_none().then(|| Error::NO_LEADER.to_string()).into_iter().collect();
+    errors.extend(alarms(call).iter().map(|alarm| format!("memberID:{} alarm:NOSPACE ", alarm.member_id)));
+    // Tools divide by the size.
+    let db_size = call.node.figures().store_bytes.get().max(1).cast_signed();
+    Ok(StatusResponse {
+        header: call.origin().header(revision),
+        version: VERSION.to_owned(),
+        db_size,
+        leader: status.leader_id.as_ref().map_or(0, member_id),
+        raft_index: status.commit_index.0,
+        raft_term: status.term.0,
+        raft_applied_index: status.last_applied.0,
+        errors,
+        db_size_in_use: db_size,
+        is_learner: status
+            .members
+            .iter()
+            .any(|member| member.node_id == status.node_id && is_learner(member)),
+    })
+}
+
+/// Returns the alarms of this node.
+fn alarms(call: &Call) -> Vec<AlarmMember> {
+    let no_space = AlarmMember { member_id: call.origin().member_id, alarm: AlarmType::NOSPACE };
+    (call.node.figures().disk_full.get() > 0).then_some(no_space).into_iter().collect()
+}
+
+pub(super) async fn alarm(call: &Call, request: AlarmRequest) -> Result<AlarmResponse, Error> {
+    let alarms = alarms(call);
+    if request.action == AlarmAction::GET || request.action == AlarmAction::DEACTIVATE && alarms.is_empty() {
+        return Ok(AlarmResponse { header: header(call), alarms });
+    }
+    let advice = "an alarm begins and ends with its cause here: see raft-server client why";
+    Err(Error::new(Code::Unimplemented, advice))
+}
+
+pub(super) async fn hash(call: &Call, _: Empty) -> Result<HashResponse, Error> {
+    let found = calls::hash_kv(call, HashKvRequest::default()).await?;
+    Ok(HashResponse { header: found.header, hash: found.hash })
+}
+
+/// The store has no file with free pages, so there is nothing to do.
+pub(super) async fn defragment(call: &Call, _: Empty) -> Result<HeaderResponse, Error> {
+    Ok(HeaderResponse { header: header(call) })
+}
+
+/// gRPC's own health check. As in etcd, it does not ask for a leader.
+pub(super) async fn health(call: &Call, request: HealthCheckRequest) -> Result<HealthCheckResponse, Error> {
+    if !request.service.is_empty() {
+        return Err(Error::new(Code::NotFound, "unknown service"));
+    }
+    let status = if call.node.is_running() { ServingStatus::SERVING } else { ServingStatus::NOT_SERVING };
+    Ok(HealthCheckResponse { status })
+}

@@ -1,0 +1,325 @@
+//! The calls of one connection, from their headers to their trailers.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use raft_etcd::{Code, Error};
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::framing::{self, HEAD, Head, Reader};
+use crate::server::etcd::call::Metadata;
+use crate::server::etcd::methods::{Answered, Found, Run};
+use crate::server::etcd::service::Service;
+use crate::server::etcd::wire::{Arrived, Running};
+use crate::server::http::bounds::Bounds;
+use crate::server::http::budget::{Budget, Grant, SMALL};
+use crate::server::http::deadlines::time_to_read;
+use crate::server::http2::{Connection, Event, Frame, Reason, Violation};
+
+/// The most calls of a connection that the node works on, apart from streams and those that wait for a lock.
+/// The others wait in the client's socket. A call counts until it is done, even if its client cancels it.
+const AT_ONCE: usize = 1024;
+/// The memory of a connection for messages that wait and are not in one of the node's budgets.
+const MEMORY: usize = 64 << 20;
+
+/// What a stream does.
+#[derive(Default)]
+enum Stage {
+    /// The only request of a call has not ended yet.
+    Arriving(Found, Metadata, Option<Arrived>),
+    /// The node works on the call, or its answer is being sent.
+    #[default]
+    Working,
+    /// The call takes any number of requests.
+    Open(UnboundedSender<Arrived>),
+}
+
+/// The state of a stream.
+#[derive(Default)]
+pub(super) struct Exchange {
+    stage: Stage,
+    reader: Reader,
+    /// When a request must have arrived, or the only answer must have left.
+    due: Option<Instant>,
+    /// Dropping this ends a call that has no time limit.
+    cancel: Option<oneshot::Sender<()>>,
+    /// A call that goes on once its last responses are sent.
+    paused: Option<Box<Flow>>,
+    /// The memory of the responses that wait for the client.
+    grant: Option<Grant>,
+}
+
+/// A call with a stream of responses.
+struct Flow {
+    found: Found,
+    running: Running,
+    canceled: oneshot::Receiver<()>,
+}
+
+/// What the work on a call has led to.
+enum Step {
+    /// The only response of a call that began at this time.
+    Answered(Found, Instant, Answered),
+    Responses(Bytes, Box<Flow>),
+    Ended(Found, Option<Error>),
+}
+
+/// The calls of a connection.
+pub(super) struct Calls {
+    pub(super) connection: Connection<Exchange>,
+    service: Arc<Service>,
+    steps: FuturesUnordered<Pin<Box<dyn Future<Output = (u32, Step)> + Send>>>,
+    /// How many calls count for [`AT_ONCE`].
+    unary: usize,
+    memory: Budget,
+    body_timeout: Duration,
+}
+
+impl Calls {
+    pub(super) fn new(service: Arc<Service>, bounds: &Bounds) -> Calls {
+        Calls {
+            connection: Connection::new(bounds.head_bytes()),
+            service,
+            steps: FuturesUnordered::new(),
+            unary: 0,
+            memory: Budget::new(MEMORY),
+            body_timeout: bounds.body_timeout(),
+        }
+    }
+
+    /// Whether to handle further frames now. A client that does not read cannot begin anything else.
+    pub(super) fn takes_more(&self) -> bool {
+        self.unary < AT_ONCE && !self.connection.is_full()
+    }
+
+    /// Handles a frame that has arrived at `now`.
+    pub(super) fn receive(&mut self, frame: Frame<'_>, now: Instant) -> Result<(), Violation> {
+        let (stream, data, is_last) = match self.connection.receive(frame)? {
+            Some(Event::Opened { stream, is_last }) => {
+                self.open(stream, now);
+                (stream, &[][..], is_last)
+            }
+            Some(Event::Data { stream, data, is_last }) => (stream, data, is_last),
+            None => return Ok(()),
+        };
+        if (is_last || !data.is_empty())
+            && let Err(error) = self.take_data(stream, data, is_last, now)
+        {
+            self.refuse(stream, &error);
+        }
+        Ok(())
+    }
+
+    fn open(&mut self, stream: u32, now: Instant) {
+        let (found, metadata) = match Head::read(self.connection.fields(), &self.service.origins) {
+            Head::Call(found, metadata) => (found, metadata),
+            Head::Refused(found, error) => return self.end(stream, found, Some(&error)),
+            Head::Other => {
+                return self.connection.send(stream, &framing::use_http1(), Bytes::new(), Some(Bytes::new()));
+            }
+        };
+        let Some(exchange) = self.connection.state(stream) else { return };
+        match found.run() {
+            Run::Unary(_) | Run::Waiting(_) => {
+                exchange.stage = Stage::Arriving(found, metadata, None);
+                exchange.due = Some(now + self.body_timeout);
+            }
+            Run::Exchange(serve) | Run::Endless(serve) => {
+                let (requests, running) = found.begin(Arc::clone(&self.service), metadata, serve);
+                let (cancel, canceled) = oneshot::channel();
+                exchange.stage = Stage::Open(requests);
+                exchange.cancel = Some(cancel);
+                self.resume(stream, Box::new(Flow { found, running, canceled }));
+            }
+            Run::Missing(advice) => self.end(stream, found, Some(&Error::new(Code::Unimplemented, advice))),
+        }
+    }
+
+    fn take_data(&mut self, stream: u32, mut data: &[u8], is_last: bool, now: Instant) -> Result<(), Error> {
+        let Some(exchange) = self.connection.state(stream) else { return Ok(()) };
+        let reserve = |bytes| {
+            let budget = if bytes > SMALL { &self.service.budgets.requests } else { &self.memory };
+            budget.take_any(bytes).or(Err(Error::TOO_MANY_REQUESTS))
+        };
+        while let Some(mut request) =
+            exchange.reader.take(&mut data, self.service.longest_message(), reserve)?
+        {
+            let begins_now = is_last && matches!(exchange.stage, Stage::Arriving(..));
+            if request.grant.is_none() && !begins_now {
+                request.grant = Some(reserve(request.data.len())?);
+            }
+            match &mut exchange.stage {
+                Stage::Arriving(_, _, only @ None) => *only = Some(request),
+                Stage::Open(requests) => {
+                    exchange.due = None;
+                    // Ignore the error: the call has ended, and the stream is about to.
+                    let _ = requests.send(request);
+                }
+                _ => return Err(Error::new(Code::Internal, "this call takes only one request")),
+            }
+        }
+        if exchange.reader.is_within_message() {
+            exchange.due.get_or_insert(now + self.body_timeout);
+        }
+        if !is_last {
+            return Ok(());
+        }
+        exchange.due = None;
+        match std::mem::take(&mut exchange.stage) {
+            Stage::Arriving(found, metadata, Some(request)) if !exchange.reader.is_within_message() => {
+                self.begin(stream, (found, metadata), request, now);
+                Ok(())
+            }
+            Stage::Open(_) if !exchange.reader.is_within_message() => Ok(()),
+            _ => Err(Error::new(Code::Internal, "the request is incomplete")),
+        }
+    }
+
+    /// Ends a call whose request cannot be read.
+    fn refuse(&mut self, stream: u32, error: &Error) {
+        let Some(exchange) = self.connection.state(stream) else { return };
+        if let Stage::Arriving(found, ..) = exchange.stage {
+            found.count(&self.service, Some(error), Duration::ZERO);
+        }
+        // The trailers cannot overtake responses that are half sent.
+        if exchange.paused.is_some() {
+            return self.connection.reset(stream, Reason::Internal);
+        }
+        self.connection.send(stream, HEAD, Bytes::new(), Some(framing::trailers(Some(error))));
+    }
+
+    /// Begins to work on a call that has one response.
+    fn begin(&mut self, stream: u32, (found, metadata): (Found, Metadata), request: Arrived, now: Instant) {
+        let service = Arc::clone(&self.service);
+        if let Run::Unary(_) = found.run() {
+            self.unary += 1;
+            return self.steps.push(Box::pin(async move {
+                let Arrived { data, grant: _grant } = request;
+                (stream, Step::Answered(found, now, found.answer(service, metadata, data).await))
+            }));
+        }
+        let Some(exchange) = self.connection.state(stream) else { return };
+        let (cancel, canceled) = oneshot::channel();
+        exchange.cancel = Some(cancel);
+        self.steps.push(Box::pin(async move {
+            let Arrived { data, grant: _grant } = request;
+            tokio::select! {
+                biased;
+                _ = canceled => (stream, Step::Ended(found, Some(Error::CANCELED))),
+                answered = found.answer(service, metadata, data) => (stream, Step::Answered(found, now, answered)),
+            }
+        }));
+    }
+
+    /// Lets a call work until it has further responses.
+    fn resume(&mut self, stream: u32, mut flow: Box<Flow>) {
+        self.steps.push(Box::pin(async move {
+            let next = tokio::select! {
+                biased;
+                // Clients end their streams in this way.
+                _ = &mut flow.canceled => Ok(None),
+                next = flow.running.next() => next,
+            };
+            match next {
+                Ok(Some(responses)) => (stream, Step::Responses(responses, flow)),
+                ended => (stream, Step::Ended(flow.found, ended.err())),
+            }
+        }));
+    }
+
+    /// Works on all calls that can go on, and passes their responses to the connection.
+    pub(super) fn work(&mut self, cx: &mut Context<'_>) {
+        let mut now = None;
+        self.connection.send_waiting();
+        loop {
+            // Streams always have more to send under load, so they wait while the socket is behind.
+            while !self.connection.is_full()
+                && let Some(stream) = self.connection.drained.pop()
+            {
+                if let Some(exchange) = self.connection.state(stream)
+                    && let Some(flow) = exchange.paused.take()
+                {
+                    exchange.grant = None;
+                    self.resume(stream, flow);
+                }
+            }
+            let Poll::Ready(Some((stream, step))) = self.steps.poll_next_unpin(cx) else { break };
+            match step {
+                Step::Answered(found, begun, answered) => {
+                    let now = *now.get_or_insert_with(Instant::now);
+                    found.count(&self.service, answered.as_ref().err(), now - begun);
+                    self.answer(stream, found, answered, now);
+                }
+                Step::Responses(responses, flow) => {
+                    if let Some(exchange) = self.send(stream, (responses, None), None) {
+                        exchange.paused = Some(flow);
+                    }
+                }
+                Step::Ended(found, error) => self.end(stream, found, error.as_ref()),
+            }
+            self.connection.send_waiting();
+        }
+    }
+
+    fn answer(&mut self, stream: u32, found: Found, answered: Answered, now: Instant) {
+        let is_unary = matches!(found.run(), Run::Unary(_));
+        self.unary -= usize::from(is_unary);
+        match answered {
+            Ok(response) => {
+                let length = response.0.len();
+                if let Some(exchange) = self.send(stream, response, Some(framing::trailers(None))) {
+                    exchange.due = Some(now + time_to_read(length));
+                }
+            }
+            // The call had no effect. gRPC sends it to another node by itself, even if it is a write.
+            Err(error) if is_unary && error == Error::STOPPED => {
+                self.connection.reset(stream, Reason::RefusedStream);
+            }
+            Err(error) => {
+                self.connection.send(stream, HEAD, Bytes::new(), Some(framing::trailers(Some(&error))))
+            }
+        }
+    }
+
+    /// Sends responses, and reserves memory for them while they wait. Returns the stream if it is still open.
+    fn send(
+        &mut self,
+        stream: u32,
+        (data, mut grant): (Bytes, Option<Grant>),
+        trailers: Option<Bytes>,
+    ) -> Option<&mut Exchange> {
+        let length = data.len();
+        self.connection.send(stream, HEAD, data, trailers);
+        self.connection.state(stream)?;
+        grant = grant.or_else(|| self.memory.take_any(length.min(MEMORY / 4)).ok());
+        if grant.is_none() {
+            // The client reads far too little. Unlike a refusal, this says nothing about a write's outcome.
+            self.connection.reset(stream, Reason::Internal);
+        }
+        let exchange = self.connection.state(stream)?;
+        exchange.grant = grant;
+        Some(exchange)
+    }
+
+    fn end(&mut self, stream: u32, found: Found, error: Option<&Error>) {
+        found.count(&self.service, error, Duration::ZERO);
+        self.connection.send(stream, HEAD, Bytes::new(), Some(framing::trailers(error)));
+    }
+
+    /// Ends the streams whose client takes too long to send a request, or to read the only answer.
+    pub(super) fn sweep(&mut self) {
+        let now = Instant::now();
+        let late =
+            self.connection.streams().filter(|(_, exchange)| exchange.due.is_some_and(|due| due <= now));
+        for stream in late.map(|(stream, _)| stream).collect::<Vec<_>>() {
+            self.connection.reset(stream, Reason::Internal);
+        }
+    }
+}

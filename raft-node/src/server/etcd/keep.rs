@@ -1,0 +1,96 @@
+//! Keeps leases alive. The keep-alives of all streams with the same token share one log entry.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use raft_core::types::Level;
+use raft_etcd::messages::LeaseKeepAliveRequest;
+use raft_etcd::{Backend as _, Error, calls};
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use super::call::Call;
+use super::service::{Keeping, Kept};
+use super::wire::Duplex;
+
+/// About how many leases one log entry keeps at most.
+const AT_ONCE: usize = 16_384;
+/// After an entry with several leases, the next one waits this long for each further lease. So a single client
+/// never waits, and many clients need few entries.
+const PAUSE: Duration = Duration::from_millis(1);
+const LONGEST_PAUSE: Duration = Duration::from_millis(20);
+
+/// Answers each request of a stream, in order.
+pub(super) async fn keep_alive(call: Call, mut stream: Duplex) -> Result<(), Error> {
+    loop {
+        let requests: Vec<LeaseKeepAliveRequest> = stream.requests().await?;
+        if requests.is_empty() {
+            return Ok(());
+        }
+        for leases in requests.chunks(AT_ONCE) {
+            let kept = keep(&call, leases.iter().map(|request| request.id).collect()).await;
+            let pushed = kept.into_iter().try_for_each(|response| response.map(|kept| stream.push(&kept)));
+            stream.flush().await;
+            pushed?;
+        }
+    }
+}
+
+async fn keep(call: &Call, leases: Vec<i64>) -> Kept {
+    if call.level() < Level::RIGHTS {
+        // Each lease needs an entry of its own.
+        return join_all(leases.chunks(1).map(|lease| keep_now(call, lease))).await.concat();
+    }
+    let (respond, kept) = oneshot::channel();
+    let keeping = Keeping { leases, respond };
+    let caller = call.node.caller();
+    {
+        let mut all = call.service.keeping.lock();
+        match all.iter_mut().find(|(other, _)| *other == caller) {
+            Some((_, waiting)) => waiting.push(keeping),
+            None => {
+                all.push((caller, vec![keeping]));
+                tokio::spawn(keep_all(call.detached()));
+            }
+        }
+    }
+    kept.await.unwrap_or_else(|_| vec![Err(Error::STOPPED)])
+}
+
+async fn keep_now(call: &Call, leases: &[i64]) -> Kept {
+    calls::lease_keep_alive(call, leases).await.unwrap_or_else(|error| vec![Err(error); leases.len()])
+}
+
+/// Keeps the leases that wait for this caller, until none are left.
+async fn keep_all(call: Call) {
+    while let Some(batch) = next_batch(&call) {
+        let leases: Vec<i64> = batch.iter().flat_map(|keeping| &keeping.leases).copied().collect();
+        let mut kept = keep_now(&call, &leases).await.into_iter();
+        for Keeping { leases, respond } in batch {
+            // Ignore the error: the stream has ended.
+            let _ = respond.send(kept.by_ref().take(leases.len()).collect());
+        }
+        if leases.len() > 1 {
+            sleep((PAUSE * (leases.len() as u32 - 1)).min(LONGEST_PAUSE)).await;
+        }
+    }
+}
+
+/// Takes the leases for the next entry. If there are none, the next stream starts another task.
+fn next_batch(call: &Call) -> Option<Vec<Keeping>> {
+    let mut all = call.service.keeping.lock();
+    let position = all.iter().position(|(caller, _)| *caller == call.node.caller())?;
+    let waiting = &mut all[position].1;
+    if waiting.is_empty() {
+        all.swap_remove(position);
+        return None;
+    }
+    let mut leases = 0;
+    let has_room = |keeping: &&Keeping| {
+        let has_room = leases < AT_ONCE;
+        leases += keeping.leases.len();
+        has_room
+    };
+    let count = waiting.iter().take_while(has_room).count();
+    Some(waiting.drain(..count).collect())
+}

@@ -1,0 +1,36 @@
+//! Answers the calls that wait for a lock or an election.
+
+use raft_etcd::messages::{CampaignRequest, CampaignResponse, LockRequest, LockResponse};
+use raft_etcd::{Error, calls};
+use tokio::sync::watch;
+
+use super::call::Call;
+use super::wire::Duplex;
+
+pub(super) async fn lock(call: &Call, request: LockRequest) -> Result<LockResponse, Error> {
+    outliving(call, |call| async move { calls::lock(&call, request).await }).await
+}
+
+pub(super) async fn campaign(call: &Call, request: CampaignRequest) -> Result<CampaignResponse, Error> {
+    outliving(call, |call| async move { calls::campaign(&call, request).await }).await
+}
+
+/// Runs a call in a task of its own, so that it can remove its key from the queue after the caller has gone.
+async fn outliving<T: Send + 'static, F>(call: &Call, work: impl FnOnce(Call) -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>> + Send + 'static,
+{
+    let (_is_here, caller) = watch::channel(());
+    let mut detached = call.detached();
+    detached.caller = Some(caller);
+    tokio::spawn(work(detached)).await.unwrap_or(Err(Error::TIMEOUT))
+}
+
+/// Reports each leader of an election, and each of its values.
+pub(super) async fn observe(call: Call, mut stream: Duplex) -> Result<(), Error> {
+    let mut observer = calls::Observer::new(stream.requests().await?.pop().unwrap_or_default());
+    loop {
+        stream.push(&observer.next(&call).await?);
+        stream.flush().await;
+    }
+}

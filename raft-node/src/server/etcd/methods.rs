@@ -1,0 +1,253 @@
+//! The table of all calls. gRPC, the JSON gateway, the checks of access and the metrics follow from it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft_core::access::TokenRole;
+use raft_etcd::messages::Empty;
+use raft_etcd::{Code, Error, calls};
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::time::timeout;
+
+use super::call::{Call, Metadata, Need};
+use super::service::{MOST_METHODS, Service};
+use super::wire::{Arrived, Duplex, Format, Message, Running, Work};
+use super::{auth, cluster, keep, locks, watch};
+use crate::server::http::budget::Grant;
+use crate::server::http::tally::{self, Tally};
+
+type Answer = for<'a> fn(&'a Call, Bytes) -> Work<'a, Bytes>;
+type Serve = fn(Call, Duplex) -> Work<'static, ()>;
+
+/// What answers a call.
+#[derive(Clone, Copy)]
+pub(super) enum Run {
+    /// One response, within the time limit of the node.
+    Unary(Answer),
+    /// One response, after any time.
+    Waiting(Answer),
+    /// A response for each request.
+    Exchange(Serve),
+    /// Responses until the client goes away.
+    Endless(Serve),
+    /// Nothing does. The text says what to use instead.
+    Missing(&'static str),
+}
+
+/// A call of etcd's API.
+pub(super) struct Method {
+    /// The path in gRPC.
+    grpc: &'static str,
+    /// The path in the JSON gateway. Empty if there is none.
+    json: &'static str,
+    need: Need,
+    pub(super) run: Run,
+}
+
+const READ: Need = Need::Token(TokenRole::Read);
+const WRITE: Need = Need::Token(TokenRole::Write);
+
+const fn row(grpc: &'static str, json: &'static str, need: Need, run: Run) -> Method {
+    Method { grpc, json, need, run }
+}
+
+const fn missing(grpc: &'static str, json: &'static str, advice: &'static str) -> Method {
+    row(grpc, json, Need::Nothing, Run::Missing(advice))
+}
+
+/// Decodes the request, calls `work`, and encodes its response.
+fn answer<'a, Q: Message, A: Message, F>(
+    call: &'a Call,
+    request: Bytes,
+    work: impl FnOnce(&'a Call, Q) -> F + Send + 'a,
+) -> Work<'a, Bytes>
+where
+    F: Future<Output = Result<A, Error>> + Send + 'a,
+{
+    Box::pin(async move { Ok(call.format.encode(&work(call, call.format.decode(request)?).await?)) })
+}
+
+/// A row's [`Run::Unary`] with this function.
+macro_rules! unary {
+    ($work:expr) => {
+        Run::Unary(|call, request| answer(call, request, $work))
+    };
+}
+
+const JOIN: &str = "a node adds itself here: start raft-server with --join";
+const MOVE: &str = "a node reports its own address here: start it again with the new port or --advertise";
+const BACKUP: &str = "a snapshot in etcd's format is not possible here: use raft-server backup";
+const DOWNGRADE: &str = "the cluster runs raft-server, which has no versions of etcd to go back to";
+const SWITCH: &str = "the nodes' settings decide whether clients need a token: see --token-file";
+const USERS: &str = "access tokens replace users and roles here: create one with raft-server client tokens, \
+                     and give it as the password";
+const UNKNOWN: &str = "raft-server does not know this call: it offers the API of etcd 3.5";
+
+/// All calls. The search is linear, so the most frequent ones come first. The last row stands for all others.
+#[rustfmt::skip]
+static METHODS: &[Method] = &[
+    row("/etcdserverpb.KV/Range", "/v3/kv/range", READ, unary!(calls::range)),
+    row("/etcdserverpb.KV/Put", "/v3/kv/put", WRITE, unary!(calls::put)),
+    // The node checks the role if the transaction writes.
+    row("/etcdserverpb.KV/Txn", "/v3/kv/txn", READ, unary!(calls::txn)),
+    row("/etcdserverpb.KV/DeleteRange", "/v3/kv/deleterange", WRITE, unary!(calls::delete_range)),
+    row("/etcdserverpb.KV/Compact", "/v3/kv/compaction", WRITE, unary!(calls::compact)),
+    row("/etcdserverpb.Watch/Watch", "/v3/watch", READ,
+        Run::Endless(|call, stream| Box::pin(watch::watch(call, stream)))),
+
+    row("/etcdserverpb.Lease/LeaseKeepAlive", "/v3/lease/keepalive", WRITE,
+        Run::Exchange(|call, stream| Box::pin(keep::keep_alive(call, stream)))),
+    row("/etcdserverpb.Lease/LeaseGrant", "/v3/lease/grant", WRITE, unary!(calls::lease_grant)),
+    row("/etcdserverpb.Lease/LeaseRevoke", "/v3/lease/revoke", WRITE, unary!(calls::lease_revoke)),
+    row("/etcdserverpb.Lease/LeaseTimeToLive", "/v3/lease/timetolive", READ,
+        unary!(calls::lease_time_to_live)),
+    row("/etcdserverpb.Lease/LeaseLeases", "/v3/lease/leases", READ,
+        unary!(|call, _: Empty| calls::lease_leases(call))),
+
+    row("/v3lockpb.Lock/Lock", "/v3/lock/lock", WRITE,
+        Run::Waiting(|call, request| answer(call, request, locks::lock))),
+    row("/v3lockpb.Lock/Unlock", "/v3/lock/unlock", WRITE, unary!(calls::unlock)),
+    row("/v3electionpb.Election/Campaign", "/v3/election/campaign", WRITE,
+        Run::Waiting(|call, request| answer(call, request, locks::campaign))),
+    row("/v3electionpb.Election/Proclaim", "/v3/election/proclaim", WRITE, unary!(calls::proclaim)),
+    row("/v3electionpb.Election/Leader", "/v3/election/leader", READ, unary!(calls::leader)),
+    row("/v3electionpb.Election/Resign", "/v3/election/resign", WRITE, unary!(calls::resign)),
+    row("/v3electionpb.Election/Observe", "/v3/election/observe", READ,
+        Run::Endless(|call, stream| Box::pin(locks::observe(call, stream)))),
+
+    // The handler checks the token.
+    row("/etcdserverpb.Cluster/MemberList", "/v3/cluster/member/list", Need::Nothing,
+        unary!(cluster::member_list)),
+    row("/etcdserverpb.Cluster/MemberRemove", "/v3/cluster/member/remove", Need::Operator,
+        unary!(cluster::member_remove)),
+    row("/etcdserverpb.Cluster/MemberPromote", "/v3/cluster/member/promote", Need::Operator,
+        unary!(cluster::member_promote)),
+    missing("/etcdserverpb.Cluster/MemberAdd", "/v3/cluster/member/add", JOIN),
+    missing("/etcdserverpb.Cluster/MemberUpdate", "/v3/cluster/member/update", MOVE),
+
+    row("/etcdserverpb.Maintenance/Status", "/v3/maintenance/status", READ, unary!(cluster::status)),
+    row("/etcdserverpb.Maintenance/Alarm", "/v3/maintenance/alarm", READ, unary!(cluster::alarm)),
+    row("/etcdserverpb.Maintenance/Hash", "/v3/maintenance/hash", READ, unary!(cluster::hash)),
+    row("/etcdserverpb.Maintenance/HashKV", "/v3/maintenance/hashkv", READ, unary!(calls::hash_kv)),
+    row("/etcdserverpb.Maintenance/MoveLeader", "/v3/maintenance/transfer-leadership", Need::Operator,
+        unary!(cluster::move_leader)),
+    row("/etcdserverpb.Maintenance/Defragment", "/v3/maintenance/defragment", Need::Operator,
+        unary!(cluster::defragment)),
+    missing("/etcdserverpb.Maintenance/Snapshot", "/v3/maintenance/snapshot", BACKUP),
+    missing("/etcdserverpb.Maintenance/Downgrade", "/v3/maintenance/downgrade", DOWNGRADE),
+    row("/grpc.health.v1.Health/Check", "", Need::Nothing, unary!(cluster::health)),
+
+    row("/etcdserverpb.Auth/Authenticate", "/v3/auth/authenticate", Need::Nothing,
+        unary!(auth::authenticate)),
+    row("/etcdserverpb.Auth/AuthStatus", "/v3/auth/status", Need::Nothing, unary!(auth::status)),
+    missing("/etcdserverpb.Auth/AuthEnable", "/v3/auth/enable", SWITCH),
+    missing("/etcdserverpb.Auth/AuthDisable", "/v3/auth/disable", SWITCH),
+    missing("/etcdserverpb.Auth/User*", "/v3/auth/user/*", USERS),
+    missing("/etcdserverpb.Auth/Role*", "/v3/auth/role/*", USERS),
+    missing("/*", "/v3/*", UNKNOWN),
+];
+
+const _: () = assert!(METHODS.len() <= MOST_METHODS);
+
+/// A call that a client has asked for.
+#[derive(Clone, Copy)]
+pub(super) struct Found {
+    row: usize,
+    format: Format,
+}
+
+/// The response of a call, and the memory that is reserved for it.
+pub(super) type Answered = Result<(Bytes, Option<Grant>), Error>;
+
+impl Method {
+    fn path(&self, format: Format) -> &'static str {
+        if format == Format::Grpc { self.grpc } else { self.json }
+    }
+}
+
+impl Found {
+    /// Finds the row of a path. `*` at the end of a row's path matches any text.
+    pub(super) fn at(path: &[u8], format: Format) -> Found {
+        let matches = |method: &Method| match method.path(format).as_bytes() {
+            [start @ .., b'*'] => path.starts_with(start),
+            own => own == path && !own.is_empty(),
+        };
+        Found { row: METHODS.iter().position(matches).unwrap_or(METHODS.len() - 1), format }
+    }
+
+    pub(super) fn run(self) -> Run {
+        METHODS[self.row].run
+    }
+
+    /// Answers a call that has one response.
+    pub(super) async fn answer(self, service: Arc<Service>, metadata: Metadata, request: Bytes) -> Answered {
+        let call = Call::admit(service, self.format, METHODS[self.row].need, metadata).await?;
+        let response = match self.run() {
+            Run::Unary(answer) => answer(&call, request).await?,
+            Run::Waiting(answer) => Box::pin(within(call.metadata.timeout, answer(&call, request))).await?,
+            Run::Missing(advice) => return Err(Error::new(Code::Unimplemented, advice)),
+            Run::Exchange(_) | Run::Endless(_) => {
+                return Err(Error::new(Code::Internal, "this call is a stream"));
+            }
+        };
+        match call.service.budgets.answers.take(response.len()) {
+            Ok(grant) => Ok((response, grant)),
+            Err(_) if call.has_written() => Ok((response, None)),
+            Err(_) => Err(Error::TOO_MANY_REQUESTS),
+        }
+    }
+
+    /// Begins a stream. It ends when the node begins to stop, so that its client goes to another node.
+    pub(super) fn begin(
+        self,
+        service: Arc<Service>,
+        metadata: Metadata,
+        serve: Serve,
+    ) -> (UnboundedSender<Arrived>, Running) {
+        Running::begin(self.format, |stream| {
+            Box::pin(async move {
+                let call = Call::admit(service, self.format, METHODS[self.row].need, metadata).await?;
+                let node = call.node.clone();
+                tokio::select! {
+                    biased;
+                    () = node.until_stopping() => Err(Error::STOPPED),
+                    done = within(call.metadata.timeout, serve(call.detached(), stream)) => done,
+                }
+            })
+        })
+    }
+
+    /// Counts a call that has ended, under the HTTP status that the gateway has for its error.
+    pub(super) fn count(self, service: &Service, error: Option<&Error>, took: Duration) {
+        let status = error.map_or(200, |error| error.code.http_status());
+        let tally = service.answered[self.row][self.format as usize].get_or_init(Box::default);
+        // The time of the other calls is up to their clients.
+        if let Run::Unary(_) = self.run() {
+            tally.count(status, Some(took));
+            let route = || ("POST", METHODS[self.row].path(self.format));
+            tally::tell_if_slow(&service.node.figures().slow, route, status, took);
+        } else {
+            tally.count(status, None);
+        }
+    }
+}
+
+/// Ends a call that waits at its client's deadline.
+async fn within<T>(limit: Option<Duration>, work: Work<'_, T>) -> Result<T, Error> {
+    match limit {
+        Some(limit) => timeout(limit, work).await.unwrap_or(Err(Error::DEADLINE_EXCEEDED)),
+        None => work.await,
+    }
+}
+
+/// Returns the path and the counts of each call that was used.
+pub(super) fn tallies(service: &Service) -> Vec<(&'static str, &Tally)> {
+    let mut used = Vec::new();
+    for (method, tallies) in METHODS.iter().zip(&service.answered) {
+        for format in [Format::Grpc, Format::Json] {
+            used.extend(tallies[format as usize].get().map(|tally| (method.path(format), &**tally)));
+        }
+    }
+    used
+}

@@ -1,0 +1,164 @@
+//! Encodes and decodes messages, and passes those of a stream between the connection and the call.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::Poll;
+
+use bytes::Bytes;
+use raft_etcd::json::{self, Json};
+use raft_etcd::{Code, Error};
+use tokio::sync::mpsc;
+
+use crate::server::http::budget::Grant;
+
+/// What gRPC puts before a message: whether it is compressed, and its length.
+pub(super) const PREFIX: usize = 5;
+/// The most requests of a stream that a call takes at once.
+const AT_ONCE: usize = 4096;
+
+/// The work of a call.
+pub(super) type Work<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
+
+/// A message in both formats.
+pub(super) trait Message: raft_etcd::Message + Json + Default + 'static {}
+
+impl<T: raft_etcd::Message + Json + Default + 'static> Message for T {}
+
+/// How a client encodes its messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Format {
+    Grpc,
+    Json,
+}
+
+impl Format {
+    /// Decodes a request.
+    pub(super) fn decode<T: Message>(self, data: Bytes) -> Result<T, Error> {
+        match self {
+            Format::Grpc => T::decode(data).map_err(|error| Error::new(Code::Internal, error.to_string())),
+            Format::Json => json::from_slice(&data),
+        }
+    }
+
+    /// Encodes the only response of a call.
+    pub(super) fn encode(self, message: &impl Message) -> Bytes {
+        match self {
+            Format::Grpc => {
+                let length = message.encoded_len();
+                let mut out = Vec::with_capacity(PREFIX + length);
+                push_prefixed(&mut out, message, length);
+                out.into()
+            }
+            Format::Json => json::to_vec(message).into(),
+        }
+    }
+}
+
+fn push_prefixed(out: &mut Vec<u8>, message: &impl Message, length: usize) {
+    out.push(0);
+    out.extend(u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());
+    message.encode_raw(out);
+}
+
+/// A request that has arrived, with the memory that is reserved for it.
+#[derive(Debug, Default)]
+pub(super) struct Arrived {
+    pub(super) data: Bytes,
+    pub(super) grant: Option<Grant>,
+}
+
+/// A stream as its call sees it.
+pub(super) struct Duplex {
+    format: Format,
+    requests: mpsc::UnboundedReceiver<Arrived>,
+    /// The responses since the last flush.
+    unsent: Vec<u8>,
+    responses: mpsc::Sender<Bytes>,
+}
+
+impl Duplex {
+    /// Waits for requests, and returns those that have arrived. Returns none once the client has sent its
+    /// last one. If the future is dropped before it is ready, nothing is lost.
+    pub(super) async fn requests<T: Message>(&mut self) -> Result<Vec<T>, Error> {
+        let mut arrived = Vec::new();
+        self.requests.recv_many(&mut arrived, AT_ONCE).await;
+        let mut requests = Vec::with_capacity(arrived.len());
+        for Arrived { mut data, .. } in arrived {
+            match self.format {
+                Format::Grpc => requests.push(self.format.decode(data)?),
+                // A body has any number of documents.
+                Format::Json => {
+                    while let Some((request, length)) = json::first(&data)? {
+                        requests.push(request);
+                        data = data.slice(length..);
+                    }
+                    if !data.trim_ascii().is_empty() {
+                        return Err(Error::new(Code::InvalidArgument, "the body ends within a document"));
+                    }
+                }
+            }
+        }
+        Ok(requests)
+    }
+
+    /// Adds a response, which leaves with the next flush.
+    pub(super) fn push(&mut self, message: &impl Message) {
+        match self.format {
+            Format::Grpc => {
+                let length = message.encoded_len();
+                self.unsent.reserve(PREFIX + length);
+                push_prefixed(&mut self.unsent, message, length);
+            }
+            Format::Json => self.unsent.extend(json::to_stream_line(message)),
+        }
+    }
+
+    /// Hands the responses to the connection. Waits while the client has not taken the earlier ones.
+    pub(super) async fn flush(&mut self) {
+        if !self.unsent.is_empty() {
+            // The receiver lives as long as the call.
+            let _ = self.responses.send(std::mem::take(&mut self.unsent).into()).await;
+        }
+    }
+}
+
+/// A stream as its connection sees it. The call works only while [`Running::next`] is polled, so a client that
+/// does not read holds it up.
+pub(super) struct Running {
+    /// `None` once the call has ended.
+    work: Option<Work<'static, ()>>,
+    outcome: Result<(), Error>,
+    responses: mpsc::Receiver<Bytes>,
+}
+
+impl Running {
+    /// Begins a call. Returns where its requests go. Their grants limit how many wait there.
+    pub(super) fn begin(
+        format: Format,
+        call: impl FnOnce(Duplex) -> Work<'static, ()>,
+    ) -> (mpsc::UnboundedSender<Arrived>, Running) {
+        let (arriving, requests) = mpsc::unbounded_channel();
+        let (responding, responses) = mpsc::channel(1);
+        let work = call(Duplex { format, requests, unsent: Vec::new(), responses: responding });
+        (arriving, Running { work: Some(work), outcome: Ok(()), responses })
+    }
+
+    /// Returns the next responses, or `None` after the last ones.
+    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+        poll_fn(|cx| {
+            if self.responses.is_empty()
+                && let Some(work) = &mut self.work
+                && let Poll::Ready(outcome) = work.as_mut().poll(cx)
+            {
+                self.outcome = outcome;
+                self.work = None;
+            }
+            match self.responses.try_recv() {
+                Ok(responses) => Poll::Ready(Ok(Some(responses))),
+                Err(_) if self.work.is_some() => Poll::Pending,
+                Err(_) => Poll::Ready(self.outcome.clone().map(|()| None)),
+            }
+        })
+        .await
+    }
+}

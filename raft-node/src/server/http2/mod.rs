@@ -1,0 +1,22 @@
+//! The server's side of HTTP/2 (RFC 9113), as far as gRPC needs it. It has no sockets: frames go in, and
+//! bytes to send come out.
+//!
+//! A general library gives each call a task, maps of headers and a share in a lock. That takes longer than
+//! the node needs to answer a read. Here a call is an entry in a map, and all answers share one buffer.
+//!
+//! | file | does |
+//! | --- | --- |
+//! | `frame` | reads and writes frames |
+//! | `fields`, `huffman` | read and write headers (RFC 7541) |
+//! | `connection` | keeps the streams, and sends as much as the client's windows allow |
+
+mod connection;
+mod fields;
+mod frame;
+mod huffman;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use connection::{Connection, Event, PREFACE};
+pub(crate) use fields::{Fields, push_field};
+pub(crate) use frame::{Frame, Reason, Violation};
