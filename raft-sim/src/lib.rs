@@ -15,7 +15,7 @@
 //! The same seed gives the same run, to the byte, on every machine and in every build. [`Counts::trace`]
 //! proves it.
 //!
-//! [`own`] runs a state machine of the user on such a cluster.
+//! [`own`] runs a state machine of the user on such a cluster. [`playground`] shows runs in a browser.
 //!
 //! The simulator leaves out one case: a disk goes back in time, and no other server remembers how far it had
 //! come.
@@ -28,6 +28,7 @@ mod dice;
 mod disk;
 pub mod elections;
 mod fault;
+mod film;
 mod history;
 mod leases;
 pub mod linearizable;
@@ -38,6 +39,7 @@ mod objects;
 pub mod own;
 mod past;
 mod plan;
+pub mod playground;
 pub mod recorded;
 mod report;
 mod tested;
@@ -54,7 +56,6 @@ pub use fault::{Fault, Faults, Tally};
 pub use plan::{Plan, Releases};
 pub use report::Counts;
 
-use objects::Objects;
 use world::World;
 
 /// How to run a seed.
@@ -93,9 +94,7 @@ pub struct Run {
 /// Runs a seed.
 #[must_use]
 pub fn run(seed: u64, options: &Options) -> Run {
-    let mut plan = Plan::draw(seed);
-    let objects = Objects::draw(seed, &mut plan);
-    let mut world = World::new(seed, plan, options, None).with(objects);
+    let mut world = World::of_seed(seed, options);
     let result = catch_unwind(AssertUnwindSafe(|| world.run()));
     let failure = result.err().map(|panic| Failure::from_panic(panic.as_ref()));
     Run { seed, counts: world.counts(), failure, story: world.take_story() }
@@ -103,9 +102,12 @@ pub fn run(seed: u64, options: &Options) -> Run {
 
 impl Failure {
     fn from_panic(panic: &(dyn Any + Send)) -> Failure {
-        let text = words_of(panic);
+        Failure::from_words(&words_of(panic))
+    }
+
+    fn from_words(text: &str) -> Failure {
         // `assert_eq!` puts this text before the message.
-        let words = text.strip_prefix("assertion `left == right` failed: ").unwrap_or(&text).to_owned();
+        let words = text.strip_prefix("assertion `left == right` failed: ").unwrap_or(text).to_owned();
         let check = words.split_once(':').map(|(check, _)| check).filter(|check| {
             check.len() < 40
                 && check.split(' ').all(|word| word.starts_with(char::is_uppercase) || word.len() < 4)

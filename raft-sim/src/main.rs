@@ -3,6 +3,7 @@
 
 mod figure;
 
+use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Mutex;
@@ -10,11 +11,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use indicatif::{ProgressBar, ProgressStyle};
 #[cfg(feature = "planted-bugs")]
 use planted::Bug;
 use raft_sim::recorded::{Recorded, Verdict};
-use raft_sim::{Counts, Fault, Options, Run, minimise, run};
+use raft_sim::{Counts, Fault, Options, Run, minimise, playground, run};
 
 /// Simulates whole clusters of the shipped replica, one from each seed, with everything going wrong.
 #[derive(Debug, Parser)]
@@ -67,6 +67,16 @@ struct Args {
     /// Show how often each fault struck.
     #[arg(long)]
     faults: bool,
+}
+
+impl Args {
+    /// The name of the bug that is planted.
+    fn planted(&self) -> Option<&str> {
+        #[cfg(feature = "planted-bugs")]
+        return self.bug.as_deref();
+        #[cfg(not(feature = "planted-bugs"))]
+        None
+    }
 }
 
 fn main() -> ExitCode {
@@ -162,22 +172,45 @@ fn one(seed: u64, options: &Options, args: &Args) -> ExitCode {
     if args.faults {
         print!("{}", found.counts.faults_to_text());
     }
-    report(&found, options, args.minimise)
+    report(&found, options, args)
 }
 
-fn report(found: &Run, options: &Options, is_minimised: bool) -> ExitCode {
+fn report(found: &Run, options: &Options, args: &Args) -> ExitCode {
     let Some(failure) = &found.failure else { return ExitCode::SUCCESS };
     println!("seed {} fails: {}", found.seed, failure.message);
-    println!("  replay: {}", replay(found.seed, options));
-    if is_minimised && let Some((smallest, found)) = minimise::minimise(found.seed, options) {
+    println!("  replay: {}", replay(found.seed, options, args));
+    println!("  watch: {}", watch(found.seed, options, args));
+    if args.minimise
+        && let Some((smallest, found)) = minimise::minimise(found.seed, options)
+    {
         let kinds = found.counts.fired.iter().filter(|fired| **fired > 0).count();
-        println!("  smallest: {} ({kinds} kinds of faults)", replay(found.seed, &smallest));
+        println!("  smallest: {} ({kinds} kinds of faults)", replay(found.seed, &smallest, args));
+        println!("  watch: {}", watch(found.seed, &smallest, args));
     }
     ExitCode::FAILURE
 }
 
-fn replay(seed: u64, options: &Options) -> String {
-    let mut line = format!("cargo run --release -p raft-sim -- --seed {seed} --story");
+/// Returns the link that opens a failing seed in the playground, and the command that serves it.
+fn watch(seed: u64, options: &Options, args: &Args) -> String {
+    let link = playground::link_of_seed(seed, options, args.planted());
+    let mut file = String::new();
+    // Only this program has the planted bug, so it films the run itself.
+    if let Some(bug) = args.planted() {
+        let name = format!("{bug}-{seed}-{}.json", options.without.len());
+        let path = std::env::current_exe().unwrap_or_default().with_file_name(name);
+        if let Err(error) = std::fs::write(&path, playground::save(seed, options, bug)) {
+            return format!("cannot write {}: {error}", path.display());
+        }
+        file = format!(" {}", path.display());
+    }
+    format!("http://localhost:{}/#{link} after cargo run --release -- playground{file}", playground::PORT)
+}
+
+fn replay(seed: u64, options: &Options, args: &Args) -> String {
+    let mut line = match args.planted() {
+        Some(bug) => format!("testing/mutants/plant.py run -p raft-sim -- --bug {bug} --seed {seed} --story"),
+        None => format!("cargo run --release -p raft-sim -- --seed {seed} --story"),
+    };
     if !options.without.is_empty() {
         let names: Vec<&str> = options.without.iter().map(|fault| fault.name()).collect();
         line += &format!(" --without {}", names.join(","));
@@ -192,9 +225,7 @@ fn many(options: &Options, args: &Args) -> ExitCode {
     let began = Instant::now();
     let end = args.from.saturating_add(args.seeds);
     println!("seeds {}..{end}", args.from);
-    let bar = ProgressBar::new(args.seeds);
-    let style = ProgressStyle::with_template("{bar:40} {pos}/{len} seeds, {per_sec}, {eta} left");
-    bar.set_style(style.expect("a valid template"));
+    let shows_progress = std::io::stderr().is_terminal();
     let next = AtomicU64::new(args.from);
     let is_over = AtomicBool::new(false);
     let total = Mutex::new(Counts::default());
@@ -210,7 +241,9 @@ fn many(options: &Options, args: &Args) -> ExitCode {
                     }
                     let found = run(seed, options);
                     counts.add(&found.counts);
-                    bar.inc(1);
+                    if shows_progress && seed.is_multiple_of(20) {
+                        eprint!("{} of {} seeds\r", seed - args.from, args.seeds);
+                    }
                     if found.failure.is_some() {
                         let mut failed = failed.lock().expect("nobody panics holding it");
                         failed.push(found);
@@ -223,7 +256,9 @@ fn many(options: &Options, args: &Args) -> ExitCode {
             });
         }
     });
-    bar.finish_and_clear();
+    if shows_progress {
+        eprint!("\x1b[K");
+    }
     let counts = total.into_inner().expect("done");
     let failed = failed.into_inner().expect("done");
     println!("{}", counts.to_text(began.elapsed().as_secs_f64()));
@@ -235,7 +270,7 @@ fn many(options: &Options, args: &Args) -> ExitCode {
         println!("never struck: {}", never.join(", "));
     }
     for found in &failed {
-        report(found, options, args.minimise);
+        report(found, options, args);
     }
     if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -152,6 +152,17 @@ impl Plan {
         }
     }
 
+    /// Returns a world for the playground. Its messages are slow enough to be seen beside the timers.
+    pub(crate) fn calm(seed: u64, servers: usize) -> Plan {
+        Plan {
+            servers,
+            log: LogOptions { segment_size: 65_536 },
+            latency: (3000, 4000),
+            flush: (1000, 2000),
+            ..Plan::for_election(seed, Timing::default(), Crash::Power)
+        }
+    }
+
     /// Returns a world without faults and clients, in which five servers elect a leader.
     pub(crate) fn for_election(seed: u64, timing: Timing, crash: Crash) -> Plan {
         Plan {

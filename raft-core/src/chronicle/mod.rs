@@ -179,6 +179,12 @@ impl Chronicle {
         }
     }
 
+    /// The number of the last change. A report has news only if this has grown.
+    #[must_use]
+    pub fn seq(&self) -> u64 {
+        self.ring.seq
+    }
+
     /// Returns the server's state, with the events and samples whose `seq` is above `since`. The log's
     /// entries show keys and values only `with_text`.
     #[must_use]

@@ -9,7 +9,7 @@ use rand_chacha::rand_core::Rng;
 use super::{Consensus, Following, RoleState, Votes};
 use crate::message::{Message, RequestVote, VoteReply};
 use crate::notice::{Notice, Role};
-use crate::types::{NodeId, Term};
+use crate::types::{NodeId, Term, Time};
 
 /// After a leader's process died, the follower with the highest priority and lowest id stands for election at
 /// once, the next one this much later, and so on. The delay is long enough for the first to win, so that they
@@ -17,6 +17,12 @@ use crate::types::{NodeId, Term};
 const STAGGER: Duration = Duration::from_millis(12);
 
 impl Consensus {
+    /// When this server starts an election, unless it leads, or hears from a leader first.
+    #[must_use]
+    pub fn election_deadline(&self) -> Time {
+        self.election_deadline
+    }
+
     /// Draws a new election timeout. It is random so that split votes are rare (paper §5.2).
     pub(super) fn reset_election_deadline(&mut self) {
         let min = self.timing.election_timeout_min;

@@ -33,7 +33,7 @@ use crate::replica::{Replica, Role};
 use crate::types::{Applied, LogIndex, NodeId, Term};
 
 pub use recorder::{Recorder, prologue, prologue_snapshot};
-pub use replay::{ReplayError, Summary, Told, replay};
+pub use replay::{Observer, ReplayError, Summary, Told, replay, replay_observed};
 
 /// The version of the recording's format. A replay must also handle each event as the recording program did,
 /// so recordings name the program's version too.

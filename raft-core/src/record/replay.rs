@@ -74,6 +74,27 @@ impl fmt::Display for Told<'_> {
     }
 }
 
+/// Watches a replay, and may look at the replica.
+pub trait Observer {
+    /// Receives each step.
+    fn tell(&mut self, _now: Time, _told: Told<'_>) {}
+
+    /// Looks at the replica before it handles an event.
+    fn before_step(&mut self, _now: Time, _replica: &Replica, _event: &Event) {}
+
+    /// Looks at the replica after it has returned the actions of a turn.
+    fn after_drain(&mut self, _now: Time, _replica: &Replica, _actions: &[Action]) {}
+}
+
+/// Passes the steps to a function.
+struct Telling<'a>(&'a mut dyn FnMut(Time, Told<'_>));
+
+impl Observer for Telling<'_> {
+    fn tell(&mut self, now: Time, told: Told<'_>) {
+        (self.0)(now, told);
+    }
+}
+
 /// Why a recording cannot be replayed, or how the replay differs from it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
@@ -143,19 +164,36 @@ pub fn replay(
     machine: &mut dyn FnMut() -> Box<dyn StateMachine>,
     tell: &mut dyn FnMut(Time, Told<'_>),
 ) -> Result<Summary, ReplayError> {
+    replay_observed(bytes, base, program, machine, &mut Telling(tell))
+}
+
+/// As [`replay`], for an observer that looks at the replica too.
+///
+/// # Errors
+/// See [`ReplayError`].
+///
+/// # Panics
+/// As [`replay`].
+pub fn replay_observed(
+    bytes: &[u8],
+    base: Option<Beginning>,
+    program: &str,
+    machine: &mut dyn FnMut() -> Box<dyn StateMachine>,
+    observer: &mut dyn Observer,
+) -> Result<Summary, ReplayError> {
     let base = base.unwrap_or_default();
     let mut first = 0;
-    let mut play = |first, attempt, tell: &mut dyn FnMut(Time, Told<'_>)| {
-        Player::new(program, base.clone(), machine(), first, attempt).play(bytes, tell)
+    let mut play = |first, attempt, observer: &mut dyn Observer| {
+        Player::new(program, base.clone(), machine(), first, attempt).play(bytes, observer)
     };
     loop {
-        match play(first, Attempt::Sure, tell) {
+        match play(first, Attempt::Sure, observer) {
             Err(Stop::Doubtful(file)) => first = file,
             played => return played.map_err(Stop::error),
         }
-        match play(first, Attempt::Rehearsal, &mut |_, _| {}) {
+        match play(first, Attempt::Rehearsal, &mut Telling(&mut |_, _| {})) {
             Err(Stop::Misses) => first += 1,
-            _ => return play(first, Attempt::Rehearsed, tell).map_err(Stop::error),
+            _ => return play(first, Attempt::Rehearsed, observer).map_err(Stop::error),
         }
     }
 }
@@ -236,12 +274,12 @@ impl<'a> Player<'a> {
         }
     }
 
-    fn play(mut self, bytes: &[u8], tell: &mut dyn FnMut(Time, Told<'_>)) -> Result<Summary, Stop> {
+    fn play(mut self, bytes: &[u8], observer: &mut dyn Observer) -> Result<Summary, Stop> {
         let mut at = 0;
         let torn_bytes = loop {
             match frame::read(bytes, at) {
                 Found::Frame { kind, payload, next } => {
-                    self.take(kind, payload, tell).map_err(|stop| stop.at(at))?;
+                    self.take(kind, payload, observer).map_err(|stop| stop.at(at))?;
                     at = next;
                 }
                 Found::End => break 0,
@@ -260,7 +298,7 @@ impl<'a> Player<'a> {
         summary.ok_or(Stop::Error(none))
     }
 
-    fn take(&mut self, kind: Kind, payload: &[u8], tell: &mut dyn FnMut(Time, Told<'_>)) -> Result<(), Stop> {
+    fn take(&mut self, kind: Kind, payload: &[u8], observer: &mut dyn Observer) -> Result<(), Stop> {
         match (kind, &mut self.replaying) {
             (Kind::Entries, None) => {
                 let mut rest = payload;
@@ -279,14 +317,14 @@ impl<'a> Player<'a> {
                 Err(Stop::Damaged("entries stand only before the first file"))
             }
             (Kind::Begin, Some(replaying)) => replaying.compare_checkpoint(payload),
-            (Kind::Begin, None) => self.begin(payload, tell),
-            (Kind::Turn, Some(replaying)) => replaying.turn(payload, self.attempt, tell),
+            (Kind::Begin, None) => self.begin(payload, observer),
+            (Kind::Turn, Some(replaying)) => replaying.turn(payload, self.attempt, observer),
             (Kind::Turn, None) if self.passed_over > 0 => Ok(()),
             (Kind::Turn, None) => Err(Stop::Damaged("a turn stands before the first checkpoint")),
         }
     }
 
-    fn begin(&mut self, mut payload: &[u8], tell: &mut dyn FnMut(Time, Told<'_>)) -> Result<(), Stop> {
+    fn begin(&mut self, mut payload: &[u8], observer: &mut dyn Observer) -> Result<(), Stop> {
         // Read the header first: the checkpoint of another version may be unreadable.
         let header: Header = next(&mut payload)?;
         if header.program != self.program {
@@ -309,7 +347,7 @@ impl<'a> Player<'a> {
         let replica = Replica::resume(checkpoint, core::mem::take(&mut self.beginning), machine)
             .map_err(|error| Stop::Error(ReplayError::Resume(error)))?;
         let mark = Mark::of(&replica);
-        tell(from, Told::Stands(&mark));
+        observer.tell(from, Told::Stands(&mark));
         self.replaying = Some(Replaying {
             header,
             replica,
@@ -355,7 +393,7 @@ impl Replaying {
         &mut self,
         mut payload: &[u8],
         attempt: Attempt,
-        tell: &mut dyn FnMut(Time, Told<'_>),
+        observer: &mut dyn Observer,
     ) -> Result<(), Stop> {
         self.turns += 1;
         let mut pieces = Vec::new();
@@ -366,20 +404,21 @@ impl Replaying {
             if attempt == Attempt::Rehearsal {
                 return Err(Stop::BrokeDown);
             }
-            tell(self.time, Told::BreaksOff);
+            observer.tell(self.time, Told::BreaksOff);
         }
         for piece in pieces {
             match piece {
                 Piece::Step { after, event } => {
                     self.events += 1;
                     self.time = self.time + core::time::Duration::from_micros(after);
-                    tell(self.time, Told::Event(&event));
+                    observer.tell(self.time, Told::Event(&event));
                     if self.misses_for(&event) {
                         return Err(Stop::Misses);
                     }
+                    observer.before_step(self.time, &self.replica, &event);
                     self.replica.step(self.time, event);
                 }
-                Piece::Drained { actions, mark } => return self.drained(actions, mark, tell),
+                Piece::Drained { actions, mark } => return self.drained(actions, mark, observer),
             }
         }
         self.replica.drain();
@@ -390,18 +429,19 @@ impl Replaying {
         &mut self,
         count: u64,
         recorded: Option<Mark>,
-        tell: &mut dyn FnMut(Time, Told<'_>),
+        observer: &mut dyn Observer,
     ) -> Result<(), Stop> {
         if self.misses_entries() {
             return Err(Stop::Misses);
         }
         let actions = self.replica.drain();
+        observer.after_drain(self.time, &self.replica, &actions);
         for action in &actions {
-            tell(self.time, Told::Action(action));
+            observer.tell(self.time, Told::Action(action));
         }
         let mark = Mark::of(&self.replica);
         if mark != self.mark {
-            tell(self.time, Told::Stands(&mark));
+            observer.tell(self.time, Told::Stands(&mark));
         }
         if actions.len() as u64 != count {
             return Err(self.differs(format!("{} actions, and there were {count}", actions.len())));

@@ -23,6 +23,7 @@ impl World {
         for &fault in Fault::ALL {
             if self.is_for_chaos(fault) && self.faults.strikes(fault) {
                 self.trace.tell(self.now, || format!("{}: {}", fault.name(), fault.what()));
+                self.film(|film| film.tell(None, format!("Fault {}: {}.", fault.name(), fault.what())));
                 self.strike(fault);
             }
         }
@@ -145,9 +146,13 @@ impl World {
             && self.all_are_sound()
             && !self.operators.has_changed_members()
             && self.works_without(at);
-        if !is_possible || !self.faults.strikes(Fault::Wipe) {
-            return;
+        if is_possible && self.faults.strikes(Fault::Wipe) {
+            self.wipe(at);
         }
+    }
+
+    /// Replaces the disk of a stopped server by an empty one.
+    pub(super) fn wipe(&mut self, at: usize) {
         self.trace.tell(self.now, || format!("n{} loses its disk", at + 1));
         self.checks.wiped(at);
         let node = &mut self.nodes[at];

@@ -105,7 +105,7 @@ impl World {
     }
 
     /// Lets time pass until `end`.
-    fn pass(&mut self, end: Time) {
+    pub(super) fn pass(&mut self, end: Time) {
         while self.queue.next_at().is_some_and(|at| at <= end) {
             self.next();
         }

@@ -19,6 +19,7 @@ impl World {
     /// Stops all faults, lets the clients finish and send a few more requests, and checks the result.
     pub(super) fn end_well(&mut self) {
         self.now_tell(|| "everything heals".to_owned());
+        self.film(|film| film.tell(None, "All faults stop. The cluster must recover now.".to_owned()));
         self.heal();
         self.pass_until("agrees", |world| world.clients.are_done() && world.agrees());
         self.ask_once_more();
@@ -43,6 +44,7 @@ impl World {
         self.pass_until("remembers how far its members' disks have come", World::know_their_disks);
         self.pass_until("notices that a member's disk went back in time", World::knows_all_losses);
         let raised = self.checks.raised_to(Level::TRANSACTIONS);
+        self.film_the_end();
         self.history.check(self.checks.executed(), raised, self.plan.keys, &self.times);
         self.check_logs();
         (0..self.nodes.len()).for_each(|at| self.end_recording(at));

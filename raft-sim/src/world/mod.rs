@@ -7,6 +7,7 @@ mod clock;
 mod coming;
 mod election;
 mod ending;
+mod filming;
 mod leases;
 mod members;
 mod memory;
@@ -14,6 +15,7 @@ mod network;
 mod node;
 mod objects;
 mod operators;
+mod played;
 mod process;
 mod queue;
 mod recording;
@@ -30,6 +32,7 @@ use crate::checks::Checks;
 use crate::dice::Dice;
 use crate::disk::Death;
 use crate::fault::Faults;
+use crate::film::Camera;
 use crate::history::History;
 use crate::leases::Times;
 use crate::objects::Objects;
@@ -42,6 +45,7 @@ use coming::Coming;
 use network::Network;
 use node::Node;
 use operators::Operators;
+pub(crate) use played::{Act, Deed, Past};
 use queue::Queue;
 
 /// A run with more events than this counts as endless.
@@ -85,6 +89,9 @@ pub(crate) struct World {
     stops_until: Time,
     /// Messages of a server with damaged memory may still arrive until then.
     wrong_until: Time,
+    /// Whether a user of the playground takes the place of clients and faults.
+    is_played: bool,
+    camera: Option<Camera>,
 }
 
 impl World {
@@ -116,10 +123,19 @@ impl World {
             healed_at: None,
             stops_until: Time::ZERO,
             wrong_until: Time::ZERO,
+            is_played: false,
+            camera: None,
             nodes,
             plan,
             tested,
         }
+    }
+
+    /// Draws the world of a seed.
+    pub(crate) fn of_seed(seed: u64, options: &Options) -> World {
+        let mut plan = Plan::draw(seed);
+        let objects = Objects::draw(seed, &mut plan);
+        World::new(seed, plan, options, None).with(objects)
     }
 
     /// Puts objects beside the store. Recordings do not contain their answers.
@@ -142,6 +158,7 @@ impl World {
             self.queue.put(self.now, Coming::Ask { client });
         }
         self.queue.put(Time::from_micros(self.plan.chaos_every), Coming::Chaos);
+        self.film_machines();
     }
 
     /// Runs the seed from beginning to end. Panics if a check fails.
@@ -190,6 +207,7 @@ impl World {
             Coming::Repeat { attempt } => self.repeat(attempt),
             Coming::Heard { attempt, answer } => self.hear(attempt, answer),
         }
+        self.film_machines();
     }
 
     fn now_tell(&mut self, line: impl FnOnce() -> String) {

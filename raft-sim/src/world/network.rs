@@ -1,6 +1,8 @@
 //! The connections between servers, and the faults that cut them. As between real nodes, each direction has
 //! its own connection.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use raft_core::message::Message;
 use raft_core::types::{Incarnation, Level, Time};
@@ -45,6 +47,8 @@ pub(crate) struct Network {
     /// Faults that cut the network. Each has its directions, whether it is active, and how often it may
     /// still return.
     cuts: Vec<Cut>,
+    /// For each server, the time that its messages take longer, in both directions.
+    delays: Vec<Duration>,
 }
 
 #[derive(Clone, Debug)]
@@ -57,7 +61,8 @@ pub(crate) struct Cut {
 
 impl Network {
     pub(crate) fn new(servers: usize) -> Network {
-        Network { servers, links: vec![Link::default(); servers * servers], cuts: Vec::new() }
+        let links = vec![Link::default(); servers * servers];
+        Network { servers, links, cuts: Vec::new(), delays: vec![Duration::ZERO; servers] }
     }
 
     pub(crate) fn link(&mut self, from: usize, to: usize) -> &mut Link {
@@ -76,9 +81,26 @@ impl Network {
         link.is_open && link.is_dead
     }
 
+    pub(crate) fn is_cut(&self, from: usize, to: usize) -> bool {
+        self.links[from * self.servers + to].cuts > 0
+    }
+
     /// Whether no fault cuts the network between two servers, in either direction.
     pub(crate) fn is_whole(&self, a: usize, b: usize) -> bool {
-        self.links[a * self.servers + b].cuts == 0 && self.links[b * self.servers + a].cuts == 0
+        !self.is_cut(a, b) && !self.is_cut(b, a)
+    }
+
+    /// Makes all messages from and to a server take this much longer.
+    pub(crate) fn delay(&mut self, at: usize, by: Duration) {
+        self.delays[at] = by;
+    }
+
+    pub(crate) fn is_slow(&self, at: usize) -> bool {
+        !self.delays[at].is_zero()
+    }
+
+    pub(crate) fn delay_between(&self, from: usize, to: usize) -> Duration {
+        self.delays[from].max(self.delays[to])
     }
 
     /// Cuts these directions until [`Network::switch`] is called. Returns the number of the cut.

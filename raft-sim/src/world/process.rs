@@ -55,7 +55,7 @@ impl World {
         let rate = self.clock_rate();
         let configuration = self.first_configuration(at);
         let seed = self.process_dice.next();
-        let has_short_log = seed.is_multiple_of(2) && !self.keeps_whole_logs();
+        let has_short_log = seed.is_multiple_of(2) && !self.keeps_whole_logs() && !self.is_played;
         let node = &mut self.nodes[at];
         node.life = life;
         node.clock = Clock::started(self.now, rate);
@@ -213,10 +213,12 @@ impl World {
             self.nodes[at].owes_since = None;
         }
         self.hears_of_its_disk(at, &event);
+        self.film_server(at, |film, shot| film.before_step(at, shot, &event));
         let replica = self.nodes[at].replica.as_mut().expect("it is up");
         let unchanged = Unchanged::of(replica.consensus(), &event);
         replica.step(now, event);
         if replica.consensus().role() == Role::Leader {
+            self.film_server(at, |film, shot| film.after_step(at, shot));
             self.checks.leads(&self.nodes[at].server().expect("it is up"));
         }
         let replica = self.nodes[at].replica.as_ref().expect("it is up");
@@ -229,6 +231,7 @@ impl World {
     pub(super) fn drain(&mut self, at: usize) {
         let replica = self.nodes[at].replica.as_mut().expect("it is up");
         let actions = replica.drain();
+        self.film_server(at, |film, shot| film.after_drain(at, shot, &actions));
         if let Some(level) = self.checks.after_step(&self.nodes[at].server().expect("it is up")) {
             self.check_raise(at, level);
         }
@@ -297,7 +300,7 @@ impl World {
                     self.disk_begins(at);
                 }
             }
-            Action::Answer { token, .. } if UNHEARD.contains(&token) => {}
+            Action::Answer { token, .. } if self.is_played || UNHEARD.contains(&token) => {}
             Action::Answer { token, reply } if Operators::own(token) => {
                 self.operator_hears(at, token, &reply);
             }

@@ -26,6 +26,11 @@ impl<T> Queue<T> {
         self.waiting.pop_first().map(|((at, _), what)| (at, what))
     }
 
+    /// Removes the events that are not wanted.
+    pub(crate) fn retain(&mut self, is_wanted: impl Fn(&T) -> bool) {
+        self.waiting.retain(|_, what| is_wanted(what));
+    }
+
     /// Returns all future events in order.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = &T> {
         self.waiting.values()

@@ -29,6 +29,7 @@ impl World {
         let bytes = Bytes::from(postcard::to_allocvec(message).expect("a message that can be written"));
         self.trace.note_bytes(&bytes);
         self.counts.messages += 1;
+        self.film(|film| film.sends(from, to, message));
         let is_open = self.network.link(from, to).is_open;
         let is_dead = self.network.link(from, to).is_dead;
         if !is_open || self.skips_pre_vote(from, to, message) {
@@ -56,7 +57,7 @@ impl World {
     }
 
     fn put_on_way(&mut self, from: usize, to: usize, packet: Packet) {
-        let mut arrival = self.now + self.way();
+        let mut arrival = self.now + self.way() + self.network.delay_between(from, to);
         if self.faults.strikes(Fault::Delay) {
             let dice = self.faults.dice(Fault::Delay);
             let most = if dice.one_in(8) { 5_000_000 } else { 600_000 };
@@ -72,6 +73,7 @@ impl World {
         }
         let stream = link.stream;
         let is_late = self.faults.strikes(Fault::Late);
+        self.film(|film| film.under_way(arrival));
         self.queue.put(arrival, Coming::Arrival { from, to, stream, is_late, packet });
     }
 
@@ -81,7 +83,7 @@ impl World {
         let link = self.network.link(from, to);
         let is_current = link.stream == stream && !link.is_dead && link.cuts == 0;
         if !self.nodes[to].is_up() || !(is_current || is_late) {
-            return;
+            return self.film(|film| film.loses(from, to));
         }
         let mut message = packet.read();
         if !is_current && is_once(&message) {
