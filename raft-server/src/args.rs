@@ -73,7 +73,7 @@ Settings:
     node_0 = \"10.0.0.1:12000\"
     node_1 = \"10.0.0.2:12000\"
   A node cannot have the name of a command: cluster, dashboard, client, demo,
-  replay, recover, backup, restore, certs, completions or help.
+  playground, replay, recover, backup, restore, certs, completions or help.
 
 Exit codes:
   0    done
@@ -116,6 +116,9 @@ pub(crate) enum Command {
     Client(ClientArgs),
     /// Start a temporary cluster, and show how it survives a failure of its leader or network
     Demo(DemoArgs),
+    /// Serve a page on which you break simulated servers and take guided tours of Raft, until Ctrl-C
+    #[cfg(feature = "playground")]
+    Playground(crate::playground::PlaygroundArgs),
     /// Replay a node's recording, and show every event
     Replay(ReplayArgs),
     /// Make a new cluster from the data that is left after a majority is lost for good

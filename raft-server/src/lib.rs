@@ -20,6 +20,8 @@ mod notify;
 mod parse;
 mod part;
 mod paths;
+#[cfg(feature = "playground")]
+mod playground;
 mod program;
 mod recover;
 mod replay;
@@ -57,6 +59,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Command::Completions { shell }) => Ok(std::io::stdout().write_all(&args::completions(shell))?),
         Some(Command::Cluster(args)) => cluster::run(&args),
         Some(Command::Dashboard(args)) => dashboard::run(&args),
+        #[cfg(feature = "playground")]
+        Some(Command::Playground(args)) => playground::run(&args),
         Some(Command::Client(args)) => client::run(args),
         Some(Command::Demo(args)) => demo::run(&args),
         Some(Command::Replay(args)) => replay::run(&args),

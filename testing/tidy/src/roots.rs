@@ -2,9 +2,9 @@
 
 use crate::{Finding, PURE_CRATE, Tree, tokens};
 
-/// Crates that cannot forbid unsafe code, because they call foreign functions or work between a fork and the
-/// next step.
-const FOREIGN: [&str; 3] = ["raft-ffi/", "raft-node/fork/", "raft-py/"];
+/// Crates that cannot forbid unsafe code, because they call foreign functions, work between a fork and the
+/// next step, or export functions from WebAssembly.
+const FOREIGN: [&str; 4] = ["packaging/wasm/", "raft-ffi/", "raft-node/fork/", "raft-py/"];
 
 /// Checks the root files of all packages.
 #[must_use]

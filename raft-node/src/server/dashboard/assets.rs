@@ -97,6 +97,23 @@ pub(super) fn asset(name: &str) -> Result<Response, Problem> {
     }
 }
 
+/// Returns a file for the playground's page, which loads the modules one by one.
+pub(super) fn unjoined(name: &str) -> Option<Response> {
+    match MODULES.iter().find(|(known, _)| *known == name) {
+        Some((_, text)) => Some(file(SCRIPT, *text)),
+        None => asset(name).ok(),
+    }
+}
+
+/// Returns a file with the media type that its name asks for.
+pub(super) fn named(name: &str, text: &'static str) -> Response {
+    match name.rsplit('.').next() {
+        Some("html") => file(HTML, text),
+        Some("css") => file(CSS, text),
+        _ => file(SCRIPT, text),
+    }
+}
+
 /// Returns the page's script: all modules in one file, because a page that lacks one of them does nothing.
 fn script() -> Bytes {
     static SCRIPT: OnceLock<Bytes> = OnceLock::new();

@@ -14,11 +14,15 @@ mod contents;
 mod feed;
 mod frame;
 mod search;
+mod site;
 mod standalone;
 mod watching;
 
 pub(crate) use contents::{Contents, contents};
 pub(crate) use frame::Frame;
+// For `raft-server playground`. It may change with any release.
+#[doc(hidden)]
+pub use site::Site;
 pub use standalone::{Alone, DashboardError};
 
 use std::sync::Arc;

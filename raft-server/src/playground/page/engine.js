@@ -1,0 +1,13 @@
+// Gets films from `raft-server playground`. The static playground has packaging/wasm/engine.js in place of this file.
+
+/** Returns the film of a link, or `{ error }`. `file` is the file that the user has opened, if any. */
+export async function filmOf(link, file) {
+  const request = { method: "POST", headers: { "content-type": "application/octet-stream" }, body: file };
+  try {
+    const response = await fetch(`film?${link}`, request);
+    const answer = await response.json();
+    return response.ok ? answer : { error: `The server refuses: ${answer.detail}.` };
+  } catch {
+    return { error: "raft-server playground does not answer. Start it again, and repeat your last action." };
+  }
+}
