@@ -292,11 +292,11 @@ def test_it_is_used_by_keyboard_alone(well: Cluster, open_dashboard: OpenDashboa
     dashboard.page.wait_for_selector("#rows > li")
     keyboard = dashboard.page.keyboard
     visited = []
-    for _ in range(10):
+    for _ in range(12):
         keyboard.press("Tab")
         visited.append(dashboard.find(":focus").evaluate("e => e.id || e.ariaLabel || e.value"))
-    assert visited[:6] == ["theme", "key", "text", "value", "do-get", "do-set"]
-    assert visited[6:10] == ["do-delete", "prefix", "Edit first", "Delete first"]
+    assert visited[:7] == ["manage", "theme", "key", "text", "value", "do-get", "do-set"]
+    assert visited[7:12] == ["do-delete", "prefix", "list", "Edit first", "Delete first"]
     dashboard.find("#key").focus()
     keyboard.type("typed")
     keyboard.press("Enter")

@@ -142,7 +142,10 @@ def test_only_those_who_may_read_all_keys_see_the_log(make_cluster: MakeCluster,
         made = ask(root, "POST", "/api/tokens", {"name": name, "role": "read", "prefixes": prefixes})
         for key in ("app/a/sea", "secret", "etc/seed"):
             ask(root, "POST", "/api/set", {"key": key, "value": 9})
-        for told in (json.dumps(ask(made["token"], "GET", "/api/history")), next(changes(node, made["token"]))):
+        for told in (
+            json.dumps(ask(made["token"], "GET", "/api/history")),
+            next(changes(node, made["token"])),
+        ):
             assert '"write"' in told
             assert ("secret=9" in told) == (name == "all")
     found = ask(made["token"], "GET", "/api/dashboard/contents?contains=SE")

@@ -125,11 +125,6 @@ impl Report {
         samples.retain(|sample| self.samples.first().is_none_or(|new| sample.seq < new.seq));
         self.samples = joined(samples, core::mem::take(&mut self.samples), MOST_SAMPLES);
     }
-
-    /// Removes everything that shows keys or values.
-    pub fn hide_keys(&mut self) {
-        self.log.iter_mut().for_each(|entry| entry.text = None);
-    }
 }
 
 fn joined<T>(mut earlier: Vec<T>, later: Vec<T>, most: usize) -> Vec<T> {

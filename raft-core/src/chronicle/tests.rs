@@ -236,14 +236,15 @@ fn samples_count_writes_and_time_commits_and_syncs() {
         cluster.run(20);
     }
     cluster.run(8100);
-    let mut report = cluster.report(leader, 0);
+    let report = cluster.report(leader, 0);
     let sample = report.samples[1].clone();
     assert_eq!((sample.writes, sample.lag), (100, Some(0)));
     assert_eq!((sample.sync_us, sample.commit_us), (Some(1000), Some(3000)));
     assert_eq!(cluster.report((leader + 1) % 3, 0).samples[1].commit_us, None);
     assert_eq!((report.log.len(), report.log[11].text.as_ref().unwrap().chars().count()), (12, 40));
-    report.hide_keys();
-    assert!(!format!("{report:?}").contains("long key"));
+    let Server { chronicle, replica, .. } = &cluster.servers[leader];
+    let hidden = chronicle.report(cluster.now, replica, 0, false);
+    assert!(!format!("{hidden:?}{chronicle:?}").contains("long key"));
 }
 
 #[test]

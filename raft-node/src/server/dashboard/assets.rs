@@ -66,6 +66,10 @@ const MODULES: &[(&str, &str)] = &[
     ("changes.js", include_str!("page/changes.js")),
     ("operations.js", include_str!("page/operations.js")),
     ("row.js", include_str!("page/row.js")),
+    ("folders.js", include_str!("page/folders.js")),
+    ("plans.js", include_str!("page/plans.js")),
+    ("orders.js", include_str!("page/orders.js")),
+    ("manage.js", include_str!("page/manage.js")),
     ("contents.js", include_str!("page/contents.js")),
     (MAIN, include_str!("page/main.js")),
 ];

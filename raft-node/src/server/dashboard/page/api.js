@@ -7,6 +7,8 @@ import { contentsOf } from "./older.js";
 const NODE_MS = 4000;
 /** How long the page waits for the answer of one node. */
 const ATTEMPT_MS = 5000;
+/** The same for a search, which looks at all keys. */
+const SEARCH_MS = 30_000;
 
 /** No node answered. `maybe` is true if a node may have carried out the request. */
 export class Unreachable extends Error {
@@ -84,13 +86,13 @@ export class Api {
     return items[0]?.key === key ? (items[0].lease ?? null) : null;
   }
 
-  /** Lists keys with the beginning of each value. With `stale`, returns what the asked node has. */
-  async list({ prefix, after, limit, stale, signal, wait = stale ? 1000 : 1500 }) {
-    const query = new URLSearchParams({ limit: String(limit), timeout_ms: String(wait) });
+  /** Lists keys with the beginning of each value. With `stale`, returns what the asked node has. `search` may have `contains` or `folders`. */
+  async list({ prefix, search = null, after, limit, stale, signal, wait = stale ? 1000 : 1500 }) {
+    const query = new URLSearchParams({ ...search, limit: String(limit), timeout_ms: String(wait) });
     if (prefix !== "") query.set("prefix", prefix);
     if (after !== null) query.set("after", after);
     if (stale) query.set("consistency", "stale");
-    const answer = await this.#send(`api/dashboard/contents?${query}`, { signal });
+    const answer = await this.#send(`api/dashboard/contents?${query}`, { signal }, search === null ? ATTEMPT_MS : SEARCH_MS);
     if (answer.status === 200) return JSON.parse(answer.text);
     if (answer.status !== 404) throw new Refused(answer);
     query.set("bytes", "base64");
@@ -110,11 +112,11 @@ export class Api {
     return JSON.parse(answer.text);
   }
 
-  async #send(path, options) {
+  async #send(path, options, patience = ATTEMPT_MS) {
     let maybe = false;
     const identity = credentials();
     for (const base of this.#feed.candidates()) {
-      const limit = AbortSignal.timeout(ATTEMPT_MS);
+      const limit = AbortSignal.timeout(patience);
       const signal = options.signal ? AbortSignal.any([limit, options.signal]) : limit;
       try {
         const response = await fetch(base + path, {

@@ -1,7 +1,8 @@
-// Lists the store, a page at a time.
+// Lists the store, a page at a time: the keys with a prefix, those that contain a text, or a folder of the tree.
 
 import { Refused, Unreachable } from "./api.js";
-import { attribute, byId, hidden, text } from "./dom.js";
+import { attribute, byId, hidden, plural, text } from "./dom.js";
+import { Folder, showPath } from "./folders.js";
 import { Row } from "./row.js";
 import { visibleKey } from "./values.js";
 
@@ -10,6 +11,11 @@ const ROWS = 20;
 const AGAIN_MS = 700;
 /** A filter is applied once nothing was typed for this long. */
 const TYPED_MS = 120;
+/** A search looks at all keys. So it waits longer for the next letter, and rests this many times as long as it took. */
+const SEARCH_TYPED_MS = 300;
+const SEARCH_REST = 20;
+
+const LABELS = { list: "Keys that start with", search: "Keys that contain", tree: "Keys that start with" };
 
 const UNREACHABLE = "No node answers: what is shown is old";
 
@@ -23,7 +29,10 @@ export class Contents {
   #next = null;
   /** How often "next" was pressed while a page was being read. */
   #ahead = 0;
-  #prefix = "";
+  /** The text in the filter, and what it means: a key of LABELS. */
+  #typed = "";
+  #view = "list";
+  #rest = AGAIN_MS;
   #reading = null;
   #readAt = 0;
   #timer = 0;
@@ -41,6 +50,7 @@ export class Contents {
     this.#operations = operations;
     byId("filter").addEventListener("submit", (event) => event.preventDefault());
     byId("prefix").addEventListener("input", () => this.#filter(byId("prefix").value));
+    byId("views").addEventListener("change", ({ target }) => this.#switch(target.value));
     document.addEventListener("visibilitychange", () => this.#soon(0));
     byId("next").addEventListener("click", () => this.#forward());
     byId("previous").addEventListener("click", () => {
@@ -61,7 +71,7 @@ export class Contents {
 
   /** Reads what has changed. Under steady writes, this neither delays a read nor ends one that has begun. */
   #catchUp() {
-    if (this.#isBehind && this.#timer === 0 && this.#reading === null) this.#soon(AGAIN_MS);
+    if (this.#isBehind && this.#timer === 0 && this.#reading === null) this.#soon(this.#rest);
   }
 
   /** Says that what it shows is old, until the cluster is seen again. */
@@ -75,11 +85,32 @@ export class Contents {
     this.#soon(0);
   }
 
-  #filter(prefix) {
-    this.#prefix = prefix;
+  #filter(typed, wait = this.#view === "list" ? TYPED_MS : SEARCH_TYPED_MS) {
+    this.#typed = typed;
     this.#turned = [];
     byId("rows").style.minHeight = "";
-    this.#turn(TYPED_MS);
+    showPath(this.#view === "tree" ? typed : null, (prefix) => this.#open(prefix));
+    this.#turn(wait);
+  }
+
+  #switch(view) {
+    this.#view = view;
+    text(byId("prefix").labels[0], LABELS[view]);
+    attribute(byId("prefix"), "placeholder", `${LABELS[view]} …`);
+    this.#filter(this.#typed, 0);
+  }
+
+  /** Opens a folder. The button that was pressed goes away, so the focus moves to the folder's place in the path. */
+  #open(prefix) {
+    byId("prefix").value = prefix;
+    this.#filter(prefix, 0);
+    byId("path").lastElementChild.focus({ preventScroll: true });
+  }
+
+  /** The keys to ask for. */
+  get #selection() {
+    if (this.#view === "tree") return { prefix: this.#typed, search: { folders: "true" } };
+    return this.#view === "search" && this.#typed !== "" ? { prefix: "", search: { contains: this.#typed } } : { prefix: this.#typed };
   }
 
   #forward() {
@@ -111,7 +142,8 @@ export class Contents {
     this.#isBehind = false;
     this.#reading?.abort();
     const reading = (this.#reading = new AbortController());
-    const ask = { prefix: this.#prefix, after: this.#turned.at(-1) ?? null, limit: ROWS, signal: reading.signal };
+    const begun = Date.now();
+    const ask = { ...this.#selection, after: this.#turned.at(-1) ?? null, limit: ROWS, signal: reading.signal };
     byId("contents").setAttribute("aria-busy", "true");
     try {
       const [page, old] = await this.#list(ask);
@@ -126,6 +158,7 @@ export class Contents {
       if (this.#reading === reading) {
         this.#reading = null;
         this.#readAt = Date.now();
+        this.#rest = ask.search ? Math.max(AGAIN_MS, SEARCH_REST * (this.#readAt - begun)) : AGAIN_MS;
         byId("contents").setAttribute("aria-busy", "false");
         this.#catchUp();
       }
@@ -156,8 +189,11 @@ export class Contents {
     text(byId("as-of"), "");
   }
 
-  #take({ items, more, revision }, old) {
-    this.#next = more ? items.at(-1).key : null;
+  #take({ items: keys, folders = [], more, after, count, revision }, old) {
+    this.#next = more ? (after ?? keys.at(-1).key) : null;
+    const items = [...keys, ...folders.map((folder) => ({ ...folder, key: folder.prefix }))];
+    if (folders.length > 0) items.sort((one, other) => (one.key < other.key ? -1 : 1));
+    text(byId("count"), count === undefined ? "" : plural(count, "key", "keys"));
     const first = this.#turned.length * ROWS + 1;
     attribute(byId("contents"), "data-old", String(old));
     const which = items.length === 0 ? "" : `${first}–${first + items.length - 1} · `;
@@ -181,7 +217,8 @@ export class Contents {
 
   #empty(count) {
     const [title, hint] = this.#turned.length > 0 ? ["No more keys", "The ones that were here are deleted."]
-      : this.#prefix !== "" ? [`No key starts with “${visibleKey(this.#prefix)}”`, "Capital and small letters are different."]
+      : this.#selection.search?.contains ? [`No key contains “${visibleKey(this.#typed)}”`, "The search looks at keys, not at values."]
+      : this.#typed !== "" ? [`No key starts with “${visibleKey(this.#typed)}”`, "Capital and small letters are different."]
       : ["The store is empty", "Set a first key: it is shown here once a majority has it on disk."];
     text(byId("empty-title"), title);
     text(byId("empty-hint"), hint);
@@ -211,7 +248,9 @@ export class Contents {
       while (place !== null && !wanted.has(place.dataset.key) && place.dataset.key < item.key) place = place.nextElementSibling;
       let row = this.#rows.get(item.key);
       if (row === undefined) {
-        row = new Row(item.key, this.#changes, (key) => this.#operations.edit(key));
+        row = "prefix" in item
+          ? new Folder(item.key, this.#typed, (prefix) => this.#open(prefix))
+          : new Row(item.key, this.#changes, (key) => this.#operations.edit(key));
         this.#rows.set(item.key, row);
         list.insertBefore(row.element, place);
       } else {

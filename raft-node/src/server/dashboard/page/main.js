@@ -8,6 +8,7 @@ import { Feed } from "./feed.js";
 import { Happened, nodeOf } from "./happened.js";
 import { History } from "./history.js";
 import { Login } from "./login.js";
+import { Manage } from "./manage.js";
 import { Members } from "./members.js";
 import { read, without } from "./model.js";
 import { Operations } from "./operations.js";
@@ -71,6 +72,7 @@ const contents = new Contents(api, changes, operations);
 const scenes = new Scenes();
 const happened = new Happened();
 const history = new History((at) => happened.open(at));
+const manage = new Manage();
 const members = new Members();
 const summary = new Summary();
 
@@ -79,6 +81,7 @@ function show() {
   const silent = now - heardAt;
   const old = cut && now - Math.max(heardAt, awakeSince) > OLD_MS;
   link(old, silent);
+  manage.show(old ? null : model);
   if (model === null) return;
   attribute(document.body, "data-old", String(old));
   members.show(model, now, cut);

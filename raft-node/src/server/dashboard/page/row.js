@@ -6,11 +6,13 @@
 import { quoted } from "./changes.js";
 import { attribute, byId, bytes, h, hidden, number, text } from "./dom.js";
 import { isSecondClick, Outcomes, paragraphs } from "./outcome.js";
-import { beginning, kindOf, legible, visible, visibleKey } from "./values.js";
+import { beginning, formatted, kindOf, legible, sizeOf, visible, visibleKey } from "./values.js";
 
 /** Of values and keys that are much longer than this, so much is shown. */
 const VALUE_SHOWN = 120;
 const KEY_SHOWN = 80;
+/** Of a long value, so much is formatted. */
+const FORMATTED = 100_000;
 /** How long a delete button stays armed. */
 const ARMED_MS = 3000;
 
@@ -22,6 +24,9 @@ export class Row {
   #actions;
   #said = h("span", { class: "said", tabindex: "-1" });
   #shown = "";
+  #item = null;
+  #format = h("button", { type: "button", class: "plain more", "aria-expanded": "false", on: { click: () => this.#toggle() } }, "Format");
+  #formatted = h("pre", { class: "formatted", tabindex: "0", hidden: true });
 
   /** Whether the key was deleted here, and was not set again. */
   isDeleted = false;
@@ -37,7 +42,8 @@ export class Row {
     this.#actions = h("span", { class: "actions" },
       h("button", { type: "button", class: "plain", "aria-label": `Edit ${name}`, on: { click: () => edit(key) } }, "Edit"),
       remover(name, () => this.#outcomes.run(`Deleting ${quoted(key)} …`, () => changes.delete(key))));
-    this.element = h("li", { "data-key": key }, keyText, this.#value, this.#kind, this.#actions, this.#said);
+    this.element = h("li", { "data-key": key }, keyText, this.#value, this.#kind, this.#actions, this.#said, this.#formatted);
+    attribute(this.#format, "aria-label", `Format ${name}`);
     hidden(this.#said, true);
   }
 
@@ -56,8 +62,27 @@ export class Row {
     const details = [item.bytes ? bytes(item.length) : kind];
     if (item.version > 1) details.push(`set ${number(item.version)} times`);
     if (item.lease !== undefined) details.push(`ends with lease ${item.lease}`);
-    text(this.#kind, details.join(" · "));
+    const hadFocus = document.activeElement === this.#format;
+    const hasParts = kind === "object" || kind === "array";
+    this.#kind.replaceChildren(details.join(" · "), ...(hasParts ? [" ", this.#format] : []));
+    if (hadFocus) this.#format.focus({ preventScroll: true });
+    this.#item = item;
     this.#showValue(item);
+    this.#toggle(hasParts && !this.#formatted.hidden);
+  }
+
+  /** Shows or hides the formatted value. */
+  async #toggle(isOpen = this.#formatted.hidden) {
+    attribute(this.#format, "aria-expanded", String(isOpen));
+    hidden(this.#formatted, !isOpen);
+    if (!isOpen) return;
+    const item = this.#item;
+    const isWhole = sizeOf(item.start) >= item.length;
+    const json = isWhole ? item.start : ((await this.#changes.get(this.key)).entry?.json ?? item.start);
+    if (item !== this.#item) return;
+    const part = beginning(json, FORMATTED);
+    const rest = sizeOf(part) < item.length ? [`… of ${bytes(item.length)}`] : [];
+    text(this.#formatted, [...formatted(part).map((line) => visible(legible(line))), ...rest].join("\n"));
   }
 
   #showValue({ start, length, bytes: isBytes }) {
@@ -87,6 +112,7 @@ export class Row {
       return;
     }
     const hadFocus = this.element.contains(document.activeElement);
+    this.#toggle(false);
     // The rows below stay in their places.
     if (this.#said.hidden) this.element.style.minHeight = `${this.element.offsetHeight}px`;
     attribute(this.element, "data-said", outcome.level);

@@ -87,3 +87,25 @@ export function typed(kind, text) {
   const article = { object: "the object", array: "the array", string: "the string", number: "the number", boolean: "the boolean", null: "" }[name];
   return { json, says: `Stored as ${article} ${shorten(json, 60)}`.replace("  ", " ") };
 }
+
+/** Deeper levels are not indented further: the text would grow with the square of its length. */
+const MOST_LEVELS = 24;
+
+/** The lines of a JSON text, with one for each field and element. Only its blanks change, so its numbers stay exact. */
+export function formatted(json) {
+  const tokens = json.match(/"[^"\\]*(?:\\.[^"\\]*)*(?:"|\\?$)|[{[]\s*[}\]]|[{}[\],:]|[^\s"{}[\],:]+/g) ?? [];
+  const lines = [""];
+  let level = 0;
+  const add = (part) => (lines[lines.length - 1] += part);
+  const newLine = () => lines.push("  ".repeat(Math.max(0, Math.min(level, MOST_LEVELS))));
+  for (const token of tokens) {
+    if (token === "}" || token === "]") {
+      level -= 1;
+      newLine();
+    }
+    add(token === ":" ? ": " : /^[{[]\s/.test(token) ? token.replace(/\s+/, "") : token);
+    if (token === "{" || token === "[") level += 1;
+    if (token === "{" || token === "[" || token === ",") newLine();
+  }
+  return lines;
+}

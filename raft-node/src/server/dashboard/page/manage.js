@@ -1,0 +1,194 @@
+// The dialog for operations on the cluster. It shows what one would do, and asks before it does that.
+
+import { attribute, byId, h, hidden, text } from "./dom.js";
+import { credentials } from "./login.js";
+import { STATES } from "./model.js";
+import { carryOut } from "./orders.js";
+import { isSecondClick, Outcomes, paragraphs } from "./outcome.js";
+import { OPERATIONS, planOf } from "./plans.js";
+import { visible } from "./values.js";
+
+const FIGURES = [["Voters", "voters"], ["Working", "working"], ["Majority", "majority"], ["May fail", "spare"]];
+const PLAIN = { autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
+
+const button = (id, label, click, more = {}) => h("button", { type: "button", id, on: { click }, ...more }, label);
+const field = (id, label, input) => h("div", { id: `${id}-field` }, h("label", { for: id, id: `${id}-label` }, label), input);
+
+export class Manage {
+  #model = null;
+  /** The plan that is shown, and the one that waits for its confirmation. */
+  #plan = null;
+  #asked = null;
+  #askedAt = 0;
+  /** The plan under way. It stays in sight while the cluster changes, because the user needs its commands. */
+  #running = null;
+  #shown = new Map();
+  #outcomes = new Outcomes((outcome) => this.#tell(outcome));
+  #dialog;
+  #form;
+
+  constructor() {
+    const kinds = Object.keys(OPERATIONS).map((name, at) =>
+      h("label", {}, h("input", { type: "radio", name: "operation", value: name, checked: at === 0 }), h("span", {}, name)));
+    this.#form = h("form", { on: { submit: (event) => event.preventDefault(), input: () => this.#edited() } },
+      h("fieldset", { class: "kinds" }, h("legend", { class: "unseen" }, "Operation"), ...kinds),
+      h("div", { class: "fields" },
+        field("manage-member", "Member", h("select", { id: "manage-member" })),
+        field("manage-name", "Name of the new member", h("input", { id: "manage-name", maxlength: "64", ...PLAIN })),
+        field("manage-address", "Its address", h("input", { id: "manage-address", placeholder: "HOST:PORT", maxlength: "255", ...PLAIN })),
+        h("label", { id: "manage-learner-field", class: "tick" }, h("input", { type: "checkbox", id: "manage-learner" }), "Give it no vote")),
+      h("div", { id: "manage-preview" }),
+      h("div", { id: "manage-commands" }),
+      h("p", { id: "manage-obstacle", class: "hint", role: "status" }),
+      h("div", { class: "confirm" },
+        h("p", { id: "manage-question", role: "status" }),
+        button("manage-cancel", "Cancel", () => this.#ask(null)),
+        button("manage-go", "Confirm", (event) => this.#go(event), { class: "primary" })));
+    this.#dialog = h("dialog", { id: "manage-dialog", class: "panel", "aria-labelledby": "manage-title", on: { close: () => this.#ask(null) } },
+      h("div", { class: "panel-head" }, h("h2", { id: "manage-title" }, "Manage the cluster"),
+        button("manage-close", "Close", () => this.#dialog.close(), { class: "plain" })),
+      this.#form,
+      h("div", { role: "status" }, h("div", { id: "manage-outcome", class: "outcome", hidden: true })));
+    document.body.append(this.#dialog);
+    byId("manage").addEventListener("click", () => {
+      this.#dialog.showModal();
+      this.#draw();
+    });
+  }
+
+  /** `model` is null while the page does not know the present state of the cluster. */
+  show(model) {
+    this.#model = model;
+    if (document.body.dataset.login === "true") this.#dialog.close();
+    if (this.#dialog.open) this.#draw();
+  }
+
+  #edited() {
+    this.#running = null;
+    hidden(byId("manage-outcome"), true);
+    this.#ask(null);
+  }
+
+  #ask(plan) {
+    if (document.activeElement === byId("manage-cancel")) byId("manage-go").focus();
+    this.#asked = plan;
+    this.#draw();
+  }
+
+  #go(event) {
+    const plan = this.#plan;
+    if (plan.obstacle !== null || this.#running !== null) return;
+    if (this.#asked === null) {
+      this.#askedAt = event.timeStamp;
+      this.#ask(plan);
+    } else if (!isSecondClick(event, this.#askedAt)) {
+      this.#running = plan;
+      this.#ask(null);
+      hidden(byId("manage-outcome"), true);
+      this.#outcomes.run(plan.waiting ?? `${plan.title} …`, () => this.#carryOut(plan));
+    }
+  }
+
+  async #carryOut(plan) {
+    const outcome = await carryOut(plan);
+    if (this.#running === plan) {
+      this.#running = null;
+      // A learner has yet to be started with its command.
+      if (outcome.level === "done" && !plan.request.body?.learner) {
+        for (const id of ["manage-member", "manage-name", "manage-address"]) byId(id).value = "";
+      }
+      this.#draw();
+    }
+    return outcome;
+  }
+
+  #tell(outcome) {
+    const element = byId("manage-outcome");
+    attribute(element, "data-level", outcome.level);
+    element.replaceChildren(h("p", { class: "title" }, visible(outcome.title)), ...paragraphs(outcome));
+    hidden(element, false);
+    element.scrollIntoView({ block: "nearest" });
+  }
+
+  #draw() {
+    const operation = OPERATIONS[this.#form.elements.operation.value];
+    const plan = this.#running ?? planOf(operation, this.#model, this.#fields(operation));
+    this.#plan = plan;
+    // A confirmation is for the majority that the user saw.
+    const gist = (some) => JSON.stringify([some.request, some.obstacle, some.before, some.after]);
+    if (this.#asked !== null && gist(this.#asked) !== gist(plan)) this.#asked = null;
+    this.#fill("manage-preview", [plan.lines, plan.before, plan.after, plan.warning], () => preview(plan));
+    this.#fill("manage-commands", plan.commands, () => commands(plan.commands));
+    text(byId("manage-obstacle"), plan.obstacle ?? "");
+    attribute(byId("manage-obstacle"), "data-error", String(plan.title !== null));
+    text(byId("manage-question"), this.#asked === null ? "" : `${plan.title}?`);
+    hidden(byId("manage-cancel"), this.#asked === null);
+    text(byId("manage-go"), this.#asked === null ? `${plan.title ?? this.#form.elements.operation.value} …` : "Confirm");
+    attribute(byId("manage-go"), "aria-disabled", String(plan.obstacle !== null || this.#running !== null));
+  }
+
+  /** Shows the fields that an operation has, and returns what they hold. */
+  #fields(operation) {
+    const select = byId("manage-member");
+    hidden(byId("manage-member-field"), !operation.choices);
+    for (const id of ["manage-name-field", "manage-address-field"]) hidden(byId(id), !operation.hasNewcomer);
+    hidden(byId("manage-learner-field"), !operation.mayLearn);
+    text(byId("manage-member-label"), operation.chosen ?? "Member");
+    const choices = this.#model === null ? [] : (operation.choices?.(this.#model) ?? []);
+    const options = [["", "Choose …"], ...choices.map(({ id, state }) => [id, `${id} (${STATES[state].toLowerCase()})`])];
+    const chosen = select.value;
+    this.#fill("manage-member", options, () => options.map(([value, label]) => h("option", { value, selected: value === chosen }, label)));
+    return {
+      member: choices.find(({ id }) => id === select.value) ?? null,
+      name: byId("manage-name").value.trim(),
+      address: byId("manage-address").value.trim(),
+      learner: byId("manage-learner").checked,
+    };
+  }
+
+  /** Replaces an element's children only if their content differs, so that focus and selection stay. */
+  #fill(id, content, children) {
+    const now = JSON.stringify(content);
+    if (this.#shown.get(id) === now) return;
+    this.#shown.set(id, now);
+    byId(id).replaceChildren(...children());
+  }
+}
+
+function preview(plan) {
+  if (plan.lines.length === 0) return [];
+  const parts = [h("h3", {}, "What will happen"), ...paragraphs(plan)];
+  if (plan.before) {
+    const row = (name, figures) => h("tr", {}, h("th", { scope: "row" }, name),
+      ...FIGURES.map(([, figure]) => h("td", {}, figures[figure] < 0 ? "no majority" : String(figures[figure]))));
+    const head = h("tr", {}, h("th", { scope: "col" }, h("span", { class: "unseen" }, "When")), ...FIGURES.map(([name]) => h("th", { scope: "col" }, name)));
+    parts.push(h("table", {}, h("thead", {}, head), h("tbody", {}, row("Now", plan.before), row("After", plan.after))));
+  }
+  return plan.warning === null ? parts : [...parts, h("p", { class: "warning" }, plan.warning)];
+}
+
+function commands(lines) {
+  if (lines.length === 0) return [];
+  const needs = [
+    "Authorization" in credentials() ? "a token in RAFT_TOKEN" : null,
+    location.protocol === "https:" ? "the nodes' authority in RAFT_TLS_CA" : null,
+  ].filter((need) => need !== null);
+  const hint = needs.length === 0 ? [] : [h("p", { class: "hint" }, `A client needs ${needs.join(" and ")}.`)];
+  return [h("h3", {}, "In a shell"), ...lines.map(copyable), ...hint];
+}
+
+function copyable(line) {
+  const code = h("code", {}, line);
+  const copy = h("button", { type: "button", "aria-live": "polite", on: { blur: () => text(copy, "Copy") } }, "Copy");
+  copy.addEventListener("click", async () => {
+    try {
+      await navigator.clipboard.writeText(line);
+      text(copy, "Copied");
+    } catch {
+      // A page that came without TLS from another machine has no clipboard.
+      getSelection().selectAllChildren(code);
+      text(copy, document.execCommand("copy") ? "Copied" : "Selected");
+    }
+  });
+  return h("div", { class: "command" }, code, copy);
+}
