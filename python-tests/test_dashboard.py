@@ -291,10 +291,14 @@ def test_it_is_used_by_keyboard_alone(well: Cluster, open_dashboard: OpenDashboa
     dashboard = open_dashboard(well[0])
     dashboard.page.wait_for_selector("#rows > li")
     keyboard = dashboard.page.keyboard
-    visited = []
-    for _ in range(12):
+    visited: list[str] = []
+    # How many stops the picture and the events have depends on what has happened.
+    name = "e => e.closest('#happened, .events') ? [] : [e.id || e.ariaLabel || e.value]"
+    for _ in range(100):
         keyboard.press("Tab")
-        visited.append(dashboard.find(":focus").evaluate("e => e.id || e.ariaLabel || e.value"))
+        visited += dashboard.find(":focus").evaluate(name)
+        if len(visited) == 12:
+            break
     assert visited[:7] == ["manage", "theme", "key", "text", "value", "do-get", "do-set"]
     assert visited[7:12] == ["do-delete", "prefix", "list", "Edit first", "Delete first"]
     dashboard.find("#key").focus()

@@ -8,6 +8,7 @@ from pathlib import Path
 from raft_harness import Cluster, Joining, eventually
 from raft_harness.browser import NARROW, Dashboard
 from raft_harness.browser_fixtures import MakeAlone, OpenDashboard
+from raft_harness.picture import assert_accessible
 from raft_harness.ports import free_ports
 from raft_harness.process import server_binary
 from raft_harness.shell import raft_server, run
@@ -93,6 +94,7 @@ def test_members_change_after_a_preview(
     dashboard.wait_text("#manage-obstacle", "1 of the remaining 2 voters would work", whole=False)
     assert dashboard.text("#manage-question") == "", "the question was about another majority"
     assert dashboard.find("#manage-go").get_attribute("aria-disabled") == "true"
+    assert_accessible(dashboard.page)
     dashboard.screenshot("manage-refused")
 
     new = Joining(calm_cluster, "node_3", free_ports(1)[0])
@@ -151,6 +153,7 @@ def test_keys_are_found_by_search_and_in_a_tree(
         ".formatted", '{\n  "b": 1.0,\n  "list": [\n    12345678901234567890,\n    {},', whole=False
     )
     assert json.loads(dashboard.text(".formatted")) == json.loads(exact)
+    assert_accessible(dashboard.page)
     dashboard.screenshot("tree", whole=True)
     dashboard.find("#rows").get_by_role("button", name="users/").click()
     shows([f"users/{n:02}/" for n in range(20)], KEYS)
