@@ -5,6 +5,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::messages::ResponseHeader;
 
+/// The revision of a new store as clients see it. It is 1 in etcd, and some clients refuse 0. The log's first
+/// entry is never a command, so no key has this revision.
+pub(crate) const FIRST: LogIndex = LogIndex(1);
+
 /// Returns the number by which etcd's clients know a member. It is never 0, and no release may change it.
 #[must_use]
 pub fn member_id(node: &NodeId) -> u64 {
@@ -33,12 +37,7 @@ impl Origin {
     #[must_use]
     pub fn header(self, revision: LogIndex) -> Option<ResponseHeader> {
         let Origin { cluster_id, member_id, term } = self;
-        Some(ResponseHeader { cluster_id, member_id, revision: shown(revision), raft_term: term })
+        let revision = revision.max(FIRST).0.cast_signed();
+        Some(ResponseHeader { cluster_id, member_id, revision, raft_term: term })
     }
-}
-
-/// Returns the store's revision as clients see it. A new store of etcd has the revision 1, and some clients
-/// refuse 0. The log's first entry is never a command, so no key has the revision 1.
-pub(crate) fn shown(revision: LogIndex) -> i64 {
-    revision.0.max(1).cast_signed()
 }

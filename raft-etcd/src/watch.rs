@@ -12,7 +12,7 @@ use raft_core::types::LogIndex;
 
 use crate::convert;
 use crate::error::Error;
-use crate::header::Origin;
+use crate::header::{FIRST, Origin};
 use crate::messages::{Event, EventType, FilterType, KeyValue, WatchCreateRequest, WatchResponse};
 
 /// The usual size of a full response. gRPC clients accept 4 MiB unless they are told otherwise.
@@ -99,7 +99,7 @@ impl Stream {
             return None;
         }
         let after = match request.start_revision {
-            0 => current,
+            0 => current.max(FIRST),
             start => LogIndex(start.cast_unsigned() - 1),
         };
         let watch = Watch {
@@ -220,7 +220,7 @@ impl Stream {
         let mut needed = owed;
         let mut starts_later = false;
         for (id, watch) in &self.watches {
-            let reached = reached(*id);
+            let reached = reached(*id).max(FIRST);
             slowest = slowest.min(reached);
             needed = needed.max(watch.after);
             starts_later |= watch.after > reached.max(owed);
@@ -230,6 +230,7 @@ impl Stream {
             self.owed = None;
         } else if slowest >= needed {
             self.owed = None;
+            self.watches.values_mut().for_each(|watch| watch.after = slowest);
             self.push(WatchResponse { watch_id: NO_WATCH, ..WatchResponse::default() }, slowest);
         }
     }
@@ -238,8 +239,9 @@ impl Stream {
     /// call. `reached` is as for [`Stream::report_progress`].
     pub fn notify_progress(&mut self, reached: impl Fn(i64) -> LogIndex) {
         for (id, watch) in self.watches.iter_mut().filter(|(_, watch)| watch.wants_progress) {
-            let revision = reached(*id);
+            let revision = reached(*id).max(FIRST);
             if std::mem::replace(&mut watch.is_quiet, true) && revision >= watch.after {
+                watch.after = revision;
                 self.waiting.push_back(Waiting::for_events(*id, revision));
             }
         }

@@ -6,6 +6,7 @@ use raft_core::types::LogIndex;
 
 use crate::backend::Backend;
 use crate::error::Error;
+use crate::header::FIRST;
 use crate::messages::{CompactionRequest, HashKvRequest, HashKvResponse, HeaderResponse};
 
 /// Makes all members refuse reads and new watches below a revision.
@@ -15,7 +16,7 @@ pub async fn compact(backend: &impl Backend, request: CompactionRequest) -> Resu
     match response.reply {
         Reply::Done => {}
         // Nothing is below the revision of a new store, which clients see as 1.
-        Reply::Future if revision == LogIndex(1) => {}
+        Reply::Future if revision == FIRST => {}
         Reply::Compacted { oldest: LogIndex::ZERO } => {}
         Reply::Future => return Err(Error::FUTURE),
         Reply::Compacted { .. } => return Err(Error::COMPACTED),
@@ -28,7 +29,7 @@ pub async fn compact(backend: &impl Backend, request: CompactionRequest) -> Resu
 pub async fn hash_kv(backend: &impl Backend, request: HashKvRequest) -> Result<HashKvResponse, Error> {
     let revision = (request.revision > 0).then_some(LogIndex(request.revision.cast_unsigned()));
     let mut response = backend.execute(Request::Hash { revision }, Consistency::Stale).await?;
-    if response.reply == Reply::Future && request.revision == 1 {
+    if response.reply == Reply::Future && revision == Some(FIRST) {
         let first = Request::Hash { revision: Some(LogIndex::ZERO) };
         response = backend.execute(first, Consistency::Stale).await?;
     }

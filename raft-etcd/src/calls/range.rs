@@ -13,6 +13,7 @@ use super::{check, store};
 use crate::backend::Backend;
 use crate::convert;
 use crate::error::Error;
+use crate::header::FIRST;
 use crate::messages::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
 
 /// How often a read begins if the store forgets its revision before the last part.
@@ -166,8 +167,7 @@ async fn page(
     let (answer, current) = store::query(backend, Query::Range { listing, revision }, consistency).await?;
     match answer {
         QueryAnswer::Listed(Listed::Page { page, .. }) => Ok((page, current)),
-        // Clients see a new store at the revision 1.
-        QueryAnswer::Listed(Listed::Future { .. }) if revision == Some(LogIndex(1)) => {
+        QueryAnswer::Listed(Listed::Future { .. }) if revision == Some(FIRST) => {
             Ok((Page::default(), current))
         }
         QueryAnswer::Listed(Listed::Future { .. }) => Err(Error::FUTURE),

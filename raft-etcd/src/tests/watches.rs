@@ -67,6 +67,19 @@ fn a_compaction_up_to_its_start_does_not_end_a_watch() {
 }
 
 #[test]
+fn a_watch_of_a_new_store_begins_after_the_revision_1() {
+    let mut stream = Stream::new(MESSAGE_BYTES);
+    for start_revision in [0, 2] {
+        let opening = stream.create(message(json!({"start_revision": start_revision})), LogIndex::ZERO);
+        stream.opened(opening.unwrap());
+    }
+    assert!(!stream.compacted(0, LogIndex(1), LogIndex(2)), "a compaction at 2 keeps all that it wants");
+    stream.request_progress(LogIndex::ZERO);
+    stream.report_progress(|_| LogIndex::ZERO);
+    assert_eq!(sent(&mut stream).last().map(|last| (last.watch_id, revision(last))), Some((-1, 1)));
+}
+
+#[test]
 fn only_fragments_divide_a_revision() {
     let node = Alone::new();
     for key in ["a", "b", "c"] {
