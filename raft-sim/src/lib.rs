@@ -9,6 +9,8 @@
 //! - Servers run different releases, and change them. Clients repeat their requests.
 //! - Objects beside the store are slow, hang, and are added later.
 //!
+//! In some seeds, further clients use etcd's API.
+//!
 //! After every step, `checks` verifies what must always hold. At the end, all faults stop, and the cluster
 //! must work again. Then `history` and [`linearizable`] check the answers that clients received.
 //!
@@ -27,6 +29,7 @@ mod checks;
 mod dice;
 mod disk;
 pub mod elections;
+mod etcd;
 mod fault;
 mod film;
 mod history;

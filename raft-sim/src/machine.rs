@@ -31,6 +31,8 @@ struct Cells {
     executed: Vec<Executed>,
     /// How often a snapshot replaced the store's content. `executed` begins after the last of these.
     restored: u64,
+    /// The store's revision after the last of these.
+    restored_revision: LogIndex,
     /// Added to the store's digest. [`Memory::flip_bit`] changes a value through a command, so the store's
     /// digest changes with it. A real flipped bit would leave the digest as it was.
     unnoticed: u64,
@@ -78,6 +80,20 @@ impl Memory {
         self.cells().restored
     }
 
+    /// The revision of the last snapshot that replaced the store's content, or zero.
+    pub(crate) fn restored_revision(&self) -> LogIndex {
+        self.cells().restored_revision
+    }
+
+    pub(crate) fn revision(&self) -> LogIndex {
+        self.cells().store.revision()
+    }
+
+    /// Asks the store directly, as a node's watchers do.
+    pub(crate) fn ask(&self, query: &Query) -> QueryAnswer {
+        ask(&self.cells().store, query)
+    }
+
     /// Whether the store still works on commands.
     #[must_use]
     pub(crate) fn is_working(&self) -> bool {
@@ -93,7 +109,7 @@ impl Memory {
     /// All leases.
     pub(crate) fn leases(&self) -> Vec<LeaseInfo> {
         let all = Query::Leases { after: LeaseId(0), limit: u32::MAX, keys: true };
-        match ask(&self.cells().store, &all) {
+        match self.ask(&all) {
             QueryAnswer::Leases(leases) => leases,
             other => panic!("not leases: {other:?}"),
         }
@@ -295,6 +311,7 @@ impl StateMachine for RecordedStore {
         cells.submitted = None;
         cells.executed.clear();
         cells.restored += 1;
+        cells.restored_revision = cells.store.revision();
         Ok(())
     }
 

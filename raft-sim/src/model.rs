@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use raft_core::kv::{
     Answer, Attach, Block, Command, Comparison, Condition, KeyValue, Keys, LeaseId, Listing, Operand,
-    Operation, OperationResult, Page, Refusal, Set, Show, Transacted, Transaction, Value, Written,
+    Operation, OperationResult, Page, Refusal, Request, Set, Show, Transacted, Transaction, Value, Written,
 };
 use raft_core::types::LogIndex;
 
@@ -36,6 +36,11 @@ pub(crate) struct Model {
     leases: BTreeMap<LeaseId, Lease>,
     /// Whether the cluster's level allows transactions.
     pub(crate) has_transactions: bool,
+    /// The revision of the last compaction.
+    pub(crate) compacted: LogIndex,
+    revision: LogIndex,
+    /// Whether a set fails if it keeps the lease of a missing key. Requests have that rule.
+    needs_key_for_lease: bool,
     changes: Changes,
     /// The leases that lost a key by the last command.
     left: Vec<LeaseId>,
@@ -94,7 +99,43 @@ impl Model {
                 self.leases.remove(&left);
             }
         }
+        if !self.changes.is_empty() {
+            self.revision = index;
+        }
         (answer, std::mem::take(&mut self.changes))
+    }
+
+    /// Carries out an encoded command or request. Returns what it changed. Only etcd's clients send requests,
+    /// and the model of etcd checks the responses.
+    pub(crate) fn follow(&mut self, index: LogIndex, data: &[u8]) -> Changes {
+        self.expired.clear();
+        let commands = match Request::decode(data) {
+            None => Vec::from_iter(Command::decode(data)),
+            Some(Request::Transact(transaction)) => {
+                self.needs_key_for_lease = true;
+                vec![Command::Transact(transaction)]
+            }
+            Some(Request::Grant { lease, ttl_ms }) => vec![Command::Grant { lease, ttl_ms }],
+            Some(Request::Revoke { lease }) => vec![Command::Revoke { lease }],
+            Some(Request::KeepAll { leases }) => {
+                leases.into_iter().map(|lease| Command::Keep { lease }).collect()
+            }
+            Some(Request::Compact { revision }) => {
+                if revision <= self.revision {
+                    self.compacted = self.compacted.max(revision);
+                }
+                Vec::new()
+            }
+            Some(read) => panic!("Transactions: {read:?} is in the log at {index}"),
+        };
+        let changes = commands.iter().flat_map(|command| self.apply(index, command).1).collect();
+        self.needs_key_for_lease = false;
+        changes
+    }
+
+    /// All leases with their times in milliseconds.
+    pub(crate) fn lease_times(&self) -> impl Iterator<Item = (LeaseId, u64)> {
+        self.leases.iter().map(|(id, lease)| (*id, lease.ttl_ms))
     }
 
     /// The selected keys, in the order of a listing.
@@ -156,6 +197,9 @@ impl Model {
                     let count = removed.len() as u64;
                     OperationResult::Deleted { count, previous: if *previous { removed } else { Vec::new() } }
                 }
+                Operation::Get(listing) if listing.show == Show::Count => {
+                    OperationResult::Got(Page { count: now.select(listing).len() as u64, ..Page::default() })
+                }
                 Operation::Get(listing) => {
                     let mut items = now.select(listing);
                     let more = items.len() > listing.limit as usize;
@@ -207,6 +251,9 @@ impl Model {
         let value = set.value.clone().or(kept).ok_or_else(|| Refusal::NoSuchKey(set.key.clone()))?;
         let lease = match set.lease {
             Attach::Nothing => None,
+            Attach::Same if old.is_none() && self.needs_key_for_lease => {
+                return Err(Refusal::NoSuchKey(set.key.clone()));
+            }
             Attach::Same => old.as_ref().and_then(|old| old.lease),
             Attach::Lease(lease) => {
                 // From now on, the lease does not end with its first key.

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use raft_core::kv::{
-    Answer, Command, Effect, Keys, LeaseId, Operation, OperationResult, Transacted, Transaction,
+    Answer, Command, Effect, Keys, LeaseId, Operation, OperationResult, Request, Transacted, Transaction,
+    Value,
 };
 use raft_core::types::LogIndex;
 
@@ -19,7 +20,7 @@ use crate::values::{key_name, number};
 pub(crate) struct Past {
     /// What changed, by the log index of the command.
     pub(crate) changes: BTreeMap<u64, Changes>,
-    /// The log index of each transaction. No two clients request the same one.
+    /// The log index of each transaction of a native client. No two request the same one.
     pub(crate) ran: HashMap<Bytes, u64>,
     /// The leases that ended because their time was over, with the position of the command that ended each.
     pub(crate) expired: Vec<(LeaseId, usize)>,
@@ -32,6 +33,10 @@ impl Past {
         let mut model = Model::default();
         for (position, Executed { index, command, answer }) in executed.iter().enumerate() {
             model.has_transactions = raised.is_some_and(|raised| raised < *index);
+            if Request::decode(command).is_some() {
+                past.note(*index, model.follow(*index, command));
+                continue;
+            }
             let Some(decoded) = Command::decode(command) else {
                 panic!("Exactly Once: {index} executed what nobody asked for")
             };
@@ -44,15 +49,19 @@ impl Past {
                 "Transactions: {decoded:?} at {index} was answered {given:?}, and should be {expected:?}"
             );
             past.expired.extend(model.expired.iter().map(|lease| (*lease, position)));
-            if matches!(decoded, Command::Transact(_)) {
+            if matches!(&decoded, Command::Transact(transaction) if is_numbered(transaction)) {
                 let before = past.ran.insert(command.clone(), index.0);
                 assert!(before.is_none(), "Exactly Once: {decoded:?} ran at {before:?} and {index}");
             }
-            if !changes.is_empty() {
-                past.changes.insert(index.0, changes);
-            }
+            past.note(*index, changes);
         }
         past
+    }
+
+    fn note(&mut self, index: LogIndex, changes: Changes) {
+        if !changes.is_empty() {
+            self.changes.insert(index.0, changes);
+        }
     }
 
     /// What a transaction without an answer did to the keys that are registers.
@@ -72,6 +81,14 @@ impl Past {
     pub(crate) fn revision_at(&self, index: u64) -> u64 {
         self.changes.range(..=index).next_back().map_or(0, |(revision, _)| *revision)
     }
+}
+
+/// Whether a transaction has the number of its operation, as those of native clients do. etcd's clients write
+/// only bytes, and may send the same transaction again.
+fn is_numbered(transaction: &Transaction) -> bool {
+    transaction.operations().map(Operation::effect).any(|effect| {
+        matches!(effect, Effect::Update { .. }) || matches!(effect.given_value(), Some(Value::Json(_)))
+    })
 }
 
 /// What a client learns from the answer to a transaction, for each of the keys that are registers.

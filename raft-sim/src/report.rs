@@ -38,6 +38,10 @@ pub struct Counts {
     pub operations: u64,
     /// Operations that clients got an answer to.
     pub answered: u64,
+    /// Calls of etcd's API that succeeded.
+    pub etcd_calls: u64,
+    /// Events that watches of etcd's API received.
+    pub etcd_events: u64,
     /// How often each fault struck.
     pub fired: Tally,
     /// A hash of everything that happened in the run. For many runs, the sum of their hashes, which does not
@@ -64,6 +68,8 @@ impl Counts {
         self.replayed += other.replayed;
         self.operations += other.operations;
         self.answered += other.answered;
+        self.etcd_calls += other.etcd_calls;
+        self.etcd_events += other.etcd_events;
         self.fired.resize(Fault::ALL.len(), 0);
         self.fired.iter_mut().zip(&other.fired).for_each(|(sum, more)| *sum += more);
         self.trace = self.trace.wrapping_add(other.trace);
@@ -89,6 +95,7 @@ impl Counts {
              {} times memory was damaged, {} times the others found out\n\
              {} events were recorded and replayed\n\
              {} operations asked for, {} answered\n\
+             {} calls of etcd's API succeeded, and its watches got {} events\n\
              {seconds:.1} s, {:.1} seeds/s, trace {:016x}",
             self.seeds,
             self.events,
@@ -105,6 +112,8 @@ impl Counts {
             self.replayed,
             self.operations,
             self.answered,
+            self.etcd_calls,
+            self.etcd_events,
             self.seeds as f64 / seconds.max(1e-9),
             self.trace
         )

@@ -22,6 +22,7 @@ fn nothing_goes_wrong_when_everything_does() {
     }
     // Runs in which nothing happens would pass too.
     assert!(total.answered * 2 > total.operations, "most questions are answered: {total:?}");
+    assert!(total.etcd_calls > to - from && total.etcd_events > to - from, "{total:?}");
     assert!(total.crashes > 10 && total.leaders > to - from, "{total:?}");
 }
 

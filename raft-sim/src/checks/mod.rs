@@ -43,6 +43,8 @@
 //! | Leases | a lease ended early, counted from the request; or a second late under a steady leader |
 //! | Listing | a listing shows other keys than there were at its revision |
 //! | Watch | a change arrives late, twice, in part or never; or the changes do not lead to the state |
+//! | Etcd | a call of etcd's API answers or changes something else than a plain model of etcd |
+//! | Etcd Watch | a watch of etcd's API loses, repeats or splits events, or reports wrong progress |
 //! | A Value From Nowhere | a client read a value that no client wrote |
 //! | Quiet | once all is well, a removed server causes an election within ten timeouts |
 //! | Removed | by then a removed server that reaches the leader does not know it, or stands for election |

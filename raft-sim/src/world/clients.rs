@@ -99,6 +99,13 @@ impl Clients {
         self.has_transactions = they_do;
     }
 
+    /// Leaves half of the operations to other clients. Returns their number.
+    pub(super) fn give_up_half(&mut self) -> u64 {
+        let half = self.left / 2;
+        self.left -= half;
+        half
+    }
+
     /// Stops requesting new operations.
     pub(crate) fn retire(&mut self) {
         self.left = 0;

@@ -32,6 +32,8 @@ pub(crate) enum Coming {
     Cut { number: u64 },
     /// Faults may strike.
     Chaos,
+    /// A client of etcd's API goes on with its call, or begins another.
+    Etcd { client: usize },
     /// A client requests a new operation.
     Ask { client: usize },
     /// A client's request arrives at a server.

@@ -25,6 +25,7 @@ impl World {
         self.ask_once_more();
         self.pass_until("serves its clients and agrees", |world| world.clients.are_done() && world.agrees());
         if self.tested.is_none() {
+            self.finish_etcd_calls();
             self.see_leases_end();
         }
         if self.operators.has_changed_members() {
@@ -46,6 +47,7 @@ impl World {
         let raised = self.checks.raised_to(Level::TRANSACTIONS);
         self.film_the_end();
         self.history.check(self.checks.executed(), raised, self.plan.keys, &self.times);
+        self.check_etcd();
         self.check_logs();
         (0..self.nodes.len()).for_each(|at| self.end_recording(at));
     }
@@ -62,6 +64,7 @@ impl World {
         self.healed_at = Some(self.now);
         self.faults.heal();
         self.clients.retire();
+        self.etcd.retire();
         self.network.heal();
         for at in 0..self.nodes.len() {
             let is_left_behind = self.is_left_behind(at) || self.lacks_objects(at);

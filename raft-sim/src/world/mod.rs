@@ -7,6 +7,7 @@ mod clock;
 mod coming;
 mod election;
 mod ending;
+mod etcd;
 mod filming;
 mod leases;
 mod members;
@@ -42,6 +43,7 @@ use crate::tested::Tested;
 use crate::trace::Trace;
 use clients::Clients;
 use coming::Coming;
+use etcd::EtcdClients;
 use network::Network;
 use node::Node;
 use operators::Operators;
@@ -58,6 +60,7 @@ pub(crate) struct World {
     nodes: Vec<Node>,
     network: Network,
     clients: Clients,
+    etcd: EtcdClients,
     /// A user's state machine. `None` if the servers have the key-value store.
     tested: Option<Tested>,
     objects: Objects,
@@ -105,6 +108,7 @@ impl World {
             queue: Queue::new(),
             network: Network::new(machines),
             clients: Clients::new(seed, plan.clients, options.operations.unwrap_or(plan.operations)),
+            etcd: EtcdClients::new(seed),
             objects: Objects::none(),
             outrun: None,
             operators: Operators::default(),
@@ -146,6 +150,7 @@ impl World {
     }
 
     fn begin(&mut self) {
+        self.begin_etcd();
         self.draw_releases();
         self.clients.use_transactions(self.may_use_transactions());
         if self.plan.acquainted {
@@ -165,7 +170,8 @@ impl World {
     pub(crate) fn run(&mut self) {
         self.begin();
         let turmoil_ends = Time::ZERO + self.plan.turmoil;
-        while self.queue.next_at().is_some_and(|at| at <= turmoil_ends) && !self.clients.are_done() {
+        let are_done = |world: &World| world.clients.are_done() && world.etcd.are_done();
+        while self.queue.next_at().is_some_and(|at| at <= turmoil_ends) && !are_done(self) {
             self.next();
         }
         if self.tested.is_some() {
@@ -202,6 +208,7 @@ impl World {
             Coming::Start { .. } | Coming::Kill { .. } => {}
             Coming::Cut { number } => self.switch_cut(number),
             Coming::Chaos => self.chaos(),
+            Coming::Etcd { client } => self.etcd_turn(client),
             Coming::Ask { client } => self.ask(client),
             Coming::Request { attempt } => self.request(attempt),
             Coming::Repeat { attempt } => self.repeat(attempt),

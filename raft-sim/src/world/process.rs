@@ -14,6 +14,7 @@ use raft_core::types::{Incarnation, NodeId, Time};
 use super::World;
 use super::clock::Clock;
 use super::coming::Coming;
+use super::etcd::EtcdClients;
 use super::objects::UNHEARD;
 use super::operators::Operators;
 use crate::checks::{damage, hung_disk, snapshot_damage, unchanged::Unchanged};
@@ -304,6 +305,7 @@ impl World {
             Action::Answer { token, reply } if Operators::own(token) => {
                 self.operator_hears(at, token, &reply);
             }
+            Action::Answer { token, reply } if EtcdClients::own(token) => self.etcd_hears(token, reply),
             Action::Aside { seq, op } => self.aside_begins(at, seq, op),
             Action::Answer { token, reply } => self.answer(at, token, reply),
             Action::CallReply { reply, .. } => {
@@ -432,6 +434,7 @@ impl World {
         self.end_recording(at);
         self.end_damage(at);
         self.leave_clients(at);
+        self.leave_etcd_clients(at);
         self.end_streams(at, death);
         self.break_off_aside(at);
         let node = &mut self.nodes[at];

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use raft_core::disk::SnapshotFile;
-use raft_core::kv::{Listed, QueryAnswer, Store};
+use raft_core::kv::{self, Listed, QueryAnswer, Store};
 use raft_core::record::{Header, Recorder, ReplayError, Told, replay};
 use raft_core::replica::{Action, Beginning, Event, Replica, Reply, ResumeError};
 use raft_core::state_machine::StateMachine;
@@ -51,14 +51,20 @@ fn header(node_id: &NodeId) -> Header {
 /// changes since the snapshot with which its process began, and a replay may begin with a later one.
 fn forgets(then: &Action, now: &Action) -> bool {
     let answer = |action: &Action| match action {
-        Action::Answer { token, reply: Reply::Found(answer) } => Some((*token, QueryAnswer::decode(answer))),
+        Action::Answer { token, reply: Reply::Found(answer) } => Some((*token, is_forgotten(answer))),
         _ => None,
     };
     let (Some(then), Some(now)) = (answer(then), answer(now)) else { return false };
-    let forgotten = |answer: &QueryAnswer| {
-        matches!(answer, QueryAnswer::Compacted { .. } | QueryAnswer::Listed(Listed::Compacted { .. }))
+    then.0 == now.0 && (then.1 || now.1)
+}
+
+fn is_forgotten(answer: &[u8]) -> bool {
+    let answer = match kv::Response::decode(answer).map(|response| response.reply) {
+        Some(kv::Reply::Found(answer)) => answer,
+        Some(reply) => return matches!(reply, kv::Reply::Compacted { .. }),
+        None => QueryAnswer::decode(answer),
     };
-    then.0 == now.0 && (forgotten(&then.1) || forgotten(&now.1))
+    matches!(answer, QueryAnswer::Compacted { .. } | QueryAnswer::Listed(Listed::Compacted { .. }))
 }
 
 impl World {

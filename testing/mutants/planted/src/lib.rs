@@ -241,6 +241,46 @@ bugs! {
     /// A new leader ends no lease while an object is behind.
     LeasesWaitForObject,
 
+    // The store's requests.
+    /// A restored store has forgotten the last compaction.
+    SnapshotLosesCompaction,
+    /// A snapshot lacks the changes of its last revision, so a watch from that revision fails (kine #747).
+    SnapshotLosesLastRevision,
+    /// A compaction also forgets the changes of its own revision.
+    CompactionTakesItsRevision,
+    /// A request for several leases answers for all, but renews only the first.
+    OnlyFirstLeaseKept,
+    /// A set that keeps the lease of a missing key creates the key.
+    IgnoredLeaseCreatesKey,
+
+    // etcd's API.
+    /// `count` is the length of the page (kine #271).
+    CountIsPageLength,
+    /// The later parts of a range show the current revision.
+    PartsOfOtherRevisions,
+    /// A range is cut at its limit before it is sorted and filtered.
+    LimitBeforeSort,
+    /// The header of a range at an earlier revision has that revision.
+    OldRevisionInHeader,
+    /// The header of a write that changed nothing has its log index, which the store may never reach.
+    HeaderAheadOfStore,
+    /// A transaction without writes is answered without asking the leader.
+    ReadingTransactionIsStale,
+    /// A key may occur twice in a branch that does not run.
+    DuplicateKeyOverlooked,
+    /// A contender takes a lock as soon as the one before it changes, although an older one has it.
+    LockTakenOutOfTurn,
+    /// A watch begins after its start revision.
+    WatchSkipsItsStart,
+    /// A watch with a future start gets earlier events.
+    WatchBeforeItsStart,
+    /// Progress is that of the fastest watch of a stream (etcd #15220).
+    ProgressAheadOfEvents,
+    /// Progress is reported although a watch has later events already.
+    ProgressBehindEvents,
+    /// The parts of a long revision are not marked as fragments.
+    FragmentsNotMarked,
+
     // The disk.
     /// The commit index on disk includes uncommitted entries, and recovery trusts it (PySyncObj #202).
     CommitIndexAheadOfLog,

@@ -1,0 +1,272 @@
+//! A client with several watches on one stream, and the server's side of that stream.
+//!
+//! The client resumes each watch after the last revision that it was told of, as Go's client does. So if a
+//! response splits a revision, or promises too much or too little, events are lost or come twice.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use raft_core::kv::{Keys, Query, QueryAnswer};
+use raft_core::types::LogIndex;
+use raft_etcd::Origin;
+use raft_etcd::messages::{Event, WatchCreateRequest, WatchResponse};
+use raft_etcd::watch::Stream;
+
+use super::draw::Draw;
+use crate::dice::Dice;
+use crate::machine::Memory;
+
+/// The most watches of a client.
+const WATCHES: usize = 3;
+
+/// So few bytes fill a response that revisions need fragments.
+const MESSAGE_BYTES: usize = 150;
+
+#[derive(Default)]
+pub(crate) struct Watcher {
+    /// All watches so far. One that begins again after a compaction counts as another.
+    pub(super) watches: Vec<Watch>,
+    /// The positions of those that have not ended.
+    open: Vec<usize>,
+    connection: Option<Connection>,
+    pub(super) starts: Vec<Start>,
+}
+
+/// A watch as its client sees it.
+#[derive(Debug)]
+pub(super) struct Watch {
+    /// Its start is 0 until the first server names a revision.
+    pub(super) request: WatchCreateRequest,
+    /// The client has all events before this revision.
+    pub(super) next: i64,
+    pub(super) events: Vec<Event>,
+    /// The events of fragments whose last one is missing.
+    fragments: Vec<Event>,
+}
+
+/// A server's decision whether it still has the changes that a watch needs.
+#[derive(Debug)]
+pub(super) struct Start {
+    pub(super) needed: i64,
+    /// `None` if the server has them.
+    pub(super) compact_revision: Option<i64>,
+    /// The revision of the server's store, and that of the last snapshot that it restored.
+    pub(super) current: i64,
+    pub(super) restored: i64,
+}
+
+struct Connection {
+    stream: Stream,
+    sources: BTreeMap<i64, Source>,
+    /// The positions of the watches that wait for their ids.
+    creating: VecDeque<usize>,
+    /// The position of the watch with each id.
+    created: BTreeMap<i64, usize>,
+}
+
+/// Stands for a node's watcher.
+struct Source {
+    keys: Keys,
+    previous: bool,
+    reached: LogIndex,
+}
+
+impl Watcher {
+    /// Ends the stream. Responses that were not sent yet are lost.
+    pub(crate) fn disconnect(&mut self) {
+        self.connection = None;
+        self.open.iter().for_each(|open| self.watches[*open].fragments.clear());
+    }
+
+    /// Lets client and server go on a little. Returns the number of events that arrived.
+    pub(crate) fn turn(&mut self, server: &Memory, draw: &mut Draw) -> u64 {
+        let current = server.revision();
+        let mut connection = self.connect(current);
+        if self.open.len() < WATCHES && draw.dice.one_in(3) {
+            self.begin(&mut connection, draw.watch(), current);
+        }
+        let ids: Vec<i64> = connection.sources.keys().copied().collect();
+        if let Some(id) = draw.dice.pick(&ids).filter(|_| draw.dice.one_in(15)) {
+            assert!(connection.stream.cancel(id, current), "Etcd Watch: {id} cannot be canceled");
+            connection.sources.remove(&id);
+        }
+        if draw.dice.one_in(3) {
+            connection.stream.request_progress(current);
+        }
+        self.starts.extend(connection.feed(server, Some(&mut draw.dice)));
+        if draw.dice.one_in(4) {
+            connection.stream.notify_progress(|id| connection.sources[&id].reached);
+        }
+        let most = if draw.dice.one_in(4) { draw.dice.index(4) } else { usize::MAX };
+        self.receive(connection, server, most)
+    }
+
+    /// Resumes all watches at a server that has everything. A request for progress must bring them to its
+    /// revision.
+    pub(crate) fn finish(&mut self, server: &Memory) -> u64 {
+        let current = server.revision();
+        self.disconnect();
+        self.open.retain(|open| self.watches[*open].next <= current.0.cast_signed());
+        let mut events = 0;
+        // After a compaction, a watch begins again and needs another round.
+        for _ in 0..2 {
+            let mut connection = self.connect(current);
+            connection.stream.request_progress(current);
+            self.starts.extend(connection.feed(server, None));
+            events += self.receive(connection, server, usize::MAX);
+        }
+        for watch in self.open.iter().map(|open| &self.watches[*open]) {
+            assert!(watch.next > current.0.cast_signed(), "Etcd Watch: {watch:?} does not reach {current}");
+        }
+        events
+    }
+
+    fn connect(&mut self, current: LogIndex) -> Connection {
+        self.connection.take().unwrap_or_else(|| {
+            let mut connection = Connection {
+                stream: Stream::new(MESSAGE_BYTES),
+                sources: BTreeMap::new(),
+                creating: VecDeque::new(),
+                created: BTreeMap::new(),
+            };
+            self.open.iter().for_each(|open| connection.create(*open, &self.watches[*open], current));
+            connection
+        })
+    }
+
+    fn begin(&mut self, connection: &mut Connection, request: WatchCreateRequest, current: LogIndex) {
+        let watch =
+            Watch { next: request.start_revision, request, events: Vec::new(), fragments: Vec::new() };
+        connection.create(self.watches.len(), &watch, current);
+        self.open.push(self.watches.len());
+        self.watches.push(watch);
+    }
+
+    fn receive(&mut self, mut connection: Connection, server: &Memory, most: usize) -> u64 {
+        let mut events = 0;
+        for _ in 0..most {
+            let Some(response) = connection.stream.next_response(Origin::default()) else { break };
+            events += response.events.len() as u64;
+            self.handle(&mut connection, server, response);
+        }
+        self.connection = Some(connection);
+        events
+    }
+
+    fn handle(&mut self, connection: &mut Connection, server: &Memory, response: WatchResponse) {
+        let revision = response.header.as_ref().expect("every response has one").revision;
+        if response.created {
+            let position = connection.creating.pop_front().expect("Etcd Watch: nobody asked for a watch");
+            let watch = &mut self.watches[position];
+            let WatchCreateRequest { key, range_end, .. } = &watch.request;
+            let is_empty = !range_end.is_empty() && range_end != "\0" && range_end <= key;
+            assert_eq!(response.canceled, is_empty, "Etcd Watch: {watch:?} was answered {response:?}");
+            if is_empty {
+                return self.open.retain(|open| *open != position);
+            }
+            if watch.next == 0 {
+                watch.next = revision + 1;
+                watch.request.start_revision = revision + 1;
+            }
+            let known = connection.created.insert(response.watch_id, position);
+            return assert_eq!(known, None, "Etcd Watch: {response:?} has an id that is in use");
+        }
+        if response.watch_id == -1 {
+            return connection
+                .created
+                .values()
+                .for_each(|position| self.watches[*position].progress(revision));
+        }
+        let Some(&position) = connection.created.get(&response.watch_id) else {
+            panic!("Etcd Watch: {response:?} is for no watch")
+        };
+        let watch = &mut self.watches[position];
+        if !response.canceled {
+            return watch.add(response, revision);
+        }
+        connection.created.remove(&response.watch_id);
+        self.open.retain(|open| *open != position);
+        if response.compact_revision != 0 {
+            let start_revision = response.compact_revision;
+            assert!(start_revision > watch.next, "Etcd Watch: {watch:?} is ended by {response:?}");
+            let request = WatchCreateRequest { start_revision, ..watch.request.clone() };
+            self.begin(connection, request, server.revision());
+        }
+    }
+}
+
+impl Watch {
+    fn progress(&mut self, revision: i64) {
+        assert!(self.fragments.is_empty(), "Etcd Watch: progress comes between the fragments of {self:?}");
+        assert!(revision + 1 >= self.next, "Etcd Watch: the progress {revision} is behind {self:?}");
+        self.next = revision + 1;
+    }
+
+    fn add(&mut self, response: WatchResponse, revision: i64) {
+        let revision_of = |event: &Event| event.kv.as_ref().map(|kv| kv.mod_revision);
+        let Some(last) = response.events.last() else {
+            assert!(self.request.progress_notify, "Etcd Watch: {self:?} did not ask for {response:?}");
+            return self.progress(revision);
+        };
+        let fits = revision_of(last) == Some(revision)
+            && response.events.iter().all(|event| revision_of(event) >= Some(self.next))
+            && (self.request.fragment || !response.fragment);
+        assert!(fits, "Etcd Watch: {response:?} does not follow {self:?}");
+        self.fragments.extend(response.events);
+        if !response.fragment {
+            self.events.append(&mut self.fragments);
+            self.next = revision + 1;
+        }
+    }
+}
+
+impl Connection {
+    fn create(&mut self, position: usize, watch: &Watch, current: LogIndex) {
+        self.creating.push_back(position);
+        let request = WatchCreateRequest { start_revision: watch.next, ..watch.request.clone() };
+        if let Some(opening) = self.stream.create(request, current) {
+            let source =
+                Source { keys: opening.keys.clone(), previous: opening.previous, reached: opening.since };
+            self.sources.insert(opening.id, source);
+            self.stream.opened(opening);
+        }
+    }
+
+    /// Gives the stream the server's changes. With dice, some sources stay behind.
+    fn feed(&mut self, server: &Memory, mut dice: Option<&mut Dice>) -> Vec<Start> {
+        let current = server.revision();
+        let mut starts = Vec::new();
+        self.sources.retain(|id, Source { keys, previous, reached }| {
+            let start = |compact_revision| Start {
+                needed: reached.0.cast_signed() + 1,
+                compact_revision,
+                current: current.0.cast_signed(),
+                restored: server.restored_revision().0.cast_signed(),
+            };
+            let query = |after| Query::Changes { keys: keys.clone(), after, previous: *previous };
+            let mut answer = server.ask(&query(*reached));
+            if let QueryAnswer::Compacted { oldest } = answer {
+                starts.push(start(Some(oldest.0.cast_signed() + 1)));
+                if self.stream.compacted(*id, oldest, current) {
+                    return false;
+                }
+                *reached = oldest;
+                answer = server.ask(&query(oldest));
+            } else {
+                starts.push(start(None));
+            }
+            let QueryAnswer::Changes(page) = answer else { panic!("Etcd Watch: a source gets {answer:?}") };
+            let most = dice.as_mut().and_then(|dice| dice.one_in(3).then(|| dice.index(3)));
+            let is_whole = most.is_none_or(|most| most >= page.changes.len());
+            for changes in page.changes.into_iter().take(most.unwrap_or(usize::MAX)) {
+                *reached = changes.revision;
+                self.stream.changed(*id, changes);
+            }
+            if is_whole {
+                *reached = page.up_to;
+            }
+            true
+        });
+        self.stream.report_progress(|id| self.sources[&id].reached);
+        starts
+    }
+}
