@@ -19,6 +19,8 @@ from raft_harness.shell import raft_server, run
 
 Open = Callable[..., Dashboard]
 BINARY = {"Content-Type": "application/octet-stream"}
+TURN = b"\3"
+"""The kind of a recording's frame."""
 expect.set_options(timeout=PATIENCE_MS)
 
 
@@ -136,7 +138,7 @@ def record_an_election(cluster: Cluster, file: Path) -> str:
     return leader.node_id
 
 
-def opens_at_the_election(page: Dashboard, file: Path, leader: str) -> None:
+def show_the_recording(page: Dashboard, file: Path, leader: str) -> None:
     page.find("#file").set_input_files(file)
     expect(page.find("#finding-title")).to_have_text(f"The recording of {leader}")
     assert f"{leader} has the votes of a majority" in page.text("#said")
@@ -144,6 +146,14 @@ def opens_at_the_election(page: Dashboard, file: Path, leader: str) -> None:
     assert "after=1" not in page.text("#logs")
     page.find("#time").press("End")
     expect(page.find("#logs")).to_contain_text("after=1")
+    # A replay that differs is a failed check, which in WebAssembly is a trap.
+    frames = file.read_bytes().split(b"Rrec")
+    turns = [place for place, frame in enumerate(frames) if frame[1:2] == TURN]
+    del frames[turns[0] : turns[-2]]
+    file.with_suffix(".cut").write_bytes(b"Rrec".join(frames))
+    page.find("#file").set_input_files(file.with_suffix(".cut"))
+    expect(page.find("#finding-title")).to_contain_text("Replay broke at")
+    assert "A replay does at every step what the recorded server did" in page.text("#finding")
 
 
 def test_a_recording_opens_at_its_election(open_link: Open, cluster: Cluster, tmp_path: Path) -> None:
@@ -151,7 +161,7 @@ def test_a_recording_opens_at_its_election(open_link: Open, cluster: Cluster, tm
     leader = record_an_election(cluster, file)
     page = open_link("file")
     assert "Open a file" in page.text("#problem")
-    opens_at_the_election(page, file, leader)
+    show_the_recording(page, file, leader)
     for port in serve([server_binary(), "playground", file, "--port"], tmp_path):
         assert ask(port, "/film?file", BINARY)[1]["film"]["servers"][0]["id"] == leader
     refused = raft_server("playground", tmp_path / "server.log")
@@ -180,4 +190,4 @@ def test_webassembly_makes_the_same_films(
         film = page.page.evaluate("async (link) => (await import('./engine.js')).filmOf(link)", link)
         assert film == ask(port, f"/film?{link}", BINARY)[1], link
     file = tmp_path / "node.raftrec"
-    opens_at_the_election(page, file, record_an_election(cluster, file))
+    show_the_recording(page, file, record_an_election(cluster, file))

@@ -127,7 +127,7 @@ impl Journal {
         self.state = State { count: self.state.count + 1, hash };
         self.book.note(Line { index, operation, after: self.state });
         // Nobody knows the size of an answer before it is there.
-        self.state.encode(hash as usize % 200)
+        self.state.encode((hash % 200) as usize)
     }
 }
 

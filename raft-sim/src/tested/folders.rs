@@ -3,7 +3,6 @@
 use std::fs::{self, DirBuilder};
 use std::hash::{BuildHasher, RandomState};
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,7 +33,11 @@ impl Folders {
     pub(super) fn open(self: &Arc<Folders>, instance: Instance) -> io::Result<Folder> {
         let path = self.root.join(self.count.fetch_add(1, Ordering::Relaxed).to_string());
         let left = instance.server.map(|server| self.root.join(format!("left-by-{server}")));
-        DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
+        let mut builder = DirBuilder::new();
+        // The playground builds this crate as WebAssembly too.
+        #[cfg(unix)]
+        std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+        builder.recursive(true).create(&path)?;
         match left.as_ref().filter(|left| left.exists()) {
             Some(left) if instance.life.is_multiple_of(DELETED_EVERY) => remove(left),
             Some(left) => fs::rename(left, &path)?,

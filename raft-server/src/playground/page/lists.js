@@ -38,7 +38,7 @@ export function showLogs(servers, now) {
     const last = Math.max(FEWEST_COLUMNS, ...rows.map(({ log }) => log.at(-1)?.index ?? 0));
     const count = Math.min(last, MOST_COLUMNS);
     const indexes = Array.from({ length: count }, (_, column) => last - count + 1 + column);
-    byId("logs").dataset.crowded = count > 7;
+    byId("logs").dataset.crowded = count > 6;
     const row = ({ id, role, log }) => {
       const behind = log.at(-1)?.index < indexes[0] ? `at ${log.at(-1).index}` : "";
       const note = ["leader", "down"].includes(role) ? role : behind;
