@@ -20,4 +20,6 @@ REASON = why_not()
 @pytest.mark.parametrize("session", SHOWN)
 def test_it_shows_what_is_printed(session: Session, tmp_path: Path) -> None:
     need("curl", "cc", "pkg-config")
+    if any(step.command.startswith("etcdctl") for step in session.steps):
+        need("etcdctl")
     check(session, tmp_path)

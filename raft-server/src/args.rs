@@ -14,6 +14,7 @@ use crate::cluster::ClusterArgs;
 use crate::dashboard::DashboardArgs;
 use crate::demo::DemoArgs;
 use crate::failure::{Failure, USAGE};
+use crate::import::ImportArgs;
 use crate::parse::{brief, port};
 use crate::recover::RecoverArgs;
 use crate::replay::ReplayArgs;
@@ -73,7 +74,8 @@ Settings:
     node_0 = \"10.0.0.1:12000\"
     node_1 = \"10.0.0.2:12000\"
   A node cannot have the name of a command: cluster, dashboard, client, demo,
-  playground, replay, recover, backup, restore, certs, completions or help.
+  playground, replay, recover, backup, restore, import, certs, completions or
+  help.
 
 Exit codes:
   0    done
@@ -127,6 +129,8 @@ pub(crate) enum Command {
     Backup(BackupArgs),
     /// Make the first member of a new cluster from a backup
     Restore(RestoreArgs),
+    /// Copy the keys and leases of a running etcd into a cluster
+    Import(ImportArgs),
     /// Make certificates for TLS
     Certs(CertsArgs),
     /// Print a completion script for a shell
@@ -239,6 +243,8 @@ mod tests {
             "restore file no/de h:1",
             "restore file node_0 h",
             "backup file",
+            "import",
+            "import --from-etcd h:1 --prefix=",
             "backup --timeout 0",
             "client snapshot now",
             "recover raft-data",

@@ -14,6 +14,7 @@ mod failure;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
+mod import;
 mod logging;
 mod node;
 mod notify;
@@ -67,6 +68,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Command::Recover(args)) => recover::run(&args),
         Some(Command::Backup(args)) => backup::run(args),
         Some(Command::Restore(args)) => restore::run(&args),
+        Some(Command::Import(args)) => import::run(args),
         Some(Command::Certs(args)) => certs::run(&args),
     }
 }

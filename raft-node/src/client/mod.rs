@@ -14,6 +14,9 @@ mod download;
 mod error;
 mod events;
 mod history;
+#[cfg(feature = "etcd")]
+#[doc(hidden)]
+pub mod import;
 mod journey;
 mod line;
 mod looking;

@@ -229,7 +229,7 @@ pub(crate) enum Health {
 }
 
 /// Parses a prefix. An empty one would stand for all keys, but comes from a variable that is not set.
-pub(super) fn prefix(text: &str) -> Result<String, String> {
+pub(crate) fn prefix(text: &str) -> Result<String, String> {
     not_empty(text, "leave it out for all keys")
 }
 

@@ -1,0 +1,355 @@
+//! Makes the cluster's keys equal to etcd's, and keeps them so.
+//!
+//! etcd's locks and elections belong to the key that was created first. So the cluster gets the keys that
+//! have leases in the order of their creation, each at a revision of its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft_core::types::ClusterId;
+use raft_etcd::messages::{Event, EventType, KeyValue};
+use tokio::time::{Instant, sleep};
+
+use super::leases::Leases;
+use super::source::{Source, State, Watch};
+use super::target::{LEASE_LOST, Target, Write, shown};
+use super::{Import, ImportError, Imported, Progress, limits};
+
+/// A transaction ends after so many writes, or so many bytes of keys and values.
+const MOST_WRITES: usize = 1000;
+const MOST_BYTES: usize = 512 << 10;
+/// How often a copy begins before the import gives up, unless it follows.
+const ATTEMPTS: usize = 3;
+/// How long the import waits for changes, or after a failure, before it looks at other things.
+const STEP: Duration = Duration::from_millis(200);
+/// How often it compares the leases.
+const LEASES_EVERY: Duration = Duration::from_secs(1);
+
+/// What the cluster has of a key, in etcd's revisions. The default stands for a key that may have any
+/// value, or be missing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Known {
+    created: i64,
+    changed: i64,
+    lease: i64,
+}
+
+impl Known {
+    fn of(item: &KeyValue) -> Known {
+        Known { created: item.create_revision, changed: item.mod_revision, lease: item.lease }
+    }
+}
+
+/// All keys that the cluster may have.
+type Index = BTreeMap<Bytes, Known>;
+
+pub(super) struct Copier<'a> {
+    source: &'a Source,
+    target: &'a Target<'a>,
+    leases: &'a Leases<'a>,
+    tell: &'a dyn Fn(Progress),
+    known: Index,
+    etcd_id: u64,
+    /// The cluster has all of etcd's changes up to this revision.
+    revision: i64,
+    /// The cluster's log index before the first write.
+    first_index: u64,
+    /// Whether only a comparison of all keys can bring the cluster up to date.
+    is_overtaken: bool,
+    leases_compared: Instant,
+}
+
+impl<'a> Copier<'a> {
+    /// Checks the cluster, and makes the first copy.
+    pub(super) async fn begin(
+        import: &Import,
+        source: &'a Source,
+        target: &'a Target<'a>,
+        leases: &'a Leases<'a>,
+        tell: &'a dyn Fn(Progress),
+    ) -> Result<Copier<'a>, ImportError> {
+        let etcd_id = source.position().await?.cluster_id;
+        let existing = target.keys(&import.prefix, !import.replace).await?;
+        let status = target.client.status().await?;
+        let own_id = status.cluster_id.and_then(|id| u128::from_str_radix(&id, 16).ok());
+        if own_id.is_some_and(|id| raft_etcd::cluster_id(ClusterId(id)) == etcd_id) {
+            return Err(ImportError::Refused("--from-etcd and --endpoints name the same cluster".to_owned()));
+        }
+        if let Some(key) = existing.first().filter(|_| !import.replace) {
+            return Err(ImportError::Refused(format!(
+                "the cluster has keys already, such as {}: choose a --prefix that has none, or give \
+                 --replace, which deletes those that etcd lacks",
+                shown(key)
+            )));
+        }
+        let mut copier = Copier {
+            source,
+            target,
+            leases,
+            tell,
+            known: existing.into_iter().map(|key| (key, Known::default())).collect(),
+            etcd_id,
+            revision: 0,
+            first_index: status.commit_index,
+            is_overtaken: true,
+            leases_compared: Instant::now(),
+        };
+        copier.copy_with_attempts().await?;
+        Ok(copier)
+    }
+
+    pub(super) fn imported(&self) -> Imported {
+        let is_above = self.first_index >= self.revision as u64;
+        Imported { keys: self.known.len(), leases: self.leases.count(), revision: self.revision, is_above }
+    }
+
+    /// Copies etcd's changes until `is_over` returns true.
+    pub(super) async fn follow(&mut self, is_over: &dyn Fn() -> bool) -> Result<(), ImportError> {
+        let mut watch = None;
+        let mut waits = false;
+        while !is_over() {
+            match self.step(&mut watch).await {
+                Ok(()) if std::mem::take(&mut waits) => (self.tell)(Progress::Continues),
+                Ok(()) => {}
+                Err(ImportError::Overtaken(reason)) => self.note_overtaken(reason),
+                Err(ImportError::Unavailable(reason)) => {
+                    if !std::mem::replace(&mut waits, true) {
+                        (self.tell)(Progress::Waits(reason));
+                    }
+                    sleep(STEP).await;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives the leases their full time, and checks that etcd has the same keys. After following, it first
+    /// copies what is missing.
+    pub(super) async fn finish(&mut self, has_followed: bool) -> Result<Imported, ImportError> {
+        self.check_source().await?;
+        self.leases.compare().await?;
+        self.leases.keep_all().await?;
+        let mut is_outdated = self.source.has_changed(self.revision, self.known.len()).await?;
+        if self.is_overtaken || self.leases.has_lost() || is_outdated && has_followed {
+            self.copy_with_attempts().await?;
+            is_outdated = self.source.has_changed(self.revision, self.known.len()).await?;
+        }
+        if is_outdated {
+            (self.tell)(Progress::Outdated);
+        }
+        Ok(self.imported())
+    }
+
+    fn note_overtaken(&mut self, reason: &'static str) {
+        self.is_overtaken = true;
+        (self.tell)(Progress::Compares(reason));
+    }
+
+    /// Waits a moment for changes, and copies them. After an error, the next step opens a new watch.
+    async fn step(&mut self, place: &mut Option<Watch>) -> Result<(), ImportError> {
+        let watch = place.take();
+        if self.is_overtaken {
+            return self.copy().await;
+        }
+        if self.leases.has_lost() {
+            return Err(LEASE_LOST);
+        }
+        let mut watch = match watch {
+            Some(watch) => watch,
+            None => {
+                self.check_source().await?;
+                self.source.watch(self.revision).await?
+            }
+        };
+        let Some(events) = watch.next(Instant::now() + STEP).await? else {
+            sleep(STEP).await;
+            return Ok(());
+        };
+        if let Some(last) = events.last().and_then(|event| event.kv.as_ref()).map(|item| item.mod_revision) {
+            self.write(events.into_iter().filter_map(write_of).collect(), |_| {}).await?;
+            self.revision = last;
+            (self.tell)(Progress::Followed(last));
+        }
+        if self.leases_compared.elapsed() >= LEASES_EVERY {
+            self.leases.compare().await?;
+            self.leases_compared = Instant::now();
+        }
+        *place = Some(watch);
+        Ok(())
+    }
+
+    /// Finds a member that is up to date, and checks that its revisions are those of the copy.
+    async fn check_source(&self) -> Result<(), ImportError> {
+        let position = self.source.position().await?;
+        if position.cluster_id == self.etcd_id && position.revision >= self.revision {
+            return Ok(());
+        }
+        Err(ImportError::Refused(format!(
+            "etcd is now another cluster, or has gone back: the copy is of revision {}, and etcd is at {}. \
+             To copy it as it is now, run the import again with --replace",
+            self.revision, position.revision
+        )))
+    }
+
+    async fn copy_with_attempts(&mut self) -> Result<(), ImportError> {
+        for _ in 1..ATTEMPTS {
+            match self.copy().await {
+                Err(ImportError::Overtaken(reason)) => self.note_overtaken(reason),
+                copied => return copied,
+            }
+        }
+        self.copy().await
+    }
+
+    /// Reads all of etcd's keys, and writes those that differ.
+    async fn copy(&mut self) -> Result<(), ImportError> {
+        let tell = self.tell;
+        self.check_source().await?;
+        let State { revision, items } =
+            self.source.state(|done, of| tell(Progress::Read { done, of })).await?;
+        if self.revision == 0 {
+            limits::check(self.target, &items, self.known.len()).await?;
+        }
+        self.leases.keep_all().await?;
+        let lost = self.leases.take_lost();
+        for known in self.known.values_mut().filter(|known| lost.contains(&known.lease)) {
+            *known = Known::default();
+        }
+        let writes = differences(&self.known, items);
+        let of = writes.len();
+        self.write(writes, |done| tell(Progress::Written { done, of })).await?;
+        self.leases.compare().await?;
+        self.revision = revision;
+        self.is_overtaken = false;
+        Ok(())
+    }
+
+    /// Makes changes in their order. `tell` gets the number of those that are done.
+    async fn write(&mut self, mut writes: Vec<Write>, tell: impl Fn(usize)) -> Result<(), ImportError> {
+        let leases = writes.iter().filter_map(|write| match write {
+            Write::Put(item) => Some(item.lease),
+            Write::Delete(_) => None,
+        });
+        self.leases.copy(leases).await?;
+        for write in &mut writes {
+            // etcd has ended the lease meanwhile, and the key with it.
+            if matches!(write, Write::Put(item) if item.lease != 0 && !self.leases.contains(item.lease)) {
+                *write = Write::Delete(write.key().clone());
+            }
+        }
+        if self.leases.has_lost() {
+            return Err(LEASE_LOST);
+        }
+        let mut done = 0;
+        while done < writes.len() {
+            let batch = first_batch(&self.known, &writes[done..]);
+            self.known.extend(batch.iter().map(|write| (write.key().clone(), Known::default())));
+            self.target.write(batch).await?;
+            for write in batch {
+                match write {
+                    Write::Put(item) => self.known.insert(item.key.clone(), Known::of(item)),
+                    Write::Delete(key) => self.known.remove(key),
+                };
+            }
+            done += batch.len();
+            tell(done);
+        }
+        Ok(())
+    }
+}
+
+fn write_of(event: Event) -> Option<Write> {
+    let item = event.kv?;
+    Some(if event.kind == EventType::DELETE { Write::Delete(item.key) } else { Write::Put(item) })
+}
+
+/// Whether writing this item creates a key with a lease.
+fn takes_a_place(known: &Index, item: &KeyValue) -> bool {
+    item.lease != 0 && known.get(&item.key).is_none_or(|known| known.created != item.create_revision)
+}
+
+/// Returns the writes that turn the known keys into `items`, which are in the order of their keys.
+fn differences(known: &Index, mut items: Vec<KeyValue>) -> Vec<Write> {
+    let is_gone = |key: &&Bytes| items.binary_search_by(|item| item.key.cmp(key)).is_err();
+    let mut writes: Vec<Write> = known.keys().filter(is_gone).cloned().map(Write::Delete).collect();
+    // A key cannot be created before one that exists. So all later ones are created again.
+    let first_new =
+        items.iter().filter(|item| takes_a_place(known, item)).map(|item| item.create_revision).min();
+    let is_later =
+        |item: &KeyValue| item.lease != 0 && first_new.is_some_and(|first| item.create_revision >= first);
+    let again = items.iter().filter(|item| is_later(item) && known.contains_key(&item.key));
+    writes.extend(again.map(|item| Write::Delete(item.key.clone())));
+    items.retain(|item| is_later(item) || known.get(&item.key) != Some(&Known::of(item)));
+    items.sort_by_key(|item| (item.lease != 0).then_some(item.create_revision));
+    writes.extend(items.into_iter().map(Write::Put));
+    writes
+}
+
+/// Returns the first writes, as many as can be one transaction.
+fn first_batch<'a>(known: &Index, writes: &'a [Write]) -> &'a [Write] {
+    let mut keys = BTreeSet::new();
+    let mut bytes = 0;
+    let mut places = 0;
+    let fits = |write: &&'a Write| {
+        bytes += write.size();
+        places += usize::from(matches!(write, Write::Put(item) if takes_a_place(known, item)));
+        keys.insert(write.key()) && bytes <= MOST_BYTES && places <= 1
+    };
+    &writes[..writes.iter().take(MOST_WRITES).take_while(fits).count().max(1)]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn item(key: &'static str, created: i64, changed: i64, lease: i64) -> KeyValue {
+        KeyValue {
+            key: key.into(),
+            create_revision: created,
+            mod_revision: changed,
+            lease,
+            ..KeyValue::default()
+        }
+    }
+
+    /// The transactions, with a dash before each deleted key.
+    fn planned(known: &[KeyValue], items: &[KeyValue]) -> Vec<String> {
+        let mut known: Index = known.iter().map(|item| (item.key.clone(), Known::of(item))).collect();
+        let writes = differences(&known, items.to_vec());
+        let name = |write: &Write| {
+            let sign = if matches!(write, Write::Delete(_)) { "-" } else { "" };
+            format!("{sign}{}", write.key().escape_ascii())
+        };
+        let mut rest = &writes[..];
+        let mut batches = Vec::new();
+        while !rest.is_empty() {
+            let batch = first_batch(&known, rest);
+            batches.push(batch.iter().map(name).collect::<Vec<_>>().join(" "));
+            known.retain(|key, _| batch.iter().all(|write| write.key() != key));
+            rest = &rest[batch.len()..];
+        }
+        batches
+    }
+
+    #[test]
+    fn keys_with_leases_are_created_one_by_one_in_their_order() {
+        let items = [item("a", 9, 9, 1), item("b", 8, 8, 0), item("c", 3, 12, 2), item("d", 2, 2, 0)];
+        assert_eq!(planned(&[], &items), ["b d c", "a"]);
+    }
+
+    #[test]
+    fn a_comparison_writes_only_what_differs() {
+        let known = [item("a", 2, 2, 0), item("b", 3, 3, 0), item("c", 4, 4, 1), item("d", 5, 5, 0)];
+        let items = [item("a", 2, 2, 0), item("b", 3, 7, 0), item("c", 4, 4, 1), item("e", 8, 8, 1)];
+        assert_eq!(planned(&known, &items), ["-d b e"]);
+    }
+
+    #[test]
+    fn a_lost_key_stays_ahead_of_later_ones() {
+        let known = [item("first", 2, 2, 1), item("lost", 0, 0, 0), item("next", 4, 4, 3)];
+        let items = [item("first", 2, 2, 1), item("lost", 3, 3, 2), item("next", 4, 4, 3)];
+        assert_eq!(planned(&known, &items), ["-lost -next", "lost", "next"]);
+    }
+}

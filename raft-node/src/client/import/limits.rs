@@ -1,0 +1,86 @@
+//! Finds what etcd has and the cluster would refuse.
+
+use std::cmp::Reverse;
+
+use raft_core::kv::Key;
+use raft_etcd::messages::KeyValue;
+
+use super::ImportError;
+use super::target::{Target, shown};
+
+/// The most bytes that the store counts for a key besides the key and its value.
+const OVERHEAD: usize = 8;
+
+/// Checks that the cluster accepts all items. `replaced` is the number of keys that they replace.
+pub(super) async fn check(
+    target: &Target<'_>,
+    items: &[KeyValue],
+    replaced: usize,
+) -> Result<(), ImportError> {
+    let mut found = Vec::new();
+    let mut by_size = Vec::new();
+    for item in items {
+        let KeyValue { key, lease, .. } = item;
+        if key.len() > Key::MAX_LEN {
+            found.push(format!(
+                "the key {} has {} bytes: at most {} are possible",
+                shown(key),
+                key.len(),
+                Key::MAX_LEN
+            ));
+        } else if *lease < 0 {
+            found.push(format!(
+                "the key {} has the lease {lease}: only positive ids can be copied",
+                shown(key)
+            ));
+        } else {
+            by_size.push(item);
+        }
+    }
+    by_size.sort_by_key(|item| Reverse(item.value.len()));
+    for item in &by_size[..count_too_large(target, &by_size).await?] {
+        let size = item.value.len();
+        found.push(format!("the value of {} has {size} bytes: raise --max-value-bytes", shown(&item.key)));
+    }
+    found.extend(store_limits(target, items, replaced).await);
+    if found.is_empty() { Ok(()) } else { Err(ImportError::BeyondLimits(found)) }
+}
+
+/// Returns how many values the cluster refuses. The largest one comes first, and is usually accepted.
+async fn count_too_large(target: &Target<'_>, by_size: &[&KeyValue]) -> Result<usize, ImportError> {
+    let mut undecided = 0..by_size.len();
+    let mut probe = 0;
+    while !undecided.is_empty() {
+        if target.accepts(by_size[probe]).await? {
+            undecided.end = probe;
+        } else {
+            undecided.start = probe + 1;
+        }
+        probe = undecided.start.midpoint(undecided.end);
+    }
+    Ok(undecided.start)
+}
+
+/// Compares the items with the limits of the whole store, which a node shows in its metrics. A token may lack
+/// the right to read them: then the writes find out.
+async fn store_limits(target: &Target<'_>, items: &[KeyValue], replaced: usize) -> Vec<String> {
+    let metrics = target.metrics().await.unwrap_or_default();
+    let sample = |metric: &str, limit: &str| -> Option<usize> {
+        let name = format!("{metric}{{limit=\"{limit}\"}} ");
+        metrics.lines().find_map(|line| line.strip_prefix(&name)?.parse().ok())
+    };
+    let used = |limit| sample("raft_limit_used", limit).unwrap_or(0);
+    let keys = items.len() + used("keys").saturating_sub(replaced);
+    let bytes: usize = items.iter().map(|item| item.key.len() + item.value.len() + OVERHEAD).sum();
+    // The size of the replaced keys is not known.
+    let bytes = bytes + if replaced == 0 { used("store_bytes") } else { 0 };
+    let mut found = Vec::new();
+    if let Some(most) = sample("raft_limit", "keys").filter(|most| keys > *most) {
+        found.push(format!("the store would have {keys} keys: raise --max-keys, which is {most}"));
+    }
+    if let Some(most) = sample("raft_limit", "store_bytes").filter(|most| bytes > *most) {
+        let mib = bytes.div_ceil(1 << 20);
+        found.push(format!("the store would have {mib} MiB: raise --max-store-mib, which is {}", most >> 20));
+    }
+    found
+}

@@ -1,0 +1,149 @@
+//! Copies the keys and leases of a running etcd into a cluster, for `raft-server import`. It may change with
+//! any release.
+//!
+//! `source` reads etcd through its JSON gateway, and `target` writes to the cluster. `copier` decides what to
+//! write, and `leases` keeps the copied leases alive meanwhile.
+
+mod copier;
+mod leases;
+mod limits;
+mod source;
+mod target;
+
+use std::time::Duration;
+
+use super::{Client, ClientError, ClientTls};
+use copier::Copier;
+use leases::Leases;
+use source::Source;
+use target::Target;
+
+/// What to import.
+#[derive(Clone)]
+pub struct Import {
+    /// etcd's members, as `HOST:PORT` or as URLs.
+    pub endpoints: Vec<String>,
+    /// How to speak TLS with etcd.
+    pub tls: Option<ClientTls>,
+    /// The name and password of etcd's user.
+    pub user: Option<(String, String)>,
+    /// Only keys that start with this; empty for all.
+    pub prefix: String,
+    /// Whether the cluster may have such keys already. Those that etcd lacks are deleted.
+    pub replace: bool,
+    /// How long to try each request to etcd.
+    pub timeout: Duration,
+}
+
+impl std::fmt::Debug for Import {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Import").field("prefix", &self.prefix).finish_non_exhaustive()
+    }
+}
+
+/// What the cluster has got.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Imported {
+    /// The number of keys.
+    pub keys: usize,
+    /// The number of leases.
+    pub leases: usize,
+    /// The keys are as etcd had them at this revision.
+    pub revision: i64,
+    /// Whether the keys have higher revisions in the cluster than any that etcd has given out.
+    pub is_above: bool,
+}
+
+/// What an import reports while it runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// It has read so many of etcd's keys.
+    Read {
+        /// The keys so far.
+        done: usize,
+        /// All keys.
+        of: usize,
+    },
+    /// It has made so many changes of a copy.
+    Written {
+        /// The changes so far.
+        done: usize,
+        /// All changes.
+        of: usize,
+    },
+    /// The first copy is complete, and the import follows etcd from now on.
+    Copied(Imported),
+    /// It has applied etcd's changes up to this revision.
+    Followed(i64),
+    /// It waits for etcd or the cluster, for this reason.
+    Waits(String),
+    /// It waits no longer.
+    Continues,
+    /// It compares all keys again, for this reason.
+    Compares(&'static str),
+    /// etcd's keys have changed since the last copy. The import ends without these changes.
+    Outdated,
+}
+
+/// Why an import failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ImportError {
+    /// An argument is invalid, or etcd or the cluster refuses a request.
+    #[error("{0}")]
+    Refused(String),
+    /// etcd has more than the cluster accepts. Each line names a key or a limit.
+    #[error("{}", .0.join("; "))]
+    BeyondLimits(Vec<String>),
+    /// etcd or the cluster did not answer in time.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The copy cannot continue from its revision, for this reason. A new one can succeed.
+    #[error("{0}")]
+    Overtaken(&'static str),
+}
+
+impl From<ClientError> for ImportError {
+    fn from(error: ClientError) -> ImportError {
+        match &error {
+            // A new cluster answers 409 until it has reached its level.
+            ClientError::Problem { status: 409 | 429 | 500.., .. } => {
+                ImportError::Unavailable(error.to_string())
+            }
+            ClientError::Problem { .. } | ClientError::InvalidInput(_) => {
+                ImportError::Refused(error.to_string())
+            }
+            _ => ImportError::Unavailable(error.to_string()),
+        }
+    }
+}
+
+impl Import {
+    /// Copies etcd's keys and leases. With `follow_until`, it then copies each change, until that function
+    /// returns true.
+    ///
+    /// # Errors
+    /// See [`ImportError`]. The checks of the cluster's keys and limits come before the first write. While
+    /// the import follows, it waits through outages.
+    pub async fn run(
+        &self,
+        cluster: &Client,
+        follow_until: Option<&dyn Fn() -> bool>,
+        tell: &dyn Fn(Progress),
+    ) -> Result<Imported, ImportError> {
+        let source = Source::new(self)?;
+        let target = Target::new(cluster);
+        let leases = Leases::new(&source, &target, self.prefix.is_empty());
+        let copying = async {
+            let mut copier = Copier::begin(self, &source, &target, &leases, tell).await?;
+            if let Some(is_over) = follow_until {
+                tell(Progress::Copied(copier.imported()));
+                copier.follow(is_over).await?;
+            }
+            copier.finish(follow_until.is_some()).await
+        };
+        tokio::select! {
+            imported = copying => imported,
+            never = leases.keep_alive() => match never {},
+        }
+    }
+}

@@ -1,0 +1,310 @@
+//! Reads keys, leases and changes from etcd, through its JSON gateway.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::BodyExt as _;
+use hyper::Method;
+use hyper::body::Incoming;
+use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use raft_core::kv::Keys;
+use raft_etcd::Error;
+use raft_etcd::json::{self, Json};
+use raft_etcd::messages::{
+    AuthenticateRequest, AuthenticateResponse, Empty, Event, KeyValue, LeaseLeasesResponse,
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, RangeResponse, ResponseHeader,
+    WatchCreateRequest, WatchRequest, WatchResponse,
+};
+use serde_json::Value;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::{Import, ImportError};
+use crate::client::ask::{Ask, Once, Timed};
+use crate::client::connection::{Endpoint, JSON, Lost};
+use crate::network::tls::Connector;
+
+/// The number of keys in the first page. Even with etcd's largest values, it fits into an answer.
+const FIRST_PAGE: i64 = 64;
+/// The most keys in a page.
+const LARGEST_PAGE: i64 = 8192;
+/// Pages grow while their values have fewer bytes than this.
+const PAGE_BYTES: usize = 4 << 20;
+/// The pause after every member has failed.
+const PAUSE: Duration = Duration::from_millis(200);
+/// A watch that has got nothing for so long is opened again: its member may hang, or be cut off.
+const SILENCE: Duration = Duration::from_secs(3);
+
+const COMPACTED: ImportError = ImportError::Overtaken("etcd has compacted the revision of the copy");
+
+/// etcd's members, and the keys to read from them.
+pub(super) struct Source {
+    endpoints: Vec<Endpoint>,
+    /// The position of the member to ask first.
+    current: Cell<usize>,
+    user: Option<AuthenticateRequest>,
+    /// Has the user's token, once etcd has given one.
+    headers: RefCell<HeaderMap>,
+    key: Bytes,
+    range_end: Bytes,
+    timeout: Duration,
+}
+
+/// All selected keys at one revision, in their order.
+pub(super) struct State {
+    pub(super) revision: i64,
+    pub(super) items: Vec<KeyValue>,
+}
+
+impl Source {
+    pub(super) fn new(import: &Import) -> Result<Source, ImportError> {
+        let refused = |error: &dyn std::fmt::Display| ImportError::Refused(format!("--from-etcd: {error}"));
+        let connector = match &import.tls {
+            Some(tls) => Connector::of_client(tls).map_err(|error| refused(&error))?,
+            None if import.endpoints.iter().any(|endpoint| endpoint.starts_with("https://")) => {
+                return Err(refused(&"https:// needs the certificate of etcd's authority: give --cacert"));
+            }
+            None => Connector::default(),
+        };
+        if import.endpoints.is_empty() || import.endpoints.iter().any(|endpoint| endpoint.contains('@')) {
+            return Err(refused(&"write each member as HOST:PORT or as a URL, and a user in --user"));
+        }
+        let endpoints = import.endpoints.iter().map(|text| Endpoint::parse(text, &connector));
+        let endpoints = endpoints.collect::<Result<_, _>>().map_err(|error| refused(&error))?;
+        // For etcd, one zero byte stands for the first key of all, and for the end of all.
+        let zero = Bytes::from_static(&[0]);
+        let (key, range_end) = match Keys::starting_with(import.prefix.as_bytes()) {
+            Keys::Range { from, to: Some(to) } => (from, to),
+            _ => (zero.clone(), zero),
+        };
+        Ok(Source {
+            endpoints,
+            current: Cell::new(0),
+            user: import.user.clone().map(|(name, password)| AuthenticateRequest { name, password }),
+            headers: RefCell::default(),
+            key,
+            range_end,
+            timeout: import.timeout,
+        })
+    }
+
+    /// Returns etcd's id and revision, from a member that is up to date.
+    pub(super) async fn position(&self) -> Result<ResponseHeader, ImportError> {
+        let request = RangeRequest { key: self.key.clone(), count_only: true, ..RangeRequest::default() };
+        let found: RangeResponse = self.call("/v3/kv/range", &request).await?;
+        Ok(found.header.unwrap_or_default())
+    }
+
+    /// Reads all keys. `tell` gets the number of those that were read, and of all.
+    pub(super) async fn state(&self, tell: impl Fn(usize, usize)) -> Result<State, ImportError> {
+        let revision = self.position().await?.revision;
+        let mut request = RangeRequest { revision, limit: FIRST_PAGE, ..self.range() };
+        let mut items = Vec::new();
+        loop {
+            let page: RangeResponse = match self.call("/v3/kv/range", &request).await {
+                // Large values may follow small ones.
+                Err(ImportError::Unavailable(_)) if request.limit > FIRST_PAGE => {
+                    request.limit = FIRST_PAGE;
+                    continue;
+                }
+                page => page?,
+            };
+            let all = items.len() + page.count as usize;
+            let bytes: usize = page.kvs.iter().map(|item| item.value.len()).sum();
+            items.extend(page.kvs);
+            tell(items.len(), all);
+            let Some(last) = items.last().filter(|_| page.more) else { return Ok(State { revision, items }) };
+            request.key = [&last.key[..], &[0]].concat().into();
+            let limit = if bytes < PAGE_BYTES { request.limit * 2 } else { request.limit / 2 };
+            request.limit = limit.clamp(1, LARGEST_PAGE);
+        }
+    }
+
+    /// Whether the keys have changed since a revision at which there were `keys` of them.
+    pub(super) async fn has_changed(&self, revision: i64, keys: usize) -> Result<bool, ImportError> {
+        let request =
+            RangeRequest { min_mod_revision: revision + 1, keys_only: true, limit: 1, ..self.range() };
+        let found: RangeResponse = self.call("/v3/kv/range", &request).await?;
+        // The count ignores the filter, so it shows deletions.
+        Ok(!found.kvs.is_empty() || found.count as usize != keys)
+    }
+
+    fn range(&self) -> RangeRequest {
+        RangeRequest { key: self.key.clone(), range_end: self.range_end.clone(), ..RangeRequest::default() }
+    }
+
+    /// Returns the ids of all leases.
+    pub(super) async fn leases(&self) -> Result<Vec<i64>, ImportError> {
+        let listed: LeaseLeasesResponse = self.call("/v3/lease/leases", &Empty::default()).await?;
+        Ok(listed.leases.iter().map(|lease| lease.id).collect())
+    }
+
+    /// Returns the full time of a lease; `None` if the lease has ended.
+    pub(super) async fn time_of(&self, id: i64) -> Result<Option<Duration>, ImportError> {
+        let request = LeaseTimeToLiveRequest { id, keys: false };
+        let lease: LeaseTimeToLiveResponse = self.call("/v3/lease/timetolive", &request).await?;
+        Ok((lease.granted_ttl > 0).then(|| Duration::from_secs(lease.granted_ttl as u64)))
+    }
+
+    /// Watches the changes after a revision, at the member that answered last.
+    pub(super) async fn watch(&self, after: i64) -> Result<Watch, ImportError> {
+        let RangeRequest { key, range_end, .. } = self.range();
+        let create = WatchCreateRequest { key, range_end, start_revision: after + 1, ..Default::default() };
+        let request = WatchRequest { create_request: Some(create), ..WatchRequest::default() };
+        let endpoint = &self.endpoints[self.current.get()];
+        let end = Instant::now() + SILENCE;
+        let request = ask("/v3/watch", &request, &self.headers.borrow()).to_request(end);
+        let response = endpoint.open(request, end).await.map_err(|lost| unanswered(endpoint, lost))?;
+        if !response.status().is_success() {
+            return Err(unanswered(endpoint, Lost::OnTheWay(format!("a watch gets {}", response.status()))));
+        }
+        Ok(Watch { body: response.into_body(), unread: Vec::new(), searched: 0, heard: Instant::now() })
+    }
+
+    /// Asks one member after the other, until one answers or the time is over.
+    async fn call<T: Json + Default>(&self, path: &str, request: &dyn Json) -> Result<T, ImportError> {
+        let deadline = Instant::now() + self.timeout;
+        let members = self.endpoints.len();
+        let mut failures = vec![String::new(); members];
+        loop {
+            let first = self.current.get();
+            for position in (first..members).chain(0..first) {
+                let end = Instant::now() + self.timeout / members as u32;
+                match self.call_as_user(&self.endpoints[position], path, request, end).await {
+                    Err(ImportError::Unavailable(failure)) => failures[position] = failure,
+                    answered => {
+                        self.current.set(position);
+                        return answered;
+                    }
+                }
+            }
+            if Instant::now() + PAUSE >= deadline {
+                return Err(ImportError::Unavailable(failures.join("; ")));
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Gets a new token if there is none, or if etcd has forgotten it.
+    async fn call_as_user<T: Json + Default>(
+        &self,
+        endpoint: &Endpoint,
+        path: &str,
+        request: &dyn Json,
+        end: Instant,
+    ) -> Result<T, ImportError> {
+        let headers = self.headers.borrow().clone();
+        let Some(user) = &self.user else {
+            return exchange(endpoint, &ask(path, request, &headers), end).await;
+        };
+        if !headers.is_empty() {
+            match exchange(endpoint, &ask(path, request, &headers), end).await {
+                Err(ImportError::Refused(reason)) if is_about_token(&reason) => {}
+                answered => return answered,
+            }
+        }
+        let mut headers = HeaderMap::new();
+        let given: AuthenticateResponse =
+            exchange(endpoint, &ask("/v3/auth/authenticate", user, &headers), end).await?;
+        let token = HeaderValue::from_str(&given.token).map_err(|error| stranger(endpoint, &error))?;
+        headers.insert(AUTHORIZATION, token);
+        self.headers.replace(headers.clone());
+        exchange(endpoint, &ask(path, request, &headers), end).await
+    }
+}
+
+fn ask<'a>(path: &str, request: &dyn Json, headers: &'a HeaderMap) -> Ask<'a> {
+    let ask = Ask::new(Method::POST, path.to_owned(), Some(JSON), json::to_vec(request).into());
+    Ask { timed: Timed::Not, once: Some(Once::Headers(headers)), ..ask }
+}
+
+async fn exchange<T: Json + Default>(
+    endpoint: &Endpoint,
+    ask: &Ask<'_>,
+    end: Instant,
+) -> Result<T, ImportError> {
+    let answer = endpoint.exchange(ask, end).await.map_err(|lost| unanswered(endpoint, lost))?;
+    if answer.status == 200 {
+        return json::from_slice(&answer.body).map_err(|error| stranger(endpoint, &error));
+    }
+    let document: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+    let start = String::from_utf8_lossy(&answer.body[..answer.body.len().min(200)]);
+    let message = document["message"].as_str().unwrap_or(start.trim());
+    let said = format!("etcd at {}: {message}", endpoint.address);
+    Err(match answer.status {
+        _ if message == Error::COMPACTED.text => COMPACTED,
+        _ if message == Error::USER_EMPTY.text => ImportError::Refused(format!("{said}: give --user")),
+        // A member may be behind the one that gave the revision.
+        _ if message == Error::FUTURE.text => ImportError::Unavailable(said),
+        404 => ImportError::Refused(format!(
+            "{said}: the import needs etcd 3.4 or later, with its JSON gateway (enable-grpc-gateway: true)"
+        )),
+        408 | 429 | 500.. => ImportError::Unavailable(said),
+        _ => ImportError::Refused(said),
+    })
+}
+
+fn is_about_token(reason: &str) -> bool {
+    reason.contains("invalid auth token") || reason.contains("revision of auth store is old")
+}
+
+fn unanswered(endpoint: &Endpoint, lost: Lost) -> ImportError {
+    let (Lost::NotSent(reason) | Lost::OnTheWay(reason) | Lost::Stranger(reason)) = lost;
+    ImportError::Unavailable(format!("etcd at {}: {reason}", endpoint.address))
+}
+
+fn stranger(endpoint: &Endpoint, error: &dyn std::fmt::Display) -> ImportError {
+    ImportError::Refused(format!("{} does not answer like etcd: {error}", endpoint.address))
+}
+
+/// A stream of changes. Each line is a message with whole revisions.
+pub(super) struct Watch {
+    body: Incoming,
+    unread: Vec<u8>,
+    /// So many of the unread bytes have no end of a line.
+    searched: usize,
+    heard: Instant,
+}
+
+impl Watch {
+    /// Returns the events that arrive until `end`, which may be none. Returns `None` if the watch has to be
+    /// opened again.
+    pub(super) async fn next(&mut self, end: Instant) -> Result<Option<Vec<Event>>, ImportError> {
+        let mut events = Vec::new();
+        // Under load, the changes that have arrived are written together.
+        let mut until = end;
+        while Instant::now() < end {
+            let Ok(frame) = timeout_at(until, self.body.frame()).await else { break };
+            let Some(Ok(frame)) = frame else {
+                // The next watch gets the same events.
+                return Ok(None);
+            };
+            self.heard = Instant::now();
+            self.unread.extend_from_slice(&frame.into_data().unwrap_or_default());
+            while let Some(length) = memchr::memchr(b'\n', &self.unread[self.searched..]) {
+                let line: Vec<u8> = self.unread.drain(..=self.searched + length).collect();
+                self.searched = 0;
+                events.extend(events_in(&line)?);
+            }
+            self.searched = self.unread.len();
+            if !events.is_empty() {
+                until = end.min(Instant::now() + Duration::from_millis(2));
+            }
+        }
+        Ok((!events.is_empty() || self.heard.elapsed() < SILENCE).then_some(events))
+    }
+}
+
+fn events_in(line: &[u8]) -> Result<Vec<Event>, ImportError> {
+    let ended = |reason: &dyn std::fmt::Display| {
+        ImportError::Unavailable(format!("etcd's watch has ended: {reason}"))
+    };
+    let document: Value = serde_json::from_slice(line).map_err(|error| ended(&error))?;
+    let Some(result) = document.get("result") else { return Err(ended(&document["error"]["message"])) };
+    let response: WatchResponse = json::from_value(result).map_err(|error| ended(&error))?;
+    match response {
+        WatchResponse { compact_revision: 1.., .. } => Err(COMPACTED),
+        WatchResponse { canceled: true, cancel_reason, .. } => Err(ended(&cancel_reason)),
+        WatchResponse { events, .. } => Ok(events),
+    }
+}

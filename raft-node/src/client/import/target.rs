@@ -1,0 +1,182 @@
+//! Writes keys and leases to the cluster.
+
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use raft_etcd::messages::KeyValue;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::ImportError;
+use crate::api::protocol::percent::encoded;
+use crate::client::ask::Ask;
+use crate::client::{Client, ClientError, Request};
+
+/// A change of one key.
+#[derive(Clone, Debug)]
+pub(super) enum Write {
+    Put(KeyValue),
+    Delete(Bytes),
+}
+
+impl Write {
+    pub(super) fn key(&self) -> &Bytes {
+        match self {
+            Write::Put(KeyValue { key, .. }) | Write::Delete(key) => key,
+        }
+    }
+
+    /// The length of key and value.
+    pub(super) fn size(&self) -> usize {
+        match self {
+            Write::Put(item) => item.key.len() + item.value.len(),
+            Write::Delete(key) => key.len(),
+        }
+    }
+
+    fn operation(&self) -> Value {
+        let key = STANDARD.encode(self.key());
+        let Write::Put(item) = self else { return json!({"delete": {"key_base64": key}}) };
+        let lease = Some(item.lease).filter(|lease| *lease != 0);
+        let value = STANDARD.encode(&item.value);
+        json!({"set": {"key_base64": key, "value": {"$base64": value}, "lease": lease}})
+    }
+}
+
+/// Shows the beginning of a key.
+pub(super) fn shown(key: &[u8]) -> String {
+    const MOST: usize = 100;
+    let more = if key.len() > MOST { "…" } else { "" };
+    format!("{:?}{more}", String::from_utf8_lossy(&key[..key.len().min(MOST)]))
+}
+
+/// The cluster that gets the keys.
+pub(super) struct Target<'a> {
+    pub(super) client: &'a Client,
+}
+
+#[derive(Deserialize)]
+struct Page {
+    items: Vec<Row>,
+    more: bool,
+}
+
+#[derive(Deserialize)]
+struct Row {
+    key: Option<String>,
+    key_base64: Option<String>,
+}
+
+impl Row {
+    fn key(self) -> Option<Bytes> {
+        self.key.map(Bytes::from).or_else(|| STANDARD.decode(self.key_base64?).ok().map(Bytes::from))
+    }
+}
+
+impl<'a> Target<'a> {
+    pub(super) fn new(client: &'a Client) -> Target<'a> {
+        Target { client }
+    }
+
+    /// Returns the keys with a prefix: all of them, or with `only_first` at most one.
+    pub(super) async fn keys(&self, prefix: &str, only_first: bool) -> Result<Vec<Bytes>, ImportError> {
+        let limit = if only_first { 1 } else { 10_000 };
+        let mut keys: Vec<Bytes> = Vec::new();
+        loop {
+            let after = encoded(&keys.last().map(|key| STANDARD.encode(key)).unwrap_or_default());
+            let path = format!(
+                "/api/keys?prefix={}&values=false&limit={limit}&after_base64={after}",
+                encoded(prefix)
+            );
+            let text = self.client.request(Request::Get { path: &path }).await?;
+            let unreadable = |error| ImportError::Refused(format!("cannot read the cluster's keys: {error}"));
+            let page: Page = serde_json::from_str(&text).map_err(unreadable)?;
+            keys.extend(page.items.into_iter().filter_map(Row::key));
+            if only_first || !page.more {
+                return Ok(keys);
+            }
+        }
+    }
+
+    /// Returns the metrics of a node.
+    pub(super) async fn metrics(&self) -> Result<String, ClientError> {
+        let answer = self.client.send(&Ask::report("/metrics")).await?;
+        Ok(String::from_utf8_lossy(&answer.body).into_owned())
+    }
+
+    /// Whether the cluster accepts a value of this size. The store stays as it is.
+    pub(super) async fn accepts(&self, item: &KeyValue) -> Result<bool, ImportError> {
+        let write = Write::Put(KeyValue { lease: 0, ..item.clone() });
+        match self.post("/api/txn", &json!({"else": [write.operation()]})).await {
+            // A node checks the value before the room in the store.
+            Err(ClientError::Problem { status: 413, detail, .. }) => Ok(detail.starts_with("the store ")),
+            answered => Ok(answered.map(|()| true)?),
+        }
+    }
+
+    /// Changes different keys in one transaction, or in several if the cluster finds one too large.
+    pub(super) async fn write(&self, writes: &[Write]) -> Result<(), ImportError> {
+        let mut parts = vec![writes];
+        while let Some(part) = parts.pop() {
+            let operations: Vec<Value> = part.iter().map(Write::operation).collect();
+            match (self.post("/api/txn", &json!({"then": operations})).await, part) {
+                (Err(ClientError::Problem { status: 400 | 413, detail, .. }), [write]) => {
+                    return Err(ImportError::Refused(format!(
+                        "cannot copy {}: {detail}",
+                        shown(write.key())
+                    )));
+                }
+                (Err(ClientError::Problem { status: 400 | 413, .. }), [_, _, ..]) => {
+                    let (first, second) = part.split_at(part.len() / 2);
+                    parts.extend([second, first]);
+                }
+                (Err(error), _) if is_lease_missing(&error) => return Err(LEASE_LOST),
+                (answered, _) => answered?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates a lease, unless an earlier attempt has.
+    pub(super) async fn grant(&self, id: i64, time: Duration) -> Result<(), ImportError> {
+        match self.post("/api/leases", &json!({"lease": id, "ttl_ms": time.as_millis() as u64})).await {
+            Err(error @ ClientError::Problem { status: 409, .. }) => {
+                if self.keep(id).await? {
+                    Ok(())
+                } else {
+                    Err(error.into())
+                }
+            }
+            answered => Ok(answered?),
+        }
+    }
+
+    /// Lets a lease last its full time again. Returns whether it exists.
+    pub(super) async fn keep(&self, id: i64) -> Result<bool, ImportError> {
+        match self.client.request(Request::Post { path: &format!("/api/leases/{id}/keep"), json: "" }).await {
+            Err(error) if is_lease_missing(&error) => Ok(false),
+            answered => Ok(answered.map(|_| true)?),
+        }
+    }
+
+    /// Ends a lease, if it exists.
+    pub(super) async fn revoke(&self, id: i64) -> Result<(), ImportError> {
+        match self.client.request(Request::Delete { path: &format!("/api/leases/{id}") }).await {
+            Err(error) if !is_lease_missing(&error) => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+
+    async fn post(&self, path: &str, body: &Value) -> Result<(), ClientError> {
+        self.client.request(Request::Post { path, json: &body.to_string() }).await.map(drop)
+    }
+}
+
+pub(super) const LEASE_LOST: ImportError =
+    ImportError::Overtaken("a copied lease has expired in the cluster");
+
+fn is_lease_missing(error: &ClientError) -> bool {
+    matches!(error, ClientError::Problem { code, .. } if code == "lease_not_found")
+}

@@ -1,0 +1,257 @@
+//! `raft-server import`: copies the keys and leases of a running etcd into a cluster.
+
+use std::cell::Cell;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use raft_node::client::import::{Import, ImportError, Imported, Progress};
+use raft_node::client::{ClientTls, Consistency, split_endpoints};
+use raft_node::text::variable;
+
+use crate::client::{Target, args};
+use crate::failure::{Failure, INTERRUPTED, UNAVAILABLE, one_line, say, show};
+use crate::paths;
+use crate::signals::Signals;
+
+/// How often the progress is shown.
+const TELL_EVERY: Duration = Duration::from_secs(2);
+
+/// The most keys beyond the limits that are named.
+const MOST_NAMED: usize = 100;
+
+/// `raft-server import`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The import reads all keys at one revision, and holds them in memory. It changes
+nothing if the cluster has such keys already, or would refuse one. Leases keep their
+ids, and have their full time when the import ends. Keys get new revisions and
+versions. etcd's users and history are not copied.
+
+To switch with --follow: stop etcd's clients, press Ctrl-C, and start the clients
+with the cluster's addresses before their leases end.
+
+Examples:
+  raft-server import --from-etcd 10.0.0.1:2379,10.0.0.2:2379 --follow
+  raft-server import --from-etcd https://etcd:2379 --cacert ca.crt --prefix /service/
+
+Exit codes: 0 done; 2 wrong usage, or etcd or the cluster refused; 3 etcd or the
+cluster could not be reached in time; 130 interrupted before the copy was complete.")]
+pub(crate) struct ImportArgs {
+    /// etcd's members; one that answers is enough
+    #[arg(long, value_name = "HOST:PORT,…")]
+    from_etcd: String,
+    /// Only keys that start with this, and their leases [default: all keys and leases]
+    #[arg(long, value_parser = args::prefix)]
+    prefix: Option<String>,
+    /// Go on copying changes and keeping the leases alive, until Ctrl-C or SIGTERM
+    #[arg(long)]
+    follow: bool,
+    /// Allow a cluster that has such keys already, and delete those that etcd lacks
+    #[arg(long)]
+    replace: bool,
+    #[command(flatten)]
+    target: Target,
+    /// How long to try each request, in milliseconds; --follow then waits for ever [default: 10000]
+    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=3_600_000))]
+    timeout: Option<u64>,
+    #[command(flatten)]
+    etcd: EtcdArgs,
+}
+
+/// How to log in to etcd. The names are those of etcdctl.
+#[derive(Args)]
+#[command(next_help_heading = "Access to etcd")]
+struct EtcdArgs {
+    /// The certificate of etcd's authority [env: ETCDCTL_CACERT]
+    #[arg(long, value_name = "FILE", value_parser = paths::argument())]
+    cacert: Option<PathBuf>,
+    /// The certificate to show to etcd [env: ETCDCTL_CERT]
+    #[arg(long, value_name = "FILE", value_parser = paths::argument())]
+    cert: Option<PathBuf>,
+    /// Its key [env: ETCDCTL_KEY]
+    #[arg(long, value_name = "FILE", value_parser = paths::argument())]
+    key: Option<PathBuf>,
+    /// etcd's user [env: ETCDCTL_USER]
+    #[arg(long, value_name = "NAME[:PASSWORD]")]
+    user: Option<String>,
+    /// The user's password; others on this machine can read arguments, so prefer the variable [env:
+    /// ETCDCTL_PASSWORD]
+    #[arg(long)]
+    password: Option<String>,
+}
+
+impl std::fmt::Debug for EtcdArgs {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("EtcdArgs").field("cacert", &self.cacert).finish_non_exhaustive()
+    }
+}
+
+impl EtcdArgs {
+    fn tls(&self) -> Result<Option<ClientTls>, Failure> {
+        let file = |given: &Option<PathBuf>, name| given.clone().or_else(|| setting(name).map(PathBuf::from));
+        let identity = match (file(&self.cert, "ETCDCTL_CERT"), file(&self.key, "ETCDCTL_KEY")) {
+            (Some(cert), Some(key)) => Some((cert, key)),
+            (None, None) => None,
+            _ => return Err(Failure::usage("give --cert and --key together")),
+        };
+        match file(&self.cacert, "ETCDCTL_CACERT") {
+            None if identity.is_some() => Err(Failure::usage("--cert needs --cacert, etcd's authority")),
+            ca => Ok(ca.map(|ca| ClientTls { ca, identity })),
+        }
+    }
+
+    fn user(&self) -> Result<Option<(String, String)>, Failure> {
+        let user = self.user.clone().or_else(|| setting("ETCDCTL_USER"));
+        match (user, self.password.clone().or_else(|| setting("ETCDCTL_PASSWORD"))) {
+            (Some(name), Some(password)) => Ok(Some((name, password))),
+            (Some(user), None) => match user.split_once(':') {
+                Some((name, password)) => Ok(Some((name.to_owned(), password.to_owned()))),
+                None => Err(Failure::usage("--user needs a password: set ETCDCTL_PASSWORD")),
+            },
+            (None, _) if self.password.is_some() => Err(Failure::usage("--password needs --user")),
+            (None, _) => Ok(None),
+        }
+    }
+}
+
+/// Returns an environment variable, unless it is empty.
+fn setting(name: &str) -> Option<String> {
+    variable(name).map(|value| value.to_string_lossy().into_owned()).filter(|value| !value.is_empty())
+}
+
+/// Runs the import. Its progress goes to stderr, its result to stdout.
+///
+/// # Errors
+/// When etcd or the cluster refuses a request or does not answer.
+pub(crate) fn run(args: ImportArgs) -> Result<(), Failure> {
+    let ImportArgs { from_etcd, prefix, follow, replace, target, timeout, etcd } = args;
+    let timeout = Duration::from_millis(timeout.unwrap_or(10_000));
+    let import = Import {
+        endpoints: split_endpoints(&from_etcd),
+        tls: etcd.tls()?,
+        user: etcd.user()?,
+        prefix: prefix.unwrap_or_default(),
+        replace,
+        timeout,
+    };
+    let client = target.client(timeout, Consistency::Linearizable)?;
+    let report = Report::new();
+    let is_over = Cell::new(false);
+    let imported = crate::finish(async {
+        let mut signals = Signals::take().map_err(Failure::usage)?;
+        let interrupted = async {
+            signals.next().await;
+            if report.follows.get() {
+                is_over.set(true);
+                say("Copying the last changes.");
+                signals.next().await;
+            }
+        };
+        let until: &dyn Fn() -> bool = &|| is_over.get();
+        let tell = |progress| report.tell(progress);
+        tokio::select! {
+            imported = import.run(&client, follow.then_some(until), &tell) => {
+                imported.map_err(|error| report.failure(error))
+            }
+            () = interrupted => {
+                Err(Failure::new(INTERRUPTED, format!("interrupted{}", report.left_behind())))
+            }
+        }
+    })?;
+    show(&summary(imported));
+    report.warn_of_revisions(imported);
+    Ok(())
+}
+
+fn summary(Imported { keys, leases, revision, .. }: Imported) -> String {
+    let counted = |count, noun| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
+    format!(
+        "Copied {} and {}, as etcd had them at revision {revision}.",
+        counted(keys, "key"),
+        counted(leases, "lease")
+    )
+}
+
+/// Tells the user how the import goes.
+struct Report {
+    told: Cell<Instant>,
+    has_written: Cell<bool>,
+    follows: Cell<bool>,
+    has_warned: Cell<bool>,
+}
+
+impl Report {
+    fn new() -> Report {
+        Report {
+            told: Cell::new(Instant::now()),
+            has_written: Cell::new(false),
+            follows: Cell::new(false),
+            has_warned: Cell::new(false),
+        }
+    }
+
+    fn tell(&self, progress: Progress) {
+        match progress {
+            Progress::Read { done, of } if done == of => {}
+            Progress::Read { done, of } => self.now_and_then(&format!("Read {done} of {of} keys.")),
+            Progress::Written { done, of } => {
+                self.has_written.set(true);
+                if done < of {
+                    self.now_and_then(&format!("Wrote {done} of {of} keys."));
+                }
+            }
+            Progress::Copied(imported) => {
+                self.follows.set(true);
+                self.has_written.set(true);
+                say(&summary(imported));
+                self.warn_of_revisions(imported);
+                say("Following etcd. To switch, stop its clients and press Ctrl-C.");
+            }
+            Progress::Followed(revision) => self.now_and_then(&format!("At etcd's revision {revision}.")),
+            Progress::Waits(reason) => say(&format!("Waiting: {}", one_line(&reason))),
+            Progress::Continues => say("Following again."),
+            Progress::Compares(reason) => say(&format!("Comparing all keys, because {reason}.")),
+            Progress::Outdated => say("etcd's keys have changed since, and the cluster lacks these changes."),
+        }
+    }
+
+    fn now_and_then(&self, line: &str) {
+        if self.told.get().elapsed() >= TELL_EVERY {
+            self.told.set(Instant::now());
+            say(line);
+        }
+    }
+
+    fn warn_of_revisions(&self, imported: Imported) {
+        if !imported.is_above && !self.has_warned.replace(true) {
+            say("Revisions begin anew: restart etcd's clients, or see docs/etcd.md#keep-revisions-growing.");
+        }
+    }
+
+    /// Returns the end of a message about a failure.
+    fn left_behind(&self) -> &'static str {
+        match self.has_written.get() {
+            true => ". The cluster may lack keys: to complete it, run the import again with --replace",
+            false => "",
+        }
+    }
+
+    fn failure(&self, error: ImportError) -> Failure {
+        let rest = self.left_behind();
+        match error {
+            ImportError::BeyondLimits(found) => {
+                found.iter().take(MOST_NAMED).for_each(|line| say(&one_line(line)));
+                if found.len() > MOST_NAMED {
+                    say(&format!("and {} more", found.len() - MOST_NAMED));
+                }
+                let rest = if rest.is_empty() { ". Nothing was changed" } else { rest };
+                Failure::usage(format!("etcd has more than the cluster accepts{rest}"))
+            }
+            ImportError::Refused(_) => Failure::usage(format!("{error}{rest}")),
+            ImportError::Unavailable(_) | ImportError::Overtaken(_) => {
+                Failure::new(UNAVAILABLE, format!("{error}{rest}"))
+            }
+        }
+    }
+}
