@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Photographs the dashboard of the release binary for the documentation: docs/images/dashboard-*.png.
+"""Photographs the dashboard of the release binary for the documentation: docs/images/*.png.
 
 target/venv/bin/python python-tests/regenerate_images.py
 
@@ -9,15 +9,19 @@ It needs Chromium and root: the documented ports are used, in a network of its o
 import subprocess
 import sys
 import tempfile
+import time
 from pathlib import Path
 from typing import Any
 
-from raft_harness import Cluster
-from raft_harness.browser import Dashboard, chromium
+from raft_harness import Cluster, eventually
+from raft_harness.browser import Alone, Dashboard, chromium
 from raft_harness.cluster import Node
+from raft_harness.namespaces import NamespaceCluster, inside
 from raft_harness.process import REPOSITORY
 
 IMAGES = REPOSITORY / "docs/images"
+# A busy machine must not cause an election of its own.
+TIMEOUTS = ("--election-timeout-min", "400", "--election-timeout-max", "600")
 INSIDE = "--inside"
 STORE: dict[str, Any] = {
     "app/icon": {"$base64": "iVBORw0KGgo="},
@@ -48,6 +52,7 @@ def photograph() -> None:
         with chromium() as browser:
             for theme in ("light", "dark"):
                 dashboard = Dashboard(browser, f"http://{cluster[0].address}/", theme=theme).wait_level("ok")
+                dashboard.find("#happened > summary").click()
                 dashboard.operate("set", "app/name", "Raft you can embed")
                 revision = cluster[0].http.get_key("app/name").ok()["revision"]
                 dashboard.wait_text("#fact-commit", str(revision))
@@ -57,9 +62,50 @@ def photograph() -> None:
                 dashboard.close()
 
 
+def write(cluster: Cluster, seconds: float) -> None:
+    """Gives the picture's curves something to show."""
+    leader = cluster.wait_for_leader()
+    start = time.monotonic()
+    while (elapsed := time.monotonic() - start) < seconds:
+        leader.http.set_key("n", 0).ok()
+        time.sleep(0.02 if elapsed // 10 == 1 else 0.04)
+
+
+def photograph_election() -> None:
+    """Both themes of the picture, after a leader was cut off with an unconfirmed write."""
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        NamespaceCluster(Path(directory), 3, TIMEOUTS) as cluster,
+    ):
+        write(cluster.start(), 28)
+        alone = Alone(cluster, Path(directory) / "dashboard.log")
+        with inside(cluster.hub), chromium() as browser:
+            try:
+                dashboard = Dashboard(browser, alone.start().url).wait_level("ok")
+                old = cluster.wait_for_leader()
+                for key, value in (("x", 1), ("y", 2), ("x", 3)):
+                    old.http.set_key(key, value).ok()
+                time.sleep(0.3)
+                cluster.cut_off(old)
+                old.http.post("/api/set?timeout_ms=100", {"key": "x", "value": 9})
+                new = eventually(lambda: (node := cluster.leader()) is not old and node, "another node leads")
+                for key, value in (("y", 4), ("z", 5)):
+                    new.http.set_key(key, value).ok()
+                time.sleep(2)
+                cluster.heal()
+                dashboard.find(".logs .undone").wait_for(timeout=60_000)
+                time.sleep(3)
+                for theme in ("light", "dark"):
+                    dashboard.page.emulate_media(color_scheme="dark" if theme == "dark" else "light")
+                    dashboard.find("#happened").screenshot(path=IMAGES / f"picture-{theme}.png")
+            finally:
+                alone.kill()
+
+
 if __name__ == "__main__":
     if INSIDE in sys.argv:
         photograph()
+        photograph_election()
     else:
         script = f'ip link set lo up && exec "$0" "$1" {INSIDE}'
         command = ["unshare", "--net", "sh", "-c", script, sys.executable, __file__]

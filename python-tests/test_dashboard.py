@@ -374,6 +374,20 @@ def test_both_themes(well: Cluster, open_dashboard: OpenDashboard) -> None:
     assert brightness(dashboard) > 600
 
 
+def test_the_picture_stays_folded_until_an_event_is_chosen(
+    well: Cluster, open_dashboard: OpenDashboard
+) -> None:
+    dashboard = open_dashboard(well[0]).wait_level("ok")
+    dashboard.find("#happened > summary").click()
+    dashboard.page.wait_for_function("() => localStorage.getItem('raft-picture-folded') === 'true'")
+    dashboard.page.reload()
+    event = dashboard.find("#history li").filter(has_text=" leads, in term ").last
+    event.wait_for()
+    assert dashboard.find("#picture").is_hidden()
+    event.click()
+    dashboard.find("#picture .headline").get_by_text("won the election of term").wait_for()
+
+
 def test_long_keys_and_values_fit(well: Cluster, open_dashboard: OpenDashboard) -> None:
     for n in range(6):
         well[0].http.set_key(f"{n}{'long-' * n * 20}", "x" * n * 400).ok()
@@ -395,8 +409,8 @@ def test_long_keys_and_values_fit(well: Cluster, open_dashboard: OpenDashboard) 
 
 def test_the_documented_pictures_are_there_and_light() -> None:
     """python-tests/regenerate_images.py makes them."""
-    for theme in ("light", "dark"):
-        picture = REPOSITORY / f"docs/images/dashboard-{theme}.png"
+    for name in ("dashboard-light", "dashboard-dark", "picture-light", "picture-dark"):
+        picture = REPOSITORY / f"docs/images/{name}.png"
         assert picture.read_bytes().startswith(b"\x89PNG")
         assert picture.stat().st_size < 300 * 1024
     assert "docs/images/dashboard-light.png" in (REPOSITORY / "README.md").read_text()

@@ -86,7 +86,7 @@ def test_it_names_the_cause_and_keeps_the_events(
     assert (first, second) == (f"{follower.node_id} has a full disk", f"{leader.node_id} has a full disk")
     assert set(cured) == {f"{node.node_id} is well again" for node in (leader, follower)}
     assert newest == f"{follower.node_id} has lost data, and gets it from the others"
-    top = dashboard.find("#history").evaluate("e => e.getBoundingClientRect().top + scrollY")
+    top = dashboard.find("#picture").evaluate("e => e.getBoundingClientRect().top + scrollY")
     assert top < 2 * NARROW[1], "an incident is read before the store"
 
 
@@ -235,8 +235,11 @@ def test_hidden_tabs_leave_room_for_others(calm_cluster: Cluster, open_dashboard
 def test_what_happened_during_a_sleep_has_no_time_of_its_own(
     calm_cluster: Cluster, open_dashboard: OpenDashboard
 ) -> None:
+    """Unless a node remembers it. This page gets no histories, as with nodes of release 0.2."""
     leader = calm_cluster.wait_for_leader()
     dashboard = open_dashboard(leader)
+    plain = f"{dashboard.url}api/dashboard/events"
+    dashboard.page.route("**/api/dashboard/events*", lambda route: route.continue_(url=plain))
     dashboard.page.clock.install()
     dashboard.page.reload()
     dashboard.wait_level("ok")
@@ -269,7 +272,7 @@ def test_a_connection_that_a_sleep_has_ended_tells_nothing_of_its_node(
         debugger.send("Debugger.resume")
         leader.http.set_key("after", "waking up").ok()
         dashboard.page.wait_for_selector('#rows > li[data-key="after"]')
-        assert dashboard.find("#history").inner_text() == ""
+        assert "went down" not in dashboard.text("#history")
         dashboard.close()
 
 

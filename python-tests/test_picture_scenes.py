@@ -1,4 +1,4 @@
-"""The picture alone, on histories that are made up: cases that real nodes seldom make when they are asked to."""
+"""The picture alone, on histories that are made up: cases that are hard to cause in real nodes."""
 
 import re
 from collections.abc import Iterator
@@ -15,10 +15,12 @@ PAGE = """<!doctype html><html lang="en"><meta charset="utf-8"><title>Picture</t
 <meta name="viewport" content="width=device-width">
 <link rel="stylesheet" href="style.css"><link rel="stylesheet" href="picture/picture.css">
 <svg class="sprites" aria-hidden="true"></svg>
-<main><h1 class="unseen">Test</h1><div class="panel"><h2 class="unseen">Picture</h2><div id="picture"></div></div></main>
+<main><h1 class="unseen">Test</h1>
+<div class="panel"><h2 class="unseen">Picture</h2><div id="picture"></div></div></main>
 """
 SHOW = """async ({ members, now, more, live }) => {
-  const [{ Picture }, { Scenes }] = await Promise.all([import("./picture/picture.js"), import("./picture/scene.js")]);
+  const { Picture } = await import("./picture/picture.js");
+  const { Scenes } = await import("./picture/scene.js");
   const root = document.querySelector("#picture");
   root.replaceWith(root.cloneNode());
   window.picture = new Picture(document.querySelector("#picture"), { live });
@@ -90,7 +92,9 @@ class Past:
 
     def run_of(self, node: str) -> dict[str, Any]:
         entries = enumerate(self.logs[node], 1)
-        log = [{"index": index, "term": term, "kind": "write", "text": f"x={index}"} for index, term in entries]
+        log = [
+            {"index": index, "term": term, "kind": "write", "text": f"x={index}"} for index, term in entries
+        ]
         run = {"node_id": node, "origin_us": self.origins[node] * 1000, "commit_index": self.commit}
         return run | {"events": self.events[node], "samples": self.samples[node], "log": log}
 
@@ -136,7 +140,9 @@ def test_a_split_vote_of_seven_with_long_names(page: Page) -> None:
     past = Past(*ids)
     past.silence(5000)
     taken = "its vote in this term went to another"
-    past.ask(a, past.ask(a, 5200, 2, dict.fromkeys([c, d, e]), pre=True), 2, {c: None, d: None, e: taken}, False)
+    past.ask(
+        a, past.ask(a, 5200, 2, dict.fromkeys([c, d, e]), pre=True), 2, {c: None, d: None, e: taken}, False
+    )
     past.ask(b, past.ask(b, 5200.1, 2, dict.fromkeys([e, f, c]), pre=True), 2, {f: None, e: None}, False)
     past.elect(b, 5400, 3, f, c, e, a, d)
     story = show(page, past, 9000, without=(old,))
@@ -190,7 +196,9 @@ def test_an_election_that_nobody_wins_and_a_follower_that_is_alone(page: Page) -
         past.ask("c", 5300 + 200 * again, 2, {"b": None}, pre=True)
     story = show(page, past, 60_000, ("a", "d", "e"))
     assert story.title == "No leader has followed a yet"
-    assert [step.endswith("It asks 20 times, and its term stays the same.") for step in story.steps[1:]] == [True] * 2
+    assert [step.endswith("It asks 20 times, and its term stays the same.") for step in story.steps[1:]] == [
+        True
+    ] * 2
 
 
 def test_a_transfer_and_a_server_on_its_own(page: Page) -> None:
@@ -198,7 +206,9 @@ def test_a_transfer_and_a_server_on_its_own(page: Page) -> None:
     past.note("a", 5000, 1, "hand_over", peer="b", sent=True)
     past.note("b", 5000.2, 1, "hand_over", peer="a", sent=False)
     won = past.ask("b", 5000.2, 2, {"c": None, "a": None}, pre=False)
-    next(event for event in past.events["b"] if event.get("role") == "candidate")["reason"] = "the leader hands over"
+    next(event for event in past.events["b"] if event.get("role") == "candidate")["reason"] = (
+        "the leader hands over"
+    )
     past.note("b", won, 2, "role", role="leader", reason="a majority voted for it")
     past.states |= {"a": "follower", "b": "leader"}
     story = show(page, past, 9000)
@@ -241,7 +251,8 @@ def test_any_moment_of_the_hour_can_be_opened(page: Page) -> None:
     assert told(page).cause == "silent"
     changes = """() => {
       const observer = new MutationObserver(() => {});
-      observer.observe(document.body, { attributes: true, characterData: true, childList: true, subtree: true });
+      const all = { attributes: true, characterData: true, childList: true, subtree: true };
+      observer.observe(document.body, all);
       picture.show({ ...structuredClone(scene), now: scene.now + 200 });
       return observer.takeRecords().length;
     }"""
@@ -253,7 +264,9 @@ def test_live_it_says_where_a_write_is(page: Page) -> None:
     past.origins = dict.fromkeys(past.ids, 0)
     past.logs["a"] = [1, 1, 4]
     beats = [(node, at) for at in range(4200, 5000, 100) for node in "bc"]
-    messages = [{"from": "a", "to": node, "kind": "heartbeat", "sent": at, "arrives": at + 20} for node, at in beats]
+    messages = [
+        {"from": "a", "to": node, "kind": "heartbeat", "sent": at, "arrives": at + 20} for node, at in beats
+    ]
     messages += [{"from": "a", "to": "b", "kind": "append", "sent": 4985, "arrives": 5010, "label": "x=3"}]
     timers = [{"node": node, "at": at + 20, "deadline": at + 200 + at % 70} for node, at in beats]
     assert show(page, past, 5000, wall=False, messages=messages, timers=timers).title == "a leads term 1"

@@ -13,11 +13,13 @@ MESSAGES = """rows => rows.map(row => [
 # Labels that cover each other, or leave their drawing.
 MISPLACED = """drawings => drawings.flatMap(drawing => {
   const frame = drawing.getBoundingClientRect();
-  const texts = [...drawing.querySelectorAll("text")].map(text => [text.textContent, text.getBoundingClientRect()]);
-  const covers = (a, b) => a.left < b.right - 1 && a.right > b.left + 1 && a.top < b.bottom - 3 && a.bottom > b.top + 3;
+  const texts = [...drawing.querySelectorAll("text")];
+  const boxes = texts.map(text => text.getBoundingClientRect());
+  const covers = a => b =>
+    a.left < b.right - 1 && a.right > b.left + 1 && a.top < b.bottom - 3 && a.bottom > b.top + 3;
   const isOut = box => box.left < frame.left - 2 || box.right > frame.right + 2;
-  return texts.filter(([, box], at) => isOut(box) || texts.slice(0, at).some(([, other]) => covers(box, other)))
-    .map(([words]) => words);
+  return texts.filter((_, at) => isOut(boxes[at]) || boxes.slice(0, at).some(covers(boxes[at])))
+    .map(text => text.textContent);
 })"""
 
 

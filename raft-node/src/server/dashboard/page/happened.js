@@ -14,6 +14,7 @@ export function nodeOf({ id, state, status, role, history, earlier = [] }) {
 export class Happened {
   #panel = byId("happened");
   #picture = new Picture(byId("picture"));
+  #scene = null;
 
   constructor() {
     try {
@@ -25,12 +26,14 @@ export class Happened {
   }
 
   show(scene) {
+    this.#scene = scene;
     if (this.#panel.open) this.#picture.show(scene);
   }
 
   /** Shows what happened at a time, and brings it into sight. */
   open(at) {
     this.#panel.open = true;
+    this.#picture.show(this.#scene);
     this.#picture.open(at);
     this.#panel.scrollIntoView({ block: "nearest" });
   }

@@ -1,5 +1,5 @@
-// Lists the recent events: those that the nodes remember, and those that only this page has seen, which are the
-// differences between one model and the next.
+// Lists the recent events: those that the nodes remember, and those that only this page has seen, which are
+// the differences between one model and the next.
 
 import { byId, hidden } from "./dom.js";
 import { AILMENTS, OUT_OF_REACH } from "./model.js";
@@ -36,7 +36,9 @@ const LOSSES = ["wiped", "went_back", "not_admitted"];
 /** The leader takes such a member back as a learner. */
 const hasLost = (member) => LOSSES.includes(member.ailment) || member.role === "learner";
 
-/** Describes a member's problem that began or ended; null if there is none, or if another event reports it. */
+/**
+ * Describes a member's problem that began or ended; null if there is none, or if another event reports it.
+ */
 function changeOfHealth(before, after) {
   if (OUT_OF_REACH.includes(after.ailment)) return null;
   if (before.role === "voter" && hasLost(after) && !hasLost(before)) {
@@ -96,7 +98,7 @@ export class History {
 
   show(model, scene) {
     if (model.level === "unknown") return;
-    const after = this.#scene?.now;
+    const after = scene.now - (model.now - this.#before?.now);
     const changes = this.#before === null ? [] : differences(this.#before, model);
     this.#seen = [...this.#seen, ...changes.map(([state, words]) => ({ state, words, after, at: scene.now }))].slice(-MOST);
     this.#before = model;

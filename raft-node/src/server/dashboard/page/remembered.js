@@ -1,8 +1,9 @@
 // Finds the events worth listing in what the nodes remember.
 //
-// Each has its time `at`, the `state` whose shape it gets, and `words`. If the page may have seen the same event itself,
-// under other words, `seenAs` has those.
+// Each has its time `at`, the `state` whose shape it gets, and `words`. If the page may have seen the same
+// event itself, under other words, `seenAs` has those.
 
+import { isRemembered } from "./picture/past.js";
 import { amount, lasting, listed } from "./picture/words.js";
 
 /** A shorter pause is not listed. */
@@ -16,7 +17,12 @@ const SIGNS = {
   paused: (node, { since, at }) =>
     at - since < PAUSE_MS ? null : ["silent", `${node} was paused for ${lasting(at - since)}`],
   failed: (node) => ["failed", `${node} has stopped working`],
-  resigned: (node, { reason }) => ["follower", `${node} stops leading: ${reason}`],
+  resigned: (node, { reason, term }, { messages }) => {
+    const order = messages.find(
+      (message) => message.kind === "timeout_now" && message.from === node && message.term === term - 1,
+    );
+    return ["follower", order ? `${node} hands over to ${order.to}` : `${node} stops leading: ${reason}`];
+  },
   disk_full: (node) => ["failed", `${node} has a full disk`],
   disk_has_room: (node) => healed(node, `${node} has room on its disk again`),
   disk_hangs: (node) => ["failed", `${node} has a disk that does not answer`],
@@ -30,9 +36,9 @@ const SIGNS = {
   ],
 };
 
-function ofSigns({ signs }) {
+function ofSigns(past) {
   const last = new Map();
-  return signs.map((event) => {
+  return past.signs.map((event) => {
     const { sign, subject, at } = event;
     const before = last.get(subject);
     if (["died", "started", "stands", "following", "leads"].includes(sign)) last.set(subject, sign);
@@ -43,7 +49,7 @@ function ofSigns({ signs }) {
       ];
     if (sign === "stands" && before === "following")
       return [at, ["pre_candidate", `${subject} hears no leader`]];
-    return [at, SIGNS[sign]?.(subject, event) ?? null];
+    return [at, SIGNS[sign]?.(subject, event, past) ?? null];
   });
 }
 
@@ -79,7 +85,9 @@ function ofMembers({ events }) {
   });
 }
 
-/** All nodes take a snapshot at the same entry, and a busy cluster takes many: only the last one is listed. */
+/**
+ * All nodes take a snapshot at the same entry, and a busy cluster takes many: only the last one is listed.
+ */
 function ofSnapshots({ events }) {
   const all = events.filter(({ kind }) => kind === "snapshot");
   const taken = all.filter(({ step }) => step === "taken");
@@ -95,10 +103,9 @@ function ofSnapshots({ events }) {
 
 /** The events in a past, in no order. */
 export function remembered(past) {
-  const reigns = past.reigns.map(({ leader, term, from }) => [
-    from,
-    ["leader", `${leader} leads, in term ${term}`],
-  ]);
+  const reigns = past.reigns
+    .filter((reign) => isRemembered(past, reign))
+    .map(({ leader, term, from }) => [from, ["leader", `${leader} leads, in term ${term}`]]);
   return [...ofSigns(past), ...reigns, ...ofMembers(past), ...ofSnapshots(past)]
     .filter(([, event]) => event !== null)
     .map(([at, [state, words, seenAs]]) => ({ at, state, words, seenAs }));

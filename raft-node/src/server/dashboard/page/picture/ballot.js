@@ -1,7 +1,7 @@
 // Draws the few milliseconds of one vote: each request, each answer, and the waits for the disks.
 //
-// Time runs to the right, on a phone downwards. Messages follow each other within microseconds while a disk takes
-// milliseconds, so the axis keeps the order and stretches the short waits.
+// Time runs to the right, on a phone downwards. Messages follow each other within microseconds while a disk
+// takes milliseconds, so the axis keeps the order and stretches the short waits.
 
 import { SLACK } from "./past.js";
 import { fitted, paint, Sketch, termClass } from "./sketch.js";
@@ -83,7 +83,10 @@ function shareOf({ moments, from, to }, at) {
   return (1 - TO_SCALE) * Math.min(rank, 1) + (TO_SCALE * (Math.min(at, to) - from)) / (to - from || 1);
 }
 
-/** The drawing, with `point(time, node, along, across)`: the place of a time on a node's line, moved by some pixels. */
+/**
+ * The drawing, with `point(time, node, along, across)`: the place of a time on a node's line, moved by some
+ * pixels.
+ */
 function sheetOf(ballot, nodes, { width, left, isNarrow }) {
   const lane = (id) => nodes.findIndex((node) => node.id === id);
   if (!isNarrow) {
@@ -117,7 +120,7 @@ function sheetOf(ballot, nodes, { width, left, isNarrow }) {
     const x = point(ballot.from, id)[0];
     const isCrowded = nodes.length > 4;
     sketch.label(
-      fitted(id, Math.min(pitch * (isCrowded ? 1.7 : 1) - 6, 2 * (width - x))),
+      fitted(id, Math.min(pitch * (isCrowded ? 1.7 : 1) - 6, 2 * (width - x) - 8)),
       [[x, isCrowded ? 7 + (position % 2) * 14 : 14, "middle"]],
       "name",
     );
@@ -130,6 +133,14 @@ function sheetOf(ballot, nodes, { width, left, isNarrow }) {
     );
   }
   return { sketch, point, tick: (at) => [0, point(at, nodes[0].id)[1]] };
+}
+
+/** Whether a message is known not to have arrived: its receiver was dead, or would have noted it. */
+function isLostIn({ nodes, now }, { node, cause }, { to, at, arrives }) {
+  if (to === node && ["died", "lost_disk", "went_back"].includes(cause)) return true;
+  const { events, state } = nodes.find(({ id }) => id === to) ?? {};
+  const since = (events?.findLast(({ kind }) => kind === "started") ?? events?.[0])?.at;
+  return arrives === null && now - at > LOST_MS && since < at && !["silent", "down"].includes(state);
 }
 
 function drawMessage({ sketch, point }, message, { to: last, upTo, isLost }) {
@@ -192,11 +203,7 @@ export function drawBallot(element, { scene, nodes }, frame, ballot, { incident,
   const { sketch, point, tick } = sheet;
   const isDrawn = (id) => nodes.some((node) => node.id === id);
   const messages = ballot.messages.filter(({ from, to, at }) => at <= upTo && isDrawn(from) && isDrawn(to));
-  const isWitness = (id, at) =>
-    nodes.some((node) => node.id === id && node.events?.[0]?.at < at && node.state !== "silent");
-  const isDown = (id) => id === incident.node && ["died", "lost_disk", "went_back"].includes(incident.cause);
-  const isLost = ({ to, at, arrives }) =>
-    isDown(to) || (arrives === null && scene.now - at > LOST_MS && isWitness(to, at));
+  const isLost = (message) => isLostIn(scene, incident, message);
   drawBars(sheet, ballot, upTo);
   for (const message of messages) drawMessage(sheet, message, { to: ballot.to, upTo, isLost });
   const { won, saves, from } = ballot;
@@ -208,11 +215,12 @@ export function drawBallot(element, { scene, nodes }, frame, ballot, { incident,
       [13, -13].map((side) => [...point(won.from, won.leader, 26, side), side > 0 ? "start" : "end"]),
       "plain halo",
     );
-  for (const [position, { at, node }] of steps.entries()) {
-    const isInside =
-      at >= from && at <= Math.min(ballot.to, upTo) && ballot.rivals.some((rival) => rival.node === node);
-    if (isInside && !frame.isNarrow)
-      sketch.badge(position + 1, point(at, node, at === won?.from ? 10 : -10, -21));
+  for (const id of frame.isNarrow ? [] : new Set(ballot.rivals.map(({ node }) => node))) {
+    const own = [...steps.entries()].filter(
+      ([, { at, node }]) => node === id && at >= from && at <= ballot.to,
+    );
+    const badge = ([position, { at }]) => [position + 1, point(at, id, at === won?.from ? 10 : -10)[0]];
+    sketch.badges(own.map(badge), point(from, id)[1] - 21);
   }
   for (const { node, since, at } of saves.filter(({ at }) => at <= upTo)) {
     const middle = (side) =>

@@ -1,5 +1,5 @@
-// Finds out when and why a leader lost its cluster. It names a cause only if an event shows it: otherwise the cause is
-// "silent", which says only that the heartbeats ended.
+// Finds out when and why a leader lost its cluster. It names a cause only if an event shows it: otherwise the
+// cause is "silent", which says only that the heartbeats ended.
 
 import { SLACK } from "./past.js";
 import { majorityOf } from "./words.js";
@@ -9,7 +9,9 @@ export const STOP_MS = 2000;
 /** A heartbeat that was sent so much after the last one that arrived is another one. */
 const LATER_MS = 5;
 
-/** Takes a time for each follower. Returns the last moment up to which they made a majority with the leader. */
+/**
+ * Takes a time for each follower. Returns the last moment up to which they made a majority with the leader.
+ */
 function lastMajority(times, voters) {
   const latest = times.toSorted((one, other) => other - one);
   return latest[Math.min(Math.max(majorityOf(voters) - 2, 0), latest.length - 1)] ?? null;
@@ -42,10 +44,11 @@ function handedOver(past, reign, signs, attempt) {
   const disk =
     ailing(signs, began, "disk_full", "disk_has_room") ?? ailing(signs, began, "disk_hangs", "disk_answers");
   const isStop = ({ sign, at }) => ["stopping", "died"].includes(sign) && Math.abs(at - began) < STOP_MS;
+  const stop = signs.find(isStop);
   return {
-    cause: disk?.sign ?? (signs.some(isStop) ? "stopped" : "transfer"),
+    cause: disk?.sign ?? (stop === undefined ? "transfer" : "stopped"),
     began,
-    evidence: disk,
+    evidence: disk ?? (stop?.at < began - SLACK ? stop : undefined),
     successor: attempt.node,
   };
 }
@@ -89,8 +92,8 @@ function fellSilent(past, reign, heard, first) {
 }
 
 /**
- * Returns the `cause` of the end of a reign, and the time at which that end `began`, or null if nothing shows it.
- * `attempts` are those to replace the leader, and `end` is the time at which one succeeded.
+ * Returns the `cause` of the end of a reign, and the time at which that end `began`, or null if nothing shows
+ * it. `attempts` are those to replace the leader, and `end` is the time at which one succeeded.
  */
 export function endOf(past, reign, attempts, end) {
   const signs = past.signs.filter(({ subject }) => subject === reign.leader);

@@ -1,7 +1,8 @@
 // Aligns the clocks of the nodes.
 //
-// Each run of a node counts time from its own start, and `origin_us` says when that was. The origin is measured now,
-// but clocks drift, so it may be wrong for an earlier election. Messages correct it: each one arrived after it was sent.
+// Each run of a node counts time from its own start, and `origin_us` says when that was. The origin is
+// measured now, but clocks drift, so it may be wrong for an earlier election. Messages correct it: each one
+// arrived after it was sent.
 
 /** A correction leaves a message this long for its way, if the answers allow it. In milliseconds. */
 const TRIP = 0.1;
@@ -43,7 +44,10 @@ function messagesByTerm(runs) {
   return [...terms].sort(([one], [other]) => other - one).map(([, messages]) => messages);
 }
 
-/** The least change of a run's correction with which its messages to and from the settled runs go forwards in time. */
+/**
+ * The least change of a run's correction with which its messages to and from the settled runs go forwards in
+ * time.
+ */
 function corrected(run, messages, settled, corrections) {
   let least = -Infinity;
   let most = Infinity;
@@ -66,7 +70,10 @@ function between(anchors, us) {
   return before + ((after - before) * (us - from)) / (to - from);
 }
 
-/** Takes the histories of runs. Returns for each a function from its microseconds to milliseconds of the common clock. */
+/**
+ * Takes the histories of runs. Returns for each a function from its microseconds to milliseconds of the
+ * common clock.
+ */
 export function align(runs) {
   const corrections = new Map(runs.map((run) => [run, 0]));
   const anchors = new Map(runs.map((run) => [run, []]));

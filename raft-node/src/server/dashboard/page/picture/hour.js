@@ -19,7 +19,7 @@ const MOVES = 120;
 /** Samples that are further apart have a gap between them. */
 const GAP_MS = 15_000;
 /** The height of a curve, and of its row, which has a line of labels above the curve. */
-const CURVE = 18;
+const CURVE = 16;
 const ROW = 36;
 
 const rate = (sample, count) => (count * 1000) / sample.span;
@@ -107,7 +107,7 @@ function drawCurve(sketch, curve, points, { x, left, isNarrow }, top) {
 }
 
 /** The times that the strip covers, and the distance of its ticks. */
-function rangeOf({ now, wall }, past) {
+export function rangeOf({ now, wall }, past) {
   const earliest = Math.min(past.events[0]?.at ?? now, past.reigns[0]?.from ?? now);
   if (!wall) {
     const span = roundStep(Math.max(now - earliest, 1000) * 1.05);

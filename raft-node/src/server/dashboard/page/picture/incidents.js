@@ -1,10 +1,11 @@
 // Finds the incidents in a cluster's past: the elections, and the troubles of single nodes that needed none.
 //
-// An incident has a `cause`, the time at which it `began`, the `node` that it is about, its `attempts` and its `signs`.
-// An election also has the reigns `old` and `won`. `old` is null at a cluster's start, `won` while nobody has won.
+// An incident has a `cause`, the time at which it `began`, the `node` that it is about, its `attempts` and
+// its `signs`. An election also has the reigns `old` and `won`. `old` is null at a cluster's start, `won`
+// while nobody has won.
 
 import { causeOfDeath, endOf, STOP_MS } from "./causes.js";
-import { SLACK } from "./past.js";
+import { isRemembered, SLACK } from "./past.js";
 import { majorityOf } from "./words.js";
 
 /** For so many milliseconds after a node is back, the signs of its recovery belong to the same incident. */
@@ -80,10 +81,9 @@ function election(past, old, won) {
   const attempts = all.filter(({ at }) => at >= found.began - SLACK);
   const isPart = ({ sign, at, term }) => {
     if (sign === "undone") return term === won?.term && at < end + RECOVERY_MS;
-    const isStart = sign === "started" && found.cause === "start";
-    return (
-      (isStart || sign === "stands") && at >= found.began - SLACK && at <= end + NEWS_MS && term !== won?.term
-    );
+    if (at < found.began - SLACK) return false;
+    if (sign === "stands") return at <= end + NEWS_MS && term !== won?.term;
+    return ["died", "started"].includes(sign) && at <= end;
   };
   const signs = new Set([
     ...(old === null ? [] : signsOfOld(past, old, found)),
@@ -96,7 +96,7 @@ function election(past, old, won) {
     old,
     won,
     attempts,
-    signs: [...signs],
+    signs: [...signs].sort((one, other) => one.at - other.at),
     isOver: won !== null,
   };
 }
@@ -114,10 +114,9 @@ function isLost(past, reign) {
 }
 
 function electionsOf(past) {
-  const { reigns, attempts } = past;
-  const isRemembered = (reign) => attempts.some(({ term, vote }) => term === reign.term && vote !== null);
+  const { reigns } = past;
   const elections = reigns.map((won, at) =>
-    isRemembered(won) ? election(past, reigns[at - 1] ?? null, won) : null,
+    isRemembered(past, won) ? election(past, reigns[at - 1] ?? null, won) : null,
   );
   const last = reigns.at(-1) ?? null;
   if (last === null || isLost(past, last)) elections.push(election(past, last, null));
@@ -180,11 +179,19 @@ export function incidentsOf(past) {
     .sort((a, b) => a.began - b.began);
 }
 
-/** The incident to show unasked: the latest, except a follower's pause or lost connection that is over. */
+/**
+ * The incident to show unasked: the latest, except a trouble during an election, and a follower's pause or
+ * lost connection that is over.
+ */
 export function latestOf(incidents) {
   const isMinor = ({ isElection, isOver, cause }) =>
     !isElection && isOver && ["paused", "lonely"].includes(cause);
-  return incidents.findLast((incident) => !isMinor(incident)) ?? incidents.at(-1) ?? null;
+  const last = incidents.findLast(({ isElection }) => isElection);
+  const isWithin = ({ isElection, began }) =>
+    !isElection && last !== undefined && began <= (last.won?.from ?? Infinity);
+  return (
+    incidents.findLast((incident) => !isMinor(incident) && !isWithin(incident)) ?? incidents.at(-1) ?? null
+  );
 }
 
 /** The reigns, each with the time `until` which the cluster followed it: Infinity while it does. */

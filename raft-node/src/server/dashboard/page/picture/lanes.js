@@ -1,4 +1,5 @@
-// Draws some hundred milliseconds, with a lane for each node: its role, its election timer, and the heartbeats.
+// Draws some hundred milliseconds, with a lane for each node: its role, its election timer, and the
+// heartbeats.
 
 import { fitted, paint, roundStep, Sketch, termClass } from "./sketch.js";
 import { spansOf, timersOf } from "./spans.js";
@@ -12,6 +13,7 @@ const LIVE_MS = 800;
 const TIMER = 32;
 
 const SPANS = {
+  waiting: { height: 4, words: () => ["waits for a leader"] },
   following: { height: 4, words: () => [] },
   standing: { height: 8, words: () => [] },
   believing: {
@@ -27,7 +29,11 @@ const SPANS = {
 /** The parts of the time that an incident's steps need, without the long waits between them. */
 function partsOf(incident, steps, timers, most) {
   const isAround = ({ isLast, from }) => isLast && Math.abs(from - incident.began) < 1000;
-  const timeout = Math.max(250, ...timers.filter(isAround).map(({ from, deadline }) => deadline - from));
+  const waits = timers.filter(isAround).map(({ from, deadline }) => deadline - from);
+  // No history has the timers of a start.
+  if (incident.cause === "start")
+    waits.push(Math.min((incident.attempts[0]?.at ?? 0) - incident.began, 3000));
+  const timeout = Math.max(250, ...waits);
   const parts = [];
   for (const at of [incident.began, ...steps.map((step) => step.at)].sort((one, other) => one - other)) {
     const last = parts.at(-1);
@@ -35,7 +41,7 @@ function partsOf(incident, steps, timers, most) {
     else parts.push({ from: at - timeout * 0.25, to: at + timeout * 0.3, anchor: at });
   }
   const main = parts.findIndex(({ to }) => to > incident.began);
-  parts[main].from -= timeout * 0.35;
+  parts[main].from += timeout * (incident.cause === "start" ? 0.22 : -0.35);
   parts[main].to += timeout * 0.15;
   const first = Math.max(0, Math.min(main, parts.length - most));
   return parts.slice(first, first + most);
@@ -74,6 +80,7 @@ function drawSpans({ sketch, parts, x, upTo }, spans, y) {
     );
   }
   for (const [position, { state, term, from, to }] of shown.entries()) {
+    if (from === to) continue;
     // The words go where no later span covers this one.
     const covers = shown
       .slice(position + 1)
@@ -88,7 +95,7 @@ function drawSpans({ sketch, parts, x, upTo }, spans, y) {
           [text],
           Math.max(left, part.left),
           Math.min(x(end), part.right),
-          y,
+          state === "waiting" ? y + 12 : y,
           state === "leading" ? "on" : "plain",
         );
       if (parts.some(fits)) break;
@@ -98,38 +105,49 @@ function drawSpans({ sketch, parts, x, upTo }, spans, y) {
 
 function drawTimers({ sketch, parts, x, upTo, longest, isLive }, timers, y) {
   for (const part of parts) {
-    for (const { from, to, deadline, isLast } of timers) {
+    for (const { from, to, deadline, isHeartbeat, isLast } of timers) {
       const start = Math.max(from, part.from);
       const end = Math.min(to, part.to, upTo);
       if (start > end) continue;
+      const isRunning = end === upTo && to > upTo;
+      // A vote sets a timer, too, which the next heartbeat replaces within a moment.
+      if (!isHeartbeat && !isRunning && !isLive && x(end) - x(start) < 40) continue;
       const point = (at) => [x(at), y - 2 - (TIMER * (deadline - at)) / longest];
       sketch.path([[x(start), y - 2], point(start), point(end), [x(end), y - 2]], "timer");
-      const isRunning = end === upTo && to > upTo;
       if (end < deadline && (isRunning || (isLast && !isLive)))
         sketch.path([point(end), point(Math.min(deadline, part.to))], "rest");
-      if (isLast && x(end) - x(start) > 170)
-        sketch.label("election timer", [[x(start) + 8, y - 11]], "plain");
+      if (!isLast || isLive) continue;
+      if (x(end) - x(start) > 170) sketch.label("election timer", [[x(start) + 8, y - 11]], "plain");
+      else if (end < deadline && x(deadline) - x(end) > 260) {
+        const [right, top] = point(Math.min(deadline, part.to));
+        sketch.label("election timer, cut short", [[right - 3, top - 12, "end"]], "soft halo");
+      }
     }
   }
 }
 
-/** Draws the heartbeats that followers noted, and those that the old leader sent in vain. */
-function drawBeats({ sketch, parts, x, upTo, longest, lanes }, past, incident) {
-  const isShown = (at) => at <= upTo && parts.some(({ from, to }) => from <= at && at <= to);
+/** Draws the heartbeats that followers noted. */
+function drawBeats({ sketch, x, isVisible, longest, lanes }, past) {
   for (const { node, leader, beats } of past.events.filter(({ kind }) => kind === "heard")) {
     if (!lanes.has(leader) || !lanes.has(node)) continue;
     const from = lanes.get(leader);
     const to = lanes.get(node);
-    for (const { at, timer } of beats.filter(({ at }) => isShown(at))) {
+    for (const { at, timer } of beats.filter(({ at }) => isVisible(at))) {
       const tip = from < to ? to - 3 - (TIMER * (timer - at)) / longest : to + 3;
       sketch.arrow([x(at), from + (from < to ? 9 : -9)], [x(at), tip], "heartbeat");
     }
   }
-  if (incident?.cause !== "cut") return;
-  const lost = incident.sent.beats.filter(({ at }) => at > incident.began + 5 && isShown(at));
+}
+
+/** Draws the heartbeats that the old leader sent in vain. */
+function drawLost({ sketch, x, isVisible, lanes }, incident) {
+  const lost = incident.sent.beats.filter(({ at }) => at > incident.began + 5 && isVisible(at));
   const y = lanes.get(incident.node) + 18;
   for (const { at } of lost) sketch.cross([x(at), y], "refusal");
-  if (lost.length > 0) sketch.label("lost heartbeats", [[x(lost.at(-1).at) + 10, y]], "bad halo");
+  if (lost.length === 0) return;
+  const after = [x(lost.at(-1).at) + 10, y];
+  const before = [x(incident.began) - 8, y, "end"];
+  sketch.label("lost heartbeats", [after, before], "bad halo");
 }
 
 const TONES = {
@@ -194,8 +212,8 @@ function drawAxis({ sketch, parts, x }, scene, incident, y) {
 }
 
 /**
- * Draws an incident up to a time, or the present if `incident` is null. `steps` are those of the `story` that are shown.
- * Returns the function from a time to its place.
+ * Draws an incident up to a time, or the present if `incident` is null. `steps` are those of the `story` that
+ * are shown. Returns the function from a time to its place.
  */
 export function drawLanes(
   element,
@@ -218,7 +236,8 @@ export function drawLanes(
   const lanes = new Map(nodes.map(({ id }, position) => [id, (isNarrow ? 52 : 38) + position * pitch]));
   const bottom = lanes.get(nodes.at(-1).id) + 34;
   const sketch = new Sketch(width, bottom + 9);
-  const pen = { sketch, parts, x, upTo, longest, lanes, isLive: incident === null };
+  const isVisible = (at) => at <= upTo && parts.some(({ from, to }) => from <= at && at <= to);
+  const pen = { sketch, parts, x, upTo, isVisible, longest, lanes, isLive: incident === null };
   for (const [id, y] of lanes) {
     sketch.label(fitted(id, isNarrow ? width / 2 : left - 10), [[0, isNarrow ? y - 43 : y]], "name halo");
     sketch.path(
@@ -229,10 +248,14 @@ export function drawLanes(
       "rule",
     );
   }
-  for (const [position, { at, node }] of steps.entries()) {
-    const isVisible = at <= upTo && parts.some(({ from, to }) => from <= at && at <= to);
-    if (isVisible && lanes.has(node)) sketch.badge(position + 1, [x(at), lanes.get(node) - 21]);
+  for (const [id, y] of lanes) {
+    const own = [...steps.entries()].filter(([, { at, node }]) => node === id && isVisible(at));
+    sketch.badges(
+      own.map(([position, { at }]) => [position + 1, x(at)]),
+      y - 21,
+    );
   }
+  if (incident?.cause === "cut") drawLost(pen, incident);
   for (const node of nodes) {
     const y = lanes.get(node.id);
     drawTimers(pen, timers.get(node.id).filter(isShown), y);
@@ -243,7 +266,7 @@ export function drawLanes(
   const isRecent =
     scene.messages !== undefined && (incident === null || scene.messages[0]?.sent <= parts[0].from);
   if (isRecent) drawMessages(pen, scene.messages);
-  else drawBeats(pen, past, incident);
+  else drawBeats(pen, past);
   drawAxis(pen, scene, incident, bottom);
   if ((isStepping || incident === null) && upTo <= parts.at(-1).to)
     sketch.path(

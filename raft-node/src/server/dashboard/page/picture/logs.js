@@ -1,10 +1,11 @@
 // Shows the ends of the logs side by side, coloured by term.
 
-import { fitted, paint, termClass } from "./sketch.js";
+import { fitted, paint, termClass, widthOf } from "./sketch.js";
 import { whereIsTheWrite } from "./story.js";
 import { amount } from "./words.js";
 
 const MOST = 12;
+const REMEMBERED = 256;
 /** The widths of a column for short labels, for long ones, and for the term alone. */
 const SHORT = 46;
 const LONG = 84;
@@ -15,6 +16,24 @@ const NAME = 78;
 const isSame = (one, other) => one?.index === other?.index && one?.term === other?.term;
 const entryAt = (node, index) => node.log.entries.find((entry) => entry.index === index);
 
+/** Notes the labels of uncommitted entries. If one is undone, the histories do not say what it was. */
+export function rememberOpen(labels, nodes) {
+  for (const { log } of nodes.filter((node) => node.log)) {
+    for (const { index, term, label } of log.entries)
+      if (index > log.commit) labels.set(`${index} ${term}`, label);
+  }
+  for (const key of [...labels.keys()].slice(0, -REMEMBERED)) labels.delete(key);
+}
+
+/** Returns a function for the label of the entry that a node dropped at an index; null if it dropped none. */
+function undoneAt(node, past, labels) {
+  const drops = past.signs.filter(({ sign, subject }) => sign === "undone" && subject === node.id);
+  return (index) => {
+    const drop = drops.findLast(({ from, to }) => from <= index && index <= to);
+    return drop === undefined ? null : (labels.get(`${index} ${drop.of_term}`) ?? `term ${drop.of_term}`);
+  };
+}
+
 /** The indexes to show: as many as fit, and more in narrower columns if the logs differ before those. */
 function columnsOf(nodes, room) {
   const entries = nodes.flatMap(({ log }) => log.entries);
@@ -22,7 +41,8 @@ function columnsOf(nodes, room) {
   const all = Array.from({ length: MOST }, (_, back) => last - MOST + 1 + back).filter((index) =>
     entries.some((entry) => entry.index === index),
   );
-  const fit = Math.floor(room / (entries.some(({ label }) => label?.length > 6) ? LONG : SHORT));
+  const widest = Math.max(...entries.map(({ label }) => widthOf(label ?? "", true) + 8));
+  const fit = Math.floor(room / Math.min(Math.max(widest, SHORT), LONG));
   const conflicts = (index) =>
     new Set(nodes.map((node) => entryAt(node, index)?.term).filter(Boolean)).size > 1;
   const first = all.findIndex(conflicts);
@@ -37,8 +57,17 @@ function columnsOf(nodes, room) {
   };
 }
 
-function cellOf(entry, isCommitted, isBare) {
-  if (entry === undefined) return ["td", {}];
+function cellOf(entry, undone, isCommitted, isBare) {
+  const dropped =
+    undone === null
+      ? null
+      : [
+          "div",
+          { class: "undone", title: `Undone: ${undone}` },
+          ["span", { class: "unseen" }, " undone: "],
+          ["s", {}, undone],
+        ];
+  if (entry === undefined) return ["td", {}, dropped];
   const { index, term, label, durable } = entry;
   const state = isCommitted(entry) ? "committed" : durable === false ? "not stored yet" : "not committed";
   const kind = `entry ${termClass(term)}${isCommitted(entry) ? "" : " open"}`;
@@ -49,10 +78,10 @@ function cellOf(entry, isCommitted, isBare) {
     ["small", {}, ["span", { class: isBare ? "unseen" : "" }, " term "], String(term)],
     ["span", { class: "unseen" }, `, ${state}`],
   ];
-  return ["td", {}, box];
+  return ["td", {}, box, dropped];
 }
 
-function rowOf(node, { indexes, count, isBare }, isCommitted) {
+function rowOf(node, { indexes, count, isBare }, isCommitted, undone) {
   const isOld = ["down", "silent"].includes(node.state);
   const name = [
     "th",
@@ -74,13 +103,13 @@ function rowOf(node, { indexes, count, isBare }, isCommitted) {
     ];
   }
   const cells = Array.from({ length: count }, (_, column) =>
-    cellOf(entryAt(node, indexes[column]), isCommitted, isBare),
+    cellOf(entryAt(node, indexes[column]), undone(indexes[column]), isCommitted, isBare),
   );
   return ["tr", {}, name, ...cells];
 }
 
 /** Draws the logs of those nodes that show theirs. */
-export function drawLogs(element, { scene, past }, { width }) {
+export function drawLogs(element, { scene, past }, width, labels) {
   const nodes = scene.nodes.filter(({ log }) => log);
   if (!nodes.some(({ log }) => log.entries.length > 0)) return paint(element);
   // A follower learns of a commit a little after its leader.
@@ -97,10 +126,10 @@ export function drawLogs(element, { scene, past }, { width }) {
       isTight ? `…${String(index).slice(columns.isBare ? -1 : -3)}` : String(index),
     ];
   });
-  const rows = nodes.map((node) => rowOf(node, columns, isCommitted));
+  const rows = nodes.map((node) => rowOf(node, columns, isCommitted, undoneAt(node, past, labels)));
   return paint(
     element,
-    ["h3", {}, "The logs now", ["span", {}, " dashed: not committed"]],
+    ["h3", {}, "The logs now", ["span", {}, " dashed: not committed · struck out: undone"]],
     [
       "table",
       { "aria-label": "The last entries of each log" },

@@ -1,5 +1,6 @@
-// Merges the events of all nodes into the cluster's past: its messages, attempts to be elected, leaders, and the signs of
-// trouble. Any node's history may be missing, so each fact is taken from whichever node noted it.
+// Merges the events of all nodes into the cluster's past: its messages, attempts to be elected, leaders, and
+// the signs of trouble. Any node's history may be missing, so each fact is taken from whichever node noted
+// it.
 
 import { nameOfMessage } from "./clocks.js";
 
@@ -49,7 +50,9 @@ function messagesOf(events) {
   return [...named.values()].flat().sort(byTime);
 }
 
-/** The rounds that candidates noted. `trigger` is "timer", "death" (of the leader's process) or "transfer". */
+/**
+ * The rounds that candidates noted. `trigger` is "timer", "death" (of the leader's process) or "transfer".
+ */
 function notedRounds(events) {
   const rounds = [];
   const leaders = new Map();
@@ -111,7 +114,10 @@ function attemptsOf(rounds) {
   return attempts;
 }
 
-/** The terms that had a leader. `committed` is the time of the first commit, `resigned` the event that ended the role. */
+/**
+ * The terms that had a leader. `committed` is the time of the first commit, `resigned` the event that ended
+ * the role.
+ */
 function reignsOf(nodes, events) {
   const reigns = new Map();
   const note = (term, leader, at) => {
@@ -167,17 +173,25 @@ function signOf(event) {
   return [null, node];
 }
 
+const isOfDisk = (node) => (event) => event.subject === node && event.sign.startsWith("disk_");
+
 /** The events that show how a node does, each with `sign` and `subject`. Several witnesses give one sign. */
 function signsOf(events, reigns) {
   const resignations = new Set(reigns.map(({ resigned }) => resigned));
   const dead = new Set();
   const emptied = new Set();
+  const full = new Set();
   const signs = [];
   for (const event of events) {
     const [sign, subject] = resignations.has(event) ? ["resigned", event.node] : signOf(event);
     const isRepeated =
       (sign === "died" && dead.has(subject)) || (sign === "lost_disk" && emptied.has(subject));
     if (sign === null || isRepeated || (event.kind === "connected" && !dead.has(subject))) continue;
+    // A full disk does not answer either, once nothing fits.
+    if (sign === "disk_hangs" && full.has(subject)) continue;
+    if (sign === "disk_answers" && signs.findLast(isOfDisk(subject))?.sign !== "disk_hangs") continue;
+    if (sign === "disk_full") full.add(subject);
+    if (sign === "disk_has_room" || sign === "started") full.delete(subject);
     if (sign === "died") dead.add(subject);
     if (sign === "started") dead.delete(subject);
     if (sign === "lost_disk" || sign === "went_back") emptied.add(subject);
@@ -186,6 +200,10 @@ function signsOf(events, reigns) {
   }
   return signs;
 }
+
+/** Whether a node remembers the election of a reign, and so the time at which it began. */
+export const isRemembered = (past, reign) =>
+  past.attempts.some(({ term, vote }) => term === reign.term && vote !== null);
 
 /** Changes whenever the past of the nodes does. */
 export function signatureOf(nodes) {

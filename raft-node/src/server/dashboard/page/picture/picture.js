@@ -1,18 +1,22 @@
-// The picture: one past in three magnifications, the logs, and the story. The dashboard and the playground share it.
+// The picture: one past in three magnifications, the logs, and the story. The dashboard and the playground
+// share it.
 //
-// It shows the scenes that it is given (scene.js describes them), and has no clock and no requests of its own.
+// It shows the scenes that it is given (scene.js describes them), and has no clock and no requests of its
+// own.
 
 import { attribute, h, hidden, text } from "../dom.js";
 import { ballotOf, drawBallot } from "./ballot.js";
-import { drawHour, figuresAt } from "./hour.js";
+import { drawHour, figuresAt, rangeOf } from "./hour.js";
 import { incidentsOf, latestOf, leadersOf } from "./incidents.js";
 import { drawLanes } from "./lanes.js";
-import { drawLogs } from "./logs.js";
+import { drawLogs, rememberOpen } from "./logs.js";
 import { pastOf, signatureOf } from "./past.js";
 import { lens, paint, widthOf } from "./sketch.js";
 import { headlineOf, messagesIn, stepsOf } from "./story.js";
 import { clock, offset } from "./words.js";
 
+/** So many milliseconds after the last event, the lanes have been drawn to their end. */
+const SETTLED_MS = 5000;
 /** Below these widths the picture has the layout for phones, and the logs stand below the vote. */
 const NARROW = 560;
 const STACKED = 900;
@@ -43,7 +47,7 @@ function calmHeadline({ scene, leaders }, moment) {
   if (moment !== null)
     return {
       title: `${title} at ${clock(moment, scene)}`,
-      facts: ["The histories show no incident at this moment"],
+      facts: ["“Earlier” and “Later” lead to the incidents around this moment"],
     };
   return { title, facts: reign === undefined ? [] : [`since ${clock(reign.from, scene)}`] };
 }
@@ -84,6 +88,11 @@ export class Picture {
   #step = null;
   #incident = null;
   #strip = null;
+  /** All that the last drawing depended on, except for the logs. */
+  #drawn = null;
+  #logsWidth = 0;
+  /** The labels of entries that were seen uncommitted. */
+  #labels = new Map();
 
   /** Builds the picture in an element. With `live`, it shows the present until the user opens an incident. */
   constructor(root, { live = false } = {}) {
@@ -98,14 +107,23 @@ export class Picture {
     }).observe(root);
   }
 
+  /** Shows a scene. Its past is worked out again only if it has changed. */
   show(scene) {
     this.#scene = scene;
+    const signature = signatureOf(scene.nodes);
+    if (signature !== this.#known.signature) {
+      const past = pastOf(scene.nodes);
+      const incidents = incidentsOf(past);
+      this.#known = { signature, past, incidents, leaders: leadersOf(past, incidents) };
+    }
+    rememberOpen(this.#labels, scene.nodes);
     this.#draw();
   }
 
   /** Shows the incident at a time, or else that moment. With null, it shows the latest again. */
   open(at, near = 1) {
-    const distance = ({ began, won, signs }) => {
+    const distance = ({ isElection, began, won, signs }) => {
+      if (isElection && at >= began && at <= (won?.from ?? Infinity)) return 0;
       const times = [began, won?.from ?? began, ...signs.map((sign) => sign.at)];
       return Math.min(...times.map((time) => Math.abs(time - at)));
     };
@@ -228,15 +246,9 @@ export class Picture {
     this.#choose({ moment: Math.min(Math.max(at + move * stride, from), this.#scene.now) });
   }
 
-  /** All that the parts draw from. The past is worked out again only if it has changed. */
+  /** All that the parts draw from. */
   #view() {
     const scene = this.#scene;
-    const signature = signatureOf(scene.nodes);
-    if (signature !== this.#known.signature) {
-      const past = pastOf(scene.nodes);
-      const incidents = incidentsOf(past);
-      this.#known = { signature, past, incidents, leaders: leadersOf(past, incidents) };
-    }
     const { incidents } = this.#known;
     const chosen = incidents.find(({ id }) => id === this.#choice?.id);
     if (chosen === undefined && this.#choice?.id !== undefined) this.#choice = null;
@@ -253,8 +265,17 @@ export class Picture {
 
   #draw() {
     if (this.#scene === null || this.#scene.nodes.length === 0 || this.#width === 0) return;
-    const parts = this.#parts;
     const view = this.#view();
+    const { scene, past, signature } = view;
+    const isSettled = scene.wall && !this.#isLive && !(scene.now - past.events.at(-1)?.at < SETTLED_MS);
+    const inputs = JSON.stringify([signature, this.#width, this.#choice, this.#step, rangeOf(scene, past)]);
+    if (!isSettled || inputs !== this.#drawn) this.#drawPast(view);
+    this.#drawn = isSettled ? inputs : null;
+    drawLogs(this.#parts.logs, view, this.#logsWidth, this.#labels);
+  }
+
+  #drawPast(view) {
+    const parts = this.#parts;
     const { scene, past, frame } = view;
     const incident = this.#incident;
     const moment = this.#choice?.moment ?? null;
@@ -318,9 +339,9 @@ export class Picture {
     attribute(hour, "aria-valuetext", headline.title);
   }
 
-  /** Draws the vote and the logs. `x` places a time in the lanes above, if they show the vote. */
+  /** Draws the vote, and leaves room for the logs. `x` places a time in the lanes above, if they show the vote. */
   #drawClose(view, telling, x) {
-    const { close, ballot: element, logs, lower } = this.#parts;
+    const { close, ballot: element, lower } = this.#parts;
     const { past, frame } = view;
     const { incident, upTo } = telling;
     // While the user steps through an incident, the vote keeps its place before it has begun.
@@ -338,7 +359,7 @@ export class Picture {
       lower,
       isWorthIt && x ? lens(frame.width, [x(ballot.from), x(ballot.to)], [frame.left, width]) : null,
     );
-    drawLogs(logs, view, { width });
+    this.#logsWidth = width;
   }
 
   #drawStory({ scene, leaders }, steps, shown, isPresent) {

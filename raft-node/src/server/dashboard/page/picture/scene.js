@@ -1,10 +1,11 @@
-// Turns the histories of nodes, as `GET /api/history` has them, into a scene: the plain data that the picture shows.
+// Turns the histories of nodes, as `GET /api/history` has them, into a scene: the plain data that the picture
+// shows.
 //
 // All times of a scene are milliseconds on one clock, and their names have no `_us`. A scene has
 //
 //   now       the present
 //   wall      whether its times are Unix times
-//   nodes     each with `id`, `state`, `term`, `voter`, `events` (null without a history), `samples` and `log` (or null)
+//   nodes     each with `id`, `state`, `term`, `voter`, `samples`, and `events` and `log`, which may be null
 //
 // A simulator may add
 //
@@ -29,7 +30,10 @@ function converted(fields, convert) {
   return result;
 }
 
-/** The events of a history. `offset` is the time at which its clock was 0, or a function that converts its times. */
+/**
+ * The events of a history. `offset` is the time at which its clock was 0, or a function that converts its
+ * times.
+ */
 export function eventsOf(history, offset) {
   const clock = clockOf(offset);
   return history.events.map((raw) => {
@@ -63,7 +67,10 @@ export class Scenes {
   #sources = [];
   #aligned = new Map();
 
-  /** Each member has `id`, `state`, `term`, `voter`, and `runs`: the histories of its runs, the earliest first. */
+  /**
+   * Each member has `id`, `state`, `term`, `voter`, and `runs`: the histories of its runs, the earliest
+   * first.
+   */
   of(members, now) {
     const runs = members.flatMap((member) => member.runs);
     const sources = runs.flatMap((run) => [run.events, run.samples, run.origin_us]);

@@ -126,7 +126,10 @@ export class Sketch {
     return true;
   }
 
-  /** Writes a text at the first free place, or nowhere. A place is `[x, y of the middle, "start" | "middle" | "end"]`. */
+  /**
+   * Writes a text at the first free place, or nowhere. A place is `[x, y of the middle, "start" | "middle" |
+   * "end"]`.
+   */
   label(text, places, kind = "soft") {
     const width = widthOf(text, kind.includes("name"));
     for (const [x, y, anchor = "start"] of places) {
@@ -152,19 +155,18 @@ export class Sketch {
     });
   }
 
-  /** Draws the number of a step at a point, or beside the badges that are there. */
-  badge(number, [near, y]) {
-    const start = Math.min(Math.max(near, BADGE), this.width - BADGE);
-    const places = [0, 1, 2, 3, 4, 5, -1, -2, -3].map((shift) => start + shift * (2 * BADGE + 1));
-    const x = places.find((x) => this.#take([x - BADGE, y - BADGE, x + BADGE, y + BADGE]));
-    if (x === undefined) return;
-    const digits = ["text", { x: round(x), y: round(y + 3.8), "text-anchor": "middle" }, String(number)];
-    this.#labels.push([
-      "g",
-      { class: "badge" },
-      ["circle", { cx: round(x), cy: round(y), r: BADGE }],
-      digits,
-    ]);
+  /** Draws the numbers of steps on one line. Each is `[number, x]`, and moves aside for its neighbours. */
+  badges(steps, y) {
+    const pitch = 2 * BADGE + 1;
+    let least = BADGE;
+    for (const [position, [number, near]] of steps.entries()) {
+      const x = Math.max(least, Math.min(near, this.width - BADGE - pitch * (steps.length - 1 - position)));
+      least = x + pitch;
+      if (!this.#take([x - BADGE, y - BADGE, x + BADGE, y + BADGE])) continue;
+      const circle = ["circle", { cx: round(x), cy: round(y), r: BADGE }];
+      const digits = ["text", { x: round(x), y: round(y + 3.8), "text-anchor": "middle" }, String(number)];
+      this.#labels.push(["g", { class: "badge" }, circle, digits]);
+    }
   }
 
   /** The steps and the table say the same in words, so screen readers skip the drawing. */

@@ -2,11 +2,11 @@
 
 const ROLES = { pre_candidate: "standing", candidate: "standing", leader: "believing" };
 
-/** The state that an event of a node begins: null for none that is drawn, undefined if the state stays. */
+/** The state that an event of a node begins; undefined if the state stays. */
 function stateAfter({ kind, role }) {
   if (kind === "following") return "following";
-  if (kind === "role") return ROLES[role] ?? null;
-  return ["started", "failed"].includes(kind) ? null : undefined;
+  if (kind === "role") return ROLES[role] ?? "waiting";
+  return { started: "waiting", failed: "down" }[kind];
 }
 
 /**
@@ -19,7 +19,7 @@ export function spansOf(node, past, leaders) {
   const changes = [
     ...own.map((event) => ({ at: event.at, term: event.term, state: stateAfter(event) })),
     ...signs.filter(({ sign }) => sign === "died").map(({ at }) => ({ at, state: "down" })),
-    ...signs.filter(({ sign }) => sign === "started").map(({ at }) => ({ at, state: null })),
+    ...signs.filter(({ sign }) => sign === "started").map(({ at }) => ({ at, state: "waiting" })),
   ]
     .filter(({ state }) => state !== undefined)
     .sort((one, other) => one.at - other.at);
@@ -35,7 +35,7 @@ export function spansOf(node, past, leaders) {
   const last = roles.at(-1);
   if (isMute && last?.state === "believing") last.state = "unknown";
   return [
-    ...roles.filter(({ state }) => state !== null),
+    ...roles,
     ...reigns.map(({ term, from, until }) => ({ state: "leading", term, from, to: until })),
     ...signs
       .filter(({ sign }) => sign === "paused")
@@ -51,7 +51,10 @@ function endsTimer({ kind, role, process_died }, hasBeats) {
   );
 }
 
-/** The election timers of a node, each set at `from`, and ended or set again at `to`, which is at most its `deadline`. */
+/**
+ * The election timers of a node, each set at `from`, and ended or set again at `to`, which is at most its
+ * `deadline`.
+ */
 export function timersOf(node, past, scene) {
   const own = past.events.filter((event) => event.node === node.id);
   const live = (scene.timers ?? []).filter((timer) => timer.node === node.id);

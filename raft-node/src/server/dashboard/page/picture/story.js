@@ -61,7 +61,7 @@ function resigned({ subject, reason }) {
 const SIGNS = {
   died: ({ subject, kind }) =>
     `${subject}’s process ends.${kind === "crashed" ? "" : " The others see its connections close."}`,
-  stopping: ({ subject }) => `${subject} is told to stop.`,
+  stopping: ({ subject }) => `${subject} begins to stop.`,
   started: ({ subject, empty }) => `${subject} starts again${empty ? ", with an empty disk" : ""}.`,
   paused: ({ subject, since, at }) => `${subject} runs again, after a pause of ${lasting(at - since)}.`,
   failed: ({ subject, reason }) => `${subject} stops working: ${reason}.`,
@@ -221,7 +221,9 @@ function stepsOfLeaders({ node, began, successor, sent, won }) {
 export function stepsOf(past, incident, marks = []) {
   const { cause, began, node, isElection } = incident;
   const hasOpening = cause in OPENINGS && (isElection || cause === "lonely");
-  const opening = hasOpening ? [{ at: began, node, text: OPENINGS[cause](node) }] : [];
+  const opening = hasOpening
+    ? [{ at: began, node: node ?? incident.signs[0]?.subject, text: OPENINGS[cause](node) }]
+    : [];
   if (cause === "paused" && !isElection)
     opening.push({ at: began, node, text: `${node} is paused: it does nothing.` });
   const isTold = ({ sign, at, since }) => {
