@@ -100,7 +100,7 @@ GENERATORS = {
     "raft-bench": "cargo build --release -p raft-bench",
     "raft-bench-bare": "cargo build --release -p raft-bench",
     "raft-bench-embedded": "cargo build --release -p raft-bench",
-    "raft-bench-grpc": f"{_APART} testing/bench/grpc/Cargo.toml",
+    "raft-bench-grpc": "cargo build --release -p raft-bench",
     "raft-bench-openraft": f"{_APART} testing/bench/openraft/Cargo.toml",
 }
 """The load generators, and how to build them."""

@@ -10,6 +10,7 @@ all nodes for one operation, "client µs" that of the load generator, with the n
   bare       processes that only sync and forward a put; needs --operations put --connections 1
   etcd       etcd over HTTP and JSON, like raft
   grpc       etcd over gRPC; all calls share a connection to the leader, like client
+  raft_grpc  raft-server with the same client
   embedded   three nodes of raft-node in the process that calls them; nothing on disk
   openraft   the same with the library openraft
   tls        raft-server with TLS
@@ -74,8 +75,8 @@ def arguments() -> argparse.Namespace:
     if "bare" in options.targets and (options.operations, options.connections) != ("put", [1]):
         parser.error("bare has only --operations put --connections 1")
     within = set(options.targets) & {"embedded", "openraft"}
-    if "txn" in options.operations and (within or set(options.targets) & {"client", "grpc", "python"}):
-        parser.error("client, grpc, embedded, openraft and python have only put and get")
+    if "txn" in options.operations and (within or set(options.targets) & {"client", "grpc", "raft_grpc", "python"}):
+        parser.error("client, grpc, raft_grpc, embedded, openraft and python have only put and get")
     if within and options.nodes != [3]:
         parser.error("embedded and openraft always have 3 nodes")
     return options

@@ -197,6 +197,11 @@ def start_raft(directory: Path, size: int, stack: ExitStack) -> Server:
     return Served("raft", cluster, f"raft-server: {version(server_binary())}")
 
 
+def start_raft_as_etcd(directory: Path, size: int, stack: ExitStack) -> Server:
+    cluster = stack.enter_context(Cluster(directory, size))
+    return Served("etcd", cluster, f"raft-server with etcd's API: {version(server_binary())}")
+
+
 def start_tls(directory: Path, size: int, stack: ExitStack) -> Server:
     cluster = stack.enter_context(SecureCluster(directory, size))
     authority = cluster.certificates.authority
@@ -249,6 +254,7 @@ TARGETS = {
     "client": Target(start_raft, shares=True),
     "etcd": Target(start_etcd),
     "grpc": Target(start_etcd, shares=True),
+    "raft_grpc": Target(start_raft_as_etcd, shares=True),
     "embedded": Target(
         start_within("embedded", "each node has a thread"),
         shares=True,

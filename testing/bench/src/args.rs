@@ -35,6 +35,9 @@ write meanwhile, and counts the changes that arrive.
   --timeout S          how long to wait for an answer (10)
   --tls-ca FILE        speak TLS, and trust the authority whose certificate this is
   --max-ops N          end after so many requests, whatever the time (100000000)
+  --watches N          for watch of raft-bench-grpc: instead of all keys, watch N keys one by one
+  --first-key K        … from the key of this number on (0)
+  --leases N           … and keep N leases of 10 s alive (0)
 
 Prints one JSON object. Latencies are in microseconds; `errors` counts every answer but 200 by its status.
 `not_begun` counts the requests of --rate that were due but found no free connection.";
@@ -137,6 +140,10 @@ pub struct Args {
     pub route: Route,
     pub timeout: Duration,
     pub max_ops: u64,
+    /// How many single keys to watch. `None` if each connection watches all keys.
+    pub watches: Option<u64>,
+    pub first_key: u64,
+    pub leases: u64,
     /// The file with the authority's certificate. `None` without TLS.
     pub authority: Option<PathBuf>,
     /// `None` without TLS.
@@ -202,6 +209,9 @@ impl Args {
             route: Route::All,
             timeout: Duration::from_secs(10),
             max_ops: 100_000_000,
+            watches: None,
+            first_key: 0,
+            leases: 0,
             authority: None,
             tls: None,
         };
@@ -228,6 +238,9 @@ impl Args {
             "--value-bytes" => self.value_bytes = within(name, read(name, value)?, 1, 1 << 20)?,
             "--keys" => self.keys = within(name, read(name, value)?, 1, 10_000_000)?,
             "--max-ops" => self.max_ops = within(name, read(name, value)?, 1, u64::MAX)?,
+            "--watches" => self.watches = Some(within(name, read(name, value)?, 0, 1_000_000)?),
+            "--first-key" => self.first_key = within(name, read(name, value)?, 0, 10_000_000)?,
+            "--leases" => self.leases = within(name, read(name, value)?, 0, 1_000_000)?,
             "--tls-ca" => {
                 self.authority = Some(value.into());
                 self.tls = Some(trust(value).map_err(|error| format!("{name} {value}: {error}"))?);

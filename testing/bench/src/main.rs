@@ -18,6 +18,9 @@ fn main() -> ExitCode {
 }
 
 async fn run(mut args: Args) -> Result<Value, String> {
+    if args.watches.is_some() || args.leases > 0 {
+        return Err("--watches and --leases are for raft-bench-grpc".to_owned());
+    }
     if args.in_flight.is_some() {
         if args.target != Target::Raft || !matches!(args.operation, Operation::Put | Operation::Get) {
             return Err("--in-flight is for put and get of raft".to_owned());

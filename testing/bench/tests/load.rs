@@ -7,23 +7,28 @@ use raft_node::core::types::NodeId;
 use raft_node::{Config, Node};
 use serde_json::{Value, json};
 
-fn run(node: &Node, options: &str) -> Output {
+const OWN: &str = env!("CARGO_BIN_EXE_raft-bench");
+const GRPC: &str = env!("CARGO_BIN_EXE_raft-bench-grpc");
+
+fn run(program: &str, node: &Node, options: &str) -> Output {
     let command =
         format!("{options} --seconds 0.2 --warmup 0 --keys 3 --endpoints {}", node.config().advertised());
-    Command::new(env!("CARGO_BIN_EXE_raft-bench")).args(command.split(' ')).output().unwrap()
+    Command::new(program).args(command.split(' ')).output().unwrap()
 }
 
 #[test]
 fn requests_are_counted_however_they_are_sent() {
     let node = Node::start(Config::for_tests(NodeId::new("a").unwrap())).unwrap();
     // The first writes its keys again and again until the node leads.
-    for options in [
-        "get --connections 2",
-        "put --connections 2 --values drawn",
-        "get --in-flight 9",
-        "put --in-flight 9 --rate 100",
+    for (program, options) in [
+        (OWN, "get --connections 2"),
+        (OWN, "put --connections 2 --values drawn"),
+        (OWN, "get --in-flight 9"),
+        (OWN, "put --in-flight 9 --rate 100"),
+        (GRPC, "get --in-flight 2000"),
+        (GRPC, "get --connections 2 --value-bytes 100000"),
     ] {
-        let output = run(&node, options);
+        let output = run(program, &node, options);
         let report: Value = serde_json::from_slice(&output.stdout)
             .unwrap_or_else(|_| panic!("{options}: {}", String::from_utf8_lossy(&output.stderr)));
         assert_eq!(report["errors"], json!({}), "{options}");
@@ -34,7 +39,9 @@ fn requests_are_counted_however_they_are_sent() {
             "{options}: {report}"
         );
     }
-    assert!(!run(&node, "txn --in-flight 9").status.success());
+    assert!(!run(OWN, &node, "txn --in-flight 9").status.success());
+    let held = run(GRPC, &node, "watch --connections 2 --watches 100 --leases 5");
+    assert_eq!(serde_json::from_slice::<Value>(&held.stdout).unwrap()["ended_early"], 0);
 }
 
 #[test]

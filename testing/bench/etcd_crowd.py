@@ -1,0 +1,85 @@
+#!/usr/bin/env python3
+"""Measures what 10,000 watches and 10,000 leases of etcd's clients cost the writers.
+
+Each lease lasts 10 s, has a key, and is kept after a third of its time. Watches and leases are spread over 30
+connections to all nodes. The writers use as many keys as there are watches. Rounds take turns:
+
+  none    only the writers
+  quiet   the watches are on keys that nobody writes
+  busy    each write is an event for one watch
+"""
+
+import argparse
+import json
+import statistics
+import subprocess
+
+from bench_tools import load_generator, machine_notes, processes_of, processor_time, run_load, scratch_directory
+from raft_harness import Cluster, eventually
+
+KINDS = ("none", "quiet", "busy")
+WARMUP = 1
+
+
+def write(cluster: Cluster, options: argparse.Namespace) -> tuple[float, float]:
+    """Returns the writes a second, and the microseconds of the nodes' processor time for each."""
+    before = processor_time(processes_of(cluster))
+    load = {"in_flight": options.in_flight, "keys": options.watches, "seconds": options.seconds}
+    figures = run_load("put", "etcd", cluster.endpoints, "raft-bench-grpc", route="leader", warmup=WARMUP, **load)
+    assert not figures["errors"], figures
+    rate = figures["operations_per_second"]
+    return rate, 1e6 * (processor_time(processes_of(cluster)) - before) / (options.seconds + WARMUP) / rate
+
+
+def write_in_a_crowd(cluster: Cluster, options: argparse.Namespace, first_key: int) -> tuple[float, float]:
+    given = (
+        f"watch --endpoints {cluster.endpoints} --connections 30 --watches {options.watches}"
+        f" --first-key {first_key} --leases {options.leases} --seconds {options.seconds + 1}"
+    )
+    command = [str(load_generator("raft-bench-grpc")), *given.split()]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as crowd:
+        assert crowd.stderr is not None
+        said = crowd.stderr.readline()
+        assert said == "ready\n", said
+        measured = write(cluster, options)
+        figures = json.loads(crowd.communicate()[0])
+    print(f"    {figures['changes_per_second']:,.0f} events/s, {figures['kept_per_second']:,.0f} keep-alives/s")
+    assert figures["ended_early"] == 0, "watches or leases were lost"
+    leases = {"key": "bGVhc2Ut", "range_end": "bGVhc2Uu", "count_only": True}  # lease- to lease.
+    eventually(lambda: "count" not in cluster[0].http.post("/v3/kv/range", leases).ok(), "leases end", 30, 0.5)
+    return measured
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--watches", type=int, default=10_000)
+    parser.add_argument("--leases", type=int, default=10_000)
+    parser.add_argument("--in-flight", type=int, default=256)
+    parser.add_argument("--seconds", type=float, default=5)
+    parser.add_argument("--rounds", type=int, default=3)
+    options = parser.parse_args()
+    notes = machine_notes()
+    found: dict[str, list[tuple[float, float]]] = {kind: [] for kind in KINDS}
+    with scratch_directory() as directory, Cluster(directory) as cluster:
+        cluster.start()
+        # New nodes first fill their log and history.
+        write(cluster, options)
+        for kind in KINDS * options.rounds:
+            first_key = options.watches if kind == "quiet" else 0
+            measured = write(cluster, options) if kind == "none" else write_in_a_crowd(cluster, options, first_key)
+            print(f"  {kind}: {measured[0]:,.0f} writes/s", flush=True)
+            found[kind].append(measured)
+    print("", *notes, sep="\n")
+    medians = {kind: [statistics.median(column) for column in zip(*found[kind], strict=True)] for kind in KINDS}
+    base_rate, base_cost = medians["none"]
+    for kind, (rate, cost) in medians.items():
+        print(
+            f"{kind}: {rate:,.0f} writes/s ({rate / base_rate:.2f}), {cost:.1f} µs of the nodes' time"
+            f" for each ({cost / base_cost:.2f})"
+        )
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,146 @@
+//! Holds watches and leases, and counts what arrives for them.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use raft_bench::args::Args;
+use raft_bench::values::key;
+use serde_json::{Value, json};
+use tokio::task::{JoinSet, spawn_local};
+use tokio::time::{interval, sleep};
+
+use crate::channel::{Channel, Stream};
+use crate::proto;
+
+/// The time of each lease, in seconds.
+const TTL: u64 = 10;
+/// As etcd's Go client does, this one keeps a lease after a third of its time, and looks twice a second.
+const KEPT_EVERY: Duration = Duration::from_millis(TTL * 1000 / 3);
+const LOOKS: u32 = 7;
+/// How long the watches may take to open.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Default)]
+struct Counts {
+    created: u64,
+    changes: u64,
+    kept: u64,
+    /// Watches, leases and streams that have ended.
+    ended: u64,
+}
+
+type Shared = Rc<RefCell<Counts>>;
+
+/// Spreads the watches and leases over the connections. Says `ready` on stderr once all of them exist.
+pub(crate) async fn run(args: &Args, channels: &[Channel]) -> Result<Value, String> {
+    let counts = Shared::default();
+    let mut granting = JoinSet::new();
+    for (n, channel) in channels.iter().enumerate() {
+        let share = |total: u64| (n as u64..total).step_by(channels.len());
+        let ranges = match args.watches {
+            Some(watches) => share(watches).map(|n| (key(args.first_key + n), "")).collect(),
+            None => vec![("key-".to_owned(), "key.")],
+        };
+        spawn_local(watch(channel.clone(), ranges, Rc::clone(&counts)));
+        granting.spawn_local(hold_leases(channel.clone(), share(args.leases).count(), Rc::clone(&counts)));
+    }
+    granting.join_all().await.into_iter().collect::<Result<(), String>>()?;
+    let began = Instant::now();
+    while counts.borrow().created < args.watches.unwrap_or(channels.len() as u64) {
+        if began.elapsed() > PATIENCE {
+            return Err("the watches do not open".to_owned());
+        }
+        sleep(Duration::from_millis(10)).await;
+    }
+    eprintln!("ready");
+    sleep(args.warmup).await;
+    let before = *counts.borrow();
+    let began = Instant::now();
+    sleep(args.seconds).await;
+    let after = *counts.borrow();
+    let took = began.elapsed().as_secs_f64();
+    Ok(json!({
+        "target": args.target.name(),
+        "operation": args.operation.name(),
+        "connections": channels.len(),
+        "seconds": took,
+        "changes": after.changes - before.changes,
+        "changes_per_second": ((after.changes - before.changes) as f64 / took).round(),
+        "kept_per_second": ((after.kept - before.kept) as f64 / took).round(),
+        "ended_early": after.ended,
+    }))
+}
+
+/// Watches these keys or ranges on one stream.
+async fn watch(channel: Channel, ranges: Vec<(String, &str)>, counts: Shared) {
+    let stream = channel.begin("/etcdserverpb.Watch/Watch");
+    for (key, end) in ranges {
+        let mut create = Vec::new();
+        proto::push_bytes(&mut create, 1, key.as_bytes());
+        proto::push_bytes(&mut create, 2, end.as_bytes());
+        let mut request = Vec::new();
+        proto::push_bytes(&mut request, 1, &create);
+        stream.send(&request, false).await;
+    }
+    follow(&stream, &counts, |counts, response| {
+        for (field, _) in proto::fields(response) {
+            match field {
+                3 => counts.created += 1,
+                4 => counts.ended += 1,
+                11 => counts.changes += 1,
+                _ => {}
+            }
+        }
+    })
+    .await;
+}
+
+/// Counts the responses of a stream, and its end.
+async fn follow(stream: &Stream, counts: &Shared, count: impl Fn(&mut Counts, &[u8])) {
+    while stream.receive(|response| count(&mut counts.borrow_mut(), response)).await {}
+    counts.borrow_mut().ended += 1;
+}
+
+/// Creates leases with a key each, and keeps them in the background. Returns once all exist.
+async fn hold_leases(channel: Channel, count: usize, counts: Shared) -> Result<(), String> {
+    if count == 0 {
+        return Ok(());
+    }
+    let leases = Rc::new(RefCell::new(Vec::new()));
+    let stream = Rc::new(channel.begin("/etcdserverpb.Lease/LeaseKeepAlive"));
+    spawn_local(keep(Rc::clone(&stream), Rc::clone(&leases)));
+    spawn_local(async move {
+        let count = |counts: &mut Counts, response: &[u8]| match proto::number(response, 3) {
+            0 => counts.ended += 1,
+            _ => counts.kept += 1,
+        };
+        follow(&stream, &counts, count).await;
+    });
+    for _ in 0..count {
+        let mut request = Vec::new();
+        proto::push_number(&mut request, 1, TTL);
+        let lease = channel.call("/etcdserverpb.Lease/LeaseGrant", &request, |found| proto::number(found, 2));
+        let lease = lease.await.map_err(|error| format!("cannot create a lease: {error}"))?;
+        leases.borrow_mut().push(lease);
+        request.clear();
+        proto::push_bytes(&mut request, 1, format!("lease-{lease:x}").as_bytes());
+        proto::push_number(&mut request, 3, lease);
+        channel.call("/etcdserverpb.KV/Put", &request, |_| ()).await?;
+    }
+    Ok(())
+}
+
+/// Keeps a part of the leases at each look.
+async fn keep(stream: Rc<Stream>, leases: Rc<RefCell<Vec<u64>>>) {
+    let mut looks = interval(KEPT_EVERY / LOOKS);
+    for part in (0..LOOKS as usize).cycle() {
+        looks.tick().await;
+        let due: Vec<u64> = leases.borrow().iter().skip(part).step_by(LOOKS as usize).copied().collect();
+        for lease in due {
+            let mut request = Vec::new();
+            proto::push_number(&mut request, 1, lease);
+            stream.send(&request, false).await;
+        }
+    }
+}
