@@ -11,6 +11,7 @@ PACKAGES = {
     "c++": "g++",
     "cc": "gcc",
     "clang++": "clang",
+    "etcdctl": "etcd-client",
     "ip": "iproute2",
     "nm": "binutils",
     "promtool": "prometheus",

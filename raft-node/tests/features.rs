@@ -31,6 +31,8 @@ fn a_node_works_without_its_optional_parts() {
         };
         assert!(answer.starts_with(status) && answer.contains(words), "{path}: {answer}");
     }
+    let words = if cfg!(feature = "etcd") { "etcdserver" } else { "without the feature `etcd`" };
+    assert!(get(&address, "/version").contains(words));
     if !cfg!(feature = "recorder") {
         let answer = get(&address, "/api/recording");
         assert!(

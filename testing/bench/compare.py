@@ -75,7 +75,9 @@ def arguments() -> argparse.Namespace:
     if "bare" in options.targets and (options.operations, options.connections) != ("put", [1]):
         parser.error("bare has only --operations put --connections 1")
     within = set(options.targets) & {"embedded", "openraft"}
-    if "txn" in options.operations and (within or set(options.targets) & {"client", "grpc", "raft_grpc", "python"}):
+    if "txn" in options.operations and (
+        within or set(options.targets) & {"client", "grpc", "raft_grpc", "python"}
+    ):
         parser.error("client, grpc, raft_grpc, embedded, openraft and python have only put and get")
     if within and options.nodes != [3]:
         parser.error("embedded and openraft always have 3 nodes")

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Compares raft-server with etcd through the same client of gRPC: puts, gets and the events of watches.
 
-Both clusters run all the time, and are asked in turn. The output has the medians of the rounds. For the events,
-each watcher has a connection of its own and watches all keys, while 64 puts are in flight.
+Both clusters run all the time, and are asked in turn. The output has the medians of the rounds. For the
+events, each watcher has a connection of its own and watches all keys, while 64 puts are in flight.
 """
 
 import argparse

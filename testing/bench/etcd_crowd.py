@@ -14,7 +14,14 @@ import json
 import statistics
 import subprocess
 
-from bench_tools import load_generator, machine_notes, processes_of, processor_time, run_load, scratch_directory
+from bench_tools import (
+    load_generator,
+    machine_notes,
+    processes_of,
+    processor_time,
+    run_load,
+    scratch_directory,
+)
 from raft_harness import Cluster, eventually
 
 KINDS = ("none", "quiet", "busy")
@@ -25,7 +32,9 @@ def write(cluster: Cluster, options: argparse.Namespace) -> tuple[float, float]:
     """Returns the writes a second, and the microseconds of the nodes' processor time for each."""
     before = processor_time(processes_of(cluster))
     load = {"in_flight": options.in_flight, "keys": options.watches, "seconds": options.seconds}
-    figures = run_load("put", "etcd", cluster.endpoints, "raft-bench-grpc", route="leader", warmup=WARMUP, **load)
+    figures = run_load(
+        "put", "etcd", cluster.endpoints, "raft-bench-grpc", route="leader", warmup=WARMUP, **load
+    )
     assert not figures["errors"], figures
     rate = figures["operations_per_second"]
     return rate, 1e6 * (processor_time(processes_of(cluster)) - before) / (options.seconds + WARMUP) / rate
@@ -43,10 +52,14 @@ def write_in_a_crowd(cluster: Cluster, options: argparse.Namespace, first_key: i
         assert said == "ready\n", said
         measured = write(cluster, options)
         figures = json.loads(crowd.communicate()[0])
-    print(f"    {figures['changes_per_second']:,.0f} events/s, {figures['kept_per_second']:,.0f} keep-alives/s")
+    print(
+        f"    {figures['changes_per_second']:,.0f} events/s, {figures['kept_per_second']:,.0f} keep-alives/s"
+    )
     assert figures["ended_early"] == 0, "watches or leases were lost"
     leases = {"key": "bGVhc2Ut", "range_end": "bGVhc2Uu", "count_only": True}  # lease- to lease.
-    eventually(lambda: "count" not in cluster[0].http.post("/v3/kv/range", leases).ok(), "leases end", 30, 0.5)
+    eventually(
+        lambda: "count" not in cluster[0].http.post("/v3/kv/range", leases).ok(), "leases end", 30, 0.5
+    )
     return measured
 
 
@@ -68,11 +81,15 @@ def main() -> None:
         write(cluster, options)
         for kind in KINDS * options.rounds:
             first_key = options.watches if kind == "quiet" else 0
-            measured = write(cluster, options) if kind == "none" else write_in_a_crowd(cluster, options, first_key)
+            measured = (
+                write(cluster, options) if kind == "none" else write_in_a_crowd(cluster, options, first_key)
+            )
             print(f"  {kind}: {measured[0]:,.0f} writes/s", flush=True)
             found[kind].append(measured)
     print("", *notes, sep="\n")
-    medians = {kind: [statistics.median(column) for column in zip(*found[kind], strict=True)] for kind in KINDS}
+    medians = {
+        kind: [statistics.median(column) for column in zip(*found[kind], strict=True)] for kind in KINDS
+    }
     base_rate, base_cost = medians["none"]
     for kind, (rate, cost) in medians.items():
         print(

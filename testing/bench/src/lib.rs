@@ -1,6 +1,6 @@
 //! Load generators for key-value stores. `raft-bench` speaks with raft-server, and with etcd's JSON gateway.
-//! `raft-bench-grpc` speaks gRPC with either. Both have the same command line, send their requests at the same moments,
-//! and print the same report.
+//! `raft-bench-grpc` speaks gRPC with either. Both have the same command line, send their requests at the
+//! same moments, and print the same report.
 //!
 //! A load generator must use little processor time, because it shares the machine with the servers. So it has
 //! only one thread that sends and receives.
@@ -24,8 +24,8 @@ use mimalloc::MiMalloc;
 use serde_json::Value;
 use tokio::runtime::{Builder, LocalOptions};
 
-/// TLS and the client of raft-node allocate several times for each message. The system's allocator needs more processor time for
-/// that, which the servers then lack.
+/// TLS and the client of raft-node allocate several times for each message. The system's allocator needs more
+/// processor time for that, which the servers then lack.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 

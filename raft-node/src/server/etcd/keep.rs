@@ -15,8 +15,8 @@ use super::wire::Duplex;
 
 /// About how many leases one log entry keeps at most.
 const AT_ONCE: usize = 16_384;
-/// After an entry with several leases, the next one waits this long for each further lease. So a single client
-/// never waits, and many clients need few entries.
+/// After an entry with several leases, the next one waits this long for each further lease. So a single
+/// client never waits, and many clients need few entries.
 const PAUSE: Duration = Duration::from_millis(1);
 const LONGEST_PAUSE: Duration = Duration::from_millis(20);
 

@@ -76,8 +76,8 @@ pub(super) async fn watch(call: Call, mut duplex: Duplex) -> Result<(), Error> {
         }
         duplex.flush().await;
         done?;
-        // In JSON, all requests are in the first body. Some clients overlook that their watch was canceled, and
-        // would trust it for ever.
+        // In JSON, all requests are in the first body. Some clients overlook that their watch was canceled,
+        // and would trust it for ever.
         if all.watches.is_empty() && all.call.format == Format::Json {
             return Ok(());
         }
@@ -90,8 +90,9 @@ fn reached(watches: &BTreeMap<i64, Watch>, id: i64) -> LogIndex {
 
 /// Returns a watcher's next changes.
 ///
-/// Clients read keys and then watch them from the revision of that answer. A snapshot that an older release has
-/// written lacks the changes of that revision. Some clients would then read and watch again without a pause.
+/// Clients read keys and then watch them from the revision of that answer. A snapshot that an older release
+/// has written lacks the changes of that revision. Some clients would then read and watch again without a
+/// pause.
 async fn next_of(watcher: &mut Watcher) -> Result<Changes, RequestError> {
     let next = watcher.next().await;
     if matches!(next, Err(RequestError::Compacted { oldest }) if oldest.0 == watcher.revision().0 + 1) {
@@ -204,7 +205,8 @@ impl Watches {
             RequestError::NoLeader { .. } if !self.call.metadata.needs_leader => {
                 self.open(id, keys, since, previous).await
             }
-            error => Err(in_etcd(error)),
+            // The node has one error for all callers that it does not admit any more.
+            error => Err(in_etcd(self.call.node.check_admitted().err().unwrap_or(error))),
         }
     }
 }

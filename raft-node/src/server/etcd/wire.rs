@@ -122,8 +122,8 @@ impl Duplex {
     }
 }
 
-/// A stream as its connection sees it. The call works only while [`Running::next`] is polled, so a client that
-/// does not read holds it up.
+/// A stream as its connection sees it. The call works only while [`Running::next`] is polled, so a client
+/// that does not read holds it up.
 pub(super) struct Running {
     /// `None` once the call has ended.
     work: Option<Work<'static, ()>>,

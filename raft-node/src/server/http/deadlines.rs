@@ -222,8 +222,8 @@ impl Activity {
         self.state.lock().enter(Phase::Resting);
     }
 
-    /// Takes a client that closes its sending side for gone. Otherwise the server would notice that only when it
-    /// writes, and an answer without heartbeats may never be written.
+    /// Takes a client that closes its sending side for gone. Otherwise the server would notice that only when
+    /// it writes, and an answer without heartbeats may never be written.
     #[cfg(feature = "etcd")]
     pub(crate) fn ends_with_input(&self) {
         self.state.lock().ends_with_input = true;

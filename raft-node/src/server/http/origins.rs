@@ -147,8 +147,8 @@ impl Origins {
         may.then(|| origin.clone())
     }
 
-    /// Refuses a request from a page that is neither a member's nor allowed. This is for endpoints that accept
-    /// any media type.
+    /// Refuses a request from a page that is neither a member's nor allowed. This is for endpoints that
+    /// accept any media type.
     ///
     /// # Errors
     /// 403.

@@ -39,6 +39,14 @@ pub(crate) fn tell_if_slow(
 ) {
     if let Some(unlogged) = slow.notices(took) {
         let (method, route) = named();
-        tracing::warn!(target: SlowLog::TARGET, method, route, status, ?took, unlogged, "a request took long");
+        tracing::warn!(
+            target: SlowLog::TARGET,
+            method,
+            route,
+            status,
+            ?took,
+            unlogged,
+            "a request took long"
+        );
     }
 }

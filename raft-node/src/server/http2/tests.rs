@@ -74,7 +74,8 @@ fn the_requests_of_rfc_7541_are_decoded() {
 
 #[test]
 fn invalid_headers_are_refused() {
-    // No such index, too large a table, a cut string, a huge number, padding with zeros, too long padding, EOS.
+    // No such index, too large a table, a cut string, a huge number, padding with zeros, too long padding,
+    // EOS.
     for block in ["80", "be", "3fe21f", "0105 61", "ff ffffffffff01", "0181 18", "0182 1fff", "0184 ffffffff"]
     {
         assert_eq!(Decoder::new(4096).decode(&hex(block)).unwrap_err().0, Reason::Compression, "{block}");

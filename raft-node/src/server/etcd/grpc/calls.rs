@@ -210,11 +210,12 @@ impl Calls {
         exchange.cancel = Some(cancel);
         self.steps.push(Box::pin(async move {
             let Arrived { data, grant: _grant } = request;
-            tokio::select! {
+            let step = tokio::select! {
                 biased;
-                _ = canceled => (stream, Step::Ended(found, Some(Error::CANCELED))),
-                answered = found.answer(service, metadata, data) => (stream, Step::Answered(found, now, answered)),
-            }
+                _ = canceled => Step::Ended(found, Some(Error::CANCELED)),
+                answered = found.answer(service, metadata, data) => Step::Answered(found, now, answered),
+            };
+            (stream, step)
         }));
     }
 
