@@ -88,7 +88,7 @@ def photograph_election() -> None:
                 time.sleep(0.3)
                 cluster.cut_off(old)
                 old.http.post("/api/set?timeout_ms=100", {"key": "x", "value": 9})
-                new = eventually(lambda: (node := cluster.leader()) is not old and node, "another node leads")
+                new = eventually(lambda: None if (node := cluster.leader()) is old else node, "a new leader")
                 for key, value in (("y", 4), ("z", 5)):
                     new.http.set_key(key, value).ok()
                 time.sleep(2)

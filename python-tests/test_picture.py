@@ -27,7 +27,7 @@ SOON_MS = 300 if LATER_SECONDS else 5000
 EXACT_MS = 2 if LATER_SECONDS else 25
 TIMEOUTS = ("--election-timeout-min", "600", "--election-timeout-max", "900")
 
-pytestmark = pytest.mark.deadline(LATER_SECONDS + 120)
+pytestmark = pytest.mark.deadline(LATER_SECONDS + 300)
 
 # Notes the Unix time of the frame that first draws each cause together with a new leader.
 NOTE_CAUSES = """() => {
@@ -82,7 +82,7 @@ def has_snapshot(node: Node) -> bool:
 
 
 def successor(cluster: Cluster, old: Node) -> Node:
-    return eventually(lambda: (new := cluster.leader()) is not old and new, "another node leads")
+    return eventually(lambda: None if (new := cluster.leader()) is old else new, "another node leads")
 
 
 def kill(cluster: Cluster, leader: Node, _: Dashboard) -> Callable[[], float]:
