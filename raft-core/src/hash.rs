@@ -4,12 +4,14 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
+#[inline]
 pub(crate) fn of_bytes(bytes: &[u8]) -> u64 {
     xxh3_64(bytes)
 }
 
 /// Hashes numbers in order. Each caller must always pass the same count, because the hash does not include
 /// it.
+#[inline]
 pub(crate) fn of_words<const N: usize>(words: [u64; N]) -> u64 {
     xxh3_64(words.map(u64::to_le_bytes).as_flattened())
 }

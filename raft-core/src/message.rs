@@ -143,6 +143,7 @@ impl From<BackedMessage> for Message {
 impl Message {
     /// Adds the position of the sender's disk, if the message depends on stored state.
     #[must_use]
+    #[inline]
     pub fn backed_by(self, run: Run) -> Message {
         let message = match self {
             Message::RequestVote(request) => BackedMessage::RequestVote(request),

@@ -130,6 +130,9 @@ pub struct DiskRecord {
 pub struct DiskRecords(BTreeMap<NodeId, DiskRecord>);
 
 impl DiskRecords {
+    /// No records.
+    pub(crate) const NONE: &DiskRecords = &DiskRecords(BTreeMap::new());
+
     /// The record of one server's disk.
     #[must_use]
     pub fn of(&self, id: &NodeId) -> Option<&DiskRecord> {

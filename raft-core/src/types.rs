@@ -311,6 +311,9 @@ impl Time {
     /// The origin.
     pub const ZERO: Time = Time { micros: 0 };
 
+    /// The deadline of something that is never due.
+    pub(crate) const NEVER: Time = Time { micros: u64::MAX };
+
     /// The time this many microseconds after the origin.
     #[must_use]
     pub const fn from_micros(micros: u64) -> Time {

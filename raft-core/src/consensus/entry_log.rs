@@ -7,6 +7,7 @@
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use core::hint::cold_path;
 use core::ops::RangeInclusive;
 use core::slice;
 
@@ -168,12 +169,17 @@ impl EntryLog {
     }
 
     /// The entries in a range of indexes, without those that are not in memory.
-    pub fn range(&self, range: RangeInclusive<LogIndex>) -> impl Iterator<Item = &Entry> + Clone {
-        let first = *range.start().max(&self.cold().next());
-        let end = *range.end().min(&self.last);
-        let (chunk, skip) = self.position(first).unwrap_or_default();
-        let count = usize::try_from((end.0 + 1).saturating_sub(first.0)).unwrap_or(usize::MAX);
-        Range { chunks: &self.chunks, next_chunk: chunk, skip, left: count, entries: [].iter() }
+    #[inline]
+    pub fn range(&self, range: RangeInclusive<LogIndex>) -> impl ExactSizeIterator<Item = &Entry> + Clone {
+        self.between(*range.start(), *range.end())
+    }
+
+    #[inline]
+    fn between(&self, first: LogIndex, last: LogIndex) -> Range<'_> {
+        let after = first.prev().max(self.cold());
+        let count = last.min(self.last).0.saturating_sub(after.0) as usize;
+        let skipped = (after.0 - self.before.0) as usize;
+        Range::new(&self.chunks, skipped, count)
     }
 
     /// The entries from `from` on that cost at most `bytes` together. The first entry is returned whatever it
@@ -181,11 +187,10 @@ impl EntryLog {
     #[must_use]
     pub fn batch(&self, from: LogIndex, bytes: usize) -> Vec<Entry> {
         if from <= self.cold() {
-            let recalled = self.recalled.iter().skip_while(|entry| entry.index < from);
-            let is_next = recalled.clone().next().is_some_and(|entry| entry.index == from);
-            return if is_next { few(recalled, bytes) } else { Vec::new() };
+            let at = self.recalled.iter().position(|entry| entry.index == from);
+            return at.map_or(Vec::new(), |at| few(self.recalled[at..].iter(), bytes));
         }
-        few(self.range(from..=self.last), bytes)
+        few(self.between(from, self.last), bytes)
     }
 
     /// Whether the entry at an index has to be read from the disk before it can be sent.
@@ -231,7 +236,7 @@ impl EntryLog {
     ///
     /// # Panics
     /// When it does not follow the last one.
-    #[inline]
+    #[inline(always)]
     pub fn append(&mut self, entry: Entry) {
         assert!(entry.index == self.last_index().next(), "entries are appended in order");
         assert!(entry.term >= self.last_term(), "terms never fall along the log");
@@ -379,10 +384,11 @@ impl EntryLog {
     }
 
     /// Takes the next entries to write, up to a cost in bytes. They count as written from then on.
+    #[inline]
     pub fn take_unwritten(&mut self, bytes: usize) -> impl Iterator<Item = &Entry> + Clone {
         let first = self.written.next();
-        self.written = LogIndex(self.written.0 + within(self.range(first..=self.last), bytes).count() as u64);
-        self.range(first..=self.written)
+        self.written.0 += count_within(self.between(first, self.last), bytes) as u64;
+        self.between(first, self.written)
     }
 
     /// Whether there are entries that were not handed to the disk yet.
@@ -439,10 +445,20 @@ struct Range<'a> {
     entries: slice::Iter<'a, Entry>,
     chunks: &'a VecDeque<Vec<Entry>>,
     next_chunk: usize,
-    /// Where the range begins in the next chunk.
-    skip: usize,
     /// The number of entries after `entries`.
     left: usize,
+}
+
+impl<'a> Range<'a> {
+    /// The `count` entries after the first `skipped` ones of these chunks.
+    #[inline]
+    fn new(chunks: &'a VecDeque<Vec<Entry>>, skipped: usize, count: usize) -> Range<'a> {
+        let chunk = skipped / CHUNK;
+        let position = skipped % CHUNK;
+        let here = count.min(CHUNK - position);
+        let entries = if count == 0 { &[] } else { &chunks[chunk][position..position + here] };
+        Range { entries: entries.iter(), chunks, next_chunk: chunk + 1, left: count - here }
+    }
 }
 
 impl<'a> Iterator for Range<'a> {
@@ -450,11 +466,12 @@ impl<'a> Iterator for Range<'a> {
 
     #[inline]
     fn next(&mut self) -> Option<&'a Entry> {
-        if self.entries.len() == 0 && self.left > 0 {
-            let rest = self.chunks.get(self.next_chunk)?.get(core::mem::take(&mut self.skip)..)?;
-            self.entries = rest[..self.left.min(rest.len())].iter();
-            self.left -= self.entries.len();
-            self.next_chunk += 1;
+        if self.entries.as_slice().is_empty() {
+            if self.left == 0 {
+                return None;
+            }
+            cold_path();
+            *self = Range::new(self.chunks, self.next_chunk * CHUNK, self.left);
         }
         self.entries.next()
     }
@@ -465,27 +482,32 @@ impl<'a> Iterator for Range<'a> {
     }
 }
 
-/// The first entries, as many as cost at most `bytes` together. The very first counts whatever it costs.
-fn within<'a>(entries: impl Iterator<Item = &'a Entry>, bytes: usize) -> impl Iterator<Item = &'a Entry> {
+impl ExactSizeIterator for Range<'_> {}
+
+/// How many of the first entries cost at most `bytes` together. The very first counts whatever it costs.
+#[inline]
+fn count_within<'a>(entries: impl ExactSizeIterator<Item = &'a Entry>, bytes: usize) -> usize {
+    let all = entries.len();
     let mut total = 0;
-    entries.take_while(move |entry| {
-        let is_first = total == 0;
-        total += entry.cost();
-        is_first || total <= bytes
-    })
+    let too_many = entries.map(Entry::cost).position(|cost| {
+        total += cost;
+        total > bytes
+    });
+    too_many.map_or(all, |count| count.max(1))
 }
 
-fn few<'a>(entries: impl Iterator<Item = &'a Entry> + Clone, bytes: usize) -> Vec<Entry> {
-    let count = within(entries.clone(), bytes).count();
+fn few<'a>(entries: impl ExactSizeIterator<Item = &'a Entry> + Clone, bytes: usize) -> Vec<Entry> {
+    let count = count_within(entries.clone(), bytes);
     let mut few = Vec::with_capacity(count);
     for entry in entries.take(count) {
-        // The usual case, without a detour through the clone of each field.
-        few.push(match &entry.payload {
+        match &entry.payload {
+            // The usual case, without a detour through the clone of each field.
             Payload::Command(Command { session: None, data }) => {
-                Entry { payload: Payload::Command(Command { session: None, data: data.clone() }), ..*entry }
+                let payload = Payload::Command(Command { session: None, data: data.clone() });
+                few.push(Entry { payload, ..*entry });
             }
-            _ => entry.clone(),
-        });
+            _ => few.push(entry.clone()),
+        }
     }
     few
 }

@@ -8,7 +8,7 @@ use crate::types::{LogIndex, NodeId, Term};
 impl Consensus {
     /// Handles a leader's entries or heartbeat. A refusal is sent at once. A success is reported at the next
     /// flush, so that one answer can cover many messages.
-    pub(super) fn handle_append_entries(&mut self, from: &NodeId, append: AppendEntries) {
+    pub(crate) fn handle_append_entries(&mut self, from: &NodeId, append: AppendEntries) {
         let round = append.round;
         match self.append_from_leader(from, append) {
             AppendResult::Matched { .. } => {}

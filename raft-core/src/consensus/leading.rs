@@ -50,13 +50,14 @@ impl Leadership {
         &self.progress
     }
 
+    #[inline]
     pub(super) fn deadline(&self) -> Time {
-        let due = |progress: &Progress| progress.heartbeat_due.min(self.quorum_check_at);
-        let heartbeat = self.progress.values().map(due).min();
-        let transfer = self.transfer.as_ref().map(|transfer| transfer.deadline);
-        // A leader without followers has no deadline.
-        let never = Time::from_micros(u64::MAX);
-        heartbeat.unwrap_or(never).min(transfer.unwrap_or(never))
+        let mut soonest = self.transfer.as_ref().map_or(Time::NEVER, |transfer| transfer.deadline);
+        // A leader without followers has no quorum to check.
+        for progress in self.progress.values() {
+            soonest = soonest.min(progress.heartbeat_due).min(self.quorum_check_at);
+        }
+        soonest
     }
 
     pub(super) fn reconnected(&mut self, peer: &NodeId, now: Time) {
@@ -128,6 +129,9 @@ impl Consensus {
         let round = leadership.round;
         for (peer, progress) in &mut leadership.progress {
             let next = progress.next_index;
+            if next > self.log.last_index() && now < progress.heartbeat_due {
+                continue;
+            }
             let is_behind = progress.installing().is_none() && next <= unavailable;
             if let Some(snapshot) = to_send.filter(|snapshot| is_behind && snapshot.index >= next) {
                 progress.needs_snapshot(snapshot);
@@ -142,11 +146,10 @@ impl Consensus {
                 }
                 continue;
             }
-            let connected = self.connected.contains(peer);
             let mut due = progress.heartbeat_due <= now;
             loop {
                 let lacks = progress.next_index <= self.log.last_index();
-                let send_entries = connected && lacks && progress.may_send();
+                let send_entries = lacks && progress.may_send() && self.connected.contains(peer);
                 if !send_entries && !due {
                     break;
                 }
@@ -229,7 +232,7 @@ impl Consensus {
     }
 
     /// Handles a follower's answer to AppendEntries.
-    pub(super) fn handle_append_reply(&mut self, from: &NodeId, reply: &AppendReply) {
+    pub(crate) fn handle_append_reply(&mut self, from: &NodeId, reply: &AppendReply) {
         let last = self.log.last_index();
         let base = self.log.base().index;
         // A follower that refuses a message of an earlier term has not taken part in this term's rounds.

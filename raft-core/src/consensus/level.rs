@@ -70,6 +70,7 @@ impl Levels {
 
     /// Whether a peer can read this message. While the message waited for the disk, the peer may have
     /// restarted with an older release.
+    #[inline]
     pub(crate) fn can_read(&self, peer: &NodeId, message: &Message) -> bool {
         match message {
             Message::Disks { .. } => self.may_send(peer, Level::RUNS),

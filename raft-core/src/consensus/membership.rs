@@ -464,6 +464,7 @@ impl Consensus {
     }
 
     /// Admits this server if a committed configuration names its disk. It then needs no witnesses.
+    #[inline]
     pub(super) fn admit_if_named(&mut self) {
         if self.admission.is_admitted() || matches!(self.admission.standing(), Standing::Suspended { .. }) {
             return;

@@ -354,6 +354,7 @@ impl Consensus {
     }
 
     /// Takes the queued records, and adds the hard state if it has changed.
+    #[inline]
     pub(crate) fn take_state_records(&mut self) -> Vec<Record> {
         let mut records = core::mem::take(&mut self.records);
         if core::mem::take(&mut self.hard_state_changed) {
@@ -363,6 +364,7 @@ impl Consensus {
     }
 
     /// Notes that all entries up to this index are durable.
+    #[inline]
     pub(crate) fn entries_durable(&mut self, up_to: LogIndex) {
         self.log.note_durable(up_to);
         match &mut self.role {
@@ -382,11 +384,9 @@ impl Consensus {
                 self.send(from, Message::VoteReply(reply));
             }
             Message::VoteReply(reply) => self.handle_vote_reply(from, reply),
-            Message::AppendEntries(append) => self.handle_append_entries(from, append),
-            Message::AppendReply(reply) => self.handle_append_reply(from, &reply),
             Message::InstallReply(reply) => self.handle_install_reply(from, &reply),
             Message::TimeoutNow { term } => self.handle_timeout_now(from, term),
-            // The replica handles introductions and clients' messages before it calls this function.
+            // The replica passes all others to their handlers itself.
             _ => {}
         }
     }
@@ -402,6 +402,7 @@ impl Consensus {
     }
 
     /// When [`Consensus::tick`] has something to do next.
+    #[inline]
     pub(crate) fn deadline(&self) -> Time {
         let role = match &self.role {
             RoleState::Leader(leadership) => leadership.deadline(),
@@ -411,6 +412,7 @@ impl Consensus {
     }
 
     /// Sends what has accumulated: a leader's entries and heartbeats, or a follower's answer.
+    #[inline]
     pub(crate) fn flush(&mut self) {
         self.admit_if_named();
         match self.role {

@@ -79,12 +79,17 @@ impl Consensus {
         all
     }
 
-    /// Adds how far this server's disk has come, if the message depends on the disk and the peer understands
-    /// the addition.
+    /// Whether to add how far this server's disk has come: the message depends on the disk, and the peer
+    /// understands the addition.
     #[inline]
-    pub(crate) fn backed(&self, to: &NodeId, message: Message) -> Message {
+    pub(crate) fn must_back(&self, to: &NodeId, message: &Message) -> bool {
+        message.relies_on_disk() && self.levels.may_send(to, Level::RUNS)
+    }
+
+    /// Adds how far this server's disk has come.
+    #[inline]
+    pub(crate) fn backed(&self, message: Message) -> Message {
         match message {
-            message if !self.levels.may_send(to, Level::RUNS) => message,
             Message::VoteReply(reply) if reply.refusal.is_none() && !reply.pre_vote => {
                 let disks = self.disks.known.clone();
                 Message::Backed { run: self.disks.own, message: BackedMessage::Vote { reply, disks } }
@@ -125,6 +130,7 @@ impl Consensus {
 
     /// The record that names this process as the writer. It belongs in the first frame that the process
     /// writes, or in the first one after the level allows it.
+    #[inline]
     pub(crate) fn take_run_record(&mut self) -> Option<Record> {
         if self.disks.is_recorded || !self.levels.may_store(Level::RUNS) {
             return None;
@@ -135,6 +141,7 @@ impl Consensus {
     }
 
     /// Returns the record of how far the members' disks have come, if it must be stored.
+    #[inline]
     pub(crate) fn take_disk_record(&mut self) -> Option<Record> {
         let is_due = self.has_disk_record();
         self.disks.is_unstored &= !is_due;
@@ -152,11 +159,11 @@ impl Consensus {
     pub(crate) fn check_disk(
         &mut self,
         (from, incarnation): (&NodeId, Incarnation),
-        run: Run,
+        run: &Run,
         others: &DiskRecords,
     ) -> bool {
         others.iter().filter(|(id, _)| *id != from).for_each(|(id, said)| self.note_disk(id, *said));
-        let is_news = self.disks.known.note(from, DiskRecord { incarnation, run, went_back: false });
+        let is_news = self.disks.known.note(from, DiskRecord { incarnation, run: *run, went_back: false });
         self.disks.is_news |= is_news;
         // A leader stores it once it passes it on, because each acknowledgement is news.
         self.disks.is_unstored |= is_news && !matches!(self.role, RoleState::Leader(_));

@@ -75,6 +75,7 @@ impl Consensus {
 
     /// The next chunk to read from a file, for a follower that has room for it. Followers take turns: those
     /// after `last` come first.
+    #[inline]
     pub(crate) fn next_chunk(&self, last: Option<&NodeId>) -> Option<ChunkRead> {
         let RoleState::Leader(leadership) = &self.role else { return None };
         leadership.progress.values().find_map(Progress::installing)?;

@@ -60,12 +60,15 @@ impl SegmentNumber {
     #[must_use]
     pub fn file_name(self) -> FileName {
         // Every write names its file, and `format!` would take longer than the checksum of a short entry.
-        let mut name = FileName::from("log-00000000000000000000");
-        let digits = self.0.checked_ilog10().unwrap_or(0) + 1;
-        name.truncate(name.len() - digits as usize);
-        for place in (0..digits).rev() {
-            name.push(char::from(b'0' + (self.0 / 10_u64.pow(place) % 10) as u8));
+        fn replace_zeros(name: &mut FileName, number: u64) {
+            name.pop();
+            if number >= 10 {
+                replace_zeros(name, number / 10);
+            }
+            name.push(char::from(b'0' + (number % 10) as u8));
         }
+        let mut name = FileName::from("log-00000000000000000000");
+        replace_zeros(&mut name, self.0);
         name
     }
 

@@ -9,20 +9,29 @@ use crate::entry::{Command, Entry, Payload};
 /// The version of the records' encoding. Adding kinds of record at the end of the enum does not change it.
 pub(super) const RECORD_VERSION: u8 = 1;
 
+/// The numbers of [`Record::Entry`] and [`Record::CommitHint`], by the order of the variants.
+const ENTRY: u8 = 1;
+const COMMIT_HINT: u8 = 4;
+
 /// The number of [`Payload::Command`], and `None`.
 const COMMAND_WITHOUT_SESSION: [u8; 2] = [2, 0];
 
 /// Appends the encoding of a record.
-pub(super) fn encode(record: &Record, to: Vec<u8>) -> Vec<u8> {
-    // postcard fails only on a full buffer or a sequence of unknown length, and neither occurs here.
-    encoding::append(record, to)
+#[inline]
+pub(super) fn encode(record: &Record, to: &mut Vec<u8>) {
+    // Nearly every frame has a hint.
+    if let Record::CommitHint(index) = record {
+        to.push(COMMIT_HINT);
+        encoding::push_number(index.0, to);
+    } else {
+        *to = encoding::append(record, core::mem::take(to));
+    }
 }
 
 /// Appends the encoding of a [`Record::Entry`] without a copy of the entry.
 #[inline]
 pub(super) fn encode_entry(entry: &Entry, to: &mut Vec<u8>) {
-    // The kinds are numbered in the order of the variants.
-    to.push(1);
+    to.push(ENTRY);
     let Payload::Command(Command { session: None, data }) = &entry.payload else {
         *to = encoding::append(entry, core::mem::take(to));
         return;
@@ -78,6 +87,16 @@ mod tests {
     use crate::types::{LogIndex, Term};
 
     #[test]
+    fn a_hint_is_encoded_as_serde_does_it() {
+        for index in [0, 127, 128, 1 << 35, u64::MAX] {
+            let hint = Record::CommitHint(LogIndex(index));
+            let mut encoded = alloc::vec![9];
+            encode(&hint, &mut encoded);
+            assert_eq!(encoded, encoding::append(&hint, alloc::vec![9]));
+        }
+    }
+
+    #[test]
     fn an_entry_is_encoded_as_its_record() {
         let command =
             |length| Payload::Command(Command { session: None, data: alloc::vec![7; length].into() });
@@ -86,7 +105,7 @@ mod tests {
                 let entry = Entry { index: LogIndex(number), term: Term(!number), payload: payload.clone() };
                 let mut encoded = alloc::vec![9];
                 encode_entry(&entry, &mut encoded);
-                assert_eq!(encoded, encode(&Record::Entry(entry), alloc::vec![9]));
+                assert_eq!(encoded, encoding::append(&Record::Entry(entry), alloc::vec![9]));
             }
         }
     }

@@ -181,22 +181,23 @@ impl Writer {
         let mut after_entries = records.iter().skip_while(|record| !is_entry(record)).chain(rest);
         let is_snapshot = |record: &Record| matches!(record, Record::Snapshot { .. });
         assert!(!after_entries.any(is_snapshot), "a snapshot is recorded before a frame's entries");
+        let mut size_hint = 0;
         for record in records.iter().chain(rest) {
             self.preamble.note(record);
+            size_hint += records::size_hint(record);
         }
         if self.segment_size == 0 {
             self.last = self.last.next();
             return (self.last, Vec::new());
         }
         let mut ops = Vec::with_capacity(2);
-        let size_hint = records.iter().chain(rest).map(records::size_hint).sum::<usize>();
         let mut frame = start_frame(size_hint + entries.clone().map(Entry::cost).sum::<usize>());
         if self.starts_segment() {
             frame = self.encode_preamble(frame);
         }
         let mut highest = LogIndex::ZERO;
         for record in records {
-            frame = records::encode(record, frame);
+            records::encode(record, &mut frame);
             if let Record::Entry(entry) = record {
                 highest = highest.max(entry.index);
             }
@@ -206,14 +207,15 @@ impl Writer {
             highest = highest.max(entry.index);
         }
         for record in rest {
-            frame = records::encode(record, frame);
+            records::encode(record, &mut frame);
         }
         if !self.fits(&frame) {
             frame = self.move_on(frame, &mut ops);
         }
         self.extents.note(highest);
         let length = frame.len() - FRAME_HEADER;
-        frame.resize(align(frame.len()), 0);
+        frame.extend_from_slice(&[0; ALIGNMENT]);
+        frame.truncate(FRAME_HEADER + align(length));
         let header = FrameHeader {
             length: length as u64,
             payload_crc: checksum(&frame[FRAME_HEADER..FRAME_HEADER + length]),
@@ -303,7 +305,7 @@ impl Writer {
 
     fn encode_preamble(&self, mut frame: Vec<u8>) -> Vec<u8> {
         for record in self.preamble.records() {
-            frame = records::encode(&record, frame);
+            records::encode(&record, &mut frame);
         }
         frame
     }
@@ -350,6 +352,7 @@ impl Writer {
 }
 
 /// A frame with space for its header, followed by the version of its records.
+#[inline]
 fn start_frame(hint: usize) -> Vec<u8> {
     let mut frame = Vec::with_capacity(FRAME_HEADER + 1 + hint + ALIGNMENT);
     frame.resize(FRAME_HEADER, 0);

@@ -186,6 +186,7 @@ impl Replica {
     }
 
     /// Answers everyone who waits for a leadership transfer, once it has succeeded or failed.
+    #[inline(always)]
     pub(super) fn settle_handover(&mut self) {
         let Some(handover) = &self.administration.handover else { return };
         let term = self.consensus.term();

@@ -5,7 +5,7 @@ mod objects;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::ops::ControlFlow;
+use core::ops::{ControlFlow, RangeInclusive};
 
 use bytes::Bytes;
 
@@ -13,7 +13,8 @@ use super::Replica;
 use super::backlog::Backlog;
 use super::hash_chain::{DIGEST_EVERY, HashChain};
 use super::sessions::{Sessions, Verdict};
-use super::snapshots::Frozen;
+use super::snapshots::{Frozen, Marks};
+use crate::consensus::EntryLog;
 use crate::entry::{ClientId, Command, Entry, Payload, Sequence};
 use crate::outcome::{CommandResult, Outcome};
 use crate::parts::Parts;
@@ -63,14 +64,21 @@ impl InBatch {
 
 /// Commands that the state machine will apply together.
 struct Batch<'a> {
+    log: &'a EntryLog,
     machine: &'a mut Parts,
     backlog: &'a mut Backlog,
     sessions: &'a mut Sessions,
     chain: &'a mut HashChain,
-    commands: Vec<(&'a Entry, &'a Command)>,
+    /// `None` if the entries are applied again, and were counted before.
+    marks: Option<&'a mut Marks>,
+    /// Their entries follow each other in the log.
+    commands: Vec<Committed<'a>>,
     /// Clients whose sessions this batch changes.
     clients: BTreeMap<&'a ClientId, InBatch>,
-    applied: Vec<Applied>,
+    /// The last entry that this batch has handed out.
+    handed_out: Option<LogIndex>,
+    /// All that it has handed out. `None` if nobody waits for an outcome.
+    applied: Option<Vec<Applied>>,
     /// Whether to freeze the state at the next snapshot mark.
     may_freeze: bool,
     frozen: Option<Frozen>,
@@ -82,9 +90,16 @@ struct Batch<'a> {
     failure: Option<String>,
 }
 
+/// Whether entries are applied for the first time, or again to rebuild the state.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    First,
+    Again,
+}
+
 /// The result of applying entries.
 struct Executed {
-    applied: Vec<Applied>,
+    applied: Option<Vec<Applied>>,
     /// The cluster's id, if an entry named it.
     genesis: Option<ClusterId>,
     /// The state frozen at a snapshot mark, if any.
@@ -96,7 +111,7 @@ struct Executed {
 type Flow = ControlFlow<()>;
 
 /// Adds an entry to the state hash, once all parts have applied it. `digest` counts only where one is due.
-#[inline]
+#[inline(always)]
 pub(super) fn settle_entry(
     (chain, sessions): (&mut HashChain, &mut Sessions),
     parts: &Parts,
@@ -177,7 +192,7 @@ impl<'a> Batch<'a> {
             }
             self.clients.insert(&step.client, in_batch);
         }
-        self.commands.push((entry, command));
+        self.commands.push(Committed { index: entry.index, command: &command.data });
         Flow::Continue(())
     }
 
@@ -186,56 +201,40 @@ impl<'a> Batch<'a> {
         if !self.clients.is_empty() {
             self.clients.clear();
         }
-        let Some((last, _)) = self.commands.last() else { return Flow::Continue(()) };
-        let last = last.index;
-        let batch: Vec<Committed<'_>> = self
-            .commands
-            .iter()
-            .map(|(entry, c)| Committed { index: entry.index, command: &c.data })
-            .collect();
-        match self.machine.store.submit(&batch) {
-            Some(answers) => {
-                self.answered(answers);
-                Flow::Continue(())
-            }
-            None => {
-                self.submitted = Some(Submitted { last, repeated: None });
-                Flow::Break(())
-            }
-        }
+        let Some((first, last)) = self.commands.first().zip(self.commands.last()) else {
+            return Flow::Continue(());
+        };
+        let indexes = first.index..=last.index;
+        let Some(answers) = self.machine.store.submit(&self.commands) else {
+            self.submitted = Some(Submitted { last: *indexes.end(), repeated: None });
+            return Flow::Break(());
+        };
+        self.commands.clear();
+        self.answered(indexes, answers);
+        Flow::Continue(())
     }
 
-    /// Handles the state machine's answers to the collected commands.
-    fn answered(&mut self, answers: Vec<Bytes>) {
-        let mut commands = core::mem::take(&mut self.commands);
-        assert_eq!(answers.len(), commands.len(), "the state machine gives one answer for each command");
-        for ((entry, command), answer) in commands.drain(..).zip(answers) {
+    /// Handles the state machine's answers to the commands at these indexes.
+    fn answered(&mut self, indexes: RangeInclusive<LogIndex>, answers: Vec<Bytes>) {
+        let entries = self.log.range(indexes);
+        assert_eq!(answers.len(), entries.len(), "the state machine gives one answer for each command");
+        for (entry, answer) in entries.zip(answers) {
+            let Payload::Command(command) = &entry.payload else {
+                unreachable!("only commands are submitted")
+            };
             let outcome = Outcome { index: entry.index, result: CommandResult::Answer(answer) };
             if let Some(step) = command.session.as_deref() {
                 self.sessions.executed(step, &command.data, &outcome);
             }
             self.done(entry, Some(outcome));
         }
-        self.commands = commands;
     }
 
-    /// Completes the commands that were submitted earlier. `entries` begins with the first of them. Returns
-    /// the last entry that is applied now.
-    fn resume(
-        &mut self,
-        entries: impl Iterator<Item = &'a Entry>,
-        submitted: Submitted,
-        answers: Vec<Bytes>,
-    ) -> LogIndex {
-        let mut entries = entries.peekable();
-        while let Some(entry) = entries.next_if(|entry| entry.index <= submitted.last) {
-            let Payload::Command(command) = &entry.payload else {
-                unreachable!("only commands are submitted")
-            };
-            self.commands.push((entry, command));
-        }
-        self.answered(answers);
-        match (submitted.repeated, entries.next()) {
+    /// Completes the commands from `first` on, which were submitted earlier. Returns the last entry that is
+    /// applied now.
+    fn resume(&mut self, first: LogIndex, submitted: Submitted, answers: Vec<Bytes>) -> LogIndex {
+        self.answered(first..=submitted.last, answers);
+        match (submitted.repeated, self.log.get(submitted.last.next())) {
             (Some(outcome), Some(entry)) => {
                 self.not_executed(entry, outcome);
                 entry.index
@@ -252,17 +251,31 @@ impl<'a> Batch<'a> {
             self.sessions.freeze();
             let at = EntryId { index: entry.index, term: entry.term };
             self.frozen = Some(Frozen { at, level: self.level });
+        } else if let Some(marks) = &mut self.marks {
+            marks.skipped(entry.index);
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn done(&mut self, entry: &Entry, outcome: Option<Outcome>) {
         if !self.backlog.is_empty() {
             return self.defer(entry, outcome);
         }
         let digest = self.digest_after(entry);
         settle_entry((self.chain, self.sessions), self.machine, self.level, entry, outcome.as_ref(), digest);
-        self.applied.push((entry.index, entry.term, outcome));
+        self.note_handed_out(entry, outcome);
+    }
+
+    #[inline(always)]
+    fn note_handed_out(&mut self, entry: &Entry, outcome: Option<Outcome>) {
+        debug_assert!(self.handed_out < Some(entry.index), "answers come in the order of the log");
+        self.handed_out = Some(entry.index);
+        if let Some(marks) = &mut self.marks {
+            marks.applied(entry);
+        }
+        if let Some(applied) = &mut self.applied {
+            applied.push((entry.index, entry.term, outcome));
+        }
     }
 
     /// Asks the parts for their digests, if these are due.
@@ -285,6 +298,7 @@ impl Replica {
     }
 
     /// Hands out the entries up to `last`, or fewer if one has to wait.
+    #[inline(always)]
     fn hand_out(&mut self, last: LogIndex) {
         self.backlog.holds_back = false;
         let answers = match &self.submitted {
@@ -295,18 +309,18 @@ impl Replica {
             None => None,
         };
         let first = self.handed_out.next();
-        if first > last {
-            return;
+        if first <= last {
+            self.hand_out_from(first, last, answers);
         }
-        let Executed { applied, genesis, frozen, failure } =
-            self.execute(first, last, self.may_freeze(), answers);
-        for entry in self.consensus.log.range(first..=self.handed_out) {
-            let is_frozen = frozen.is_some_and(|frozen| frozen.at.index == entry.index);
-            self.snapshots.marks.applied(entry, is_frozen);
-        }
-        if !self.writes.appended.is_empty() {
-            for (index, term, outcome) in &applied {
-                self.settle(*index, *term, outcome.as_ref());
+    }
+
+    /// Not inlined, because most turns have nothing to hand out.
+    #[inline(never)]
+    fn hand_out_from(&mut self, first: LogIndex, last: LogIndex, answers: Option<Vec<Bytes>>) {
+        let Executed { applied, genesis, frozen, failure } = self.execute(first..=last, Pass::First, answers);
+        if let Some(applied) = applied {
+            for (index, term, outcome) in applied {
+                self.settle(index, term, outcome);
             }
         }
         if let Some(cluster_id) = genesis {
@@ -325,30 +339,35 @@ impl Replica {
     pub(super) fn apply_again(&mut self, up_to: LogIndex) {
         while self.handed_out < up_to {
             let last = up_to.min(LogIndex(self.handed_out.0 + MAX_APPLY));
-            if self.execute(self.handed_out.next(), last, false, None).failure.is_some() {
+            if self.execute(self.handed_out.next()..=last, Pass::Again, None).failure.is_some() {
                 return;
             }
         }
     }
 
-    /// Applies the entries from `first` to `last`, or fewer if the state machine works on another thread.
-    /// `answers` are its answers to the commands that were submitted last.
+    /// Applies these entries, or fewer if the state machine works on another thread. `answers` are its
+    /// answers to the commands that were submitted last.
     fn execute(
         &mut self,
-        first: LogIndex,
-        last: LogIndex,
-        may_freeze: bool,
+        indexes: RangeInclusive<LogIndex>,
+        pass: Pass,
         answers: Option<Vec<Bytes>>,
     ) -> Executed {
+        let (first, last) = indexes.into_inner();
+        let is_first = pass == Pass::First;
+        let may_freeze = is_first && self.may_freeze();
         let count = (last.0 + 1 - first.0) as usize;
         let mut batch = Batch {
+            log: &self.consensus.log,
             machine: &mut self.machine,
             backlog: &mut self.backlog,
             sessions: &mut self.sessions,
             chain: &mut self.chain,
+            marks: is_first.then_some(&mut self.snapshots.marks),
             commands: Vec::with_capacity(count.min(DIGEST_EVERY as usize)),
             clients: BTreeMap::new(),
-            applied: Vec::with_capacity(count),
+            handed_out: None,
+            applied: (is_first && !self.writes.appended.is_empty()).then(|| Vec::with_capacity(count)),
             may_freeze,
             frozen: None,
             level: self.consensus.level(),
@@ -357,21 +376,22 @@ impl Replica {
             failure: None,
         };
         let mut next = first;
-        if let (Some(submitted), Some(answers)) = (self.submitted.take(), answers) {
-            next = batch.resume(self.consensus.log.range(first..=last), submitted, answers).next();
+        if let Some(answers) = answers
+            && let Some(submitted) = self.submitted.take()
+        {
+            next = batch.resume(first, submitted, answers).next();
         }
         let flow = self.consensus.log.range(next..=last).try_for_each(|entry| batch.add(entry));
         if flow.is_continue() {
             // Ignore whether the answers come later: nothing follows here.
             let _ = batch.run();
         }
-        let Batch { applied, frozen, level, genesis, submitted, failure, .. } = batch;
+        let Batch { handed_out, applied, frozen, level, genesis, submitted, failure, .. } = batch;
         self.submitted = submitted;
-        debug_assert!(applied.is_sorted_by_key(|(index, ..)| *index), "answers come in the order of the log");
-        if let Some((last, ..)) = applied.last() {
-            self.handed_out = *last;
+        if let Some(last) = handed_out {
+            self.handed_out = last;
             self.consensus.applied = self.chain.applied();
-            let is_settled = self.consensus.applied.index == *last;
+            let is_settled = self.consensus.applied.index == last;
             assert_eq!(is_settled, self.backlog.is_empty(), "the chain has what is applied");
         }
         self.consensus.level_applied(level);
@@ -438,14 +458,18 @@ mod tests {
         let mut sessions = Sessions::with_limits(3, 150);
         let mut chain = HashChain::default();
         (1..=empty).for_each(|index| chain.fold(&noop(index), None, || 0));
+        let log = EntryLog::after(EntryId { index: LogIndex(empty), term: Term(1) }, entries.to_vec());
         let mut batch = Batch {
+            log: &log,
             machine: &mut machine,
             backlog: &mut backlog,
             sessions: &mut sessions,
             chain: &mut chain,
+            marks: None,
             commands: Vec::new(),
             clients: BTreeMap::new(),
-            applied: Vec::new(),
+            handed_out: None,
+            applied: Some(Vec::new()),
             may_freeze: false,
             frozen: None,
             level: Level::RUNS,
@@ -460,7 +484,7 @@ mod tests {
             assert!(batch.add(entry).is_continue());
         }
         assert!(batch.run().is_continue());
-        let applied = batch.applied;
+        let applied = batch.applied.unwrap();
         (applied, entries.iter().map(|entry| chain.at(entry.index)).collect())
     }
 
@@ -490,7 +514,7 @@ mod tests {
                 .zip(steps)
                 .map(|(index, (client, sequence))| entry(index, client, sequence))
                 .collect();
-            entries.push(noop(empty + 12));
+            entries.push(noop(empty + 13));
             let expected = apply(empty, &entries, u32::MAX);
             for ends in 0..1 << entries.len() {
                 assert_eq!(apply(empty, &entries, ends), expected, "after {empty}, batches end at {ends:b}");

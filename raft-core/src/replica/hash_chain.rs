@@ -10,7 +10,7 @@
 //! hashes. Each hash includes the one before, so once two servers differ, all their later hashes differ too.
 //! `divergence.rs` compares the hashes and reacts to a difference.
 
-use alloc::collections::VecDeque;
+use alloc::vec::Vec;
 
 use crate::consensus::Configuration;
 use crate::entry::{Entry, Payload, Sequence};
@@ -26,17 +26,27 @@ pub const DIGEST_EVERY: u64 = 64;
 const REMEMBERED: usize = 16_384;
 
 /// The hashes up to the last applied entry.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct HashChain {
     applied: Applied,
-    /// The hashes of the latest indexes, oldest first.
-    remembered: VecDeque<StateHash>,
+    /// A ring with the hashes of the latest indexes.
+    remembered: Vec<StateHash>,
+    /// The number of hashes that were put into the ring.
+    count: u64,
+}
+
+impl Default for HashChain {
+    fn default() -> HashChain {
+        HashChain { applied: Applied::default(), remembered: Vec::with_capacity(REMEMBERED), count: 0 }
+    }
 }
 
 impl HashChain {
     /// Continues after a snapshot. The hashes before it are unknown.
     pub(super) fn after(applied: Applied) -> HashChain {
-        HashChain { applied, remembered: VecDeque::from([applied.hash]) }
+        let mut chain = HashChain::default();
+        chain.remember(applied);
+        chain
     }
 
     /// Whether the state machine's digest is due after this index.
@@ -46,16 +56,23 @@ impl HashChain {
 
     /// Adds the next entry and its outcome. `digest` computes the state machine's digest and is called only
     /// when that is due.
+    #[inline]
     pub(super) fn fold(&mut self, entry: &Entry, outcome: Option<&Outcome>, digest: impl FnOnce() -> u64) {
         let mut hash = link(self.applied.hash, entry, outcome);
         if Self::is_digest_due(entry.index) {
             hash = hash::of_words([hash, digest()]);
         }
-        self.applied = Applied { index: entry.index, hash: StateHash(hash) };
-        if self.remembered.len() == REMEMBERED {
-            self.remembered.pop_front();
+        self.remember(Applied { index: entry.index, hash: StateHash(hash) });
+    }
+
+    #[inline]
+    fn remember(&mut self, applied: Applied) {
+        match self.remembered.get_mut(place(self.count)) {
+            Some(oldest) => *oldest = applied.hash,
+            None => self.remembered.push(applied.hash),
         }
-        self.remembered.push_back(self.applied.hash);
+        self.count += 1;
+        self.applied = applied;
     }
 
     /// The index of the last applied entry, and the hash after it.
@@ -65,14 +82,20 @@ impl HashChain {
 
     /// The hash after an index, if it is still remembered.
     pub(super) fn at(&self, index: LogIndex) -> Option<StateHash> {
-        let back = usize::try_from(self.applied.index.0.checked_sub(index.0)?).ok()?;
-        self.remembered.get(self.remembered.len().checked_sub(back + 1)?).copied()
+        let back = self.applied.index.0.checked_sub(index.0)?;
+        (back < self.remembered.len() as u64).then(|| self.remembered[place(self.count - 1 - back)])
     }
+}
+
+/// Where the ring keeps the hash that was put in after `count` others.
+fn place(count: u64) -> usize {
+    (count % REMEMBERED as u64) as usize
 }
 
 /// The hash after an entry. All servers have to compute the same hash, and during an upgrade they run
 /// different releases. So never change the result for an existing kind of entry or outcome: servers of the
 /// old and the new release would consider each other diverged. Give a new kind a new number.
+#[inline(never)]
 fn link(before: StateHash, entry: &Entry, outcome: Option<&Outcome>) -> u64 {
     let [kind, payload, client, sequence, number, below] = payload_words(&entry.payload);
     let [result, answer, took_effect_at] = outcome_words(outcome);
@@ -94,6 +117,7 @@ fn link(before: StateHash, entry: &Entry, outcome: Option<&Outcome>) -> u64 {
     ])
 }
 
+#[inline]
 fn payload_words(payload: &Payload) -> [u64; 6] {
     match payload {
         Payload::Noop => [0; 6],
@@ -123,6 +147,7 @@ fn members_word(configuration: &Configuration) -> u64 {
     hash::of_bytes(&postcard::to_allocvec(configuration).expect("a configuration can always be encoded"))
 }
 
+#[inline]
 fn outcome_words(outcome: Option<&Outcome>) -> [u64; 3] {
     let Some(Outcome { index, result }) = outcome else { return [0; 3] };
     let (kind, answer) = match result {

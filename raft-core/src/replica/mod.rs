@@ -36,6 +36,7 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::hint::cold_path;
 use core::time::Duration;
 
 use bytes::Bytes;
@@ -57,7 +58,7 @@ use crate::consensus::{Configuration, Consensus, Start, Timing};
 use crate::log::Identity;
 use crate::message::{BackedMessage, Message, Received};
 use crate::parts::Parts;
-use crate::run::DiskRecords;
+use crate::run::{DiskRecords, Run};
 use crate::state_machine::StateMachine;
 use crate::types::{Incarnation, Level, LogIndex, NodeId, Term, Time};
 
@@ -263,6 +264,14 @@ impl Replica {
 
     /// Returns everything to do now, in order.
     pub fn drain(&mut self) -> Actions {
+        let mut actions = Vec::new();
+        self.drain_into(&mut actions);
+        actions
+    }
+
+    /// As [`Replica::drain`], but replaces the content of `actions`. If you pass the same vector each time,
+    /// the actions need no allocation.
+    pub fn drain_into(&mut self, actions: &mut Actions) {
         if self.failed.is_none() {
             // First whatever may append entries or queue messages: `flush` sends them together.
             self.take_back_forwards();
@@ -301,25 +310,30 @@ impl Replica {
         if let Some(notices) = self.consensus.take_notices() {
             self.actions.extend(notices.into_iter().map(Action::Notice));
         }
-        core::mem::take(&mut self.actions)
+        actions.clear();
+        core::mem::swap(&mut self.actions, actions);
     }
 
     /// When [`Event::Tick`] is next due: at once if there are entries to apply.
     #[must_use]
     pub fn deadline(&self) -> Time {
         if self.failed.is_some() {
-            return Time::from_micros(u64::MAX);
+            return Time::NEVER;
         }
         let is_waiting = self.submitted.is_some() || self.backlog.holds_back || self.is_restoring();
         let may_apply = self.handed_out < self.consensus.commit_index && !is_waiting;
         if may_apply || self.can_settle() || self.snapshots.has_more() {
             return self.now;
         }
-        // An array of these options costs twice as much. And if it is flattened, the optimiser compares the
-        // times of those that are `None`, which valgrind reports.
+        // Most of these are usually `None`. The hint makes each of those cost one branch. Without it, the
+        // optimiser also compares their times, which valgrind reports.
         let mut soonest = self.consensus.deadline();
-        let never = Time::from_micros(u64::MAX);
-        let mut consider = |other: Option<Time>| soonest = soonest.min(other.unwrap_or(never));
+        let mut consider = |other: Option<Time>| {
+            if let Some(other) = other {
+                cold_path();
+                soonest = soonest.min(other);
+            }
+        };
         consider(self.clients.deadline());
         consider(self.disk_deadline());
         consider(self.hint_deadline());
@@ -352,22 +366,47 @@ impl Replica {
         if *from == self.consensus.id || message.term().is_some_and(|term| term > Term::MAX) {
             return;
         }
-        // Handle these before checking the sender. Three belong to introductions. The fourth may report that
-        // this server's own disk went back in time, so it counts from any sender.
-        let accepted = match message {
+        let sender = (from, incarnation);
+        match message {
+            // Handle these without checking the sender. Three belong to introductions. The fourth may report
+            // that this server's own disk went back in time, so it counts from any sender.
             Message::Hello(hello) => {
                 self.consensus.handle_hello(from, incarnation, hello);
                 self.repeat_forwards_to(from);
-                return self.repeat_tasks_sent_to(from);
+                self.repeat_tasks_sent_to(from);
             }
-            Message::Unwelcome(reason) => return self.consensus.handle_unwelcome(from, reason),
-            Message::Welcome { known, by } => return self.consensus.handle_welcome(from, known, by),
-            Message::Disks { level, disks } => {
-                return self.consensus.hear_of_disks((from, incarnation), level, &disks);
+            Message::Unwelcome(reason) => self.consensus.handle_unwelcome(from, reason),
+            Message::Welcome { known, by } => self.consensus.handle_welcome(from, known, by),
+            Message::Disks { level, disks } => self.consensus.hear_of_disks(sender, level, &disks),
+            Message::Backed { ref run, message: BackedMessage::Vote { reply, ref disks } } => {
+                self.accept(sender, Message::VoteReply(reply), Some((run, disks)));
             }
-            message => self.accept(from, incarnation, message),
-        };
-        let Some(message) = accepted else { return };
+            Message::Backed { ref run, message } => {
+                self.accept(sender, message.into(), Some((run, DiskRecords::NONE)));
+            }
+            message => self.accept(sender, message, None),
+        }
+    }
+
+    /// Handles the message if it counts: it has to come from a member with the disk that this server knows,
+    /// and that disk must not have gone back in time. `check_sender` and `check_disk` tell the sender if not.
+    fn accept(
+        &mut self,
+        (from, incarnation): (&NodeId, Incarnation),
+        message: Message,
+        backing: Option<(&Run, &DiskRecords)>,
+    ) {
+        let counts = self.consensus.check_sender(from, incarnation)
+            && (!message.consents() || self.consensus.may_count(from, incarnation))
+            && match backing {
+                Some((run, disks)) => self.consensus.check_disk((from, incarnation), run, disks),
+                // Only an older release leaves this out, or a peer that has just connected. The cluster has
+                // no such members. But somebody may have restored an old image of a whole machine.
+                None => !message.relies_on_disk() || self.consensus.level() < Level::RUNS,
+            };
+        if !counts {
+            return;
+        }
         match message {
             Message::ReadIndex { request } => self.read_for_peer(from, request),
             Message::ReadIndexReply { request, index } => self.read_index_known(from, request, index),
@@ -378,12 +417,11 @@ impl Replica {
             Message::TimeoutNow { .. } if self.is_restoring() || self.stopping.is_some() => {}
             Message::Diverged { term, at } => self.told_of_divergence(from, term, at),
             Message::InstallSnapshot(install) => self.receive_snapshot(from, install),
+            Message::AppendEntries(append) => self.consensus.handle_append_entries(from, append),
             Message::AppendReply(reply) => {
-                let term = reply.term;
-                let applied = reply.applied;
-                self.consensus.receive(from, Message::AppendReply(reply));
-                self.compare(from, term, applied);
-                self.make_way_for(from, applied.index);
+                self.consensus.handle_append_reply(from, &reply);
+                self.compare(from, reply.term, reply.applied);
+                self.make_way_for(from, reply.applied.index);
             }
             Message::InstallReply(reply) => {
                 let refused = (reply.received == Received::Refused).then_some(reply.snapshot);
@@ -394,27 +432,6 @@ impl Replica {
             }
             message => self.consensus.receive(from, message),
         }
-    }
-
-    /// Returns the message if it counts: it has to come from a member with the disk that this server knows,
-    /// and that disk must not have gone back in time. `check_sender` and `check_disk` tell the sender if not.
-    fn accept(&mut self, from: &NodeId, incarnation: Incarnation, message: Message) -> Option<Message> {
-        let (message, backing) = match message {
-            Message::Backed { run, message: BackedMessage::Vote { reply, disks } } => {
-                (Message::VoteReply(reply), Some((run, disks)))
-            }
-            Message::Backed { run, message } => (message.into(), Some((run, DiskRecords::default()))),
-            message => (message, None),
-        };
-        let counts = self.consensus.check_sender(from, incarnation)
-            && (!message.consents() || self.consensus.may_count(from, incarnation))
-            && match backing {
-                Some((run, disks)) => self.consensus.check_disk((from, incarnation), run, &disks),
-                // Only an older release leaves this out, or a peer that has just connected. The cluster has
-                // no such members. But somebody may have restored an old image of a whole machine.
-                None => !message.relies_on_disk() || self.consensus.level() < Level::RUNS,
-            };
-        counts.then_some(message)
     }
 
     fn stop(&mut self, deadline: Time) {

@@ -240,7 +240,9 @@ impl Replica {
 
     /// Answers the reads whose round is confirmed and whose part has applied their index.
     pub(super) fn finish_reads(&mut self) {
-        self.confirm_round();
+        if self.reads.round.is_some() {
+            self.confirm_round();
+        }
         let applied = self.handed_out;
         if self.reads.ready.iter().any(|(index, _)| *index <= applied) {
             let (done, waiting) =

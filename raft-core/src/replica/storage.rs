@@ -97,7 +97,9 @@ impl Replica {
         }
         let mut ops = core::mem::take(&mut storage.extra);
         let mut records = self.consensus.take_state_records();
-        records.extend(self.consensus.take_disk_record());
+        if let Some(disks) = self.consensus.take_disk_record() {
+            records.push(disks);
+        }
         let seq = storage.take_seq();
         if has_state {
             storage.state_seq = seq;
@@ -195,8 +197,12 @@ impl Replica {
             }
             message => self.consensus.levels.can_read(&to, message),
         };
-        if is_readable {
-            let message = self.consensus.backed(&to, message);
+        if !is_readable {
+            return;
+        }
+        if self.consensus.must_back(&to, &message) {
+            self.actions.push(Action::Send { to, message: self.consensus.backed(message) });
+        } else {
             self.actions.push(Action::Send { to, message });
         }
     }

@@ -320,7 +320,8 @@ impl Replica {
 
     /// Answers the client or peer that waits for the entry at this index, which was just handed out. If an
     /// object has yet to answer, they continue to wait.
-    pub(super) fn settle(&mut self, index: LogIndex, term: Term, outcome: Option<&Outcome>) {
+    #[inline]
+    pub(super) fn settle(&mut self, index: LogIndex, term: Term, mut outcome: Option<Outcome>) {
         while let Some(((at, appended_in), appended)) =
             self.writes.appended.pop_front_if(|((at, _), _)| *at <= index)
         {
@@ -328,7 +329,7 @@ impl Replica {
             self.writes.appended_bytes -= appended.cost;
             match outcome {
                 _ if appended_in != term => self.tell_origin(appended, None),
-                Some(_) => self.tell_origin(appended, outcome),
+                Some(_) => self.tell_origin(appended, outcome.take()),
                 None => drop(self.writes.awaited.insert(index, appended)),
             }
         }
@@ -337,17 +338,18 @@ impl Replica {
     /// Answers the client or peer that waits for an object's answer to the command at this index.
     pub(super) fn answer_awaited(&mut self, index: LogIndex, outcome: &Outcome) {
         if let Some(appended) = self.writes.awaited.remove(&index) {
-            self.tell_origin(appended, Some(outcome));
+            self.tell_origin(appended, Some(outcome.clone()));
         }
     }
 
     /// Reports the outcome of a command. Without one, the command never took effect and may be sent again.
-    fn tell_origin(&mut self, appended: Appended, outcome: Option<&Outcome>) {
+    #[inline]
+    fn tell_origin(&mut self, appended: Appended, outcome: Option<Outcome>) {
         match (appended.origin, outcome) {
-            (Origin::Client(token), Some(outcome)) => self.answer(token, Reply::Done(outcome.clone())),
+            (Origin::Client(token), Some(outcome)) => self.answer(token, Reply::Done(outcome)),
             (Origin::Client(token), None) => self.park(token, appended.command),
             (Origin::Peer { id, request }, outcome) => {
-                let outcome = outcome.cloned().map_or(ForwardOutcome::NotLeader, ForwardOutcome::Done);
+                let outcome = outcome.map_or(ForwardOutcome::NotLeader, ForwardOutcome::Done);
                 self.consensus.send(&id, Message::ForwardReply { request, outcome });
             }
         }

@@ -73,6 +73,8 @@ pub(super) struct Driver {
     pending: VecDeque<Input>,
     /// How much work from peers this turn has done.
     budget: TurnBudget,
+    /// Empty between turns, which use its memory again.
+    actions: Vec<Action>,
     waiters: Waiters,
     courier: Courier,
     complain_at: Time,
@@ -107,6 +109,7 @@ impl Driver {
             life,
             pending: VecDeque::new(),
             budget: TurnBudget::default(),
+            actions: Vec::new(),
             waiters: Waiters::default(),
             courier: Courier::default(),
             complain_at,
@@ -375,11 +378,12 @@ impl Driver {
     fn carry_out(&mut self, now: Time) -> Option<WriteSeq> {
         let mut done = None;
         let mut ending = Ending::default();
-        let actions = self.replica.drain();
+        let mut actions = std::mem::take(&mut self.actions);
+        self.replica.drain_into(&mut actions);
         self.recorder.drained(&self.replica, actions.len());
         self.chronicle.after_drain(now, &self.replica, &actions);
         self.node.objects().follow(&self.replica);
-        for action in actions {
+        for action in actions.drain(..) {
             match action {
                 Action::Send { to, message } => {
                     self.votes.sent(&message, || elapsed(self.node.shared.origin));
@@ -405,6 +409,7 @@ impl Driver {
                 Action::Stopped => self.stopped = true,
             }
         }
+        self.actions = actions;
         done
     }
 

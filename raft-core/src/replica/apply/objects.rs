@@ -83,6 +83,6 @@ impl Batch<'_> {
     pub(super) fn defer(&mut self, entry: &Entry, outcome: Option<Outcome>) {
         let digest = self.digest_after(entry);
         self.backlog.push(entry, outcome.clone(), digest);
-        self.applied.push((entry.index, entry.term, outcome));
+        self.note_handed_out(entry, outcome);
     }
 }

@@ -46,8 +46,8 @@ pub(super) use asked::AwaitedSnapshot;
 use receiving::Receiving;
 use replacing::Checking;
 use restoring::OwnRestoring;
-pub(super) use taking::Frozen;
-use taking::{Marks, Taking};
+use taking::Taking;
+pub(super) use taking::{Frozen, Marks};
 pub use taking::{SnapshotEvery, SnapshotPart, SnapshotProgress};
 
 /// The number of snapshots that a server keeps.

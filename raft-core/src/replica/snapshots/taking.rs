@@ -125,18 +125,21 @@ impl Marks {
         self.is_wanted = true;
     }
 
-    /// Notes an applied entry. If it was a mark, `is_frozen` says whether the state was frozen there.
-    pub(in super::super) fn applied(&mut self, entry: &Entry, is_frozen: bool) {
+    /// Notes an applied entry.
+    #[inline]
+    pub(in super::super) fn applied(&mut self, entry: &Entry) {
         if matches!(entry.payload, Payload::Snapshot) {
             self.growth = Growth::default();
             self.replacements = 0;
-            if !is_frozen {
-                self.missed = entry.index;
-            }
         } else {
             self.growth.bytes += entry.cost() as u64;
             self.growth.entries += 1;
         }
+    }
+
+    /// Notes that the state was not frozen at this mark.
+    pub(in super::super) fn skipped(&mut self, mark: LogIndex) {
+        self.missed = mark;
     }
 
     fn is_due(&self) -> bool {
@@ -231,6 +234,7 @@ impl Taking {
 
 impl Replica {
     /// Appends a mark to the log if this server leads and a mark is due.
+    #[inline]
     pub(in super::super) fn mark_snapshot(&mut self) {
         let leads = self.consensus.leads() && !self.consensus.is_transferring();
         let marks = &self.snapshots.marks;

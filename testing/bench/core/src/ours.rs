@@ -22,6 +22,8 @@ pub struct Ours {
     ids: [NodeId; 3],
     replicas: Vec<Replica>,
     events: [VecDeque<Event>; 3],
+    /// Empty between turns, which use its memory again.
+    actions: Vec<Action>,
     now: Time,
     leader: usize,
     answered: usize,
@@ -71,8 +73,16 @@ impl Ours {
         };
         let replicas = (0..3).map(replica).collect();
         let events = [const { VecDeque::new() }; 3];
-        let mut cluster =
-            Ours { ids, replicas, events, now: Time::ZERO, leader: 0, answered: 0, next_token: 0 };
+        let mut cluster = Ours {
+            ids,
+            replicas,
+            events,
+            actions: Vec::new(),
+            now: Time::ZERO,
+            leader: 0,
+            answered: 0,
+            next_token: 0,
+        };
         cluster.connect();
         cluster.elect();
         cluster
@@ -126,9 +136,12 @@ impl Ours {
             self.replicas[at].step(self.now, event);
         }
         self.now = self.now + TURN;
-        for action in self.replicas[at].drain() {
+        let mut actions = std::mem::take(&mut self.actions);
+        self.replicas[at].drain_into(&mut actions);
+        for action in actions.drain(..) {
             self.act(at, action);
         }
+        self.actions = actions;
         true
     }
 

@@ -416,11 +416,11 @@ fn a_mark_is_due_once_the_log_has_grown_by_more_than_was_set() {
         let mut marks = Marks { bytes: last, ..Marks::new(every) };
         for _ in 0..2 {
             let mut grows = || {
-                marks.applied(&command, false);
+                marks.applied(&command);
                 marks.is_due()
             };
             assert_eq!((1..10).find(|_| grows()), Some(due), "{every:?}, after one of {last} bytes");
-            marks.applied(&entry(Payload::Snapshot), true);
+            marks.applied(&entry(Payload::Snapshot));
             assert!(!marks.is_due(), "the next begins from there");
         }
     }
