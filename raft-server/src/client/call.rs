@@ -66,14 +66,7 @@ pub(super) async fn carry_out(
             let answer = client.query_on(on.as_deref(), read_text("the question", question, bytes)?).await?;
             print(&show::answer(answer, output))
         }
-        ClientCommand::Status => {
-            let views = client.status_of_all().await;
-            print(&show::status(&views, output))?;
-            match views.iter().any(|view| view.status.is_ok()) {
-                true => Ok(()),
-                false => Err(Failure::new(UNAVAILABLE, "no endpoint could be reached")),
-            }
-        }
+        ClientCommand::Status => status(client, output).await,
         ClientCommand::Probe { health } => probe(client, health).await,
         ClientCommand::Why => print(&show::why(&client.why().await?, output)),
         ClientCommand::History { all } => print(&history::show(&client.histories().await?, all, output)?),
@@ -95,6 +88,16 @@ pub(super) async fn carry_out(
             Output::Text => demo::run(client, options.timeout()).await,
             Output::Json => Err(Failure::usage("the demo prints only text: it has no --output json")),
         },
+    }
+}
+
+/// Prints the status of every node.
+async fn status(client: &Client, output: Output) -> Result<(), Failure> {
+    let views = client.status_of_all().await;
+    print(&show::status(&views, output))?;
+    match views.iter().any(|view| view.status.is_ok()) {
+        true => Ok(()),
+        false => Err(Failure::new(UNAVAILABLE, "no endpoint could be reached")),
     }
 }
 

@@ -4,9 +4,9 @@
 //! addresses of the nodes to show. Both use the same files (`assets`) and the same stream of events (`feed`).
 //!
 //! While a page is open, its server asks all members for their state several times a second, and sends the
-//! answers to all pages (`changes`). If the node that served a page fails, the page uses another node. `http::origins`
-//! allows such requests from the page of another member. The page of a standalone server always uses that
-//! server, which passes requests to a node that works (`endpoints::gateway`).
+//! answers to all pages (`changes`). If the node that served a page fails, the page uses another node.
+//! `http::origins` allows such requests from the page of another member. The page of a standalone server
+//! always uses that server, which passes requests to a node that works (`endpoints::gateway`).
 
 mod assets;
 mod changes;
