@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::error::ErrorKind;
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use raft_node::core::types::NodeId;
 
@@ -73,9 +73,8 @@ Settings:
     [peers]
     node_0 = \"10.0.0.1:12000\"
     node_1 = \"10.0.0.2:12000\"
-  A node cannot have the name of a command: cluster, dashboard, client, demo,
-  playground, replay, recover, backup, restore, import, certs, completions or
-  help.
+  A node cannot be named cluster, dashboard, client, demo, replay, recover,
+  backup, restore, certs, completions or help.
 
 Exit codes:
   0    done
@@ -147,6 +146,9 @@ pub(crate) enum Command {
 /// A usage error in one line. If the user asked for help or the version, ends the command after printing it.
 pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli, Failure> {
     let words: Vec<OsString> = [OsString::from("raft-server")].into_iter().chain(arguments).collect();
+    if let Some(node) = node_named_as_a_later_command(&words) {
+        return Ok(Cli { command: None, node });
+    }
     let has_texts = words.get(1).is_some_and(|word| word == "client");
     Cli::try_parse_from(&words).map_err(|error| match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
@@ -162,6 +164,13 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli
             Failure::usage(format!("{cause} (see {} --help)", command_of(&words)))
         }
     })
+}
+
+/// Reads a line such as `import 12000`. It starts a node, as it did before there was a command of that name.
+fn node_named_as_a_later_command(words: &[OsString]) -> Option<NodeArgs> {
+    words.get(1).filter(|name| *name == "import" || *name == "playground")?;
+    let only_a_node = NodeArgs::augment_args(clap::Command::new("raft-server"));
+    NodeArgs::from_arg_matches(&only_a_node.try_get_matches_from(words).ok()?).ok()
 }
 
 /// Returns the words that name the command, without its arguments.
@@ -191,6 +200,16 @@ mod tests {
 
     fn parse(line: &str) -> Result<Cli, clap::Error> {
         Cli::try_parse_from(["raft-server"].into_iter().chain(line.split_whitespace()))
+    }
+
+    #[test]
+    fn a_node_keeps_the_name_of_a_later_command() {
+        let is_node =
+            |line: &str| super::parse(line.split(' ').map(OsString::from)).unwrap().command.is_none();
+        assert!(is_node("import 12000"));
+        assert!(is_node("playground --ephemeral 12000"));
+        assert!(!is_node("import --from-etcd 127.0.0.1:2379"));
+        assert!(!is_node("playground node_1.raftrec"));
     }
 
     #[test]

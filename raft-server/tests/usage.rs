@@ -25,7 +25,7 @@ fn help_tells_what_a_newcomer_needs() {
         "[default: 150]",
         "raft.toml",
         "Exit codes:",
-        "cannot have the name of a command",
+        "A node cannot be named",
         "raft-server demo failover",
         "raft-server dashboard",
     ] {
