@@ -170,6 +170,7 @@ def test_missing_calls_say_what_to_use_and_all_calls_are_counted(node: Node, grp
     refused = node.http.post("/v3/auth/user/add", {})
     assert (refused.status, refused.json()["code"]) == (501, 12)
     assert node.http.post("/v3/kv/put", b"{").status == 400
+    assert node.http.post("/v3/maintenance/defragment", {}).ok() == {}
     assert grpc.call("/grpc.health.v1.Health/Check", b"") == (0, "")
     assert grpc.call("/etcdserverpb.KV/DeleteRange", b"") == (3, "etcdserver: key is not provided")
     counted = 'raft_http_responses_total{method="POST",route="/etcdserverpb.KV/DeleteRange",code="400"}'

@@ -186,7 +186,7 @@ class Grpc:
 
 def _literal_headers(block: bytes) -> dict[str, str]:
     """Reads the headers that a node writes out in full. Values have fewer than 255 bytes."""
-    texts = []
+    texts: list[str] = []
     at = block.find(b"\0") if b"\0" in block else len(block)
     while at < len(block):
         at += len(texts) % 2 == 0

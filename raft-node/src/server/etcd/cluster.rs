@@ -152,9 +152,9 @@ pub(super) async fn hash(call: &Call, _: Empty) -> Result<HashResponse, Error> {
     Ok(HashResponse { header: found.header, hash: found.hash })
 }
 
-/// The store has no file with free pages, so there is nothing to do.
-pub(super) async fn defragment(call: &Call, _: Empty) -> Result<HeaderResponse, Error> {
-    Ok(HeaderResponse { header: header(call) })
+/// The store has no file with free pages, so there is nothing to do. etcd's answer has no header.
+pub(super) async fn defragment(_: &Call, _: Empty) -> Result<Empty, Error> {
+    Ok(Empty::default())
 }
 
 /// gRPC's own health check. As in etcd, it does not ask for a leader.

@@ -71,11 +71,14 @@ enum Step {
     Ended(Found, Option<Error>),
 }
 
+/// The work that leads to the next step of a stream.
+type Stepping = Pin<Box<dyn Future<Output = (u32, Step)> + Send>>;
+
 /// The calls of a connection.
 pub(super) struct Calls {
     pub(super) connection: Connection<Exchange>,
     service: Arc<Service>,
-    steps: FuturesUnordered<Pin<Box<dyn Future<Output = (u32, Step)> + Send>>>,
+    steps: FuturesUnordered<Stepping>,
     /// How many calls count for [`AT_ONCE`].
     unary: usize,
     memory: Budget,
