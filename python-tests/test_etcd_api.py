@@ -94,6 +94,7 @@ def test_a_watch_in_json_has_a_chunk_for_each_response_and_ends_with_its_client(
             assert int(result["header"]["revision"]) == revision
             revision = put(node.http, "w")
         assert chunks.next()["result"]["events"]
+        assert b"x-accel-buffering: no" in chunks.head
     eventually(lambda: node.metrics()["raft_watchers"] == 0, "the node drops the watch")
     node.http.post("/v3/kv/compaction", {"revision": revision}).ok()
     with closing(watch(node, "w", start_revision=1)) as chunks:
@@ -246,6 +247,8 @@ def test_a_password_carries_a_token_over_tls(make_cluster: MakeCluster, tmp_path
         (f"--user any:{token} put app/k 1", "OK"),
         (f"--user any:{token} lock app/m echo held", "held"),
         (f"--user any:{token} member list", f"https://{cluster[1].address}"),
+        ("member list", f"https://{cluster[1].address}"),
+        (f"--user any:{ROOT} endpoint health --cluster", f"https://{cluster[1].address} is healthy"),
         (f"--user any:{token} get other", "etcdserver: permission denied"),
         (f"--user any:{token} watch other", "etcdserver: permission denied"),
         (f"--user any:{token} member remove 1", "etcdserver: permission denied"),
@@ -256,9 +259,6 @@ def test_a_password_carries_a_token_over_tls(make_cluster: MakeCluster, tmp_path
             f"https://{cluster[0].address}", "--cacert", cluster.certificates.authority, *arguments.split()
         )
         assert said in done.stdout + done.stderr, arguments
-    assert [member["name"] for member in http.post("/v3/cluster/member/list", {}).ok()["members"]] == [
-        "node_0"
-    ]
     assert http.post("/v3/auth/authenticate", {"name": "a", "password": token}).ok()["token"] == token
     with closing(watch(cluster[0], "app/k", f"authorization: {token}\r\n")) as chunks:
         http.request("DELETE", "/api/tokens/app", None, root).ok()
@@ -312,8 +312,12 @@ def test_streams_outlast_a_lost_majority_and_end_when_their_node_stops(make_clus
         for stream in (patient, strict):
             grpc.send(stream, encode({1: KEY}))
             grpc.messages(stream, 1)
+        idle = [grpc.begin(path, {"hasleader": "true"}) for path in (KEEP, WATCH)]
+        grpc.send(idle[0], encode({1: grant(node)}))
+        grpc.messages(idle[0], 1)
         other.kill()
-        assert grpc.status(strict) == (14, "etcdserver: no leader")
+        for stream in (strict, *idle):
+            assert grpc.status(stream) == (14, "etcdserver: no leader")
         assert grpc.call(PUT, KEY, {"grpc-timeout": "50m"}) == (14, "etcdserver: no leader")
         assert get(node.http, "k", serializable=True)["kvs"][0]["version"] == "1"
         other.start()

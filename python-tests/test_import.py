@@ -15,6 +15,7 @@ from raft_harness import Cluster, Node, eventually
 from raft_harness.http import Unreachable
 from raft_harness.ports import free_ports
 from raft_harness.process import Process, server_binary
+from raft_harness.secure import SecureCluster
 from raft_harness.shell import Done, raft_server
 
 ETCD = os.environ.get("RAFT_IMPORT_ETCD")
@@ -160,6 +161,15 @@ def test_keys_beyond_the_limits_are_named_before_any_write(make_cluster: MakeClu
         assert (content(target), leases(target)) == ({}, {})
 
 
+def test_a_value_that_is_too_large_is_named_while_following(make_cluster: MakeCluster) -> None:
+    source = make_source(make_cluster, 1)
+    target = make_cluster(1, arguments=["--max-value-bytes", "1000"]).start()
+    with following(source, target) as importer:
+        put(source, b"big", bytes(1 << 20))
+        assert importer.wait(30) == 2
+        assert 'the value of "big" has 1048576 bytes: raise --max-value-bytes' in importer.output()
+
+
 def test_it_follows_through_failovers_and_a_compaction(make_cluster: MakeCluster) -> None:
     source = make_source(make_cluster, 3)
     target = make_cluster(3).start()
@@ -260,6 +270,18 @@ def test_it_logs_in_over_tls(make_cluster: MakeCluster, tmp_path: Path) -> None:
         assert said in raft_server(*command, *options, env=env).one_line_error()
     done = raft_server(*command, "--user", "root", env={**trusting, "ETCDCTL_PASSWORD": secret})
     assert (done.code, content(target)) == (0, content(source)), done
+
+
+def test_a_cluster_with_tls_needs_its_authority(make_cluster: MakeCluster) -> None:
+    source = make_source(make_cluster, 1)
+    target = make_cluster(1, kind=SecureCluster)
+    assert isinstance(target, SecureCluster)
+    target.start()
+    command = ["import", "--from-etcd", source.endpoints, "--endpoints", target[0].address]
+    said = raft_server(*command).one_line_error()
+    assert "the cluster speaks TLS only" in said
+    assert "RAFT_TLS_CA" in said
+    assert raft_server(*command, env={"RAFT_TLS_CA": str(target.certificates.authority)}).code == 0
 
 
 def test_an_etcd_that_does_not_answer_is_named() -> None:

@@ -49,12 +49,12 @@ class Chunks:
         head = f"POST {path} HTTP/1.1\r\nhost: localhost\r\n{headers}content-length: {len(data)}\r\n\r\n"
         self.socket.sendall((head + data).encode())
         self._file = self.socket.makefile("rb")
-        self._has_head = False
+        self.head: list[bytes] = []
 
     def next(self) -> Any:
         """Returns the next chunk, which must be one document and a line end. `None` after the last one."""
-        while not self._has_head:
-            self._has_head = not self._file.readline().strip()
+        while b"" not in self.head:
+            self.head.append(self._file.readline().strip())
         chunk = self._file.read(int(self._file.readline(), 16) + 2)[:-2]
         assert not chunk or chunk.endswith(b"\n"), chunk
         return json.loads(chunk) if chunk else None

@@ -31,6 +31,9 @@ versions. etcd's users and history are not copied.
 To switch with --follow: stop etcd's clients, press Ctrl-C, and start the clients
 with the cluster's addresses before their leases end.
 
+For a cluster with TLS, set RAFT_TLS_CA to the certificate of its authority, and
+RAFT_TLS_CERT and RAFT_TLS_KEY if it asks for one of yours. --cacert is for etcd only.
+
 Examples:
   raft-server import --from-etcd 10.0.0.1:2379,10.0.0.2:2379 --follow
   raft-server import --from-etcd https://etcd:2379 --cacert ca.crt --prefix /service/

@@ -6,7 +6,7 @@ use raft_core::kv::Key;
 use raft_etcd::messages::KeyValue;
 
 use super::ImportError;
-use super::target::{Target, shown};
+use super::target::{Target, shown, too_large};
 
 /// The most bytes that the store counts for a key besides the key and its value.
 const OVERHEAD: usize = 8;
@@ -38,10 +38,8 @@ pub(super) async fn check(
         }
     }
     by_size.sort_by_key(|item| Reverse(item.value.len()));
-    for item in &by_size[..count_too_large(target, &by_size).await?] {
-        let size = item.value.len();
-        found.push(format!("the value of {} has {size} bytes: raise --max-value-bytes", shown(&item.key)));
-    }
+    let refused = count_too_large(target, &by_size).await?;
+    found.extend(by_size.into_iter().take(refused).map(too_large));
     found.extend(store_limits(target, items, replaced).await);
     if found.is_empty() { Ok(()) } else { Err(ImportError::BeyondLimits(found)) }
 }

@@ -13,6 +13,7 @@ mod target;
 use std::time::Duration;
 
 use super::{Client, ClientError, ClientTls};
+use crate::api::protocol::NEEDS_TLS;
 use copier::Copier;
 use leases::Leases;
 use source::Source;
@@ -104,15 +105,15 @@ pub enum ImportError {
 
 impl From<ClientError> for ImportError {
     fn from(error: ClientError) -> ImportError {
+        let text = format!("the cluster: {error}");
         match &error {
+            ClientError::Problem { detail, .. } if detail == NEEDS_TLS => ImportError::Refused(
+                "the cluster speaks TLS only: name the certificate of its authority in RAFT_TLS_CA".into(),
+            ),
             // A new cluster answers 409 until it has reached its level.
-            ClientError::Problem { status: 409 | 429 | 500.., .. } => {
-                ImportError::Unavailable(error.to_string())
-            }
-            ClientError::Problem { .. } | ClientError::InvalidInput(_) => {
-                ImportError::Refused(error.to_string())
-            }
-            _ => ImportError::Unavailable(error.to_string()),
+            ClientError::Problem { status: 409 | 429 | 500.., .. } => ImportError::Unavailable(text),
+            ClientError::Problem { .. } | ClientError::InvalidInput(_) => ImportError::Refused(text),
+            _ => ImportError::Unavailable(text),
         }
     }
 }

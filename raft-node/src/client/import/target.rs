@@ -5,6 +5,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use raft_core::kv::Key;
 use raft_etcd::messages::KeyValue;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -50,6 +51,11 @@ pub(super) fn shown(key: &[u8]) -> String {
     const MOST: usize = 100;
     let more = if key.len() > MOST { "…" } else { "" };
     format!("{:?}{more}", String::from_utf8_lossy(&key[..key.len().min(MOST)]))
+}
+
+/// Says that the cluster refuses a value for its size.
+pub(super) fn too_large(item: &KeyValue) -> String {
+    format!("the value of {} has {} bytes: raise --max-value-bytes", shown(&item.key), item.value.len())
 }
 
 /// The cluster that gets the keys.
@@ -111,7 +117,7 @@ impl<'a> Target<'a> {
         let write = Write::Put(KeyValue { lease: 0, ..item.clone() });
         match self.post("/api/txn", &json!({"else": [write.operation()]})).await {
             // A node checks the value before the room in the store.
-            Err(ClientError::Problem { status: 413, detail, .. }) => Ok(detail.starts_with("the store ")),
+            Err(ClientError::Problem { status: 413, detail, .. }) => Ok(is_store_full(&detail)),
             answered => Ok(answered.map(|()| true)?),
         }
     }
@@ -122,6 +128,12 @@ impl<'a> Target<'a> {
         while let Some(part) = parts.pop() {
             let operations: Vec<Value> = part.iter().map(Write::operation).collect();
             match (self.post("/api/txn", &json!({"then": operations})).await, part) {
+                // The node's own words are about the request, which has the value in base64.
+                (Err(ClientError::Problem { status: 413, detail, .. }), [Write::Put(item)])
+                    if !is_store_full(&detail) && item.key.len() <= Key::MAX_LEN =>
+                {
+                    return Err(ImportError::Refused(too_large(item)));
+                }
                 (Err(ClientError::Problem { status: 400 | 413, detail, .. }), [write]) => {
                     return Err(ImportError::Refused(format!(
                         "cannot copy {}: {detail}",
@@ -176,6 +188,11 @@ impl<'a> Target<'a> {
 
 pub(super) const LEASE_LOST: ImportError =
     ImportError::Overtaken("a copied lease has expired in the cluster");
+
+/// Whether the detail of a 413 is about the whole store.
+fn is_store_full(detail: &str) -> bool {
+    detail.starts_with("the store ")
+}
 
 fn is_lease_missing(error: &ClientError) -> bool {
     matches!(error, ClientError::Problem { code, .. } if code == "lease_not_found")

@@ -101,7 +101,7 @@ impl Call {
         metadata: Metadata,
     ) -> Result<Call, Error> {
         if metadata.needs_leader && service.node.leader().leader_id.is_none() {
-            Box::pin(wait_for_leader(&service.node)).await?;
+            Box::pin(wait_for_leader(&service.node, ELECTION)).await?;
         }
         let authorization = metadata.authorization.as_ref();
         let node = match need {
@@ -134,6 +134,20 @@ impl Call {
     /// Whether the call has changed something, so that it must not be reported as refused.
     pub(super) fn has_written(&self) -> bool {
         self.has_written.load(Ordering::Relaxed)
+    }
+
+    /// Waits until the node has had no leader for as long as its watchers put up with.
+    pub(super) async fn until_leaderless(&self) -> Error {
+        let mut changes = self.node.leadership();
+        while let Some(leadership) = changes.next().await {
+            if leadership.leader_id.is_none()
+                && let Err(error) = wait_for_leader(&self.node, self.node.config().request_timeout).await
+            {
+                return error;
+            }
+        }
+        // A node that has failed never has a leader again.
+        Error::STOPPED
     }
 
     /// Returns etcd's error for a step of the call.
@@ -281,13 +295,13 @@ fn is_listing(request: &kv::Request) -> bool {
     }
 }
 
-async fn wait_for_leader(node: &Node) -> Result<(), Error> {
+async fn wait_for_leader(node: &Node, limit: Duration) -> Result<(), Error> {
     let mut changes = node.leadership();
     let elected = async {
         while changes.next().await.ok_or(Error::STOPPED)?.leader_id.is_none() {}
         Ok(())
     };
-    timeout(ELECTION, elected).await.unwrap_or(Err(Error::NO_LEADER))
+    timeout(limit, elected).await.unwrap_or(Err(Error::NO_LEADER))
 }
 
 fn client_id(name: &str) -> Result<ClientId, RequestError> {

@@ -53,16 +53,13 @@ async fn catch_up(call: &Call) -> Result<(), Error> {
         .map_err(in_etcd)
 }
 
-/// Lists the members. Some clients ask before they log in, and fail on an error. So a caller that needs a
-/// token and has none is told only of the node that it has reached.
+/// Lists the members. As in etcd, that needs no token: some clients ask before they log in, and
+/// `etcdctl endpoint health --cluster` checks only the members that it gets without one.
 pub(super) async fn member_list(call: &Call, request: MemberListRequest) -> Result<MembersResponse, Error> {
     let authorization = call.metadata.authorization.as_ref();
-    if authorization.is_none() && call.node.gate().needs_token() {
-        let mut own = members(call);
-        own.members.retain(|member| member.id == call.origin().member_id);
-        return Ok(own);
+    if authorization.is_some() {
+        call.node.admit(authorization, TokenRole::Read, false).await.map_err(in_etcd)?;
     }
-    call.node.admit(authorization, TokenRole::Read, false).await.map_err(in_etcd)?;
     if request.linearizable {
         catch_up(call).await?;
     }

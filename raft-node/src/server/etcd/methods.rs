@@ -116,7 +116,7 @@ static METHODS: &[Method] = &[
     row("/v3electionpb.Election/Observe", "/v3/election/observe", READ,
         Run::Endless(|call, stream| Box::pin(locks::observe(call, stream)))),
 
-    // The handler checks the token.
+    // The handler checks a token, if there is one.
     row("/etcdserverpb.Cluster/MemberList", "/v3/cluster/member/list", Need::Nothing,
         unary!(cluster::member_list)),
     row("/etcdserverpb.Cluster/MemberRemove", "/v3/cluster/member/remove", Need::Operator,
@@ -199,6 +199,7 @@ impl Found {
     }
 
     /// Begins a stream. It ends when the node begins to stop, so that its client goes to another node.
+    /// A stream that needs a leader also ends when the node has lost it.
     pub(super) fn begin(
         self,
         service: Arc<Service>,
@@ -212,6 +213,7 @@ impl Found {
                 tokio::select! {
                     biased;
                     () = node.until_stopping() => Err(Error::STOPPED),
+                    error = call.until_leaderless(), if call.metadata.needs_leader => Err(error),
                     done = within(call.metadata.timeout, serve(call.detached(), stream)) => done,
                 }
             })

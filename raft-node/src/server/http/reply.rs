@@ -177,12 +177,17 @@ pub(crate) fn events_on_demand(events: Rest) -> Response {
 /// Returns 200 with a stream of this media type, each of whose parts is a chunk.
 #[cfg(feature = "etcd")]
 pub(crate) fn parts(media_type: &'static str, parts: Rest) -> Response {
-    stream(media_type, Stream::Rest(parts))
+    live(media_type, Stream::Rest(parts))
 }
 
 fn event_stream(events: Stream) -> Response {
-    let mut response = stream("text/event-stream", events);
-    // Otherwise nginx keeps the events until it has several kilobytes of them.
+    live("text/event-stream", events)
+}
+
+/// Returns 200 with a stream whose parts must reach the client at once.
+fn live(media_type: &'static str, parts: Stream) -> Response {
+    let mut response = stream(media_type, parts);
+    // Otherwise nginx keeps the parts until it has several kilobytes of them.
     let name = HeaderName::from_static("x-accel-buffering");
     response.headers_mut().insert(name, HeaderValue::from_static("no"));
     response

@@ -1,8 +1,10 @@
 //! The server's side of HTTP/2 (RFC 9113), as far as gRPC needs it. It has no sockets: frames go in, and
 //! bytes to send come out.
 //!
-//! A general library gives each call a task, maps of headers and a share in a lock. That takes longer than
-//! the node needs to answer a read. Here a call is an entry in a map, and all answers share one buffer.
+//! hyper gives each call a task, maps of headers and a share in a lock. A server of hyper that only sends a
+//! fixed answer therefore serves fewer calls a second than the whole node does with this module
+//! (`testing/bench/README.md`, "gRPC without hyper", has the figures). Here a call is an entry in a map, and
+//! all answers share one buffer.
 //!
 //! | file | does |
 //! | --- | --- |
