@@ -74,6 +74,15 @@ def press(page: Dashboard, name: str) -> None:
     idle(page)
 
 
+def is_in_sight(page: Dashboard, selector: str) -> bool:
+    """Whether the middle of an element is on the screen, and nothing covers it."""
+    script = """(element) => {
+      const { x, y, width, height } = element.getBoundingClientRect();
+      return element.contains(document.elementFromPoint(x + width / 2, y + height / 2));
+    }"""
+    return bool(page.find(selector).evaluate(script))
+
+
 def ask(port: int, path: str, headers: dict[str, str], method: str = "POST") -> tuple[int, Any]:
     connection = HTTPConnection("127.0.0.1", port, timeout=60)
     connection.request(method, path, headers=headers)
@@ -92,11 +101,15 @@ def test_a_tour_on_a_phone_shows_what_its_text_says(open_link: Open, port: int) 
     assert third.locator("b").all_inner_texts() == ["x=1", "x=1", "x=1", "start"]
     assert third.and_(page.find('[data-committed="true"]')).count() == 0
     assert page.page.evaluate("() => document.documentElement.scrollWidth") == NARROW[0]
+    page.find("#logs").evaluate("(logs) => logs.scrollIntoView()")
+    assert is_in_sight(page, "#logs tbody tr:last-child")
+    assert is_in_sight(page, "#guide-title")
     assert_accessible(page.page)
     press(page, "Next")
     press(page, "Next")
     assert third.locator("b").all_inner_texts() == ["start"] * 5
     assert page.find("#logs td:nth-of-type(3) .was").all_inner_texts() == ["was x=1"] * 3
+    assert page.find("#logs td:nth-of-type(4) .was").all_inner_texts() == ["was term 3"] * 2
     assert "The key has no value" in page.text("#requests")
     expect(page.find("#overview .headline")).to_have_text("n5 leads term 4")
     press(page, "Next tour")
@@ -110,6 +123,9 @@ def test_a_user_acts_and_steps_and_shares_the_run(open_link: Open) -> None:
     leader = page.find('#ring [data-role="leader"]').get_attribute("data-id") or ""
     page.page.get_by_role("radio", name=leader).check()
     press(page, "Isolate")
+    page.find("#key").fill("my key")
+    assert "without spaces" in page.find("#key").evaluate("(key) => key.validationMessage")
+    page.find("#key").fill("x")
     press(page, "Set")
     press(page, "Step")
     assert f"{leader} appends “x=1” at index 3." in page.text("#said")

@@ -174,6 +174,15 @@ impl Film {
         }
     }
 
+    /// Notes a client's request to a server that is down.
+    pub(crate) fn asks_in_vain(&mut self, at: usize, text: &str) {
+        let now = self.now.as_micros();
+        let (kind, refusal) = words::NO_CONNECTION;
+        let answer = Some(Answered { at: now, kind, text: refusal.to_owned() });
+        let request = Request { server: at, token: Token(0), text: text.to_owned(), answer };
+        self.requests.add(&mut self.window, now, request);
+    }
+
     fn open_request(&mut self, at: usize, token: Token) -> Option<&mut Request> {
         let mut requests = self.requests.items.iter_mut().rev().map(|timed| &mut timed.item);
         requests.find(|request| request.server == at && request.token == token && request.answer.is_none())

@@ -129,6 +129,9 @@ fn shown(value: &Value) -> String {
 pub(super) const CONNECTION_LOST: (&str, &str) =
     ("unknown", "Unknown: the connection broke. A write may or may not take effect.");
 
+/// What a client learns if its server is down.
+pub(super) const NO_CONNECTION: (&str, &str) = ("refused", "Refused: the server is down. Nothing changed.");
+
 /// Returns the kind of an answer (`done`, `unknown` or `refused`), and the answer in words.
 pub(super) fn reply(reply: &Reply) -> (&'static str, String) {
     let (kind, text) = match reply {

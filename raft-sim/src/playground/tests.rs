@@ -84,6 +84,12 @@ fn each_act_has_its_effect() {
     assert!(takes(&format!("500:delay:{leader},501:heal")) < 15_000);
 }
 
+#[test]
+fn a_server_that_is_down_refuses_its_clients() {
+    let film = film("seed=1&do=500:kill:n1,600:set:n1:x:1,700:get:n1:x");
+    assert_eq!(told(&film), ["set x=1: Refused", "get x: Refused"]);
+}
+
 /// Whatever a user does, no check may fail: it would blame Raft for a fault of the playground.
 #[test]
 fn random_acts_break_nothing() {

@@ -228,6 +228,7 @@ impl World {
     fn ask_by_hand(&mut self, at: usize, text: &str, event: impl FnOnce(Token, Time) -> Event) -> String {
         let id = self.nodes[at].id.clone();
         if !self.nodes[at].is_up() {
+            self.film(|film| film.asks_in_vain(at, text));
             return format!("A client cannot send “{text}” to {id}, which is down.");
         }
         self.counts.operations += 1;

@@ -19,6 +19,10 @@ export function connectControls(player, redraw) {
   byId("controls").addEventListener("click", ({ target }) => {
     if (target.dataset.act && target.ariaDisabled !== "true") player.act(target.dataset.act);
   });
+  byId("client").addEventListener("input", ({ target }) => {
+    const advice = "Use only a to z, A to Z, digits, _ and -, without spaces.";
+    target.setCustomValidity(target.validity.patternMismatch ? advice : "");
+  });
   byId("client").addEventListener("submit", (event) => {
     event.preventDefault();
     const value = byId("value").value;

@@ -47,7 +47,7 @@ function timerOf(states, now) {
   return { set: states[place].at, deadline };
 }
 
-/** The end of a server's log. An entry that has just replaced another one names it. */
+/** The end of a server's log. An entry that has just replaced another one has that one as `replaced`. */
 export function logOf({ machine, state, tracks }, now) {
   if (state === undefined) return [];
   const count = countUpTo(tracks.logs, now);
@@ -57,7 +57,7 @@ export function logOf({ machine, state, tracks }, now) {
   return kept.map((entry) => ({
     ...entry,
     committed: entry.index <= state.commit,
-    replaced: before.findLast((old) => old.index === entry.index && old.term !== entry.term)?.label,
+    replaced: before.findLast((old) => old.index === entry.index && old.term !== entry.term),
   }));
 }
 

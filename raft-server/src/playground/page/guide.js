@@ -45,6 +45,8 @@ function showTour(player) {
   const isFinal = linkOf(player.take) === links.at(-2);
   byId("guide").dataset.arrived = player.now === stop.at;
   text(byId("guide-place"), `${place + 1} of ${stops.length}${player.isPlaying ? " · playing" : ""}`);
+  // On a phone, a long text scrolls.
+  if (byId("guide-title").textContent !== stop.title) byId("guide").scrollTop = 0;
   text(byId("guide-title"), stop.title);
   fill(byId("guide-text"), stop.text, prose);
   attribute(byId("guide-back"), "aria-disabled", String(place === 0));

@@ -19,6 +19,13 @@ export function fill(element, data, make) {
   element.replaceChildren(...make(data));
 }
 
+/** Names the entry that this one has replaced: by its term, if both have the same label. */
+function formerly({ label, replaced }) {
+  if (replaced === undefined) return null;
+  const name = replaced.label === label ? `term ${replaced.term}` : replaced.label;
+  return h("span", { class: "was", title: `was ${replaced.label}, term ${replaced.term}` }, h("span", {}, "was "), name);
+}
+
 function cell(entry) {
   if (entry === undefined) return h("td");
   const state = entry.committed ? "committed" : "not committed";
@@ -27,8 +34,8 @@ function cell(entry) {
     h("div", attributes,
       h("b", {}, entry.label), " ",
       h("small", {}, h("span", {}, "term "), String(entry.term)),
-      h("span", { class: "unseen" }, `, ${state}`)),
-    entry.replaced ? h("span", { class: "was" }, `was ${entry.replaced}`) : null);
+      h("span", { class: "unseen" }, `, ${state}`),
+      formerly(entry)));
 }
 
 export function showLogs(servers, now) {

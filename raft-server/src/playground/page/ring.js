@@ -66,11 +66,14 @@ function drawServer(server, { x, y }, radius, now, isChosen) {
 function drawMessage(message, from, to, radius, now) {
   const share = (now - message.at) / (endOf(message) - message.at);
   const isGone = message.lost && share >= 0.5;
-  const point = along(from, to, isGone ? 0.5 : share, radius + 6, 7);
+  const width = 12 + 6.1 * message.label.length;
+  const length = Math.hypot(to.x - from.x, to.y - from.y);
+  // A label keeps clear of both servers, as far as the way has room.
+  const overhang = isRoutine(message) ? 0 : 9 + ((width / 2 - 9) * Math.abs(to.x - from.x)) / length;
+  const point = along(from, to, isGone ? 0.5 : share, Math.min(radius + 6 + overhang, length / 2 - 6), 7);
   if (isRoutine(message)) {
     return isGone ? cross(point) : s("circle", { class: "message", "data-kind": message.kind, cx: point.x, cy: point.y, r: 4 });
   }
-  const width = 12 + 6.1 * message.label.length;
   const group = { class: "message", "data-kind": message.kind, "data-lost": isGone, transform: `translate(${point.x} ${point.y})` };
   return s("g", group, s("rect", { x: -width / 2, y: -9, width, height: 18, rx: 9 }), s("text", { y: 4 }, message.label));
 }
@@ -100,7 +103,7 @@ export function showRing(take, servers, now, chosen) {
   }
   const messages = messagesAt(take, now).filter(({ from, to }) => places.has(from) && places.has(to)).slice(-60);
   ring.replaceChildren(...wires, ...cuts,
-    ...servers.map((server) => drawServer(server, places.get(server.position), radius, now, server.id === chosen)),
-    ...messages.map((message) => drawMessage(message, places.get(message.from), places.get(message.to), radius, now)));
+    ...messages.map((message) => drawMessage(message, places.get(message.from), places.get(message.to), radius, now)),
+    ...servers.map((server) => drawServer(server, places.get(server.position), radius, now, server.id === chosen)));
   attribute(ring, "aria-label", describe(servers));
 }

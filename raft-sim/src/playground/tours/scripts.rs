@@ -45,9 +45,11 @@ pub(super) fn election(tour: &mut Director) -> Option<()> {
     assert_eq!((tour.term(N1), tour.server(N1).hard_state().voted_for.as_ref()), (1, Some(tour.id(N1))));
     tour.stop("candidate");
     found(tour, N1)?;
-    tour.wait(100.0);
+    // The second heartbeat from now is half of its way then.
+    tour.wait(86.5);
     assert!(tour.running().all(|at| tour.log(at) == [1, 1] && tour.term(at) == 1));
     tour.stop("leader");
+    tour.wait(13.5);
     tour.set(N1, "x", "1");
     tour.wait(HALF_WAY);
     assert_eq!((tour.log(N1).len(), tour.log(N2).len(), tour.commit(N1)), (3, 2, 2));
