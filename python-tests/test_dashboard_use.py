@@ -70,6 +70,17 @@ def test_a_double_click_deletes_nothing(well: Cluster, open_dashboard: OpenDashb
     assert value_of(well, "kept") == 1
 
 
+def test_a_double_click_sets_once(well: Cluster, open_dashboard: OpenDashboard) -> None:
+    dashboard = open_dashboard(well[0])
+    dashboard.find("#key").fill("once")
+    dashboard.find("#value").fill("1")
+    dashboard.page.evaluate("() => { window.sent = 0; addEventListener('submit', () => sent++); }")
+    dashboard.find("#do-set").dblclick()
+    dashboard.wait_text("#outcome .title", "Set “once”")
+    assert dashboard.page.evaluate("sent") == 1
+    assert dashboard.text("#history-zone").startswith("Times in UTC")
+
+
 def test_get_brings_what_set_would_change(well: Cluster, open_dashboard: OpenDashboard) -> None:
     values = {"text": "two\nlines", "number": 1.5, "crlf": "a\r\nb", "object": {"a": [1]}, "empty": ""}
     for key, value in values.items():

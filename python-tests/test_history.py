@@ -2,6 +2,7 @@
 
 import json
 import re
+import shutil
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -102,6 +103,24 @@ def test_it_tells_afterwards_why_each_leader_was_lost(make_cluster: MakeCluster)
     assert re.search(rf"{old.node_id} +has lost its data", text)
     assert "pre-vote" not in text
     assert re.search(r"node_\d +gave node_\d its vote", history(cluster, "--all"))
+
+
+def test_it_says_what_is_forgotten_and_that_files_are_gone(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(arguments=TIMEOUTS).start()
+    cluster.wait_for_leader().set_eventually("k", 1)
+    assert "unknown time" not in history(cluster), "a new cluster has lost no leader"
+    cluster.kill_all()
+    killed = time.time()
+    cluster.start()
+    old = cluster.wait_for_leader()
+    old.set_eventually("k", 2)
+    text = history(cluster)
+    assert re.search(r"Nothing is known before [\d-]+ [\d:.]+ UTC\.\n.* for an unknown time\.$", text)
+    assert not re.search(r"node_\d, node_\d +(was|has|.* its) ", text)
+    assert json.loads(history(cluster, "--output", "json"))["known_from_us"] / 1e6 > killed - 0.3
+    shutil.rmtree(old.data)
+    eventually(lambda: f"The leader {old.node_id} lost its files." in history(cluster), "it names the cause")
+    assert "full disk" not in history(cluster)
 
 
 def test_since_gives_only_what_is_new(shared_cluster: Cluster) -> None:

@@ -201,6 +201,60 @@ def test_an_election_that_nobody_wins_and_a_follower_that_is_alone(page: Page) -
     ] * 2
 
 
+def test_a_lost_majority_is_one_incident(page: Page) -> None:
+    past = Past("a", "b", "c")
+    past.note("a", 4995, 1, "disconnected", peer="b", process_died=True)
+    past.note("a", 5010, 1, "disconnected", peer="c", process_died=True)
+    beats = [{"at_us": at * 1000, "timer_us": None} for at in range(5000, 5400, 50)]
+    answered = {"b": 4_950_000, "c": 5_000_000}
+    ends = {"commit_index": 2, "last_index": 2, "unconfirmed_us": None}
+    past.note("a", 5400, 1, "sent", beats=beats, answered=answered, **ends)
+    past.note("a", 5400, 1, "role", role="follower", reason="a majority was not heard for a timeout")
+    for node, back in (("b", 15_000), ("c", 20_000)):
+        past.events[node] = []
+        past.note(node, back, 1, "started", empty=False)
+    past.elect("a", 15_500, 2, "b")
+    past.note("c", 20_050, 2, "following", leader="a")
+    story = show(page, past, 30_000)
+    assert story.title == "The majority was lost. a led again after 10.5 s"
+    assert story.facts.endswith("b and c were down · no write could commit for 10.5 s")
+    page.get_by_role("button", name="Earlier").click()
+    assert told(page).title == "a won the election of term 1"
+
+    # The winner restarts too, so no history shows that it ran all along.
+    past.events["a"] = []
+    past.note("a", 25_000, 2, "started", empty=False)
+    assert show(page, past, 30_000).cause == "unknown"
+    page.get_by_role("button", name="Earlier").click()
+    story = told(page)
+    assert (story.cause, story.title) == ("unknown", "a won the election of term 2")
+    assert page.locator(".limits").inner_text() == "Nothing is known before 08:00:15. Times are in UTC."
+
+
+@pytest.mark.parametrize(
+    ("reason", "title"),
+    [
+        ("No space left on device", "b’s disk filled up"),
+        ("it was deleted, moved or replaced while the node ran", "b’s data directory was deleted"),
+    ],
+)
+def test_files_that_are_gone_are_no_full_disk(page: Page, reason: str, title: str) -> None:
+    past = Past("a", "b", "c")
+    past.note("b", 5000, 1, "disk_full", reason=reason)
+    story = show(page, past, 9000)
+    assert story.title.startswith(title)
+    assert ("disk is full" in story.steps[0]) == ("space" in reason)
+
+
+def test_a_leader_that_answered_first_is_not_behind(page: Page) -> None:
+    past = Past("a", "b", "c")
+    past.logs = {"a": [1, 4], "b": [1, 4, 4, 4], "c": [1, 4, 4]}
+    past.commit = 4
+    show(page, past, 9000)
+    assert [row.locator(".entry").count() for row in page.locator(".logs tbody tr").all()] == [4, 4, 3]
+    assert page.locator(".logs p").inner_text().startswith("All entries up to 4 are committed")
+
+
 def test_a_transfer_and_a_server_on_its_own(page: Page) -> None:
     past = Past("a", "b", "c")
     past.note("a", 5000, 1, "hand_over", peer="b", sent=True)

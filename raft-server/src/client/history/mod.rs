@@ -16,7 +16,7 @@ use super::show;
 use crate::failure::{Failure, UNAVAILABLE};
 use crate::table::aligned;
 use outages::{Outage, Told};
-use sentences::{detail, duration, list, notable};
+use sentences::{detail, duration, fits_several, list, notable};
 
 /// Members that say the same within this time share a line.
 const TOGETHER_US: u64 = 1_000_000;
@@ -50,8 +50,9 @@ pub(super) fn show(histories: &[MemberHistory], all: bool, output: Output) -> Re
     let mut lines = lines(&events, all);
     lines.extend(outages.iter().map(|outage| conclusion(outage, now_us)));
     lines.sort_by_key(|line| line.at_us);
+    let known_from_us = events.first().map_or(now_us, |told| told.at_us);
     if output == Output::Json {
-        return Ok(show::line(document(histories, &lines, &outages, now_us)));
+        return Ok(show::line(document(histories, &lines, &outages, known_from_us, now_us)));
     }
     let mut rows = vec![["TIME (UTC)", "MEMBER", "EVENT"].map(str::to_owned)];
     rows.extend(lines.into_iter().map(|line| {
@@ -59,7 +60,8 @@ pub(super) fn show(histories: &[MemberHistory], all: bool, output: Output) -> Re
         [date(line.at_us), members, line.text]
     }));
     let mut text = format!("{}\n{}\n", aligned(&rows), rates(&reports));
-    for sentence in missing.into_iter().chain([summary(&outages, now_us)]) {
+    let limit = format!("Nothing is known before {} UTC.", date(known_from_us));
+    for sentence in missing.into_iter().chain([limit, summary(&outages, now_us)]) {
         let _ = writeln!(text, "{sentence}");
     }
     Ok(text.into_bytes())
@@ -73,7 +75,9 @@ fn lines(events: &[Told<'_>], all: bool) -> Vec<Line> {
             let during = duration(note.at_us.saturating_sub(note.first_us));
             let _ = write!(text, " (the last of {} such events in {during})", note.count);
         }
-        let mut near = lines.iter_mut().rev().take_while(|line| !all && at_us - line.at_us < TOGETHER_US);
+        let may_share = !all && fits_several(note);
+        let mut near =
+            lines.iter_mut().rev().take_while(|line| may_share && at_us - line.at_us < TOGETHER_US);
         match near.find(|line| line.text == text && !line.members.contains(&by.node_id)) {
             Some(line) => line.members.push(by.node_id.clone()),
             None => lines.push(Line { at_us: *at_us, members: vec![by.node_id.clone()], text }),
@@ -103,12 +107,18 @@ fn conclusion(outage: &Outage<'_>, now_us: u64) -> Line {
             now_us
         }
     };
+    if outage.is_start_forgotten {
+        text.push_str(" No member remembers when writes stopped.");
+    }
     Line { at_us, members: Vec::new(), text }
 }
 
 fn summary(outages: &[Outage<'_>], now_us: u64) -> String {
     let down: Vec<u64> = outages.iter().filter_map(|outage| down_us(outage, now_us)).collect();
-    match down[..] {
+    let forgotten = outages.iter().filter(|outage| outage.is_start_forgotten).count();
+    let times = if forgotten == 1 { "once".to_owned() } else { format!("{forgotten} times") };
+    let known = match down[..] {
+        [] if forgotten > 0 => return format!("Writes lacked a leader {times}, for an unknown time."),
         [] => "These members remember no loss of a leader.".to_owned(),
         [once] => format!("Writes lacked a leader once, for {}.", duration(once)),
         _ => {
@@ -119,7 +129,8 @@ fn summary(outages: &[Outage<'_>], now_us: u64) -> String {
                 down.len()
             )
         }
-    }
+    };
+    if forgotten == 0 { known } else { format!("{known} They also lacked one {times}, for an unknown time.") }
 }
 
 /// Compares the last minute of each member with its last hour.
@@ -157,7 +168,13 @@ fn date(at_us: u64) -> String {
     time.to_string().replace('T', " ").replace('Z', "")
 }
 
-fn document(histories: &[MemberHistory], lines: &[Line], outages: &[Outage<'_>], now_us: u64) -> String {
+fn document(
+    histories: &[MemberHistory],
+    lines: &[Line],
+    outages: &[Outage<'_>],
+    known_from_us: u64,
+    now_us: u64,
+) -> String {
     let line = |line: &Line| json!({ "at_us": line.at_us, "members": line.members, "text": line.text });
     let outage = |outage: &Outage<'_>| {
         json!({
@@ -173,5 +190,6 @@ fn document(histories: &[MemberHistory], lines: &[Line], outages: &[Outage<'_>],
     let outages: Vec<_> = outages.iter().filter(|outage| outage.old.is_some()).map(outage).collect();
     let events: Vec<_> = lines.iter().map(line).collect();
     let members: Vec<_> = histories.iter().map(member).collect();
-    json!({ "events": events, "outages": outages, "members": members }).to_string()
+    json!({ "known_from_us": known_from_us, "events": events, "outages": outages, "members": members })
+        .to_string()
 }

@@ -4,6 +4,8 @@ use raft_node::core::chronicle::{Happening, Note, Report};
 use raft_node::core::notice::Role;
 use raft_node::core::types::{NodeId, Term};
 
+use super::sentences::is_data_gone;
+
 /// How long before an outage its cause may lie, and how long after its end a sign of the cause may come.
 const NEAR_US: u64 = 2_000_000;
 
@@ -24,6 +26,8 @@ pub(super) struct Outage<'a> {
     pub(super) from_us: Option<u64>,
     /// What happened to that leader, as the rest of a sentence.
     pub(super) cause: &'static str,
+    /// Whether writes were down, but no member remembers since when.
+    pub(super) is_start_forgotten: bool,
     /// `None` while the outage lasts.
     pub(super) new: Option<Leadership<'a>>,
 }
@@ -89,7 +93,22 @@ fn between<'a>(old: Option<Leadership<'a>>, new: Option<Leadership<'a>>, events:
     let until_us = new.map_or(u64::MAX, |new| new.since_us);
     let from_us = old.and_then(|old| last_confirmed(old, until_us, events));
     let cause = old.map_or("", |old| cause(old, from_us.unwrap_or(until_us), until_us, events));
-    Outage { old: old.map(|old| old.leader), from_us, cause, new }
+    let is_start_forgotten =
+        from_us.is_none() && (old.is_some() || new.is_some_and(|new| is_later_election(new, events)));
+    Outage { old: old.map(|old| old.leader), from_us, cause, is_start_forgotten, new }
+}
+
+/// Whether a member remembers the election of this leader, and it was not the first one of a new cluster.
+fn is_later_election(new: Leadership<'_>, events: &[Told<'_>]) -> bool {
+    let is_vote = |told: &Told<'_>| match told.note.happening {
+        Happening::Asked { for_term, .. } => for_term == new.term,
+        _ => false,
+    };
+    let is_new_winner = |told: &Told<'_>| {
+        let is_empty = matches!(told.note.happening, Happening::Started { empty: true, .. });
+        is_empty && told.by.node_id == *new.leader && told.at_us <= new.since_us
+    };
+    new.term.0 > 1 && events.iter().any(is_vote) && !events.iter().any(is_new_winner)
 }
 
 /// Returns the last time at which a majority heard a leader, or at which it handed over.
@@ -146,11 +165,10 @@ fn cause(old: Leadership<'_>, from_us: u64, until_us: u64, events: &[Told<'_>]) 
     let last_words =
         of_term().filter(is_own).any(|told| matches!(told.note.happening, Happening::Sent { .. }));
     let mut room = events.iter().filter(is_own).filter(|told| told.at_us <= until_us).map(|told| told.note);
-    let is_full = room
-        .rfind(|note| matches!(note.happening, Happening::DiskFull { .. } | Happening::DiskHasRoom))
-        .is_some_and(|note| note.happening != Happening::DiskHasRoom);
-    if is_full {
-        "had a full disk"
+    let disk =
+        room.rfind(|note| matches!(note.happening, Happening::DiskFull { .. } | Happening::DiskHasRoom));
+    if let Some(Happening::DiskFull { reason }) = disk.map(|note| &note.happening) {
+        if is_data_gone(reason) { "lost its files" } else { "had a full disk" }
     } else if own(|event| matches!(event, Happening::DiskHangs { .. })) {
         "had a disk that did not answer"
     } else if own(|event| matches!(event, Happening::Failed { .. })) {

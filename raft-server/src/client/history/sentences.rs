@@ -16,14 +16,31 @@ pub(super) fn duration(micros: u64) -> String {
     }
 }
 
+/// A node treats a data directory that is gone like a full disk. Only the reason tells them apart.
+pub(super) fn is_data_gone(reason: &str) -> bool {
+    reason.contains("deleted, moved or replaced")
+}
+
+/// Whether the sentence for an event also fits several members as its subject.
+pub(super) fn fits_several(note: &Note) -> bool {
+    matches!(
+        note.happening,
+        Happening::Started { .. }
+            | Happening::Disconnected { .. }
+            | Happening::NewDisk { .. }
+            | Happening::Members { .. }
+            | Happening::Snapshot { step: SnapshotStep::Taken | SnapshotStep::Installed, .. }
+    )
+}
+
 /// Returns the sentence for an event that operators always see.
 pub(super) fn notable(note: &Note) -> Option<String> {
     let lasted = |since_us: &u64| duration(note.at_us.saturating_sub(*since_us));
     Some(match &note.happening {
         Happening::Started { empty: true, .. } => "started without data".to_owned(),
-        Happening::Started { last_index, .. } => format!("started with its log up to entry {last_index}"),
+        Happening::Started { last_index, .. } => format!("started with a log up to entry {last_index}"),
         Happening::Disconnected { peer, process_died: true } => format!("saw the process of {peer} end"),
-        Happening::Disconnected { peer, .. } => format!("lost its connection to {peer}"),
+        Happening::Disconnected { peer, .. } => format!("lost the connection to {peer}"),
         Happening::Undone { from, to, writes, leader, .. } => {
             let entries =
                 if from == to { format!("entry {from}") } else { format!("entries {from} to {to}") };
@@ -34,8 +51,9 @@ pub(super) fn notable(note: &Note) -> Option<String> {
         }
         Happening::Paused { since_us } => format!("was paused or busy for {}", lasted(since_us)),
         Happening::Stopping => "was told to stop".to_owned(),
+        Happening::DiskFull { reason } if is_data_gone(reason) => format!("has lost its files: {reason}"),
         Happening::DiskFull { reason } => format!("has a full disk: {reason}"),
-        Happening::DiskHasRoom => "has room on its disk again".to_owned(),
+        Happening::DiskHasRoom => "can write to its disk again".to_owned(),
         Happening::DiskHangs { since_us } => format!("has waited {} for its disk", lasted(since_us)),
         Happening::DiskAnswers { since_us } => format!("got its disk's answer after {}", lasted(since_us)),
         Happening::Failed { reason } => format!("failed: {reason}"),
@@ -48,7 +66,7 @@ pub(super) fn notable(note: &Note) -> Option<String> {
         Happening::Members { index, voters, learners, joint: false } if index.0 > 1 => {
             let learn =
                 if learners.is_empty() { String::new() } else { format!("; learners: {}", list(learners)) };
-            format!("has new members from entry {index} on. Voters: {}{learn}", list(voters))
+            format!("got new members from entry {index} on. Voters: {}{learn}", list(voters))
         }
         Happening::Removed { peer } => format!("is not a member, says {peer}"),
         Happening::Unwelcome { peer, reason } => format!("does not work with {peer}: {reason}"),

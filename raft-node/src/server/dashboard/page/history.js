@@ -1,11 +1,11 @@
 // Lists the recent events: those that the nodes remember, and those that only this page has seen, which are
 // the differences between one model and the next.
 
-import { byId, hidden } from "./dom.js";
+import { byId, hidden, text } from "./dom.js";
 import { AILMENTS, OUT_OF_REACH } from "./model.js";
 import { pastOf, signatureOf } from "./picture/past.js";
 import { paint } from "./picture/sketch.js";
-import { clock } from "./picture/words.js";
+import { clock, zone } from "./picture/words.js";
 import { remembered } from "./remembered.js";
 
 const MOST = 100;
@@ -126,6 +126,7 @@ export class History {
       return ["li", { "data-state": event.state, "data-at": event.at }, shape, what, timeOf(event, this.#scene)];
     };
     paint(byId("history"), ...events.map(item));
+    text(byId("history-zone"), `Times in ${zone(this.#scene.now)}`);
     hidden(byId("history"), events.length === 0);
     hidden(byId("no-history"), events.length > 0);
   }

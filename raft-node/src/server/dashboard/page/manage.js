@@ -4,7 +4,7 @@ import { attribute, byId, h, hidden, text } from "./dom.js";
 import { credentials } from "./login.js";
 import { STATES } from "./model.js";
 import { carryOut } from "./orders.js";
-import { isSecondClick, Outcomes, paragraphs } from "./outcome.js";
+import { actOnce, Outcomes, paragraphs } from "./outcome.js";
 import { OPERATIONS, planOf } from "./plans.js";
 import { visible } from "./values.js";
 
@@ -19,7 +19,6 @@ export class Manage {
   /** The plan that is shown, and the one that waits for its confirmation. */
   #plan = null;
   #asked = null;
-  #askedAt = 0;
   /** The plan under way. It stays in sight while the cluster changes, because the user needs its commands. */
   #running = null;
   #shown = new Map();
@@ -43,13 +42,14 @@ export class Manage {
       h("div", { class: "confirm" },
         h("p", { id: "manage-question", role: "status" }),
         button("manage-cancel", "Cancel", () => this.#ask(null)),
-        button("manage-go", "Confirm", (event) => this.#go(event), { class: "primary" })));
+        button("manage-go", "Confirm", () => this.#go(), { class: "primary" })));
     this.#dialog = h("dialog", { id: "manage-dialog", class: "panel", "aria-labelledby": "manage-title", on: { close: () => this.#ask(null) } },
       h("div", { class: "panel-head" }, h("h2", { id: "manage-title" }, "Manage the cluster"),
         button("manage-close", "Close", () => this.#dialog.close(), { class: "plain" })),
       this.#form,
       h("div", { role: "status" }, h("div", { id: "manage-outcome", class: "outcome", hidden: true })));
     document.body.append(this.#dialog);
+    actOnce(byId("manage-go"));
     byId("manage").addEventListener("click", () => {
       this.#dialog.showModal();
       this.#draw();
@@ -75,13 +75,12 @@ export class Manage {
     this.#draw();
   }
 
-  #go(event) {
+  #go() {
     const plan = this.#plan;
     if (plan.obstacle !== null || this.#running !== null) return;
     if (this.#asked === null) {
-      this.#askedAt = event.timeStamp;
       this.#ask(plan);
-    } else if (!isSecondClick(event, this.#askedAt)) {
+    } else {
       this.#running = plan;
       this.#ask(null);
       hidden(byId("manage-outcome"), true);

@@ -2,7 +2,7 @@
 
 import { quoted } from "./changes.js";
 import { attribute, byId, bytes, h, hidden, text } from "./dom.js";
-import { Outcomes, paragraphs } from "./outcome.js";
+import { actOnce, Outcomes, paragraphs } from "./outcome.js";
 import { beginning, kindOf, legible, sizeOf, typed, visible } from "./values.js";
 
 /** Longer values are shown in part. */
@@ -28,12 +28,13 @@ export class Operations {
       event.preventDefault();
       this.#submit(event.submitter?.value ?? "get");
     });
+    for (const id of ["do-set", "do-delete"]) actOnce(byId(id));
     this.form.addEventListener("input", () => this.#hint());
     byId("key").addEventListener("input", () => (this.#exactKey = null));
     this.form.addEventListener("keydown", (event) => {
       if (event.key !== "Enter" || !(event.ctrlKey || event.metaKey)) return;
       event.preventDefault();
-      this.#submit("set");
+      if (!event.repeat) this.#submit("set");
     });
     // The browser asks before it closes the page.
     addEventListener("beforeunload", (event) => this.isTyped && event.preventDefault());

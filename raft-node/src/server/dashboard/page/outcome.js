@@ -50,6 +50,19 @@ export class Outcomes {
  */
 export const isSecondClick = (event, since) => event.detail > 1 && event.timeStamp - since < DOUBLE_MS;
 
+/** Makes a button act once for a double click, and once for a key that is held down. */
+export function actOnce(button) {
+  const dropRepeat = (event) => {
+    if (event.detail <= 1) return;
+    event.preventDefault();
+    event.stopImmediatePropagation();
+  };
+  button.addEventListener("click", dropRepeat, { capture: true });
+  button.addEventListener("keydown", (event) => {
+    if (event.repeat && event.key === "Enter") event.preventDefault();
+  });
+}
+
 /** The lines of an outcome as elements. */
 export const paragraphs = (outcome) =>
   outcome.lines.filter((line) => line !== "").map((line) => (typeof line === "string" ? h("p", {}, visible(line)) : line));

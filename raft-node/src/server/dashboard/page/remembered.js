@@ -3,6 +3,7 @@
 // Each has its time `at`, the `state` whose shape it gets, and `words`. If the page may have seen the same
 // event itself, under other words, `seenAs` has those.
 
+import { isDataGone } from "./picture/causes.js";
 import { isRemembered } from "./picture/past.js";
 import { amount, lasting, listed } from "./picture/words.js";
 
@@ -23,8 +24,8 @@ const SIGNS = {
     );
     return ["follower", order ? `${node} hands over to ${order.to}` : `${node} stops leading: ${reason}`];
   },
-  disk_full: (node) => ["failed", `${node} has a full disk`],
-  disk_has_room: (node) => healed(node, `${node} has room on its disk again`),
+  disk_full: (node, sign) => ["failed", `${node} has ${isDataGone(sign) ? "lost its files" : "a full disk"}`],
+  disk_has_room: (node) => healed(node, `${node} can write to its disk again`),
   disk_hangs: (node) => ["failed", `${node} has a disk that does not answer`],
   disk_answers: (node) => healed(node, `${node}’s disk answers again`),
   lost_disk: (node) => lostData(node, `${node} has lost its disk, and gets the data from the others`),

@@ -9,7 +9,7 @@ const PATIENCE_MS = 1000;
 const OUT_OF_SIGHT = {
   level: "lost",
   sentence: "The cluster is out of sight",
-  note: "How it does is not known. What is shown is what was last heard; this page keeps trying.",
+  note: "Its present state is unknown. This page shows what it last heard, and keeps trying.",
 };
 
 /** Names an object, with its version and the commands that wait for it. */

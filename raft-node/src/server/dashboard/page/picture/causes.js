@@ -36,6 +36,21 @@ function ailing(signs, at, begins, ends) {
   return last?.sign === begins ? last : undefined;
 }
 
+/** A node treats a data directory that is gone like a full disk. Only the reason tells them apart. */
+export const isDataGone = ({ sign, reason }) =>
+  sign === "disk_full" && reason?.includes("deleted, moved or replaced") === true;
+
+/** The cause that a sign stands for. */
+export const causeOf = (sign) => (isDataGone(sign) ? "data_gone" : sign.sign);
+
+/** Whether each node that took part in these attempts is known to have started between two times. */
+export function haveStarted(past, attempts, from, to) {
+  const rounds = attempts.flatMap(({ pre, vote }) => [pre, vote]).filter((round) => round !== null);
+  const nodes = rounds.flatMap(({ node, answers }) => [node, ...answers.map((answer) => answer.from)]);
+  const starts = past.signs.filter(({ sign, at }) => sign === "started" && at > from && at <= to + SLACK);
+  return nodes.every((node) => starts.some(({ subject }) => subject === node));
+}
+
 function handedOver(past, reign, signs, attempt) {
   const order = past.messages.findLast(({ kind, to, term }) => {
     return kind === "timeout_now" && to === attempt.node && term === reign.term;
@@ -46,7 +61,7 @@ function handedOver(past, reign, signs, attempt) {
   const isStop = ({ sign, at }) => ["stopping", "died"].includes(sign) && Math.abs(at - began) < STOP_MS;
   const stop = signs.find(isStop);
   return {
-    cause: disk?.sign ?? (stop === undefined ? "transfer" : "stopped"),
+    cause: disk === undefined ? (stop === undefined ? "transfer" : "stopped") : causeOf(disk),
     began,
     evidence: disk ?? (stop?.at < began - SLACK ? stop : undefined),
     successor: attempt.node,
@@ -108,6 +123,9 @@ export function endOf(past, reign, attempts, end) {
   if (last?.sign === "failed") return { cause: "failed", began: last.at };
   if (last !== undefined) return { cause: causeOfDeath(signs, last), began: last.at };
   const restart = signs.find(({ sign, at }) => sign === "started" && at > reign.from && at <= missed);
-  if (restart !== undefined && heard === null) return { cause: "start", began: restart.at };
+  if (restart !== undefined && heard === null) {
+    const isStart = attempts.length > 0 && haveStarted(past, attempts, reign.from, end);
+    return { cause: isStart ? "start" : "unknown", began: restart.at };
+  }
   return fellSilent(past, reign, heard, first);
 }

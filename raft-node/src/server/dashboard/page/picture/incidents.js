@@ -2,9 +2,9 @@
 //
 // An incident has a `cause`, the time at which it `began`, the `node` that it is about, its `attempts` and
 // its `signs`. An election also has the reigns `old` and `won`. `old` is null at a cluster's start, `won`
-// while nobody has won.
+// while nobody has won. `missing` has the deaths that left it without a majority, if any did.
 
-import { causeOfDeath, endOf, STOP_MS } from "./causes.js";
+import { causeOf, causeOfDeath, endOf, haveStarted, STOP_MS } from "./causes.js";
 import { isRemembered, SLACK } from "./past.js";
 import { majorityOf } from "./words.js";
 
@@ -62,12 +62,30 @@ function signsOfOld(past, old, { cause, began, evidence }) {
   ];
 }
 
-/** Without a known leader before it, an election begins with the start of the nodes. */
-function beginning(past, attempts, end) {
+/**
+ * Without a known leader before it, an election begins with the start of the nodes. But a node whose history
+ * begins later may have run all along, and then the cause is forgotten.
+ */
+function beginning(past, attempts, won) {
+  const end = won?.from ?? Infinity;
   const start = past.signs.find(({ sign, at }) => sign === "started" && at <= end);
-  return start === undefined
-    ? { cause: "unknown", began: attempts[0]?.at ?? null }
-    : { cause: "start", began: start.at };
+  return start !== undefined && (won?.term === 1 || haveStarted(past, attempts, -Infinity, end))
+    ? { cause: "start", began: start.at }
+    : { cause: "unknown", began: attempts[0]?.at ?? null };
+}
+
+/** The deaths of the voters that were down together between two times, if the rest were no majority. */
+function missingIn({ nodes, signs, voters }, from, to) {
+  const isVoter = (node) => nodes.some(({ id, voter }) => id === node && voter !== false);
+  const dead = new Map();
+  const isTooFew = () => voters - dead.size < majorityOf(voters);
+  for (const sign of signs.filter(({ subject, at }) => at <= to && isVoter(subject))) {
+    if (sign.sign === "died") dead.set(sign.subject, sign);
+    if (sign.sign !== "started") continue;
+    if (sign.at > from && isTooFew()) break;
+    dead.delete(sign.subject);
+  }
+  return voters > 1 && isTooFew() ? [...dead.values()] : [];
 }
 
 function election(past, old, won) {
@@ -76,7 +94,7 @@ function election(past, old, won) {
     const isInTime = at <= end + SLACK || (vote !== null && term === won.term);
     return term > (old?.term ?? 0) && term <= (won?.term ?? Infinity) && isInTime;
   });
-  const found = old === null ? beginning(past, all, end) : endOf(past, old, all, end);
+  const found = old === null ? beginning(past, all, won) : endOf(past, old, all, end);
   if (found.began === null) return null;
   const attempts = all.filter(({ at }) => at >= found.began - SLACK);
   const isPart = ({ sign, at, term }) => {
@@ -85,7 +103,9 @@ function election(past, old, won) {
     if (sign === "stands") return at <= end + NEWS_MS && term !== won?.term;
     return ["died", "started"].includes(sign) && at <= end;
   };
+  const missing = missingIn(past, found.began, end);
   const signs = new Set([
+    ...missing.filter(({ at }) => at > Math.max(found.began - NEWS_MS, old?.from ?? -Infinity)),
     ...(old === null ? [] : signsOfOld(past, old, found)),
     ...past.signs.filter(isPart),
   ]);
@@ -95,6 +115,7 @@ function election(past, old, won) {
     node: old?.leader ?? null,
     old,
     won,
+    missing,
     attempts,
     signs: [...signs].sort((one, other) => one.at - other.at),
     isOver: won !== null,
@@ -145,7 +166,7 @@ function troublesOf(past, node, taken) {
     const isEnd = death !== undefined && ["died", "stopping"].includes(first.sign);
     const cause = isEnd
       ? causeOfDeath(own, death)
-      : ({ stands: "lonely", stopping: "died" }[first.sign] ?? first.sign);
+      : ({ stands: "lonely", stopping: "died" }[first.sign] ?? causeOf(first));
     const isOwn = (attempt) =>
       attempt.node === node && signs.some(({ sign, at }) => sign === "stands" && at === attempt.at);
     const heard = past.events.findLast(

@@ -108,9 +108,23 @@ function rowOf(node, { indexes, count, isBare }, isCommitted, undone) {
   return ["tr", {}, name, ...cells];
 }
 
+/**
+ * The nodes answer at different moments, so a follower may show entries that its leader made after its own
+ * answer. A leader has all entries of its term: this adds them to its log.
+ */
+function caughtUp(node, nodes) {
+  if (node.state !== "leader") return node;
+  const entries = [...node.log.entries];
+  const made = nodes.flatMap(({ log }) => log.entries).filter(({ term }) => term === node.term);
+  for (const entry of made.sort((one, other) => one.index - other.index))
+    if (entry.index > (entries.at(-1)?.index ?? 0)) entries.push(entry);
+  return { ...node, log: { ...node.log, entries } };
+}
+
 /** Draws the logs of those nodes that show theirs. */
 export function drawLogs(element, { scene, past }, width, labels) {
-  const nodes = scene.nodes.filter(({ log }) => log);
+  const answers = scene.nodes.filter(({ log }) => log);
+  const nodes = answers.map((node) => caughtUp(node, answers));
   if (!nodes.some(({ log }) => log.entries.length > 0)) return paint(element);
   // A follower learns of a commit a little after its leader.
   const isCommitted = (entry) =>

@@ -13,7 +13,7 @@ import { drawLogs, rememberOpen } from "./logs.js";
 import { pastOf, signatureOf } from "./past.js";
 import { lens, paint, widthOf } from "./sketch.js";
 import { headlineOf, messagesIn, stepsOf } from "./story.js";
-import { clock, offset } from "./words.js";
+import { clock, offset, zone } from "./words.js";
 
 /** So many milliseconds after the last event, the lanes have been drawn to their end. */
 const SETTLED_MS = 5000;
@@ -50,6 +50,12 @@ function calmHeadline({ scene, leaders }, moment) {
       facts: ["“Earlier” and “Later” lead to the incidents around this moment"],
     };
   return { title, facts: reign === undefined ? [] : [`since ${clock(reign.from, scene)}`] };
+}
+
+/** Says how far back the nodes of a real cluster remember. A node forgets all when it restarts. */
+function limitsOf({ scene, past }) {
+  if (!scene.wall || past.events.length === 0) return "";
+  return `Nothing is known before ${clock(past.events[0].at, scene)}. Times are in ${zone(scene.now)}.`;
 }
 
 function tableOf(incident, scene) {
@@ -145,6 +151,7 @@ export class Picture {
     const parts = {
       title: h("h3", { class: "headline" }),
       facts: h("p", { class: "subline" }),
+      limits: h("p", { class: "limits" }),
       earlier: button("Earlier", () => this.#turn(-1)),
       later: button("Later", () => this.#turn(1)),
       latest: button(this.#isLive ? "Live" : "Latest", () => this.#choose(null)),
@@ -189,7 +196,8 @@ export class Picture {
       parts.later,
       parts.latest,
     );
-    const head = h("div", { class: "picture-head" }, h("div", {}, parts.title, parts.facts), turns);
+    const heading = h("div", {}, parts.title, parts.facts, parts.limits);
+    const head = h("div", { class: "picture-head" }, heading, turns);
     this.#root.classList.add("picture");
     this.#root.replaceChildren(
       head,
@@ -318,7 +326,7 @@ export class Picture {
   }
 
   #drawHead(view, incident, chosen) {
-    const { title, facts, earlier, later, latest, hour } = this.#parts;
+    const { title, facts, limits, earlier, later, latest, hour } = this.#parts;
     const { scene, leaders } = view;
     const headline =
       incident === null
@@ -326,6 +334,7 @@ export class Picture {
         : headlineOf(incident, leaders, scene);
     text(title, headline.title);
     text(facts, headline.facts.join(" · "));
+    text(limits, limitsOf(view));
     attribute(this.#root, "data-cause", incident?.cause ?? "");
     attribute(earlier, "aria-disabled", String(this.#neighbour(-1) === undefined));
     attribute(later, "aria-disabled", String(this.#neighbour(1) === undefined));

@@ -1,7 +1,8 @@
 // Tells an incident in sentences, with the words of the Raft paper.
 
+import { isDataGone } from "./causes.js";
 import { SLACK } from "./past.js";
-import { clock, counted, lasting, listed, majorityOf } from "./words.js";
+import { clock, counted, downtime, lasting, listed, majorityOf } from "./words.js";
 
 /** A story tells the first and the last attempts, and counts those between them. */
 const TOLD_ATTEMPTS = 3;
@@ -21,6 +22,7 @@ const CAUSES = {
   silent: (node) => `${node} fell silent, for a reason that no history shows`,
   unanswered: (node) => `a majority stopped answering ${node}`,
   disk_full: (node) => `${node}’s disk filled up`,
+  data_gone: (node) => `${node}’s data directory was deleted, moved or replaced`,
   disk_hangs: (node) => `${node}’s disk stopped answering`,
   transfer: (node) => `${node} handed over`,
   stopped: (node) => `${node} handed over, and its process ended`,
@@ -75,8 +77,11 @@ const SIGNS = {
   installed: ({ subject, index }) =>
     `${subject} installs the leader’s snapshot, which ends at entry ${index}.`,
   removed: ({ subject }) => `${subject} learns that it is no member any more.`,
-  disk_full: ({ subject }) => `${subject}’s disk is full. It should lead only if no other server can.`,
-  disk_has_room: ({ subject }) => `${subject}’s disk has room again.`,
+  disk_full: (sign) => {
+    const problem = isDataGone(sign) ? "files are gone from its data directory" : "disk is full";
+    return `${sign.subject}’s ${problem}. It should lead only if no other server can.`;
+  },
+  disk_has_room: ({ subject }) => `${subject} can write to its disk again.`,
   disk_hangs: ({ subject }) =>
     `${subject}’s disk does not answer, so it can store neither entries nor a vote.`,
   disk_answers: ({ subject, since, at }) => `${subject}’s disk answers again, after ${lasting(at - since)}.`,
@@ -243,7 +248,7 @@ function titleOf({ isElection, cause, node, old, won, began }) {
   if (!isElection) return CAUSES[cause](node);
   if (won === null)
     return old === null ? "No leader has been elected yet" : `No leader has followed ${old.leader} yet`;
-  const time = lasting(Math.max(won.from - began, 0));
+  const time = downtime(Math.max(won.from - began, 0));
   if (old === null || cause === "start") return `${won.leader} won the election of term ${won.term}`;
   return old.leader === won.leader
     ? `${won.leader} led again after ${time}`
@@ -255,13 +260,18 @@ export function headlineOf(incident, leaders, scene) {
   const { isElection, cause, node, won, began, signs } = incident;
   const facts = [clock(began, scene)];
   if (isElection) facts.push(CAUSES[cause](node));
-  if (won && won.committed !== null && cause !== "start")
-    facts.push(`no write could commit for ${lasting(won.committed - began)}`);
+  const missing = (incident.missing ?? []).map(({ subject }) => subject).sort();
+  if (missing.length > 0) facts.push(`${listed(missing)} ${missing.length === 1 ? "was" : "were"} down`);
+  if (won && won.committed !== null && cause !== "start") {
+    // Without a cause, the beginning is only the first thing that a node remembers.
+    const least = cause === "unknown" ? "at least " : "";
+    facts.push(`no write could commit for ${least}${downtime(won.committed - began)}`);
+  }
   const reign = isElection ? undefined : leaders.find(({ from, until }) => from <= began && began < until);
   if (reign !== undefined) facts.push(`${reign.leader} led term ${reign.term}`);
   const writes = Math.max(0, ...signs.filter(({ sign }) => sign === "undone").map(({ writes }) => writes));
   if (writes > 0) facts.push(`${counted(writes, "unconfirmed write was", "unconfirmed writes were")} undone`);
-  return { title: titleOf(incident), facts };
+  return { title: `${missing.length > 0 ? "The majority was lost. " : ""}${titleOf(incident)}`, facts };
 }
 
 const MESSAGES = {

@@ -11,6 +11,9 @@ export function lasting(ms) {
   return ms < 172_800_000 ? `${Math.round(ms / 3_600_000)} h` : `${Math.round(ms / 86_400_000)} days`;
 }
 
+/** The length of an outage, with the digits that `raft-server client history` gives it. */
+export const downtime = (ms) => (ms >= 1000 && ms < 120_000 ? `${(ms / 1000).toFixed(1)} s` : lasting(ms));
+
 /** A time relative to the beginning of an incident. `isFine` keeps the tenths of a millisecond. */
 export function offset(ms, isFine = false) {
   const size = Math.abs(ms);
@@ -30,6 +33,14 @@ export function clock(at, { wall, now }, unit = "s") {
   const minute = `${date}${digits(time.getHours(), 2)}:${digits(time.getMinutes(), 2)}`;
   const second = `${minute}:${digits(time.getSeconds(), 2)}`;
   return { min: minute, s: second, ms: `${second}.${digits(time.getMilliseconds(), 3)}` }[unit];
+}
+
+/** The zone of the times of day, which is the browser's. */
+export function zone(at) {
+  const ahead = -new Date(at).getTimezoneOffset();
+  if (ahead === 0) return "UTC";
+  const minutes = Math.abs(ahead);
+  return `UTC${ahead < 0 ? "−" : "+"}${digits(Math.floor(minutes / 60), 2)}:${digits(minutes % 60, 2)}`;
 }
 
 /** A number with its thousands set apart, and with a decimal only if it is small. */
