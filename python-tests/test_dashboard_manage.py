@@ -172,4 +172,6 @@ def test_keys_are_found_by_search_and_in_a_tree(
     shows(found[20:40], len(found))
     dashboard.find("#prefix").fill("nowhere")
     dashboard.wait_text("#empty-title", "No key contains “nowhere”")
-    http.post("/api/delete", {"prefix": "users"}).ok()
+    # One request deletes at most 100,000 keys.
+    for prefix in ("users/0", "users"):
+        http.post("/api/delete", {"prefix": prefix}).ok()
