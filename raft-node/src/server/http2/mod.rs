@@ -3,7 +3,7 @@
 //!
 //! hyper gives each call a task, maps of headers and a share in a lock. A server of hyper that only sends a
 //! fixed answer therefore serves fewer calls a second than the whole node does with this module
-//! (`testing/bench/README.md`, "gRPC without hyper", has the figures). Here a call is an entry in a map, and
+//! (`testing/bench/README.md`, "etcd's API", has the figures). Here a call is an entry in a map, and
 //! all answers share one buffer.
 //!
 //! | file | does |
