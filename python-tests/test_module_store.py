@@ -194,9 +194,9 @@ def test_every_call(store: RaftNode | RaftClient) -> None:
     [member] = store.members()["members"]
     assert (member["node_id"], member["role"], member["priority"]) == ("solo", "voter", 0)
     assert store.promote_member("solo") >= 0
-    assert store.set_priority("solo", 7) > 0
-    assert store.members()["members"][0]["priority"] == 7
-    assert store.set_priority("solo", 0) > 0
+    for priority in [7, 0] * 100:
+        assert store.set_priority("solo", priority) > 0
+        assert store.members()["members"][0]["priority"] == priority
     taken = store.snapshot()
     assert min(taken.index, taken.bytes) > 0
     assert store.status()["snapshot_index"] == taken.index
