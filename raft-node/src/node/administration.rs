@@ -59,7 +59,8 @@ impl Node {
 
     async fn administer(&self, task: Task, timeout: Option<Duration>) -> Result<Administered, RequestError> {
         let deadline = self.deadline(timeout);
-        let answer = self.ask(|respond| Input::Administer { task, deadline, respond }).await?;
+        let answer =
+            self.ask(|respond| Input::Administer { task, deadline, respond: respond.into() }).await?;
         match answer.ok_or(RequestError::TaskUnknown)? {
             Answer { reply: Reply::Administered(done), .. } => Ok(done),
             Answer { reply: Reply::Declined(why), .. } => Err(RequestError::Declined(why)),

@@ -15,9 +15,9 @@ use raft_core::chronicle::Chronicle;
 use raft_core::disk::WriteSeq;
 use raft_core::message::Message;
 use raft_core::parts::is_for_object;
-use raft_core::replica::{Action, CallReply, Event, Notice, Refused, Replica, Reply, Role, Token};
+use raft_core::replica::{Action, Event, Notice, Refused, Replica, Reply, Role, Token};
 use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Time};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant as Moment;
 
 use super::courier::Courier;
@@ -77,8 +77,6 @@ pub(super) struct Driver {
     actions: Vec<Action>,
     waiters: Waiters,
     courier: Courier,
-    /// They wait until the node has published the members, the leader and the snapshot that they speak of.
-    call_replies: Vec<(oneshot::Sender<CallReply>, CallReply)>,
     complain_at: Time,
     herald: Herald,
     limiter: Limiter,
@@ -114,7 +112,6 @@ impl Driver {
             actions: Vec::new(),
             waiters: Waiters::default(),
             courier: Courier::default(),
-            call_replies: Vec::new(),
             complain_at,
             herald: Herald::new(watchers, now),
             limiter,
@@ -240,7 +237,7 @@ impl Driver {
                 Event::Query { token, deadline, consistency, query }
             }
             Input::Administer { task, deadline, respond } => {
-                Event::Administer { token: self.waiters.add(Waiter::Client(respond.into())), deadline, task }
+                Event::Administer { token: self.waiters.add(Waiter::Client(respond)), deadline, task }
             }
             Input::Call { from, call, respond } => {
                 Event::Called { token: self.waiters.add(Waiter::Call(respond)), from, call }
@@ -374,9 +371,6 @@ impl Driver {
         self.follow_snapshots();
         self.recorder.nudge();
         self.courier.leave(now);
-        for (respond, reply) in self.call_replies.drain(..) {
-            let _ = respond.send(reply);
-        }
     }
 
     /// Carries out the replica's actions in their order. Messages and answers are collected, and leave
@@ -407,7 +401,7 @@ impl Driver {
                 Action::Answer { token, reply } => self.answer_client(token, reply, &mut ending),
                 Action::CallReply { token, reply } => {
                     if let Some(Waiter::Call(respond)) = self.waiters.remove(token) {
-                        self.call_replies.push((respond, reply));
+                        let _ = respond.send(reply);
                     }
                 }
                 Action::Renewed { incarnation } => self.streams.renew(incarnation),

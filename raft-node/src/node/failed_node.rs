@@ -43,10 +43,9 @@ impl FailedNode {
     fn answer(&self, input: Input, reason: &str) {
         let refusal = || Answer::new(Reply::Refused(Refused::Failed), Some(reason.to_owned()));
         match input {
-            Input::Propose { respond, .. } | Input::Query { respond, .. } => respond.send(refusal()),
-            Input::Administer { respond, .. } => {
-                let _ = respond.send(refusal());
-            }
+            Input::Propose { respond, .. }
+            | Input::Query { respond, .. }
+            | Input::Administer { respond, .. } => respond.send(refusal()),
             Input::Beginning { respond } => {
                 let _ = respond.send(beginning(&self.replica));
             }

@@ -12,7 +12,7 @@ use raft_core::types::{EntryId, Incarnation, Level, LogIndex, NodeId, Term, Time
 use tokio::sync::oneshot;
 
 use crate::api::{Consistency, Explanation, Status};
-use crate::node::courier::{Answer, Respond};
+use crate::node::courier::Respond;
 use crate::node::watched::Watched;
 
 /// An input of the event loop.
@@ -32,7 +32,7 @@ pub(crate) enum Input {
     Administer {
         task: Task,
         deadline: Time,
-        respond: oneshot::Sender<Answer>,
+        respond: Respond,
     },
     Call {
         from: NodeId,
