@@ -5,13 +5,7 @@
 
 #include <raft.h>
 
-#define CHECK(condition)                                                                            \
-    do {                                                                                            \
-        if (!(condition)) {                                                                         \
-            fprintf(stderr, "line %d: %s: %s\n", __LINE__, #condition, raft_last_error_message());  \
-            exit(1);                                                                                \
-        }                                                                                           \
-    } while (0)
+#include "../../raft-ffi/tests/check.h"
 
 static raft_node *make_node(unsigned short port)
 {
