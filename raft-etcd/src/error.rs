@@ -22,7 +22,6 @@ pub enum Code {
     Unimplemented = 12,
     Internal = 13,
     Unavailable = 14,
-    DataLoss = 15,
     Unauthenticated = 16,
 }
 
@@ -41,7 +40,7 @@ impl Code {
             Code::NotFound => (404, "Not Found"),
             Code::Canceled => (408, "Request Timeout"),
             Code::ResourceExhausted => (429, "Too Many Requests"),
-            Code::Unknown | Code::Internal | Code::DataLoss => (500, "Internal Server Error"),
+            Code::Unknown | Code::Internal => (500, "Internal Server Error"),
             Code::Unimplemented => (501, "Not Implemented"),
             Code::Unavailable => (503, "Service Unavailable"),
             Code::DeadlineExceeded => (504, "Gateway Timeout"),
@@ -87,26 +86,21 @@ errors! {
     NO_SPACE: ResourceExhausted, "etcdserver: mvcc: database space exceeded";
     TOO_MANY_REQUESTS: ResourceExhausted, "etcdserver: too many requests";
     LEASE_EXISTS: FailedPrecondition, "etcdserver: lease already exists";
-    NOT_LEADER: FailedPrecondition, "etcdserver: not leader";
     AUTH_NOT_ENABLED: FailedPrecondition, "etcdserver: authentication is not enabled";
     BAD_TRANSFEREE: FailedPrecondition, "etcdserver: bad leader transferee";
     MEMBER_NOT_LEARNER: FailedPrecondition, "etcdserver: can only promote a learner member";
-    LEARNER_NOT_READY: FailedPrecondition,
-        "etcdserver: can only promote a learner member which is in sync with leader";
     NOT_ENOUGH_STARTED: FailedPrecondition,
         "etcdserver: re-configuration failed due to not enough started members";
     COMPACTED: OutOfRange, "etcdserver: mvcc: required revision has been compacted";
     FUTURE: OutOfRange, "etcdserver: mvcc: required revision is a future revision";
     TTL_TOO_LARGE: OutOfRange, "etcdserver: too large lease TTL";
     NO_LEADER: Unavailable, "etcdserver: no leader";
-    LEADER_CHANGED: Unavailable, "etcdserver: leader changed";
     NOT_CAPABLE: Unavailable, "etcdserver: not capable";
     STOPPED: Unavailable, "etcdserver: server stopped";
     TIMEOUT: Unavailable, "etcdserver: request timed out";
     TIMEOUT_LEADER_FAILED: Unavailable,
         "etcdserver: request timed out, possibly due to previous leader failure";
     UNHEALTHY: Unavailable, "etcdserver: unhealthy cluster";
-    CORRUPT: DataLoss, "etcdserver: corrupt cluster";
     INVALID_TOKEN: Unauthenticated, "etcdserver: invalid auth token";
     SESSION_EXPIRED: Unknown, "mutex: session is expired";
     ELECTION_NOT_LEADER: Unknown, "election: not leader";

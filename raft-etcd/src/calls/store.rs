@@ -77,10 +77,7 @@ fn keeps_lease(transaction: &Transaction) -> bool {
 }
 
 /// Commits a command whose answer lacks the store's revision.
-pub(super) async fn commit_older(
-    backend: &impl Backend,
-    command: Command,
-) -> Result<(Answer, LogIndex), Error> {
+async fn commit_older(backend: &impl Backend, command: Command) -> Result<(Answer, LogIndex), Error> {
     let (answer, index) = backend.commit(command).await?;
     let has_changed = match &answer {
         Answer::Refused(refusal) => return Err(refusal.clone().into()),
