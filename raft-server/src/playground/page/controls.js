@@ -1,7 +1,6 @@
 // The buttons with which the user breaks and repairs the chosen server, and acts as a client.
 
-import { attribute, byId, h, hidden, text } from "./dashboard/dom.js";
-import { fill } from "./lists.js";
+import { attribute, byId, fill, h, hidden, text } from "./dashboard/dom.js";
 
 let chosen = "n1";
 

@@ -1,8 +1,7 @@
 // Shows the text of a tour, or what there is to know about a seed or a recording.
 
-import { attribute, byId, h, hidden, text } from "./dashboard/dom.js";
+import { attribute, byId, fill, h, hidden, text } from "./dashboard/dom.js";
 import { seconds } from "./film.js";
-import { fill } from "./lists.js";
 
 const links = [...byId("tours").querySelectorAll("a")];
 const isCalm = matchMedia("(prefers-reduced-motion: reduce)");

@@ -1,6 +1,6 @@
 // Shows the logs, the clients' requests, and the sentences of the run.
 
-import { byId, h, hidden } from "./dashboard/dom.js";
+import { byId, fill, h, hidden } from "./dashboard/dom.js";
 import { termClass } from "./dashboard/picture/sketch.js";
 import { countUpTo, logOf, seconds } from "./film.js";
 
@@ -8,16 +8,6 @@ const FEWEST_COLUMNS = 5;
 const MOST_COLUMNS = 12;
 const MOST_REQUESTS = 5;
 const MOST_LINES = 60;
-
-const shown = new WeakMap();
-
-/** Replaces an element's children only if their data has changed, so that text can be selected and read. */
-export function fill(element, data, make) {
-  const key = JSON.stringify(data);
-  if (shown.get(element) === key) return;
-  shown.set(element, key);
-  element.replaceChildren(...make(data));
-}
 
 /** Names the entry that this one has replaced: by its term, if both have the same label. */
 function formerly({ label, replaced }) {

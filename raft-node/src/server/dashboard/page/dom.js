@@ -71,3 +71,13 @@ export function bytes(count) {
 }
 
 export const plural = (count, one, many) => `${number(count)} ${count === 1 ? one : many}`;
+
+const filled = new WeakMap();
+
+/** Replaces an element's children only if their data has changed, so that focus and selection stay. */
+export function fill(element, data, make) {
+  const key = JSON.stringify(data);
+  if (filled.get(element) === key) return;
+  filled.set(element, key);
+  element.replaceChildren(...make(data));
+}

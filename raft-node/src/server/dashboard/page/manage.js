@@ -1,6 +1,6 @@
 // The dialog for operations on the cluster. It shows what one would do, and asks before it does that.
 
-import { attribute, byId, h, hidden, text } from "./dom.js";
+import { attribute, byId, fill, h, hidden, text } from "./dom.js";
 import { credentials } from "./login.js";
 import { STATES } from "./model.js";
 import { carryOut } from "./orders.js";
@@ -21,7 +21,6 @@ export class Manage {
   #asked = null;
   /** The plan under way. It stays in sight while the cluster changes, because the user needs its commands. */
   #running = null;
-  #shown = new Map();
   #outcomes = new Outcomes((outcome) => this.#tell(outcome));
   #dialog;
   #form;
@@ -116,8 +115,8 @@ export class Manage {
     // A confirmation is for the majority that the user saw.
     const gist = (some) => JSON.stringify([some.request, some.obstacle, some.before, some.after]);
     if (this.#asked !== null && gist(this.#asked) !== gist(plan)) this.#asked = null;
-    this.#fill("manage-preview", [plan.lines, plan.before, plan.after, plan.warning], () => preview(plan));
-    this.#fill("manage-commands", plan.commands, () => commands(plan.commands));
+    fill(byId("manage-preview"), [plan.lines, plan.before, plan.after, plan.warning], () => preview(plan));
+    fill(byId("manage-commands"), plan.commands, () => commands(plan.commands));
     text(byId("manage-obstacle"), plan.obstacle ?? "");
     attribute(byId("manage-obstacle"), "data-error", String(plan.title !== null));
     text(byId("manage-question"), this.#asked === null ? "" : `${plan.title}?`);
@@ -136,21 +135,13 @@ export class Manage {
     const choices = this.#model === null ? [] : (operation.choices?.(this.#model) ?? []);
     const options = [["", "Choose …"], ...choices.map(({ id, state }) => [id, `${id} (${STATES[state].toLowerCase()})`])];
     const chosen = select.value;
-    this.#fill("manage-member", options, () => options.map(([value, label]) => h("option", { value, selected: value === chosen }, label)));
+    fill(byId("manage-member"), options, () => options.map(([value, label]) => h("option", { value, selected: value === chosen }, label)));
     return {
       member: choices.find(({ id }) => id === select.value) ?? null,
       name: byId("manage-name").value.trim(),
       address: byId("manage-address").value.trim(),
       learner: byId("manage-learner").checked,
     };
-  }
-
-  /** Replaces an element's children only if their content differs, so that focus and selection stay. */
-  #fill(id, content, children) {
-    const now = JSON.stringify(content);
-    if (this.#shown.get(id) === now) return;
-    this.#shown.set(id, now);
-    byId(id).replaceChildren(...children());
   }
 }
 

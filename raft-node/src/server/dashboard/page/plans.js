@@ -4,6 +4,7 @@
 // voters, `warning` names a risk, and `commands` are for a shell. `done(answer)` says what came of the request.
 
 import { bytes, duration, number, plural } from "./dom.js";
+import { majorityOf } from "./picture/words.js";
 
 const NAME = /^[A-Za-z0-9_.-]{1,64}$/;
 const ADDRESS = /^(\[[^\s\]]+\]|[^\s:/@,[\]]+):(\d{1,5})$/;
@@ -34,7 +35,7 @@ function works(model, member) {
 
 /** The figures of a set of voters, of which some work. */
 function quorum(voters, working) {
-  const majority = Math.floor(voters / 2) + 1;
+  const majority = majorityOf(voters);
   return { voters, working, majority, spare: working - majority };
 }
 

@@ -3,7 +3,7 @@
 // Time runs to the right, on a phone downwards. Messages follow each other within microseconds while a disk
 // takes milliseconds, so the axis keeps the order and stretches the short waits.
 
-import { SLACK } from "./past.js";
+import { roundsIn, SLACK } from "./past.js";
 import { fitted, paint, Sketch, termClass } from "./sketch.js";
 import { lasting, offset } from "./words.js";
 
@@ -23,8 +23,6 @@ const WORDS = {
 };
 const TONES = { yes: "grant", no: "refusal" };
 
-const roundsOf = ({ pre, vote }) => [pre, vote].filter((round) => round !== null);
-
 /** The vote to magnify at a time of an incident, with its rivals and its messages; null before the first. */
 export function ballotOf(past, incident, upTo) {
   const begun = incident.attempts.filter(({ at }) => at <= upTo);
@@ -40,14 +38,14 @@ export function ballotOf(past, incident, upTo) {
   );
   const all = [
     ...(attempt.trigger === "transfer" ? order.slice(-1) : []),
-    ...rivals.flatMap(roundsOf).flatMap((round) => [...round.requests, ...round.answers]),
+    ...roundsIn(rivals).flatMap((round) => [...round.requests, ...round.answers]),
   ];
   const from = Math.min(...rivals.map(({ at }) => at), ...all.map(({ at }) => at));
   const limit = won === null ? from + LOST_MS : won.from + Math.min(LATE_MS, won.from - from);
   const messages = all.filter(({ at }) => at <= limit);
   const times = [
     won?.from,
-    ...rivals.flatMap(roundsOf).map(({ at }) => at),
+    ...roundsIn(rivals).map(({ at }) => at),
     ...messages.flatMap(({ sent, arrives }) => [sent, arrives]),
   ];
   const known = times.filter((at) => typeof at === "number" && at <= limit);

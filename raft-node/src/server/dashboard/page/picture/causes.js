@@ -1,7 +1,7 @@
 // Finds out when and why a leader lost its cluster. It names a cause only if an event shows it: otherwise the
 // cause is "silent", which says only that the heartbeats ended.
 
-import { SLACK } from "./past.js";
+import { roundsIn, SLACK } from "./past.js";
 import { majorityOf } from "./words.js";
 
 /** A leader that hands over because it stops is gone within so many milliseconds. */
@@ -45,7 +45,7 @@ export const causeOf = (sign) => (isDataGone(sign) ? "data_gone" : sign.sign);
 
 /** Whether each node that took part in these attempts is known to have started between two times. */
 export function haveStarted(past, attempts, from, to) {
-  const rounds = attempts.flatMap(({ pre, vote }) => [pre, vote]).filter((round) => round !== null);
+  const rounds = roundsIn(attempts);
   const nodes = rounds.flatMap(({ node, answers }) => [node, ...answers.map((answer) => answer.from)]);
   const starts = past.signs.filter(({ sign, at }) => sign === "started" && at > from && at <= to + SLACK);
   return nodes.every((node) => starts.some(({ subject }) => subject === node));

@@ -201,6 +201,10 @@ function signsOf(events, reigns) {
   return signs;
 }
 
+/** The rounds of some attempts. */
+export const roundsIn = (attempts) =>
+  attempts.flatMap(({ pre, vote }) => [pre, vote]).filter((round) => round !== null);
+
 /** Whether a node remembers the election of a reign, and so the time at which it began. */
 export const isRemembered = (past, reign) =>
   past.attempts.some(({ term, vote }) => term === reign.term && vote !== null);

@@ -1,7 +1,7 @@
 // Tells an incident in sentences, with the words of the Raft paper.
 
 import { isDataGone } from "./causes.js";
-import { SLACK } from "./past.js";
+import { roundsIn, SLACK } from "./past.js";
 import { clock, counted, downtime, lasting, listed, majorityOf } from "./words.js";
 
 /** A story tells the first and the last attempts, and counts those between them. */
@@ -283,7 +283,7 @@ const MESSAGES = {
 
 /** The messages of an incident's attempts, each with a `text` that follows the name of its sender. */
 export function messagesIn({ attempts }) {
-  const rounds = attempts.flatMap(({ pre, vote }) => [pre, vote]).filter((round) => round !== null);
+  const rounds = roundsIn(attempts);
   const messages = rounds.flatMap(({ requests, answers }) => [...requests, ...answers]);
   return messages
     .map((message) => ({ ...message, text: MESSAGES[message.kind](message) }))
