@@ -257,10 +257,11 @@ mod tests {
         let [a, b] = configs.map(|config| Node::start(Config { peers: peers.clone(), ..config }).unwrap());
         for node in [&a, &b] {
             until("it is apart", async || {
-                !node.explain().await.ok && node.status().await.leader_id.is_some()
+                let found = node.explain().await;
+                let is_apart = found.reasons.first().is_some_and(|first| first.code == "separate_cluster");
+                is_apart && !found.ok && node.status().await.leader_id.is_some()
             })
             .await;
-            assert_eq!(node.explain().await.reasons[0].code, "separate_cluster");
             let probe = Probe::new(&node.config().advertised(), node.connector(), Vec::new()).unwrap();
             let unready = probe.ask::<Seen>("/readyz", GLANCE * 5).await.map(drop).unwrap_err().error;
             assert_eq!(unready, "it answered with status 503");
