@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use raft_core::kv::{self, Keys, LeaseId, Value};
+use raft_core::types::LogIndex;
 
 use crate::messages::KeyValue;
 
@@ -29,4 +30,9 @@ pub(crate) fn key_value(item: kv::KeyValue) -> KeyValue {
         value: item.value.map(|(Value::Json(bytes) | Value::Bytes(bytes))| bytes).unwrap_or_default(),
         lease: item.lease.map_or(0, |lease| lease.0.cast_signed()),
     }
+}
+
+/// Returns the revision that a request names. `None` stands for the current one.
+pub(crate) fn revision(number: i64) -> Option<LogIndex> {
+    (number > 0).then_some(LogIndex(number.cast_unsigned()))
 }

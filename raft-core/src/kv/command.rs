@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::history::ChangesPage;
-use super::keys::{Keys, Listing};
+use super::keys::{Keys, Listing, Show};
 use super::lease::LeaseId;
 use super::listing::Listed;
 use super::operation::{Refusal, Written};
@@ -310,6 +310,15 @@ impl Answer {
 }
 
 impl Query {
+    /// A query that only finds the store's revision. Its range is empty, so every caller may read it.
+    #[must_use]
+    pub fn revision() -> Query {
+        let zero = Bytes::from_static(&[0]);
+        let keys = Keys::Range { from: zero.clone(), to: Some(zero) };
+        let listing = Listing { keys, descending: false, limit: 1, show: Show::Count };
+        Query::Range { listing, revision: None }
+    }
+
     /// Encodes the query for [`StateMachine::query`](crate::state_machine::StateMachine::query).
     #[must_use]
     pub fn encode(&self) -> Bytes {

@@ -20,6 +20,9 @@ use crate::hash;
 use crate::snapshot::{Frozen, PIECE_BYTES, Wants};
 use crate::types::{LogIndex, Time};
 
+/// The longest time that a node grants to a lease: ten years.
+pub const LONGEST_TTL: Duration = Duration::from_secs(10 * 366 * 24 * 3600);
+
 /// The name of a lease: a positive number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]

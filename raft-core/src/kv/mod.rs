@@ -27,7 +27,7 @@ mod value;
 pub use command::{Answer, Command, Excerpt, ExcerptPage, LeaseInfo, ListPage, Query, QueryAnswer};
 pub use history::{Change, Changed, Changes, ChangesPage};
 pub use keys::{KeyValue, Keys, Listing, Page, Show};
-pub use lease::LeaseId;
+pub use lease::{LONGEST_TTL, LeaseId};
 pub(crate) use limits::{grants_lease, limited, may_use_leases};
 pub use listing::Listed;
 pub use operation::{Attach, Effect, Operation, OperationResult, Refusal, Set, Written};

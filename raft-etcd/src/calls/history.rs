@@ -5,6 +5,7 @@ use raft_core::replica::Consistency;
 use raft_core::types::LogIndex;
 
 use crate::backend::Backend;
+use crate::convert;
 use crate::error::Error;
 use crate::header::FIRST;
 use crate::messages::{CompactionRequest, HashKvRequest, HashKvResponse, HeaderResponse};
@@ -27,7 +28,7 @@ pub async fn compact(backend: &impl Backend, request: CompactionRequest) -> Resu
 
 /// Returns this member's hash of all keys at a revision. Members compute the same, but not the same as etcd.
 pub async fn hash_kv(backend: &impl Backend, request: HashKvRequest) -> Result<HashKvResponse, Error> {
-    let revision = (request.revision > 0).then_some(LogIndex(request.revision.cast_unsigned()));
+    let revision = convert::revision(request.revision);
     let mut response = backend.execute(Request::Hash { revision }, Consistency::Stale).await?;
     if response.reply == Reply::Future && revision == Some(FIRST) {
         let first = Request::Hash { revision: Some(LogIndex::ZERO) };

@@ -1,6 +1,8 @@
 //! The calls of the service Lease. etcd counts a lease's time in seconds, the store in milliseconds.
 
-use raft_core::kv::{Answer, Command, LeaseId, LeaseInfo, Query, QueryAnswer, Refusal, Reply, Request};
+use raft_core::kv::{
+    Answer, Command, LONGEST_TTL, LeaseId, LeaseInfo, Query, QueryAnswer, Refusal, Reply, Request,
+};
 use raft_core::replica::Consistency;
 use raft_core::types::{Level, LogIndex};
 
@@ -15,8 +17,8 @@ use crate::messages::{
 
 /// etcd makes shorter leases this long.
 const SHORTEST: i64 = 2;
-/// A node grants ten years at most. Longer leases get that time.
-const LONGEST: i64 = 10 * 366 * 24 * 3600;
+/// Longer leases get this time.
+const LONGEST: i64 = LONGEST_TTL.as_secs().cast_signed();
 /// etcd refuses longer leases.
 const LONGEST_ASKED: i64 = 9_000_000_000;
 /// The most leases that one query lists.

@@ -25,7 +25,7 @@ const LARGER: u32 = 16;
 pub async fn range(backend: &impl Backend, request: RangeRequest) -> Result<RangeResponse, Error> {
     check::range(&request)?;
     let (found, current) =
-        read(backend, &listing(&request), revision(&request), consistency(&request)).await?;
+        read(backend, &listing(&request), convert::revision(request.revision), consistency(&request)).await?;
     Ok(RangeResponse { header: backend.origin().header(current), ..response(&request, found) })
 }
 
@@ -34,10 +34,6 @@ pub async fn range(backend: &impl Backend, request: RangeRequest) -> Result<Rang
 pub(super) struct Found {
     pub(super) items: Vec<kv::KeyValue>,
     pub(super) count: u64,
-}
-
-pub(super) fn revision(request: &RangeRequest) -> Option<LogIndex> {
-    (request.revision > 0).then_some(LogIndex(request.revision.cast_unsigned()))
 }
 
 pub(super) fn consistency(request: &RangeRequest) -> Consistency {

@@ -1,9 +1,8 @@
 //! Asks the store, at any level of the cluster, and learns its revision.
 
-use bytes::Bytes;
 use raft_core::kv::{
-    Answer, Attach, Command, Keys, Listing, Operation, OperationResult, Query, QueryAnswer, Reply, Request,
-    Response, Set, Show, Transacted, Transaction,
+    Answer, Attach, Command, Operation, OperationResult, Query, QueryAnswer, Reply, Request, Response, Set,
+    Transacted, Transaction,
 };
 use raft_core::replica::Consistency;
 use raft_core::types::{Level, LogIndex};
@@ -13,11 +12,7 @@ use crate::error::Error;
 
 /// Returns the store's revision.
 pub async fn revision(backend: &impl Backend, consistency: Consistency) -> Result<LogIndex, Error> {
-    // This range is empty, so every caller may read it.
-    let zero = Bytes::from_static(&[0]);
-    let keys = Keys::Range { from: zero.clone(), to: Some(zero) };
-    let listing = Listing { keys, descending: false, limit: 1, show: Show::Count };
-    let (_, revision) = query(backend, Query::Range { listing, revision: None }, consistency).await?;
+    let (_, revision) = query(backend, Query::revision(), consistency).await?;
     Ok(revision)
 }
 

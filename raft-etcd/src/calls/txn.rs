@@ -32,7 +32,8 @@ pub async fn txn(backend: &impl Backend, request: TxnRequest) -> Result<TxnRespo
     let mut earlier = Vec::new();
     for request in plan.earlier {
         let listing = range::listing(request);
-        let read = Box::pin(range::read(backend, &listing, range::revision(request), consistency)).await;
+        let read =
+            Box::pin(range::read(backend, &listing, convert::revision(request.revision), consistency)).await;
         earlier.push(match read {
             Err(error) if plan.has_writes || error.code != Code::OutOfRange => return Err(error),
             read => (request, read.map(|(found, _)| found)),
@@ -97,7 +98,7 @@ impl<'a> Plan<'a> {
     fn add_range(&mut self, request: &'a RangeRequest, operations: &mut Vec<Operation>) {
         self.is_serializable |= request.serializable;
         self.needs_leader |= !request.serializable;
-        if range::revision(request).is_some() {
+        if convert::revision(request.revision).is_some() {
             return self.earlier.push(request);
         }
         let listing = range::listing(request);

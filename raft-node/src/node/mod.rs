@@ -45,7 +45,6 @@ pub use ready::Unready;
 pub use snapshots::Backup;
 pub(crate) use snapshots::SnapshotSource;
 pub(crate) use start::{Companions, listen};
-pub(crate) use transact::LONGEST_TTL;
 pub use watching::Watcher;
 
 use std::any::Any;

@@ -4,11 +4,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raft_core::kv::{
-    Answer, Attach, Command, LeaseId, LeaseInfo, Operation, Query, QueryAnswer, Reply, Request, Response,
-    Set, Transacted, Transaction,
+    Answer, Attach, Command, LONGEST_TTL, LeaseId, LeaseInfo, Operation, Query, QueryAnswer, Reply, Request,
+    Response, Set, Transacted, Transaction,
 };
+use raft_core::message::LevelTooLow;
 use raft_core::replica::Outcome;
-use raft_core::types::{Level, LogIndex};
+use raft_core::types::{Level, LogIndex, NodeId};
 
 use super::{Node, ReadOptions, Value, WriteOptions, answer_of, check_json, clock, misfit, session_answer};
 use crate::api::error::RequestError;
@@ -16,9 +17,6 @@ use crate::node::access::Caller;
 
 /// A transaction may have twice the size of the longest value, and twice this size in any case.
 const LEAST_ROOM: usize = 1 << 20;
-
-/// The longest time of a lease: ten years.
-pub(crate) const LONGEST_TTL: Duration = Duration::from_secs(10 * 366 * 24 * 3600);
 
 /// How long a command waits for the level that it needs. A new cluster reaches it soon after its first
 /// election.

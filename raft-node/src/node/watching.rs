@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_core::kv::{self, Changes, Keys, Listing, Show, Store};
+use raft_core::kv::{self, Changes, Keys, Store};
 use raft_core::types::{LogIndex, Time};
 
 use super::{Node, ReadOptions, RequestError, WatchRequest, misfit};
@@ -170,9 +170,7 @@ impl Node {
 
     /// Returns the store's revision, after every write that is acknowledged by now.
     async fn revision(&self) -> Result<LogIndex, RequestError> {
-        let none = Keys::Range { from: [0].as_slice().into(), to: Some([0].as_slice().into()) };
-        let listing = Listing { keys: none, descending: false, limit: 1, show: Show::Count };
-        match self.ask_store(&kv::Query::Range { listing, revision: None }, ReadOptions::default()).await? {
+        match self.ask_store(&kv::Query::revision(), ReadOptions::default()).await? {
             kv::QueryAnswer::Listed(kv::Listed::Page { revision, .. }) => Ok(revision),
             other => Err(misfit(other)),
         }

@@ -23,7 +23,7 @@ impl Etcd {
     }
 
     pub(crate) fn has(path: &str) -> bool {
-        path == "/version" || path.starts_with("/v3/")
+        path == "/version" || path.starts_with("/v3/") || path.starts_with("/v3beta/")
     }
 
     pub(crate) fn is_long(_: &str) -> bool {

@@ -7,6 +7,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use raft_core::kv::LONGEST_TTL;
 use tokio::time::{Instant, sleep};
 
 use super::ImportError;
@@ -17,8 +18,6 @@ use super::target::Target;
 const TOGETHER: usize = 64;
 /// How often to look for leases that are due.
 const LOOK: Duration = Duration::from_millis(100);
-/// The longest time that the cluster grants.
-const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 struct Copied {
     time: Duration,
@@ -62,7 +61,7 @@ impl<'a> Leases<'a> {
         let missing = ids.filter(|id| *id != 0 && !self.contains(*id)).collect();
         each(missing, async |id| {
             if let Some(time) = self.source.time_of(id).await? {
-                let copied = Copied { time: time.min(LONGEST), kept: Instant::now() };
+                let copied = Copied { time: time.min(LONGEST_TTL), kept: Instant::now() };
                 self.target.grant(id, copied.time).await?;
                 self.copied.borrow_mut().insert(id, copied);
             }
