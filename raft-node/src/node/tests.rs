@@ -97,6 +97,28 @@ async fn a_lone_node_on_port_0_takes_writes_without_an_election_timeout() {
     node.join_threads().await;
 }
 
+#[tokio::test]
+async fn a_new_cluster_does_not_ask_for_an_upgrade() {
+    let grant = async |node: Node, millis| {
+        let options =
+            WriteOptions { timeout: Some(Duration::from_millis(millis)), ..WriteOptions::default() };
+        let granted = node.grant_lease(None, Duration::from_secs(1), options).await;
+        node.stop().await;
+        node.join_threads().await;
+        granted
+    };
+    // The time is up before a second attempt.
+    for _ in 0..20 {
+        let granted = grant(Node::start(Config::for_tests(NodeId::new("n1").unwrap())).unwrap(), 15).await;
+        assert!(!matches!(granted, Err(RequestError::LevelTooLow(_))), "{granted:?}");
+    }
+    // The wait for the first leader takes longer than that for a level may.
+    let late = Duration::from_millis(2100);
+    let timing =
+        Timing { election_timeout_min: late, election_timeout_max: late + late / 10, ..Timing::default() };
+    grant(Node::start(Config { timing, ..alone(Storage::Ephemeral) }).unwrap(), 20_000).await.unwrap();
+}
+
 /// A call that gets the answers for others may never be polled again.
 #[tokio::test]
 async fn a_call_that_is_left_alone_holds_no_other_up() {

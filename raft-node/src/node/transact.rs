@@ -207,15 +207,34 @@ impl Node {
     ) -> Result<Outcome, RequestError> {
         let started = Instant::now();
         let limit = options.timeout.unwrap_or(self.shared.config.request_timeout);
+        let mut first_refusal = None;
         loop {
             let timeout = Some(limit.saturating_sub(started.elapsed()));
-            let done = self.commit(data.clone(), &WriteOptions { timeout, ..options.clone() }).await;
-            let waits = started.elapsed() + LEVEL_PAUSE < limit.min(LEVEL_WAIT);
-            if !(waits && matches!(done, Err(RequestError::LevelTooLow(_)))) {
-                return done;
+            let too_low = match self.commit(data.clone(), &WriteOptions { timeout, ..options.clone() }).await
+            {
+                Err(RequestError::LevelTooLow(too_low)) => too_low,
+                done => return done,
+            };
+            let has_waited = first_refusal.get_or_insert_with(Instant::now).elapsed() >= LEVEL_WAIT;
+            if has_waited || started.elapsed() + LEVEL_PAUSE >= limit {
+                return Err(self.without_level(too_low));
             }
             clock::sleep(LEVEL_PAUSE).await;
         }
+    }
+
+    /// Returns the error for a command that has waited in vain for its level. If all members understand that
+    /// level, the leader is about to raise it, and the caller should try again.
+    fn without_level(&self, too_low: LevelTooLow) -> RequestError {
+        let understands = |id: &NodeId| {
+            *id == self.config().node_id
+                || self.links().of(id).end.is_some_and(|end| end.level >= too_low.needed)
+        };
+        if !self.members().members.iter().all(|member| understands(&member.node_id)) {
+            return RequestError::LevelTooLow(too_low);
+        }
+        let reason = format!("the new leader has not raised the cluster to level {} yet", too_low.needed);
+        RequestError::NoLeader { reason }
     }
 
     /// Returns the leases after `after`, ordered by their ids.
