@@ -2,16 +2,16 @@
 //!
 //! It detects accidents, not attacks: whoever chooses the input can give two states the same hash.
 
-use xxhash_rust::xxh3::xxh3_64;
+use twox_hash::XxHash3_64;
 
 #[inline]
 pub(crate) fn of_bytes(bytes: &[u8]) -> u64 {
-    xxh3_64(bytes)
+    XxHash3_64::oneshot(bytes)
 }
 
 /// Hashes numbers in order. Each caller must always pass the same count, because the hash does not include
 /// it.
 #[inline]
 pub(crate) fn of_words<const N: usize>(words: [u64; N]) -> u64 {
-    xxh3_64(words.map(u64::to_le_bytes).as_flattened())
+    XxHash3_64::oneshot(words.map(u64::to_le_bytes).as_flattened())
 }

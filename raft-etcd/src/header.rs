@@ -1,7 +1,7 @@
 //! The ids of members and clusters, and the header of each response.
 
 use raft_core::types::{ClusterId, LogIndex, NodeId};
-use xxhash_rust::xxh3::xxh3_64;
+use twox_hash::XxHash3_64;
 
 use crate::messages::ResponseHeader;
 
@@ -12,13 +12,13 @@ pub(crate) const FIRST: LogIndex = LogIndex(1);
 /// Returns the number by which etcd's clients know a member. It is never 0, and no release may change it.
 #[must_use]
 pub fn member_id(node: &NodeId) -> u64 {
-    xxh3_64(node.as_str().as_bytes()).max(1)
+    XxHash3_64::oneshot(node.as_str().as_bytes()).max(1)
 }
 
 /// Returns the number by which etcd's clients know a cluster. It is never 0, and no release may change it.
 #[must_use]
 pub fn cluster_id(cluster: ClusterId) -> u64 {
-    xxh3_64(&cluster.0.to_le_bytes()).max(1)
+    XxHash3_64::oneshot(&cluster.0.to_le_bytes()).max(1)
 }
 
 /// The member that answers.

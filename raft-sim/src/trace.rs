@@ -1,15 +1,16 @@
 //! Hashes everything that happens in a run, and describes it if requested.
 
 use std::fmt::{self, Write};
+use std::hash::Hasher as _;
 
 use raft_core::encoding;
 use raft_core::replica::Event;
 use raft_core::types::Time;
-use xxhash_rust::xxh3::Xxh3Default;
+use twox_hash::XxHash3_64;
 
 /// The hash and the description of a run.
 pub(crate) struct Trace {
-    hash: Xxh3Default,
+    hash: XxHash3_64,
     wants_story: bool,
     lines: Vec<String>,
     /// Reused for each event.
@@ -19,39 +20,39 @@ pub(crate) struct Trace {
 /// The most lines of a description. Later ones are dropped.
 const LONGEST_STORY: usize = 200_000;
 
-struct Folded<'a>(&'a mut Xxh3Default);
+struct Folded<'a>(&'a mut XxHash3_64);
 
 impl Write for Folded<'_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        self.0.update(text.as_bytes());
+        self.0.write(text.as_bytes());
         Ok(())
     }
 }
 
 impl Trace {
     pub(crate) fn new(wants_story: bool) -> Trace {
-        Trace { hash: Xxh3Default::new(), wants_story, lines: Vec::new(), buffer: Vec::new() }
+        Trace { hash: XxHash3_64::new(), wants_story, lines: Vec::new(), buffer: Vec::new() }
     }
 
     /// Adds anything else that happened to the hash.
     pub(crate) fn note(&mut self, now: Time, what: fmt::Arguments<'_>) {
-        self.hash.update(&now.as_micros().to_le_bytes());
+        self.hash.write(&now.as_micros().to_le_bytes());
         // Hashing cannot fail.
         let _ = Folded(&mut self.hash).write_fmt(what);
     }
 
     /// Adds an event to the hash. `at` is the server that handles it.
     pub(crate) fn note_event(&mut self, now: Time, at: usize, event: &Event) {
-        self.hash.update(&now.as_micros().to_le_bytes());
-        self.hash.update(&at.to_le_bytes());
+        self.hash.write(&now.as_micros().to_le_bytes());
+        self.hash.write(&at.to_le_bytes());
         self.buffer.clear();
         let buffer = std::mem::take(&mut self.buffer);
         self.buffer = encoding::append(event, buffer);
-        self.hash.update(&self.buffer);
+        self.hash.write(&self.buffer);
     }
 
     pub(crate) fn note_bytes(&mut self, bytes: &[u8]) {
-        self.hash.update(bytes);
+        self.hash.write(bytes);
     }
 
     /// Adds a line to the description, if one was requested.
@@ -63,7 +64,7 @@ impl Trace {
     }
 
     pub(crate) fn hash(&self) -> u64 {
-        self.hash.digest()
+        self.hash.finish()
     }
 
     pub(crate) fn take_story(&mut self) -> Vec<String> {

@@ -2,9 +2,10 @@
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use core::hash::Hasher as _;
 
 use bytes::{Buf, Bytes};
-use xxhash_rust::xxh3::Xxh3;
+use twox_hash::XxHash3_64;
 
 use super::Piece;
 use super::error::SnapshotError;
@@ -30,7 +31,7 @@ pub struct Reader {
     /// The number of the next chunk.
     number: u64,
     length: u64,
-    checksum: Xxh3,
+    checksum: XxHash3_64,
     /// Decompressed content that may end in an incomplete piece.
     content: Vec<u8>,
     /// How much of `content` has been returned.
@@ -50,7 +51,7 @@ impl Reader {
             header: None,
             number: 0,
             length: 0,
-            checksum: Xxh3::new(),
+            checksum: XxHash3_64::new(),
             content: Vec::new(),
             given: 0,
             is_whole: false,
@@ -188,13 +189,13 @@ impl Reader {
                 return Err(self.damaged("a chunk cannot be decompressed"));
             }
         }
-        self.checksum.update(&self.content[start..]);
+        self.checksum.write(&self.content[start..]);
         self.length += length as u64;
         Ok(())
     }
 
     fn end(&mut self, end: &[u8]) -> Result<(), SnapshotError> {
-        let expected = [self.number, self.length, self.checksum.digest()];
+        let expected = [self.number, self.length, self.checksum.finish()];
         if end != expected.map(u64::to_le_bytes).as_flattened() {
             return Err(self.damaged("its chunks are not those that its end mark tells of"));
         }

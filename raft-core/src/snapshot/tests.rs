@@ -243,7 +243,7 @@ fn a_file_that_ends_within_a_piece_is_refused() {
     for (content, is_whole) in
         [(&[1, 2, 0, 0, 0, 7, 7][..], true), (&[1, 2, 0, 0, 0, 7], false), (&[1], false)]
     {
-        let file = with_end(content, [1, content.len() as u64, xxhash_rust::xxh3::xxh3_64(content)]);
+        let file = with_end(content, [1, content.len() as u64, crate::hash::of_bytes(content)]);
         match read(&file, usize::MAX) {
             Ok((_, pieces)) => assert_eq!((pieces, is_whole), (vec![machine(&content[5..])], true)),
             Err(error) => {
@@ -256,7 +256,7 @@ fn a_file_that_ends_within_a_piece_is_refused() {
 #[test]
 fn an_end_that_tells_of_other_chunks_is_refused() {
     let content = [1, 2, 0, 0, 0, 7, 7];
-    let right = [1, content.len() as u64, xxhash_rust::xxh3::xxh3_64(&content)];
+    let right = [1, content.len() as u64, crate::hash::of_bytes(&content)];
     assert!(read(&with_end(&content, right), usize::MAX).is_ok());
     for what in 0..right.len() {
         let mut wrong = right;

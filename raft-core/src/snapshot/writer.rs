@@ -3,10 +3,11 @@
 
 use alloc::vec;
 use alloc::vec::Vec;
+use core::hash::Hasher as _;
 
 use bytes::Bytes;
 use lz4_flex::block::{compress_into, get_maximum_output_size};
-use xxhash_rust::xxh3::Xxh3;
+use twox_hash::XxHash3_64;
 
 use super::Piece;
 use super::format::{CHUNK_BYTES, CHUNK_PREFIX, END, Header, chunk_crc, u32_at};
@@ -19,7 +20,7 @@ pub struct Writer {
     number: u64,
     /// Total content of the chunks so far, in bytes.
     length: u64,
-    checksum: Xxh3,
+    checksum: XxHash3_64,
     /// Content that does not fill a chunk yet.
     pending: Vec<u8>,
     /// Encoded bytes that have not been taken.
@@ -37,7 +38,7 @@ impl Writer {
             header_crc: u32_at(&out, 16),
             number: 0,
             length: 0,
-            checksum: Xxh3::new(),
+            checksum: XxHash3_64::new(),
             pending: Vec::with_capacity(CHUNK_BYTES),
             out,
             taken: 0,
@@ -73,7 +74,7 @@ impl Writer {
 
     fn chunk(&mut self) {
         let content = core::mem::take(&mut self.pending);
-        self.checksum.update(&content);
+        self.checksum.write(&content);
         self.length += content.len() as u64;
         let mut room = vec![0; get_maximum_output_size(content.len())];
         let stored = match compress_into(&content, &mut room) {
@@ -106,7 +107,7 @@ impl Writer {
         let mut end = [0; END];
         end[..8].copy_from_slice(&self.number.to_le_bytes());
         end[8..16].copy_from_slice(&self.length.to_le_bytes());
-        end[16..].copy_from_slice(&self.checksum.digest().to_le_bytes());
+        end[16..].copy_from_slice(&self.checksum.finish().to_le_bytes());
         self.part(0, &end, 0);
     }
 

@@ -10,7 +10,7 @@ use raft_core::disk::SnapshotFile;
 use raft_core::log::Recovered;
 use raft_core::snapshot::{Header, Reader};
 use raft_core::types::{LogIndex, NodeId, StateHash};
-use xxhash_rust::xxh3::xxh3_64;
+use twox_hash::XxHash3_64;
 
 /// What the checks know about snapshots.
 pub(crate) struct Snapshots {
@@ -50,7 +50,7 @@ impl Snapshots {
     ) {
         let header =
             read(index, file).unwrap_or_else(|error| panic!("Snapshot: {id} has one of {index}: {error}"));
-        let hash = xxh3_64(file);
+        let hash = XxHash3_64::oneshot(file);
         let first = *self.first.entry(index).or_insert(hash);
         assert_eq!(first, hash, "Snapshot: {id} has another one of {index} than others");
         assert_eq!(header.index, index, "Snapshot: {id} has one of {index} that is of another index");
@@ -70,7 +70,7 @@ impl Snapshots {
 
     /// Whether a file equals the servers' files for this index, if they had any.
     pub(crate) fn may_be(&self, index: LogIndex, file: &[u8]) -> bool {
-        self.first.get(&index).is_none_or(|first| *first == xxh3_64(file))
+        self.first.get(&index).is_none_or(|first| *first == XxHash3_64::oneshot(file))
     }
 
     /// Records that a file was removed.
