@@ -72,8 +72,8 @@
 //! The crate decides the bytes of the files, with their checksums. You decide where they are kept. After a
 //! restart, [`log::recover`] reads them, and [`Stored`](replica::Stored) is made from its result.
 //!
-//! `testing/bench/core/src/ours.rs` in the repository is a whole example: three replicas on one thread, with
-//! queues as their network.
+//! `testing/bench/core/src/ours.rs` in the repository is a whole example: three replicas on one thread, which
+//! pass their messages by calls.
 //!
 //! # Reading the code
 //!
@@ -99,12 +99,14 @@
 //! | [`record`] | recordings of a replica's events, and their replay |
 //! | [`chronicle`] | what a server remembers for its operator: elections, rare events, rates |
 //! | [`describe`] | messages, events, actions and log entries in words |
+//! | [`cache`] | loading many commands into the processor's cache at once |
 #![no_std]
 #![forbid(unsafe_code)]
 
 extern crate alloc;
 
 pub mod access;
+pub mod cache;
 mod checksum;
 pub mod chronicle;
 pub mod consensus;

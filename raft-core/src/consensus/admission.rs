@@ -342,11 +342,11 @@ impl Consensus {
         counts.then_some(introduced.incarnation)
     }
 
-    /// Whether a peer's vote or acknowledgement counts. It must come from the disk that this server knows as
-    /// the member's. A peer with a newer configuration may be heard although it has another disk. But by this
+    /// Whether a vote or acknowledgement that has passed `check_sender` counts. Only an unlisted peer, with a
+    /// newer configuration, passes it with another disk than this server knows as the member's. By this
     /// server's configuration, the earlier disk is still a voter, and could return.
     pub(crate) fn may_count(&self, from: &NodeId, shown: Incarnation) -> bool {
-        self.known_incarnation(from).is_none_or(|known| known == shown)
+        self.admission.unlisted.is_empty() || self.known_incarnation(from).is_none_or(|known| known == shown)
     }
 
     /// Checks whether to process a message other than an introduction. If not, tells the peer why.

@@ -28,4 +28,14 @@ impl Consensus {
             self.tell_commit_soon();
         }
     }
+
+    /// Commits what this leader's disk has just stored, if it can. Usually no follower has those entries yet.
+    pub(super) fn count_own_copy(&mut self) {
+        let RoleState::Leader(leadership) = &self.role else { return };
+        if leadership.progress.values().any(|progress| progress.match_index > self.commit_index)
+            || self.configuration().voters().all(|id| *id == self.id)
+        {
+            self.advance_commit();
+        }
+    }
 }

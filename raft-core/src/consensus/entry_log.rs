@@ -11,6 +11,7 @@ use core::hint::cold_path;
 use core::ops::RangeInclusive;
 use core::slice;
 
+use crate::cache;
 use crate::entry::{Command, Entry, Payload};
 use crate::types::{EntryId, LogIndex, Term};
 
@@ -347,9 +348,12 @@ impl EntryLog {
             }
             let index = self.cold.next();
             let (chunk, position) = self.position(index).unwrap_or_default();
-            let Some(entry) = self.chunks.get_mut(chunk).and_then(|chunk| chunk.get_mut(position)) else {
-                break;
-            };
+            let rest = self.chunks.get_mut(chunk).and_then(|chunk| chunk.get_mut(position..));
+            let rest = rest.unwrap_or_default();
+            if position.is_multiple_of(cache::TOGETHER) {
+                cache::load(rest.iter().take(cache::TOGETHER).filter_map(Entry::command), 0);
+            }
+            let Some(entry) = rest.first_mut() else { break };
             let cost = entry.cost();
             entry.payload = Payload::Noop;
             (self.cold, self.warm_bytes, freed) = (index, self.warm_bytes - cost, freed + cost);
@@ -476,6 +480,18 @@ impl<'a> Iterator for Range<'a> {
         self.entries.next()
     }
 
+    /// Loops over each chunk's slice, which is faster than calls of `next`.
+    #[inline]
+    fn fold<B, F: FnMut(B, &'a Entry) -> B>(mut self, mut folded: B, mut add: F) -> B {
+        loop {
+            folded = self.entries.fold(folded, &mut add);
+            if self.left == 0 {
+                return folded;
+            }
+            self = Range::new(self.chunks, self.next_chunk * CHUNK, self.left);
+        }
+    }
+
     fn size_hint(&self) -> (usize, Option<usize>) {
         let count = self.entries.len() + self.left;
         (count, Some(count))
@@ -488,6 +504,9 @@ impl ExactSizeIterator for Range<'_> {}
 #[inline]
 fn count_within<'a>(entries: impl ExactSizeIterator<Item = &'a Entry>, bytes: usize) -> usize {
     let all = entries.len();
+    if all <= 1 {
+        return all;
+    }
     let mut total = 0;
     let too_many = entries.map(Entry::cost).position(|cost| {
         total += cost;

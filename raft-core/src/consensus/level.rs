@@ -138,6 +138,7 @@ impl Consensus {
     }
 
     /// Raises the level if this server leads and every member understands a higher level.
+    #[inline]
     pub(super) fn raise_level(&mut self) {
         if self.levels.current >= self.levels.supported {
             return;

@@ -368,7 +368,7 @@ impl Consensus {
     pub(crate) fn entries_durable(&mut self, up_to: LogIndex) {
         self.log.note_durable(up_to);
         match &mut self.role {
-            RoleState::Leader(_) => self.advance_commit(),
+            RoleState::Leader(_) => self.count_own_copy(),
             RoleState::Follower(following) => {
                 following.reply_due |= following.verified.min(self.log.durable()) > following.reported;
             }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::keys::{KeyValue, Keys};
 use super::stored::Stored;
 use super::value::Value;
+use crate::cache;
 use crate::types::LogIndex;
 
 /// A change of one key, as the store keeps it. What it returns shares the store's memory.
@@ -162,6 +163,12 @@ impl History {
     /// Forgets the oldest revision.
     fn forget_oldest(&mut self) {
         let Some(oldest) = self.changes.front().map(|change| change.revision) else { return };
+        if oldest.0.is_multiple_of(cache::TOGETHER as u64) {
+            let next = self.changes.iter().take(cache::TOGETHER);
+            let items = next.flat_map(|change| change.before.iter().chain(&change.after));
+            // To free a buffer writes to its first line.
+            cache::load(items.map(Stored::command), 1);
+        }
         while let Some(change) = self.changes.pop_front_if(|change| change.revision == oldest) {
             self.bytes -= change.cost();
         }

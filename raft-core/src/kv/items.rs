@@ -59,8 +59,7 @@ impl Ord for MapKey {
             return self.bytes().cmp(other.bytes());
         };
         // Three comparisons of numbers cost less than a call of `memcmp`. The last two overlap.
-        let word =
-            |bytes: &[u8; SHORT + 1], at: usize| u64::from_be_bytes(core::array::from_fn(|n| bytes[at + n]));
+        let word = |bytes: &[u8], at: usize| bytes[at..].first_chunk().copied().map_or(0, u64::from_be_bytes);
         let order = |at| word(one, at).cmp(&word(other, at));
         order(0).then_with(|| order(8)).then_with(|| order(SHORT - 7))
     }

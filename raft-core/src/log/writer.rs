@@ -202,10 +202,10 @@ impl Writer {
                 highest = highest.max(entry.index);
             }
         }
-        for entry in entries {
+        entries.for_each(|entry| {
             records::encode_entry(entry, &mut frame);
             highest = highest.max(entry.index);
-        }
+        });
         for record in rest {
             records::encode(record, &mut frame);
         }

@@ -5,7 +5,7 @@ mod objects;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::ops::{ControlFlow, RangeInclusive};
+use core::ops::{ControlFlow, Range, RangeInclusive};
 
 use bytes::Bytes;
 
@@ -14,7 +14,8 @@ use super::backlog::Backlog;
 use super::hash_chain::{DIGEST_EVERY, HashChain};
 use super::sessions::{Sessions, Verdict};
 use super::snapshots::{Frozen, Marks};
-use crate::consensus::EntryLog;
+use crate::cache;
+use crate::consensus::{EntryLog, RoleState};
 use crate::entry::{ClientId, Command, Entry, Payload, Sequence};
 use crate::outcome::{CommandResult, Outcome};
 use crate::parts::Parts;
@@ -23,6 +24,10 @@ use crate::types::{ClusterId, EntryId, Level, LogIndex, Term};
 
 /// The most entries applied in one turn, so that a long log does not delay heartbeats and timeouts.
 pub(super) const MAX_APPLY: u64 = 1024;
+
+/// A follower acknowledges new entries before it applies so many. Fewer are not worth a turn of their own.
+/// The upper bound keeps a follower that is never idle from falling behind.
+const APPLIED_LATER: Range<u64> = 16..MAX_APPLY / 2;
 
 /// The index and term of an entry that was handed out, with the outcome if it is a command that has one.
 type Applied = (LogIndex, Term, Option<Outcome>);
@@ -285,6 +290,23 @@ impl<'a> Batch<'a> {
 }
 
 impl Replica {
+    /// Whether committed entries wait for the next turn, which is then due at once.
+    #[must_use]
+    #[inline]
+    pub fn can_apply(&self) -> bool {
+        let is_waiting = || self.submitted.is_some() || self.backlog.holds_back || self.is_restoring();
+        self.handed_out < self.consensus.commit_index && self.failed.is_none() && !is_waiting()
+    }
+
+    /// Whether to leave the committed entries to the next turn. A follower usually learns of a commit
+    /// together with new entries. The leader waits until those are written and acknowledged.
+    pub(super) fn applies_later(&self) -> bool {
+        let RoleState::Follower(following) = &self.consensus.role else { return false };
+        let will_write = || self.storage.in_flight.is_none() && self.consensus.log.has_unwritten();
+        APPLIED_LATER.contains(&(self.consensus.commit_index.0 - self.handed_out.0))
+            && (following.reply_due || will_write())
+    }
+
     /// Applies the next committed entries and answers the clients that wait for them.
     pub(super) fn apply_committed(&mut self) {
         if self.is_restoring() {
@@ -357,6 +379,9 @@ impl Replica {
         let is_first = pass == Pass::First;
         let may_freeze = is_first && self.may_freeze();
         let count = (last.0 + 1 - first.0) as usize;
+        if count > 1 {
+            cache::load(self.consensus.log.range(first..=last).filter_map(Entry::command), cache::USUAL);
+        }
         let mut batch = Batch {
             log: &self.consensus.log,
             machine: &mut self.machine,

@@ -273,6 +273,7 @@ impl Replica {
     /// the actions need no allocation.
     pub fn drain_into(&mut self, actions: &mut Actions) {
         if self.failed.is_none() {
+            let applies_later = self.applies_later();
             // First whatever may append entries or queue messages: `flush` sends them together.
             self.take_back_forwards();
             self.resume_writes();
@@ -290,7 +291,9 @@ impl Replica {
             self.write();
             // Apply first: the answers depend on it.
             self.give_up_superfluous();
-            self.apply_committed();
+            if !applies_later {
+                self.apply_committed();
+            }
             self.work_on_snapshots();
             self.recall_entries();
             self.settle_handover();
@@ -320,9 +323,7 @@ impl Replica {
         if self.failed.is_some() {
             return Time::NEVER;
         }
-        let is_waiting = self.submitted.is_some() || self.backlog.holds_back || self.is_restoring();
-        let may_apply = self.handed_out < self.consensus.commit_index && !is_waiting;
-        if may_apply || self.can_settle() || self.snapshots.has_more() {
+        if self.can_apply() || self.can_settle() || self.snapshots.has_more() {
             return self.now;
         }
         // Most of these are usually `None`. The hint makes each of those cost one branch. Without it, the

@@ -188,7 +188,7 @@ impl Replica {
     }
 
     /// Sends a message, unless the peer has restarted with an older release that cannot read it.
-    #[inline]
+    #[inline(always)]
     fn release(&mut self, to: NodeId, message: Message) {
         let is_readable = match &message {
             Message::Forward { command, .. } => {

@@ -145,12 +145,15 @@ impl Driver {
             if self.stopped {
                 return Ok(());
             }
-            if self.pending.is_empty() {
+            if !self.pending.is_empty() {
+                intake.pause().await;
+            } else if self.replica.can_apply() {
+                intake.glance().await;
+            } else {
                 let after = LastTurn { has_messages, has_clients: self.waiters.take_activity() };
                 intake.wait(self.deadline(), after, &self.node.shared.pace).await;
-            } else {
-                intake.pause().await;
             }
+            intake.load_commands();
             turn = catch_unwind(AssertUnwindSafe(|| self.turn(&mut intake.inputs, &mut intake.done)));
         }
     }

@@ -355,7 +355,8 @@ impl Config {
     #[must_use]
     pub fn for_tests(node_id: NodeId) -> Config {
         let peers = BTreeMap::from([(node_id.clone(), "127.0.0.1:0".to_owned())]);
-        Config { peers, storage: Storage::Ephemeral, ..Config::new(node_id, 0) }
+        // The whole log is in memory, and a test has several nodes.
+        Config { peers, storage: Storage::Ephemeral, snapshot_mib: 16, ..Config::new(node_id, 0) }
     }
 
     /// Sets the port that the operating system has chosen.

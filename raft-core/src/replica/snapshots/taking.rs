@@ -237,10 +237,14 @@ impl Replica {
     #[inline]
     pub(in super::super) fn mark_snapshot(&mut self) {
         let leads = self.consensus.leads() && !self.consensus.is_transferring();
-        let marks = &self.snapshots.marks;
-        if !leads || !(marks.is_due() || self.is_snapshot_asked_for()) {
-            return;
+        if leads && (self.snapshots.marks.is_due() || self.is_snapshot_asked_for()) {
+            self.put_mark();
         }
+    }
+
+    #[cold]
+    fn put_mark(&mut self) {
+        let marks = &self.snapshots.marks;
         let is_free = !self.snapshots.is_frozen() && !self.is_restoring();
         let is_put = marks.is_put(self.consensus.term(), self.handed_out);
         if !is_free || is_put || !self.machine.takes_snapshots() {

@@ -37,6 +37,32 @@ fn a_long_log_is_applied_in_parts_without_a_pause() {
     assert!(replica.deadline() > Time::ZERO, "nothing is left to do");
 }
 
+/// The leader waits for the acknowledgement. Nobody waits as urgently for the follower's state.
+#[test]
+fn a_follower_acknowledges_new_entries_before_it_applies_many() {
+    for (committed, applied_at_first) in [(16, 16), (17, 1), (512, 1), (513, 513)] {
+        let mut replica = following();
+        let append = AppendEntries {
+            term: Term(1),
+            prev_log_index: LogIndex(1),
+            prev_log_term: Term(1),
+            entries: entries(600).split_off(1),
+            leader_commit: LogIndex(committed),
+            round: Round(1),
+        };
+        let actions = happens(&mut replica, at(2), received("n2", Message::AppendEntries(append)));
+        let acknowledges = |action: &Action| {
+            matches!(action, Action::Send { message: Message::AppendReply(reply), .. }
+                if reply.result == AppendResult::Matched { match_index: LogIndex(600) })
+        };
+        assert!(actions.iter().any(acknowledges));
+        assert_eq!(replica.last_applied(), LogIndex(applied_at_first), "{committed} are committed");
+        assert_eq!(replica.deadline() == at(2), applied_at_first < committed);
+        happens(&mut replica, at(2), Event::Tick);
+        assert_eq!((replica.last_applied(), replica.can_apply()), (LogIndex(committed), false));
+    }
+}
+
 /// Its program may wait until its own copy of the state machine has the command.
 #[test]
 fn a_follower_hears_at_once_that_its_command_is_committed() {

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use raft_core::cache;
 use tokio::sync::mpsc;
 use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
@@ -16,7 +17,7 @@ use crate::node::inbox::Input;
 
 /// The most inputs of a usual turn. The followers work on the entries of one turn while the leader takes the
 /// next inputs.
-const BATCH: usize = 128;
+const BATCH: usize = 256;
 
 /// With more inputs waiting than this, the node is overloaded. Turns are then larger and follow each other at
 /// once, or the connections that bring new inputs would get more of the thread than the replica.
@@ -75,11 +76,19 @@ impl Intake {
         self.done.extend(std::iter::from_fn(|| self.completions.try_recv().ok()));
     }
 
+    /// As [`Intake::pause`], but also takes the inputs of a turn if there are any.
+    pub(super) async fn glance(&mut self) {
+        self.pause().await;
+        self.inputs.extend(std::iter::from_fn(|| self.inbox.try_recv().ok()).take(BATCH));
+    }
+
     /// Waits until something has arrived or the deadline has come.
     pub(super) async fn wait(&mut self, deadline: Instant, after: LastTurn, pace: &Pace) {
         let began = Instant::now();
         match self.inbox.len() {
-            0 if after.has_clients && self.polling.pays(began) => self.stay_awake(began).await,
+            0 if (after.has_clients || after.has_messages) && self.polling.pays(began) => {
+                self.stay_awake(began).await
+            }
             // Let the connections send first.
             1..=CROWD if after.has_messages => yield_now().await,
             _ => {}
@@ -105,6 +114,15 @@ impl Intake {
             self.pause().await;
             self.inputs.extend(std::iter::from_fn(|| self.inbox.try_recv().ok()));
         }
+    }
+
+    /// Loads the commands of the next turn into this core's cache. Other threads have written them.
+    pub(super) fn load_commands(&self) {
+        let commands = self.inputs.iter().filter_map(|input| match input {
+            Input::Propose { command, .. } => Some(&command.data),
+            _ => None,
+        });
+        cache::load(commands, cache::USUAL);
     }
 
     /// Polls for a moment. Other tasks and threads go first.

@@ -1,9 +1,10 @@
 //! Decides whether the event loop polls for a moment before it sleeps.
 //!
 //! To put a thread to sleep and to wake it on another core takes tens of microseconds in a virtual machine. A
-//! peer or a caller on the same machine may answer as fast. So a node with clients polls first, if it has not
-//! waited long lately. That rules out a slow disk or network, and rare requests. If polling fails all the
-//! same, or other threads need the core, the node pauses, so that it loses about 2 % of its time at most.
+//! peer or a caller on the same machine may answer as fast. So a node that has clients, or has just sent
+//! messages, polls first if it has not waited long lately. That rules out a slow disk or network, and rare
+//! requests. If polling fails all the same, or other threads need the core, the node pauses, so that it loses
+//! about 2 % of its time at most.
 
 use std::time::Duration;
 
@@ -15,14 +16,15 @@ pub(super) const LONGEST: Duration = Duration::from_micros(100);
 /// A wait of up to this length is short. It includes the time to wake up.
 const SHORT: Duration = Duration::from_micros(200);
 
-/// Polling begins after so many short waits in a row.
+/// Polling needs so many short waits. A long wait halves their count, which ends at four times this.
 const STREAK: u32 = 16;
 
 /// About what it saves not to sleep.
 const SAVED: Duration = Duration::from_micros(25);
 
-/// The most savings that can make up for later losses.
-const MOST_SAVED: Duration = Duration::from_millis(2);
+/// The most savings that can make up for later losses. A virtual machine can stand still for milliseconds,
+/// for example to get a page of memory.
+const MOST_SAVED: Duration = Duration::from_millis(20);
 
 /// A loss that is not made up for causes a pause of so many times its length, up to the longest.
 const PAUSE: u32 = 50;
@@ -43,7 +45,8 @@ impl Polling {
 
     /// Notes how long the loop has waited for a turn, polling or not.
     pub(super) fn waited(&mut self, took: Duration) {
-        self.short_waits = if took <= SHORT { self.short_waits.saturating_add(1) } else { 0 };
+        self.short_waits =
+            if took <= SHORT { (self.short_waits + 1).min(4 * STREAK) } else { self.short_waits / 2 };
     }
 
     /// Notes how long the loop has polled, and whether something has arrived. If that took much longer than
@@ -85,11 +88,15 @@ mod tests {
     fn the_loop_polls_while_answers_come_soon() {
         assert!(share(&[60, 20], LONGEST) > 0.99);
         assert!(share(&[60, 20, 60, 20, 60, 150], LONGEST) > 0.8, "one late answer changes nothing");
+        let mut rare = [40; 1000];
+        rare[999] = 4000;
+        assert!(share(&rare, Duration::MAX) > 0.99, "nor does a rare stall");
     }
 
     #[test]
     fn the_loop_hardly_polls_if_that_does_not_pay() {
         assert_eq!(share(&[300], LONGEST), 0.0, "a disk");
+        assert_eq!(share(&[60, 20, 20, 20, 300], LONGEST), 0.0, "a disk among short waits");
         assert_eq!(share(&[60, 10_000], LONGEST), 0.0, "rare requests");
         assert!(share(&[150], LONGEST) < 0.02, "answers that just miss it");
         let mut stalls = [20; 20];

@@ -1,0 +1,25 @@
+//! Loads memory into the processor's cache before the work on it begins.
+//!
+//! A command often comes from another core's cache, and an old value from main memory. A loop with long steps
+//! waits for one such load after the other. In a short loop, the processor makes many at the same time.
+
+use bytes::Bytes;
+
+/// How many bytes a load brings: a line of the cache, and its neighbour.
+const STEP: usize = 128;
+
+/// How much of a command to load. The processor finds the rest of a longer one by itself.
+pub const USUAL: usize = 4 * STEP;
+
+/// How many buffers to load together before they are freed.
+pub(crate) const TOGETHER: usize = 32;
+
+/// Loads the first `most` bytes of each buffer, and its count of references.
+#[inline]
+pub fn load<'a>(buffers: impl Iterator<Item = &'a Bytes>, most: usize) {
+    let load_one = |seen: u8, buffer: &Bytes| {
+        let first = &buffer[..buffer.len().min(most)];
+        first.chunks(STEP).fold(seen ^ u8::from(buffer.is_unique()), |seen, part| seen ^ part[0])
+    };
+    core::hint::black_box(buffers.fold(0, load_one));
+}
