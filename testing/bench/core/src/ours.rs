@@ -1,6 +1,5 @@
 //! Three of this project's replicas.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,11 +16,14 @@ use crate::Cluster;
 /// How much time passes between two turns.
 const TURN: Duration = Duration::from_micros(10);
 
-/// Three replicas, with the events that wait for each.
+/// Three replicas. Each gets its events at once, and returns the actions in its next turn.
 pub struct Ours {
     ids: [NodeId; 3],
     replicas: Vec<Replica>,
-    events: [VecDeque<Event>; 3],
+    /// Whether a replica has got events since its last turn.
+    has_news: [bool; 3],
+    /// When each replica needs a tick, as of its last turn.
+    deadlines: [Time; 3],
     /// Empty between turns, which use its memory again.
     actions: Vec<Action>,
     now: Time,
@@ -35,7 +37,7 @@ struct Idle;
 
 impl StateMachine for Idle {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
-        vec![Bytes::new(); batch.len()]
+        batch.iter().map(|_| Bytes::new()).collect()
     }
 
     fn query(&self, _: &Bytes) -> Bytes {
@@ -72,11 +74,11 @@ impl Ours {
             Replica::new(Stored::fresh(identity, writer), machine(), options)
         };
         let replicas = (0..3).map(replica).collect();
-        let events = [const { VecDeque::new() }; 3];
         let mut cluster = Ours {
             ids,
             replicas,
-            events,
+            has_news: [false; 3],
+            deadlines: [Time::ZERO; 3],
             actions: Vec::new(),
             now: Time::ZERO,
             leader: 0,
@@ -89,12 +91,18 @@ impl Ours {
     }
 
     fn connect(&mut self) {
-        for (at, events) in self.events.iter_mut().enumerate() {
-            for peer in self.ids.iter().filter(|id| **id != self.ids[at]) {
-                events.push_back(Event::Connected { peer: peer.clone() });
-                events.push_back(Event::PeerLevel { peer: peer.clone(), level: Level::LATEST });
+        for at in 0..3 {
+            for other in (0..3).filter(|other| *other != at) {
+                let peer = self.ids[other].clone();
+                self.step(at, Event::Connected { peer: peer.clone() });
+                self.step(at, Event::PeerLevel { peer, level: Level::LATEST });
             }
         }
+    }
+
+    fn step(&mut self, at: usize, event: Event) {
+        self.replicas[at].step(self.now, event);
+        self.has_news[at] = true;
     }
 
     /// Lets time pass until the cluster has a leader and runs at the latest level.
@@ -110,7 +118,7 @@ impl Ours {
         self.leader = self.replicas.iter().position(is_ready).expect("there is one");
     }
 
-    /// Lets each replica in turn handle everything that has arrived, until nothing is left.
+    /// Gives the replicas their turns, until none has anything to do.
     fn turns(&mut self) {
         loop {
             let mut is_idle = true;
@@ -125,19 +133,16 @@ impl Ours {
 
     /// Returns whether the replica had something to do.
     fn turn(&mut self, at: usize) -> bool {
-        let is_due = self.replicas[at].deadline() <= self.now;
-        if self.events[at].is_empty() && !is_due {
+        if self.deadlines[at] <= self.now {
+            self.step(at, Event::Tick);
+        }
+        if !std::mem::take(&mut self.has_news[at]) {
             return false;
-        }
-        if is_due {
-            self.replicas[at].step(self.now, Event::Tick);
-        }
-        while let Some(event) = self.events[at].pop_front() {
-            self.replicas[at].step(self.now, event);
         }
         self.now = self.now + TURN;
         let mut actions = std::mem::take(&mut self.actions);
         self.replicas[at].drain_into(&mut actions);
+        self.deadlines[at] = self.replicas[at].deadline();
         for action in actions.drain(..) {
             self.act(at, action);
         }
@@ -150,9 +155,9 @@ impl Ours {
             Action::Send { to, message } => {
                 let to = self.ids.iter().position(|id| *id == to).expect("one of the three");
                 let from = self.ids[at].clone();
-                self.events[to].push_back(Event::Received { from, incarnation: incarnation(at), message });
+                self.step(to, Event::Received { from, incarnation: incarnation(at), message });
             }
-            Action::Disk(batch) if batch.sync => self.events[at].push_back(Event::Persisted(batch.seq)),
+            Action::Disk(batch) if batch.sync => self.step(at, Event::Persisted(batch.seq)),
             Action::Answer { reply, .. } => {
                 assert!(matches!(reply, Reply::Done(_)), "a command was refused: {reply:?}");
                 self.answered += 1;
@@ -174,7 +179,7 @@ impl Cluster for Ours {
                 let token = Token(self.next_token);
                 self.next_token += 1;
                 let command = Command { session: None, data: data.clone() };
-                self.events[self.leader].push_back(Event::Propose { token, deadline, command });
+                self.step(self.leader, Event::Propose { token, deadline, command });
             }
             let expected = self.answered + batch.len();
             self.turns();
