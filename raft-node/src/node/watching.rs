@@ -104,7 +104,7 @@ impl Herald {
             }
             last = change.revision();
             if watched.keys.contains(change.key()) {
-                queue.push(last, change.show(watched.previous));
+                queue.push(last, Arc::new(change.show(watched.previous)));
             }
         }
         if queue.source == Source::Turns {

@@ -137,8 +137,12 @@ impl Watchers {
         let mut woken = Vec::new();
         let table = self.table.lock();
         for change in changes {
+            // Without and with what the key held before.
+            let mut shown = [None, None];
             table.index.each(change.key(), |watched| {
-                if watched.queue().add(change, watched.previous) {
+                let changed = shown[usize::from(watched.previous)]
+                    .get_or_insert_with(|| Arc::new(change.show(watched.previous)));
+                if watched.queue().add(change.revision(), changed) {
                     woken.push(Arc::clone(watched));
                 }
             });

@@ -1,8 +1,9 @@
 //! The changes that wait for one watcher.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
-use raft_core::kv::{Change, Changed, Changes};
+use raft_core::kv::{Changed, Changes};
 use raft_core::types::LogIndex;
 
 use crate::api::error::RequestError;
@@ -27,8 +28,9 @@ pub(crate) enum Source {
 /// The changes that wait for one watcher.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
-    changes: VecDeque<Changes>,
-    /// How many of them are complete.
+    /// Each with its revision. All watchers of a key share its change.
+    changes: VecDeque<(LogIndex, Arc<Changed>)>,
+    /// How many of them belong to complete revisions.
     ready: usize,
     bytes: usize,
     pub(crate) source: Source,
@@ -63,34 +65,30 @@ impl Queue {
     }
 
     /// Adds a change that is handed out. Returns whether [`Queue::complete`] must follow.
-    pub(super) fn add(&mut self, change: &Change, previous: bool) -> bool {
-        if self.source != Source::Turns || change.revision() <= self.up_to {
+    pub(super) fn add(&mut self, revision: LogIndex, changed: &Arc<Changed>) -> bool {
+        if self.source != Source::Turns || revision <= self.up_to {
             return false;
         }
-        let changed = change.show(previous);
-        let is_alone = self.changes.front().is_none_or(|first| first.revision == change.revision());
-        if self.bytes + changed.cost() > FULL && !is_alone {
+        let is_alone = || self.changes.front().is_none_or(|(first, _)| *first == revision);
+        if self.bytes + changed.cost() > FULL && !is_alone() {
             self.forget();
             return true;
         }
         let is_first = self.changes.len() == self.ready;
-        self.push(change.revision(), changed);
+        self.push(revision, Arc::clone(changed));
         is_first
     }
 
     /// Adds a change from the history.
-    pub(crate) fn push(&mut self, revision: LogIndex, changed: Changed) {
+    pub(crate) fn push(&mut self, revision: LogIndex, changed: Arc<Changed>) {
         self.bytes += changed.cost();
-        match self.changes.back_mut().filter(|last| last.revision == revision) {
-            Some(last) => last.changes.push(changed),
-            None => self.changes.push_back(Changes { revision, changes: vec![changed] }),
-        }
+        self.changes.push_back((revision, changed));
     }
 
     /// Forgets what waits, because the history still has it.
     fn forget(&mut self) {
-        if let Some(first) = self.changes.front() {
-            self.taken = self.taken.max(LogIndex(first.revision.0 - 1));
+        if let Some((first, _)) = self.changes.front() {
+            self.taken = self.taken.max(first.prev());
         }
         (self.changes, self.ready, self.bytes) = (VecDeque::new(), 0, 0);
         (self.source, self.up_to) = (Source::History, self.taken);
@@ -118,10 +116,13 @@ impl Queue {
     }
 
     pub(super) fn take(&mut self) -> Option<Changes> {
-        self.ready = self.ready.checked_sub(1)?;
-        let next = self.changes.pop_front()?;
+        let &(revision, _) = self.changes.front().filter(|_| self.ready > 0)?;
+        let count = self.changes.iter().take_while(|(of, _)| *of == revision).count();
+        let changes = self.changes.drain(..count).map(|(_, changed)| Arc::unwrap_or_clone(changed));
+        let next = Changes { revision, changes: changes.collect() };
+        self.ready -= count;
         self.bytes -= next.changes.iter().map(Changed::cost).sum::<usize>();
-        self.taken = next.revision;
+        self.taken = revision;
         if self.changes.is_empty() {
             self.taken = self.taken.max(self.up_to);
             // An idle watcher keeps no memory.
