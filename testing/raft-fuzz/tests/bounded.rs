@@ -83,6 +83,11 @@ fn http() {
 }
 
 #[test]
+fn http2() {
+    bounded("http2");
+}
+
+#[test]
 fn config() {
     bounded("config");
 }

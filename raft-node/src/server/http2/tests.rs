@@ -174,32 +174,3 @@ fn streams_beyond_the_limit_or_after_goaway_are_not_served() {
     assert_eq!(connection.receive(frame(DATA, 0, beyond + 4, b"late")), Ok(None));
     assert_eq!(sent(&mut connection), [(GOAWAY, 0, 0, [(beyond + 2).to_be_bytes(), [0; 4]].concat())]);
 }
-
-#[test]
-fn random_frames_never_make_it_panic_or_exceed_the_window() {
-    let mut state = 1_u64;
-    let mut random = |below: usize| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (state >> 33) as usize % below
-    };
-    for _ in 0..300 {
-        let mut connection = connected();
-        let mut window = 65_535;
-        for _ in 0..200 {
-            let length = [0, 4, 4, 6, 8, random(40)][random(6)];
-            let payload: Vec<u8> = (0..length).map(|_| [0, 0, 0, 4, random(256) as u8][random(5)]).collect();
-            let flags = [END_HEADERS, random(256) as u8][random(2)];
-            let given = frame(random(11) as u8, flags, [0, 1, 3, 5, 7, 2][random(6)], &payload);
-            // Going on after a violation reaches more states.
-            if let Ok(Some(Event::Opened { stream, .. })) = connection.receive(given) {
-                connection.send(stream, b"head", vec![0; random(50_000)].into(), Some("end".into()));
-            }
-            if let (WINDOW_UPDATE, 0, Ok(by)) = (given.kind, given.stream, given.fixed()) {
-                window += i64::from(without_top_bit(by));
-            }
-            let frames = sent(&mut connection);
-            window -= [1, 3, 5, 7].iter().map(|stream| data_of(&frames, *stream).0 as i64).sum::<i64>();
-            assert!(window >= 0);
-        }
-    }
-}
