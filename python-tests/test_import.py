@@ -2,10 +2,12 @@
 
 import os
 import signal
+import threading
 import time
 from base64 import b64decode, b64encode
 from collections.abc import Iterator
 from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
 
@@ -270,6 +272,43 @@ def test_it_logs_in_over_tls(make_cluster: MakeCluster, tmp_path: Path) -> None:
         assert said in raft_server(*command, *options, env=env).one_line_error()
     done = raft_server(*command, "--user", "root", env={**trusting, "ETCDCTL_PASSWORD": secret})
     assert (done.code, content(target)) == (0, content(source)), done
+
+
+def test_the_advice_about_tls_names_the_options_for_etcd(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    source = make_cluster(1, kind=SecureCluster, arguments=["--tls-client-auth"])
+    assert isinstance(source, SecureCluster)
+    source[0].start()
+    assert raft_server("certs", "other", "--dir", tmp_path / "other").code == 0
+
+    def said(authority: Path) -> str:
+        ends = ["--from-etcd", f"https://{source[0].address}", "--endpoints", source[0].address]
+        return raft_server("import", *ends, "--cacert", authority, "--timeout", "150").err
+
+    eventually(
+        lambda: "give one (--cert and --key)" in said(source.certificates.authority), "it asks for one"
+    )
+    eventually(lambda: "etcd's authority in --cacert" in said(tmp_path / "other/ca.crt"), "it names the file")
+
+
+@pytest.mark.parametrize(
+    ("answer", "advice"),
+    [
+        (b"", "If it speaks TLS, use https://"),
+        (b"HTTP/1.1 400 No\r\n\r\nCommonName of client sending a request against", "subject has no CN"),
+    ],
+)
+def test_what_an_etcd_with_tls_says_is_explained(answer: bytes, advice: str) -> None:
+    class Etcd(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            self.rfile.read(int(self.headers["content-length"]))
+            self.wfile.write(answer)
+
+    with HTTPServer(("127.0.0.1", 0), Etcd) as etcd:
+        threading.Thread(target=etcd.serve_forever, args=[0.01]).start()
+        address = f"127.0.0.1:{etcd.server_port}"
+        done = raft_server("import", "--from-etcd", address, "--endpoints", address, "--timeout", "1000")
+        etcd.shutdown()
+    assert advice in done.err
 
 
 def test_a_cluster_with_tls_needs_its_authority(make_cluster: MakeCluster) -> None:

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::{Import, ImportError};
 use crate::client::ask::{Ask, Once, Timed};
 use crate::client::connection::{Endpoint, JSON, Lost};
-use crate::network::tls::Connector;
+use crate::network::tls::{CLIENT_FILES, COPY_AUTHORITY, Connector};
 
 /// The number of keys in the first page. Even with etcd's largest values, it fits into an answer.
 const FIRST_PAGE: i64 = 64;
@@ -234,6 +234,11 @@ async fn exchange<T: Json + Default>(
     Err(match answer.status {
         _ if message == Error::COMPACTED.text => COMPACTED,
         _ if message == Error::USER_EMPTY.text => ImportError::Refused(format!("{said}: give --user")),
+        _ if message.starts_with("CommonName of client") => ImportError::Refused(format!(
+            "etcd at {} has users, and its JSON gateway then refuses certificates with a common name: give \
+             --user, and a --cert whose subject has no CN",
+            endpoint.address
+        )),
         // A member may be behind the one that gave the revision.
         _ if message == Error::FUTURE.text => ImportError::Unavailable(said),
         404 => ImportError::Refused(format!(
@@ -249,8 +254,13 @@ fn is_about_token(reason: &str) -> bool {
 }
 
 fn unanswered(endpoint: &Endpoint, lost: Lost) -> ImportError {
+    // An etcd with TLS closes the connection without a word.
+    let may_need_tls = !endpoint.has_tls() && !matches!(lost, Lost::NotSent(_));
+    let advice = if may_need_tls { ". If it speaks TLS, use https:// and --cacert" } else { "" };
     let (Lost::NotSent(reason) | Lost::OnTheWay(reason) | Lost::Stranger(reason)) = lost;
-    ImportError::Unavailable(format!("etcd at {}: {reason}", endpoint.address))
+    let reason = reason.replace(CLIENT_FILES, "--cert and --key");
+    let reason = reason.replace(COPY_AUTHORITY, ": give the certificate of etcd's authority in --cacert");
+    ImportError::Unavailable(format!("etcd at {}: {reason}{advice}", endpoint.address))
 }
 
 fn stranger(endpoint: &Endpoint, error: &dyn std::fmt::Display) -> ImportError {

@@ -106,7 +106,7 @@ impl Connector {
                 let files = files.latest().await;
                 let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
                 let secured = secure(&files.config, stream, name).await;
-                secured.map_err(|error| refused(&error, host, &files.ca, ": copy the nodes' ca.crt there"))
+                secured.map_err(|error| refused(&error, host, &files.ca, fault::COPY_AUTHORITY))
             }
             Way::Member { files, or_plain } => {
                 let files = files.latest().await;

@@ -9,6 +9,11 @@ use httpdate::fmt_http_date;
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error, InconsistentKeys, InvalidMessage, OtherError};
 
+/// The settings with a client's certificate, and the advice for a client that trusts another authority. A
+/// client of another server than a node replaces them.
+pub(crate) const CLIENT_FILES: &str = "RAFT_TLS_CERT and RAFT_TLS_KEY";
+pub(crate) const COPY_AUTHORITY: &str = ": copy the nodes' ca.crt there";
+
 /// Says what is wrong with a certificate, and continues a sentence that begins with its name. `ca` is the
 /// file with the authorities.
 pub(super) fn of_certificate(error: &Error, ca: &Path) -> String {
@@ -90,10 +95,7 @@ pub(crate) fn of_refusal(error: &(dyn StdError + 'static)) -> Option<String> {
     let Some(Error::AlertReceived(alert)) = tls_error(error) else { return None };
     let reason = match alert {
         AlertDescription::CertificateRequired | AlertDescription::NoCertificate => {
-            return Some(
-                "it lets in only callers with a certificate: give one (RAFT_TLS_CERT and RAFT_TLS_KEY)"
-                    .to_owned(),
-            );
+            return Some(format!("it lets in only callers with a certificate: give one ({CLIENT_FILES})"));
         }
         AlertDescription::UnknownCA | AlertDescription::DecryptError => "another authority signed it",
         AlertDescription::CertificateExpired => "by its clock, it has expired or is not valid yet",

@@ -21,6 +21,8 @@ mod tests;
 pub(crate) use accept::{Caller, Door, Opened};
 pub(crate) use dial::Connector;
 pub(crate) use fault::of_refusal;
+#[cfg(feature = "etcd")]
+pub(crate) use fault::{CLIENT_FILES, COPY_AUTHORITY};
 pub use files::TlsError;
 pub use identity::name_of_node;
 pub use pem::{certificates, private_key};
