@@ -9,9 +9,11 @@ use super::Reason;
 const ADVICE: &str = "You need to do nothing: it gets the data by itself. Stop no other member until then.";
 
 /// Names the members that will get a vote once they have the data. The leader also names those that need a
-/// snapshot.
-pub(super) fn members(replica: &Replica) -> Vec<Reason> {
+/// snapshot. Leaves out those that get no data, according to the `known` reasons.
+pub(super) fn members(replica: &Replica, known: &[Reason]) -> Vec<Reason> {
     let consensus = replica.consensus();
+    let away = known.iter().filter(|reason| matches!(reason.code, "peer_unreachable" | "peer_silent"));
+    let is_away = |id: &NodeId| away.clone().any(|reason| reason.node_id.as_ref() == Some(id));
     let reason = |(id, member): (&NodeId, &Member)| {
         let sent = sent(consensus, id);
         // `contact::unreachable` explains those that were never started.
@@ -29,8 +31,8 @@ pub(super) fn members(replica: &Replica) -> Vec<Reason> {
         Some(Reason::about(id, "catching_up", detail, ADVICE))
     };
     let is_receiving = replica.snapshots().receiving.is_some();
-    // `own` explains this node then.
-    let explained = |(id, _): &(&NodeId, &Member)| is_receiving && *id == consensus.id();
+    // `own` explains this node while it receives.
+    let explained = |(id, _): &(&NodeId, &Member)| is_away(id) || (is_receiving && *id == consensus.id());
     consensus.configuration().members().filter(|member| !explained(member)).filter_map(reason).collect()
 }
 

@@ -104,7 +104,7 @@ pub(super) fn of(seen: Seen<'_>) -> Explanation {
     // Without a leader, nobody sends them the data.
     if consensus.leader().is_some() {
         reasons.extend(catching_up::own(&config.node_id, replica));
-        reasons.extend(catching_up::members(replica));
+        reasons.extend(catching_up::members(replica, &reasons));
     }
     let complaints = seen.objects.iter().filter_map(|object| object.complaint.get());
     reasons.extend(complaints.map(|complaint| failures::copies_differ(&config.node_id, &complaint)));

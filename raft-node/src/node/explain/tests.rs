@@ -213,16 +213,20 @@ fn a_state_machine_that_complains_is_named_although_it_goes_on() {
 
 #[test]
 fn every_member_names_one_that_is_still_without_its_data() {
+    let links = LinkStates::default();
     let reasons_of = |promotion: Promotion| {
         let role = MemberRole::Learner;
         let incarnation = Some(Incarnation(1));
         let member = Member { role, incarnation, promotion, ..Member::default() };
         let messages = [append(1, Payload::Level(Level::LATEST)), append(2, configuration_with("c", member))];
-        explained(&following(messages)).reasons
+        explained_without(&links, &following(messages)).reasons
     };
     let reasons = reasons_of(Promotion::Voter);
     assert_eq!((reasons[0].code, reasons[0].node_id.clone()), ("catching_up", Some(id("c"))), "{reasons:?}");
     assert_eq!(reasons_of(Promotion::No), [], "it stays a learner");
+    links.failed(&id("c"), "connection refused".to_owned(), Obstacle::Network);
+    let codes: Vec<_> = reasons_of(Promotion::Voter).iter().map(|reason| reason.code).collect();
+    assert_eq!(codes, ["peer_unreachable"], "it gets no data while it is down");
 }
 
 #[test]
