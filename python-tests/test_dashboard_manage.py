@@ -126,6 +126,25 @@ def test_members_change_after_a_preview(
     assert members(calm_cluster) == sorted([leader.node_id, "node_3"])
 
 
+def test_the_page_of_a_removed_node_follows_the_cluster(
+    calm_cluster: Cluster, open_dashboard: OpenDashboard
+) -> None:
+    removed = calm_cluster.followers()[0]
+    dashboard = open_dashboard(removed).wait_level("ok")
+    dashboard.find("#manage").click()
+    choose(dashboard, "Add", name="backup", address="127.0.0.1:9")
+    assert shlex.split(commands(dashboard)[1])[-3:] == ["--", "backup", "9"], "the name is also a command"
+    choose(dashboard, "Remove", removed.node_id)
+    confirm(dashboard)
+    choose(dashboard, "Snapshot")
+    dashboard.wait_text(
+        "#manage-obstacle", f"{removed.node_id} serves this page, and is no member", whole=False
+    )
+    new = Joining(calm_cluster, "node_3", free_ports(1)[0])
+    calm_cluster.nodes.append(new.start())
+    dashboard.page.get_by_text("All 3 members are up").wait_for(state="attached")
+
+
 def test_keys_are_found_by_search_and_in_a_tree(
     shared_cluster: Cluster, open_dashboard: OpenDashboard
 ) -> None:

@@ -59,6 +59,13 @@ impl Node {
 
     async fn administer(&self, task: Task, timeout: Option<Duration>) -> Result<Administered, RequestError> {
         let deadline = self.deadline(timeout);
+        // A former member would wait in vain for a leader, and tasks have long time limits.
+        if self.leader().leader_id.is_none()
+            && let found = self.explain().await
+            && found.reasons.iter().any(|reason| reason.code == "removed")
+        {
+            return Err(RequestError::NoLeader { reason: found.summary });
+        }
         let answer =
             self.ask(|respond| Input::Administer { task, deadline, respond: respond.into() }).await?;
         match answer.ok_or(RequestError::TaskUnknown)? {

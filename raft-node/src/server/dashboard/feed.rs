@@ -89,7 +89,7 @@ impl Feed {
             let members = self.source.members();
             let targets = Arc::new(self.source.targets(&told));
             let Some(last) = self.poll_those(&targets, members, views, &told).await else { return };
-            told = self.source.told(&last).unwrap_or(told);
+            told = self.source.told(&last).await.unwrap_or(told);
             views = last;
         }
     }
@@ -120,7 +120,7 @@ impl Feed {
             }
             let views = board.views.lock().clone();
             let are_others = members.as_ref().is_some_and(|members| members.has_changed().unwrap_or(false));
-            if are_others || self.source.told(&views).is_some_and(|now| now != told) {
+            if are_others || self.source.told(&views).await.is_some_and(|now| now != told) {
                 return Some(views);
             }
             let incomplete = views.iter().any(|view| view.reach == Reach::Unknown);

@@ -10,7 +10,7 @@ use tokio::sync::watch::Receiver;
 
 use super::frame::{Reach, View};
 use crate::client::{Client, Followed, Probe, Status, Unanswered};
-use crate::node::{MemberStatus, Members, Node};
+use crate::node::{Members, Node};
 use crate::system::unix_micros;
 
 /// How often each member is asked for its status.
@@ -49,7 +49,7 @@ pub(crate) struct Targets {
 /// Where the list of members comes from.
 #[derive(Debug)]
 pub(crate) enum Source {
-    /// A node. Its members may change.
+    /// A node's members, and those that they report: the node may be behind, or no member any more.
     Node(Node),
     /// The endpoints of a client, and the members of the cluster that they report.
     Client(Client),
@@ -62,7 +62,7 @@ impl Source {
     /// Returns the members to ask. `told` are those that other members reported.
     pub(crate) fn targets(&self, told: &[Told]) -> Targets {
         match self {
-            Source::Node(node) => of_node(node),
+            Source::Node(node) => of_node(node, told),
             Source::Client(client) => {
                 let given = |probe| Target { node_id: None, way: Way::Other(Box::new(probe)) };
                 let target = |(id, address): &Told| {
@@ -75,18 +75,22 @@ impl Source {
         }
     }
 
-    /// Returns reported members that are not among the given nodes. Returns `None` if no member answers, or
-    /// if the list comes from a node.
-    pub(crate) fn told(&self, views: &[View]) -> Option<Vec<Told>> {
-        let Source::Client(client) = self else { return None };
-        let given = &views[..client.endpoints().count().min(views.len())];
-        let up = views.iter().filter(|view| view.reach == Reach::Up).filter_map(|view| view.status.as_ref());
-        let latest = up.max_by_key(|status| (status.state == "leader", status.term))?;
-        let is_given = |id: &str, address: &str| {
-            given.iter().any(|view| view.node_id.as_deref() == Some(id) || view.address == address)
+    /// Returns reported members that are not among the given nodes. Returns `None` if no member answers.
+    pub(crate) async fn told(&self, views: &[View]) -> Option<Vec<Told>> {
+        let (given, cluster): (Vec<Told>, _) = match self {
+            Source::Client(client) => {
+                let named = |view: &View| (view.node_id.clone().unwrap_or_default(), view.address.clone());
+                (views.iter().take(client.endpoints().count()).map(named).collect(), None)
+            }
+            Source::Node(node) => (own_members(node).collect(), Some(node.cluster_id().await?.to_string())),
         };
-        let others = latest.members.iter().filter(|member| !is_given(&member.node_id, &member.address));
-        Some(others.map(|member| (member.node_id.clone(), member.address.clone())).collect())
+        let up = views.iter().filter(|view| view.reach == Reach::Up).filter_map(|view| view.status.as_ref());
+        // Another cluster may use the address of a former member by now.
+        let up = up.filter(|status| cluster.is_none() || status.cluster_id == cluster);
+        let latest = up.max_by_key(|status| (status.state == "leader", status.term))?;
+        let is_new = |(id, address): &Told| given.iter().all(|(known, at)| known != id && at != address);
+        let all = latest.members.iter().map(|member| (member.node_id.clone(), member.address.clone()));
+        Some(all.filter(is_new).collect())
     }
 
     /// Returns a channel that reports changes of the members.
@@ -98,26 +102,33 @@ impl Source {
     }
 }
 
+/// Returns the members that a node knows of.
+fn own_members(node: &Node) -> impl Iterator<Item = Told> + use<> {
+    node.members().members.into_iter().map(|member| (member.node_id.to_string(), member.address))
+}
+
 /// Returns all members of a node's cluster.
-fn of_node(node: &Node) -> Targets {
-    let config = node.config();
-    let members = node.members();
+fn of_node(node: &Node, told: &[Told]) -> Targets {
+    let own = node.config().node_id.to_string();
+    let mut members: Vec<Told> = own_members(node).collect();
+    let others = told.iter().filter(|(id, _)| members.iter().all(|(known, _)| known != id));
+    members.extend(others.cloned().collect::<Vec<_>>());
     // Before the node knows its log, these are the members that it was started with. Such an address may be a
     // stranger's, who gets no token in clear text.
-    let may_get_token = members.configuration_index.0 > 0 || node.connector().has_tls();
+    let may_get_token = node.members().configuration_index.0 > 0 || node.connector().has_tls();
     let tokens = if may_get_token { node.gate().own_tokens() } else { Vec::new() };
-    let target = |member: MemberStatus| {
-        let way = if member.node_id == config.node_id {
-            Way::Own { node: node.clone(), address: member.address }
+    let target = |(id, address): Told| {
+        let way = if id == own {
+            Way::Own { node: node.clone(), address }
         } else {
-            let probe = Probe::new(&member.address, node.connector(), tokens.clone());
+            let probe = Probe::new(&address, node.connector(), tokens.clone());
             // Skip a member with an invalid address.
             Way::Other(Box::new(probe.ok()?))
         };
-        Some(Target { node_id: Some(member.node_id.to_string()), way })
+        Some(Target { node_id: Some(id), way })
     };
-    let all = members.members.into_iter().filter_map(target).collect();
-    Targets { served_by: Some(config.node_id.to_string()), all }
+    let all = members.into_iter().filter_map(target).collect();
+    Targets { served_by: Some(own), all }
 }
 
 impl Target {
@@ -269,13 +280,13 @@ mod tests {
         node.join_threads().await;
     }
 
-    #[test]
-    fn whoever_belongs_to_the_cluster_is_asked_too() {
+    #[tokio::test]
+    async fn whoever_belongs_to_the_cluster_is_asked_too() {
         let endpoints = vec!["localhost:1".into(), "h:2".into()];
         let config = ClientConfig { endpoints, ..ClientConfig::default() };
         let source = Source::Client(Client::over(config, Connector::default(), Vec::new()).unwrap());
         let mut views = [View::new(None, "localhost:1"), View::new(None, "h:2")];
-        assert_eq!(source.told(&views), None, "nobody has said anything");
+        assert_eq!(source.told(&views).await, None, "nobody has said anything");
         let member = |id: &str, address: &str| Member {
             node_id: id.into(),
             address: address.into(),
@@ -285,7 +296,7 @@ mod tests {
         views[0].reach = Reach::Up;
         views[0].node_id = Some("a".into());
         views[0].status = Some(Status { members, ..status("follower", None, 2) });
-        let told = source.told(&views).expect("it says who the members are");
+        let told = source.told(&views).await.expect("it says who the members are");
         assert_eq!(told, [("c".to_owned(), "h:3".to_owned())]);
         let targets = source.targets(&told);
         let addresses: Vec<String> =
@@ -294,7 +305,7 @@ mod tests {
         // Prefer the list of the leader, then that of the member with the latest term.
         views[1].reach = Reach::Up;
         views[1].status = Some(Status { members: vec![member("b", "h:2")], ..status("leader", None, 1) });
-        assert_eq!(source.told(&views), Some(vec![]));
+        assert_eq!(source.told(&views).await, Some(vec![]));
     }
 
     #[test]

@@ -78,7 +78,7 @@ class Card {
     }
     // A leader that has not heard of a member does not know how far its log is.
     if (lag.contact === null) return { behind: true, says: "The leader has not heard from it" };
-    if (lag.gets === "snapshot") return { behind: true, says: "Gets a snapshot from the leader" };
+    if (lag.gets === "snapshot" && lag.contact <= LATE_MS) return { behind: true, says: "Gets a snapshot from the leader" };
     // The member was last heard long ago, so its progress is out of date.
     if (lag.behind === 0 && lag.contact > LATE_MS) return { behind: false, says: `Last heard by the leader ${duration(lag.contact)} ago` };
     const says = lag.behind === 0 ? "In step with the leader" : `${plural(lag.behind, "entry", "entries")} behind the leader`;

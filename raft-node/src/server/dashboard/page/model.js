@@ -1,5 +1,7 @@
 // Interprets an event of the stream: finds the leader and the working members, and sums up the cluster.
 
+import { majorityOf } from "./picture/words.js";
+
 /** The state on a member's card: its role while it answers, otherwise its problem. */
 function stateOf(member) {
   if (member.reach !== "up") return member.reach;
@@ -115,6 +117,7 @@ function complete({ servedBy, members: seen, now, isFirst, leaderlessSince }) {
   const voters = areRolesKnown ? known.filter(({ role }) => role === "voter").length : members.length;
   const model = {
     servedBy,
+    isServerOutside: servedBy !== null && areRolesKnown && known.every(({ node_id }) => node_id !== servedBy),
     now,
     leaderlessSince: leader === null ? (leaderlessSince ?? now) : null,
     members,
@@ -123,7 +126,7 @@ function complete({ servedBy, members: seen, now, isFirst, leaderlessSince }) {
     total: areRolesKnown ? known.length : members.length,
     voters,
     votersUp: belong.filter((member) => takesPart(member) && (member.role ?? "voter") === "voter").length,
-    majority: Math.floor(voters / 2) + 1,
+    majority: majorityOf(voters),
     leader: leader === null ? null : members.find((member) => member.address === leader.address),
     term: up.length === 0 ? null : Math.max(...up.map((member) => member.status.term)),
     commit: up.length === 0 ? null : Math.max(...up.map((member) => member.status.commit_index)),
@@ -132,7 +135,9 @@ function complete({ servedBy, members: seen, now, isFirst, leaderlessSince }) {
     clusterId: members.map((member) => member.status?.cluster_id).find((id) => id) ?? null,
   };
   const told = { ...model, answers: answersOf(model) };
-  return { ...told, ...judge(told) };
+  const verdict = judge(told);
+  const outside = model.isServerOutside ? ` ${servedBy}, which serves this page, is no member.` : "";
+  return { ...told, ...verdict, note: verdict.note + outside };
 }
 
 /** The members' explanations, without the reasons that an earlier member gave. */

@@ -13,13 +13,14 @@ const LOOPBACK = /^(localhost|127\.[\d.]+|\[::1\])$/;
 /** A word as a shell reads it unchanged. */
 const quote = (word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
 
-/** A command of raft-server. A value that begins with a dash must not be taken for an option. */
+/** A command of raft-server. A value must not be taken for an option, nor a node's name for a command. */
 function command(words, values, options) {
   const flags = Object.entries(options).flatMap(([name, value]) => {
     if (typeof value === "boolean") return value ? [`--${name}`] : [];
     return value.startsWith("-") ? [`--${name}=${value}`] : [`--${name}`, value];
   });
-  const rest = values.some((value) => value.startsWith("-")) ? [...flags, "--", ...values] : [...values, ...flags];
+  const mayBeCommand = words.length === 0 && /^[a-z]+$/.test(values[0]);
+  const rest = mayBeCommand || values.some((value) => value.startsWith("-")) ? [...flags, "--", ...values] : [...values, ...flags];
   return ["raft-server", ...words, ...rest].map(quote).join(" ");
 }
 
@@ -59,7 +60,7 @@ function transfer(model, { member }) {
     title: `Make ${member.id} the leader`,
     obstacle: works(model, member) ? null : `The leader does not reach ${member.id}, so it cannot take over.`,
     lines: [
-      `${old.id} holds new writes back${behind > 0 ? `, sends ${member.id} the ${plural(behind, "entry", "entries")} that it lacks,` : ""} and tells it to stand for election in term ${old.status.term + 1}.`,
+      `${old.id} holds new writes back${behind > 0 ? `, sends ${member.id} the ${plural(behind, "entry", "entries")} that it lacks,` : ""} and tells ${member.id} to stand for election in term ${old.status.term + 1}.`,
       "Writes usually wait for a few milliseconds. The voters and the majority stay the same.",
     ],
     warning: priority(old.id) > priority(member.id) ? `${old.id} has a higher priority, so it will take over again.` : null,
@@ -134,7 +135,7 @@ function add(model, { name, address, learner }) {
     title: `Add ${name}`,
     ...change(model, null, !learner),
     lines: [
-      `${name} receives the data as a learner, which has no vote. ${learner ? "It stays one until you promote it." : "It becomes a voter once it has caught up."}`,
+      `${name} receives the data as a learner, which has no vote. ${learner ? "It stays one until you run raft-server client members promote." : "It becomes a voter once it has caught up."}`,
       `Confirm first. Then start it on an empty directory with the second command. ${startAdvice(address)}`,
     ],
     commands: [client(model, ["members", "add"], [name, address], { learner }), start(model, name, address)],
@@ -175,6 +176,7 @@ function remove(model, { member }) {
     lines: [
       member === model.leader ? `${member.id} leads now, so another voter takes over.` : "",
       `${member.id} gets no more writes. It keeps running and keeps its data until you stop it.`,
+      member.id === model.servedBy ? "It serves this page: afterwards, open the page of another member." : "",
     ],
     commands: [client(model, ["members", "remove"], [member.id])],
     request: { method: "DELETE", path: "api/members", query: { node_id: member.id } },
@@ -195,5 +197,6 @@ export const OPERATIONS = {
 /** Returns the plan of an operation, for what the user has entered. */
 export function planOf(operation, model, entered) {
   const known = model?.leader ? operation.plan(model, entered) : { obstacle: "This needs a leader, and the page sees none." };
-  return { title: null, obstacle: null, warning: null, lines: [], commands: [], ...known };
+  const outside = { obstacle: `${model?.servedBy} serves this page, and is no member. Use the command, or open the page of a member.` };
+  return { title: null, obstacle: null, warning: null, lines: [], commands: [], ...known, ...(model?.isServerOutside && outside) };
 }

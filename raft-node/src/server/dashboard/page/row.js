@@ -81,7 +81,7 @@ export class Row {
     const json = isWhole ? item.start : ((await this.#changes.get(this.key)).entry?.json ?? item.start);
     if (item !== this.#item) return;
     const part = beginning(json, FORMATTED);
-    const rest = sizeOf(part) < item.length ? [`… of ${bytes(item.length)}`] : [];
+    const rest = sizeOf(part) < item.length ? [`… These are the first ${bytes(sizeOf(part))} of ${bytes(item.length)}. Show all has the rest.`] : [];
     text(this.#formatted, [...formatted(part).map((line) => visible(legible(line))), ...rest].join("\n"));
   }
 
