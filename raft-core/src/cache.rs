@@ -5,11 +5,11 @@
 
 use bytes::Bytes;
 
-/// How many bytes a load brings: a line of the cache, and its neighbour.
-const STEP: usize = 128;
+/// The length of a line of the cache.
+const LINE: usize = 64;
 
 /// How much of a command to load. The processor finds the rest of a longer one by itself.
-pub const USUAL: usize = 4 * STEP;
+pub const USUAL: usize = 8 * LINE;
 
 /// How many buffers to load together before they are freed.
 pub(crate) const TOGETHER: usize = 32;
@@ -19,7 +19,7 @@ pub(crate) const TOGETHER: usize = 32;
 pub fn load<'a>(buffers: impl Iterator<Item = &'a Bytes>, most: usize) {
     let load_one = |seen: u8, buffer: &Bytes| {
         let first = &buffer[..buffer.len().min(most)];
-        first.chunks(STEP).fold(seen ^ u8::from(buffer.is_unique()), |seen, part| seen ^ part[0])
+        first.chunks(LINE).fold(seen ^ u8::from(buffer.is_unique()), |seen, line| seen ^ line[0])
     };
     core::hint::black_box(buffers.fold(0, load_one));
 }

@@ -16,8 +16,9 @@ use crate::node::Pace;
 use crate::node::inbox::Input;
 
 /// The most inputs of a usual turn. The followers work on the entries of one turn while the leader takes the
-/// next inputs.
-const BATCH: usize = 256;
+/// next inputs. If many wait, a turn takes twice as many: they still fill several turns.
+const BATCH: usize = 128;
+const MANY: usize = 4 * BATCH;
 
 /// With more inputs waiting than this, the node is overloaded. Turns are then larger and follow each other at
 /// once, or the connections that bring new inputs would get more of the thread than the replica.
@@ -93,7 +94,11 @@ impl Intake {
             1..=CROWD if after.has_messages => yield_now().await,
             _ => {}
         }
-        let most = if self.inbox.len() > CROWD { CROWDED_BATCH } else { BATCH };
+        let most = match self.inbox.len() {
+            ..MANY => BATCH,
+            MANY..=CROWD => 2 * BATCH,
+            _ => CROWDED_BATCH,
+        };
         if deadline < self.alarm.deadline() {
             self.alarm.as_mut().reset(deadline);
         }
