@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::command::{self, Answer, Query, QueryAnswer, VERSION};
 use super::lease::LeaseId;
+use super::listing::Listed;
 use super::operation::Refusal;
 use super::transaction::Transaction;
 use crate::types::LogIndex;
@@ -132,7 +133,14 @@ impl Request {
 
 impl Response {
     pub(super) fn encode(&self) -> Bytes {
-        command::encode_answer(&(KIND, self))
+        match &self.reply {
+            // A buffer that has to grow would be copied again and again.
+            Reply::Found(QueryAnswer::Listed(Listed::Page { page, .. })) => {
+                let bytes: usize = page.items.iter().map(|item| item.size()).sum();
+                command::encode(&(KIND, self), bytes + 48)
+            }
+            _ => command::encode_answer(&(KIND, self)),
+        }
     }
 
     /// Decodes a response; `None` if the bytes are not one.

@@ -70,7 +70,8 @@ pub(crate) struct Connection<T> {
     pub(crate) out: Vec<u8>,
     /// The streams that have sent all their data and are not ended. The caller empties it.
     pub(crate) drained: Vec<u32>,
-    streams: BTreeMap<u32, Stream<T>>,
+    /// Boxed, because the map moves its values whenever a stream begins or ends.
+    streams: BTreeMap<u32, Box<Stream<T>>>,
     /// The highest stream that the client has opened.
     highest: u32,
     /// After GOAWAY, the highest stream that is served.
@@ -227,7 +228,7 @@ impl<T: Default> Connection<T> {
             trailers: None,
             is_waiting: false,
         };
-        self.streams.insert(id, stream);
+        self.streams.insert(id, Box::new(stream));
         Some(Event::Opened { stream: id, is_last })
     }
 
