@@ -57,14 +57,18 @@ impl Node {
         }
     }
 
+    async fn is_removed(&self) -> bool {
+        let is_listed = self.members().members.iter().any(|member| member.node_id == self.config().node_id);
+        let seems_member = is_listed && self.leader().leader_id.is_some();
+        !seems_member && self.explain().await.reasons.iter().any(|reason| reason.code == "removed")
+    }
+
     async fn administer(&self, task: Task, timeout: Option<Duration>) -> Result<Administered, RequestError> {
         let deadline = self.deadline(timeout);
         // A former member would wait in vain for a leader, and tasks have long time limits.
-        if self.leader().leader_id.is_none()
-            && let found = self.explain().await
-            && found.reasons.iter().any(|reason| reason.code == "removed")
-        {
-            return Err(RequestError::NoLeader { reason: found.summary });
+        if self.is_removed().await {
+            let reason = format!("{} was removed from the cluster: ask a member", self.config().node_id);
+            return Err(RequestError::NoLeader { reason });
         }
         let answer =
             self.ask(|respond| Input::Administer { task, deadline, respond: respond.into() }).await?;
