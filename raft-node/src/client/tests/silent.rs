@@ -41,7 +41,9 @@ async fn a_watch_begins_soon_though_endpoints_are_silent() {
         let client = client(&[&off, &frozen, &good.address], millis);
         let began = Instant::now();
         client.watch(request.clone()).await.unwrap();
-        assert!(began.elapsed() < Duration::from_millis(1200), "{:?}", began.elapsed());
+        // The watch begins at a random endpoint. Each silent one costs it up to 500 ms, and the question for
+        // the members another 250 ms.
+        assert!(began.elapsed() < Duration::from_millis(2200), "{:?}", began.elapsed());
     }
 }
 
