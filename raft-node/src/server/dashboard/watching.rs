@@ -82,7 +82,7 @@ impl Source {
                 let named = |view: &View| (view.node_id.clone().unwrap_or_default(), view.address.clone());
                 (views.iter().take(client.endpoints().count()).map(named).collect(), None)
             }
-            Source::Node(node) => (own_members(node).collect(), Some(node.cluster_id().await?.to_string())),
+            Source::Node(node) => (listed(&node.members()), Some(node.cluster_id().await?.to_string())),
         };
         let up = views.iter().filter(|view| view.reach == Reach::Up).filter_map(|view| view.status.as_ref());
         // Another cluster may use the address of a former member by now.
@@ -102,20 +102,20 @@ impl Source {
     }
 }
 
-/// Returns the members that a node knows of.
-fn own_members(node: &Node) -> impl Iterator<Item = Told> + use<> {
-    node.members().members.into_iter().map(|member| (member.node_id.to_string(), member.address))
+/// Returns the id and address of each member.
+fn listed(known: &Members) -> Vec<Told> {
+    known.members.iter().map(|member| (member.node_id.to_string(), member.address.clone())).collect()
 }
 
 /// Returns all members of a node's cluster.
 fn of_node(node: &Node, told: &[Told]) -> Targets {
     let own = node.config().node_id.to_string();
-    let mut members: Vec<Told> = own_members(node).collect();
-    let others = told.iter().filter(|(id, _)| members.iter().all(|(known, _)| known != id));
-    members.extend(others.cloned().collect::<Vec<_>>());
+    let known = node.members();
+    let members = listed(&known);
+    let others = told.iter().filter(|(id, _)| members.iter().all(|(member, _)| member != id));
     // Before the node knows its log, these are the members that it was started with. Such an address may be a
     // stranger's, who gets no token in clear text.
-    let may_get_token = node.members().configuration_index.0 > 0 || node.connector().has_tls();
+    let may_get_token = known.configuration_index.0 > 0 || node.connector().has_tls();
     let tokens = if may_get_token { node.gate().own_tokens() } else { Vec::new() };
     let target = |(id, address): Told| {
         let way = if id == own {
@@ -127,7 +127,7 @@ fn of_node(node: &Node, told: &[Told]) -> Targets {
         };
         Some(Target { node_id: Some(id), way })
     };
-    let all = members.into_iter().filter_map(target).collect();
+    let all = members.iter().chain(others).cloned().filter_map(target).collect();
     Targets { served_by: Some(own), all }
 }
 

@@ -197,6 +197,7 @@ export const OPERATIONS = {
 /** Returns the plan of an operation, for what the user has entered. */
 export function planOf(operation, model, entered) {
   const known = model?.leader ? operation.plan(model, entered) : { obstacle: "This needs a leader, and the page sees none." };
-  const outside = { obstacle: `${model?.servedBy} serves this page, and is no member. Use the command, or open the page of a member.` };
-  return { title: null, obstacle: null, warning: null, lines: [], commands: [], ...known, ...(model?.isServerOutside && outside) };
+  const plan = { title: null, obstacle: null, warning: null, lines: [], commands: [], ...known };
+  if (!model?.isServerOutside) return plan;
+  return { ...plan, obstacle: `${model.servedBy} serves this page, and is no member. Use the command, or open the page of a member.` };
 }
