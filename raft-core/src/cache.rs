@@ -11,7 +11,7 @@ const LINE: usize = 64;
 /// How much of a command to load. The processor finds the rest of a longer one by itself.
 pub const USUAL: usize = 8 * LINE;
 
-/// How many buffers to load together before they are freed.
+/// How many old buffers to load together.
 pub(crate) const TOGETHER: usize = 32;
 
 /// Loads the first `most` bytes of each buffer, and its count of references.

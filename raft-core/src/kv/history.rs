@@ -26,6 +26,16 @@ pub struct Change {
 }
 
 impl Change {
+    pub(super) fn new(revision: LogIndex, before: Option<Stored>, after: Option<Stored>) -> Change {
+        Change { revision, before, after }
+    }
+
+    /// What the change adds to the sum of the items' digests.
+    pub(super) fn digest(&self) -> u64 {
+        let digest = |stored: &Option<Stored>| stored.as_ref().map_or(0, Stored::digest);
+        digest(&self.after).wrapping_sub(digest(&self.before))
+    }
+
     fn stored(&self) -> &Stored {
         self.after.as_ref().or(self.before.as_ref()).expect("what changes exists before or after")
     }
@@ -147,14 +157,12 @@ impl History {
         *self = History { begins: revision, ..History::new(self.room) };
     }
 
-    pub(super) fn add(&mut self, revision: LogIndex, before: Option<Stored>, after: Option<Stored>) {
-        if revision <= self.begins {
-            // This command changed so much that its first changes are forgotten already.
-            return;
+    pub(super) fn add(&mut self, changes: impl IntoIterator<Item = Change>) {
+        // A command can change so much that its first changes are forgotten already.
+        for change in changes.into_iter().filter(|change| change.revision > self.begins) {
+            self.bytes += change.cost();
+            self.changes.push_back(change);
         }
-        let change = Change { revision, before, after };
-        self.bytes += change.cost();
-        self.changes.push_back(change);
         while self.bytes > self.room {
             self.forget_oldest();
         }
@@ -182,9 +190,7 @@ impl History {
 
     /// What the changes after a revision have added to the sum of the items' digests.
     pub(super) fn digest_after(&self, revision: LogIndex) -> u64 {
-        let digest = |stored: &Option<Stored>| stored.as_ref().map_or(0, Stored::digest);
-        let added = |change: &Change| digest(&change.after).wrapping_sub(digest(&change.before));
-        self.after(revision).map(added).fold(0, u64::wrapping_add)
+        self.after(revision).map(Change::digest).fold(0, u64::wrapping_add)
     }
 
     /// Returns the changes of the selected keys after a revision. A page ends after about `most` bytes, and

@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::history::History;
+use super::history::{Change, History};
 use super::store::Store;
 use super::stored::Stored;
 use crate::encoding;
@@ -82,7 +82,7 @@ impl Store {
         for Changed { key, before } in changes {
             let after = self.stored(&key).cloned();
             if before.is_some() || after.is_some() {
-                self.history.add(revision, before, after);
+                self.history.add([Change::new(revision, before, after)]);
             }
         }
     }
@@ -128,4 +128,4 @@ pub(super) fn restore_piece(mut piece: &[u8], changes: &mut Vec<Changed>) -> Opt
     Some(())
 }
 
-const _: () = assert!(size_of::<super::history::Change>() <= OVERHEAD);
+const _: () = assert!(size_of::<Change>() <= OVERHEAD);

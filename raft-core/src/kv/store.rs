@@ -18,9 +18,9 @@ use super::stored::{CommandRef, Stored};
 use super::transact::MissingKey;
 use super::value::Key;
 use super::{level, limits};
-use crate::hash;
 use crate::state_machine::{Committed, RestoreError, StateMachine};
 use crate::types::{Level, LogIndex, Time};
+use crate::{cache, hash};
 
 /// Keys and values, with the log index at which each key last changed.
 #[derive(Debug, Default)]
@@ -44,6 +44,8 @@ pub struct Store {
     /// Other servers may lack the changes up to this revision, because their snapshots did not have them.
     pub(super) shared_after: LogIndex,
     pub(super) history: History,
+    /// Changes that `items_digest` and `history` still lack. There are none between two calls of `apply`.
+    fresh: Vec<Change>,
     pub(super) snapshots: Snapshots,
 }
 
@@ -157,14 +159,12 @@ impl Store {
             }
         }
         let written = stored.written();
-        self.items_digest = self.items_digest.wrapping_add(stored.digest());
         self.bytes += stored.len() as u64;
         if let Some(lease) = stored.lease {
             self.leases.attach(lease, stored.shared_key());
         }
         self.detach(before.as_ref(), stored.lease);
-        self.history.add(index, before, Some(stored));
-        self.revision = index;
+        self.note(Change::new(index, before, Some(stored)));
         written
     }
 
@@ -173,14 +173,27 @@ impl Store {
         let removed = self.items.remove(key)?;
         self.left(&removed);
         self.detach(Some(&removed), None);
-        self.history.add(index, Some(removed.clone()), None);
-        self.revision = index;
+        self.note(Change::new(index, Some(removed.clone()), None));
         Some(removed)
+    }
+
+    fn note(&mut self, change: Change) {
+        self.revision = change.revision();
+        self.fresh.push(change);
+        if self.fresh.len() == cache::TOGETHER {
+            self.settle_fresh();
+        }
+    }
+
+    /// Adds the fresh changes to the digest and the history. The old items are seldom in the processor's cache.
+    fn settle_fresh(&mut self) {
+        cache::load(self.fresh.iter().filter_map(Change::before).map(Stored::command), cache::USUAL);
+        self.items_digest = self.fresh.iter().map(Change::digest).fold(self.items_digest, u64::wrapping_add);
+        self.history.add(self.fresh.drain(..));
     }
 
     /// Accounts for an item that is not in the map any more.
     fn left(&mut self, removed: &Stored) {
-        self.items_digest = self.items_digest.wrapping_sub(removed.digest());
         self.bytes -= removed.len() as u64;
         self.save(removed, Some(&()));
     }
@@ -270,7 +283,9 @@ impl Store {
 
 impl StateMachine for Store {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
-        batch.iter().map(|committed| self.apply_one(committed.index, committed.command)).collect()
+        let answers = batch.iter().map(|one| self.apply_one(one.index, one.command)).collect();
+        self.settle_fresh();
+        answers
     }
 
     fn query(&self, query: &Bytes) -> Bytes {
