@@ -4,9 +4,12 @@
 //! The caller owns a source of changes for each watch. It opens the source when [`Stream::create`] asks for
 //! one, and drops it when the watch ends.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use prost::Message as _;
 use raft_core::kv::{Changed, Changes, Keys};
 use raft_core::types::LogIndex;
 
@@ -21,13 +24,16 @@ pub const MESSAGE_BYTES: usize = 1 << 20;
 /// The id in a response that belongs to no single watch.
 const NO_WATCH: i64 = -1;
 
-/// The watches of one stream, and the responses that wait to be sent.
+/// A change with its revision. All watches of a key can share it.
+pub type Shared<C> = (LogIndex, Arc<C>);
+
+/// The watches of one stream, and the responses that wait to be sent. `C` holds a change.
 #[derive(Debug)]
-pub struct Stream {
+pub struct Stream<C = Changed> {
     watches: BTreeMap<i64, Watch>,
     /// The search for a free id begins here.
     next_id: i64,
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<Waiting<C>>,
     /// The size of all waiting events.
     bytes: usize,
     message_bytes: usize,
@@ -62,19 +68,35 @@ struct Watch {
     is_quiet: bool,
 }
 
+/// A response whose events are not made yet.
+#[derive(Debug)]
+pub struct Response<C> {
+    /// Everything but the events.
+    pub head: WatchResponse,
+    /// One for each event.
+    pub changes: Vec<Shared<C>>,
+}
+
 /// A response without its header.
 #[derive(Debug)]
-struct Waiting {
-    response: WatchResponse,
+struct Waiting<C> {
+    response: Response<C>,
     revision: LogIndex,
     bytes: usize,
 }
 
 impl Stream {
+    /// As [`Stream::add`], for one revision whose changes no other watch shares.
+    pub fn changed(&mut self, id: i64, Changes { revision, changes }: Changes) {
+        self.add(id, changes.into_iter().map(|changed| (revision, Arc::new(changed))).collect());
+    }
+}
+
+impl<C: Borrow<Changed>> Stream<C> {
     /// Creates a stream whose responses have about `message_bytes` at most. Only a single revision can make
     /// one longer, and only if its watch does not accept fragments.
     #[must_use]
-    pub fn new(message_bytes: usize) -> Stream {
+    pub fn new(message_bytes: usize) -> Stream<C> {
         let watches = BTreeMap::new();
         Stream { watches, next_id: 0, waiting: VecDeque::new(), bytes: 0, message_bytes, owed: None }
     }
@@ -169,33 +191,41 @@ impl Stream {
         existed
     }
 
-    /// Adds the next revision from a watch's source.
-    pub fn changed(&mut self, id: i64, changes: Changes) {
-        let Changes { revision, mut changes } = changes;
-        let Some(watch) = self.watches.get_mut(&id).filter(|watch| revision > watch.after) else { return };
-        watch.after = revision;
-        changes.retain(|changed| if changed.deleted { watch.wants_deletes } else { watch.wants_puts });
-        if changes.is_empty() {
-            return;
-        }
-        watch.is_quiet = false;
+    /// Adds the next revisions from a watch's source. Each must be whole.
+    pub fn add(&mut self, id: i64, mut changes: VecDeque<Shared<C>>) {
+        let Some(watch) = self.watches.get_mut(&id) else { return };
+        let reached = changes.back().map_or(watch.after, |(revision, _)| watch.after.max(*revision));
+        changes.retain(|&(revision, ref changed)| {
+            let is_wanted = if change(changed).deleted { watch.wants_deletes } else { watch.wants_puts };
+            is_wanted && revision > watch.after
+        });
+        watch.after = reached;
+        watch.is_quiet &= changes.is_empty();
         let wants_fragments = watch.wants_fragments;
-        let bytes: usize = changes.iter().map(size).sum();
-        self.bytes += bytes;
-        let mut last = match self.waiting.pop_back_if(|last| last.takes(id, bytes, self.message_bytes)) {
-            Some(last) => Waiting { revision, ..last },
-            None => Waiting::for_events(id, revision),
-        };
-        for changed in changes {
-            let bytes = size(&changed);
-            if wants_fragments && last.bytes > 0 && last.bytes + bytes > self.message_bytes {
-                last.response.fragment = true;
-                self.waiting.push_back(std::mem::replace(&mut last, Waiting::for_events(id, revision)));
+        while let Some(&(revision, _)) = changes.front() {
+            let whole = changes.iter().take_while(|(of, _)| *of == revision);
+            let bytes: usize = whole.map(|(_, changed)| size(change(changed))).sum();
+            self.bytes += bytes;
+            if !self.waiting.back().is_some_and(|last| last.takes(id, bytes, self.message_bytes)) {
+                self.waiting.push_back(Waiting::for_events(id, revision));
             }
-            last.bytes += bytes;
-            last.response.events.push(event(changed, revision));
+            while let Some(next) = changes.pop_front_if(|(of, _)| *of == revision) {
+                self.push_event(id, next, wants_fragments);
+            }
         }
-        self.waiting.push_back(last);
+    }
+
+    /// Adds an event to the last response, which is one of this watch.
+    fn push_event(&mut self, id: i64, (revision, changed): Shared<C>, wants_fragments: bool) {
+        let bytes = size(change(&changed));
+        let Some(mut last) = self.waiting.back_mut() else { return };
+        if wants_fragments && last.bytes > 0 && last.bytes + bytes > self.message_bytes {
+            last.response.head.fragment = true;
+            last = self.waiting.push_back_mut(Waiting::for_events(id, revision));
+        }
+        last.revision = revision;
+        last.bytes += bytes;
+        last.response.changes.push((revision, changed));
     }
 
     /// Handles a request for progress. `current` is the store's revision.
@@ -210,7 +240,7 @@ impl Stream {
     }
 
     /// Answers a request for progress, if all watches have come far enough. `reached` returns the revision up
-    /// to which a watch's source has given all changes to [`Stream::changed`].
+    /// to which a watch's source has given all changes to [`Stream::add`].
     ///
     /// A client resumes every watch after the reported revision. So that revision may be neither ahead of any
     /// source, nor behind any event or start.
@@ -254,27 +284,52 @@ impl Stream {
     }
 
     /// Takes the next response to send.
-    pub fn next_response(&mut self, origin: Origin) -> Option<WatchResponse> {
-        let Waiting { response, revision, bytes } = self.waiting.pop_front()?;
+    pub fn next_response(&mut self, origin: Origin) -> Option<Response<C>> {
+        let Waiting { mut response, revision, bytes } = self.waiting.pop_front()?;
         self.bytes -= bytes;
-        Some(WatchResponse { header: origin.header(revision), ..response })
+        response.head.header = origin.header(revision);
+        Some(response)
     }
 
-    fn push(&mut self, response: WatchResponse, revision: LogIndex) {
-        self.waiting.push_back(Waiting { response, revision, bytes: 0 });
+    fn push(&mut self, head: WatchResponse, revision: LogIndex) {
+        self.waiting.push_back(Waiting::new(head, revision));
     }
 }
 
-impl Waiting {
+impl<C: Borrow<Changed>> Response<C> {
+    /// Makes the events, and returns the message.
+    #[must_use]
+    pub fn whole(self) -> WatchResponse {
+        let events = self.changes.iter().map(|(revision, changed)| event(change(changed), *revision));
+        WatchResponse { events: events.collect(), ..self.head }
+    }
+}
+
+/// Encodes the event of a change in protobuf. The head of a response and its events, one after the other, are
+/// the encoding of the whole response.
+#[must_use]
+pub fn encode_event(changed: &Changed, revision: LogIndex) -> Vec<u8> {
+    WatchResponse { events: vec![event(changed, revision)], ..WatchResponse::default() }.encode_to_vec()
+}
+
+impl<C> Waiting<C> {
+    fn new(head: WatchResponse, revision: LogIndex) -> Waiting<C> {
+        Waiting { response: Response { head, changes: Vec::new() }, revision, bytes: 0 }
+    }
+
     /// A response without events so far. If it gets none, it reports progress.
-    fn for_events(watch_id: i64, revision: LogIndex) -> Waiting {
-        Waiting { response: WatchResponse { watch_id, ..WatchResponse::default() }, revision, bytes: 0 }
+    fn for_events(watch_id: i64, revision: LogIndex) -> Waiting<C> {
+        Waiting::new(WatchResponse { watch_id, ..WatchResponse::default() }, revision)
     }
 
     /// Whether the response has events of this watch, and room for more.
     fn takes(&self, id: i64, bytes: usize, most: usize) -> bool {
-        self.response.watch_id == id && !self.response.events.is_empty() && self.bytes + bytes <= most
+        self.response.head.watch_id == id && !self.response.changes.is_empty() && self.bytes + bytes <= most
     }
+}
+
+fn change<C: Borrow<Changed>>(shared: &Arc<C>) -> &Changed {
+    C::borrow(shared)
 }
 
 fn canceled(watch_id: i64) -> WatchResponse {
@@ -291,7 +346,8 @@ fn size(changed: &Changed) -> usize {
     changed.now.size() + changed.previous.as_ref().map_or(0, |previous| previous.size())
 }
 
-fn event(changed: Changed, revision: LogIndex) -> Event {
+fn event(changed: &Changed, revision: LogIndex) -> Event {
+    let changed = changed.clone();
     let prev_kv = changed.previous.map(convert::key_value);
     if !changed.deleted {
         return Event { kind: EventType::PUT, kv: Some(convert::key_value(changed.now)), prev_kv };

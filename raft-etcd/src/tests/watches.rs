@@ -1,10 +1,11 @@
+use raft_core::kv::Changed;
 use raft_core::types::LogIndex;
 use serde_json::{Value, json};
 
 use super::{Alone, done, message};
 use crate::messages::WatchResponse;
-use crate::watch::{MESSAGE_BYTES, Stream};
-use crate::{Error, Origin, calls};
+use crate::watch::{MESSAGE_BYTES, Response, Stream, encode_event};
+use crate::{Error, Message as _, Origin, calls};
 
 /// Creates a watch, and gives it all changes so far.
 fn watch(stream: &mut Stream, node: &Alone, request: Value) {
@@ -16,7 +17,16 @@ fn watch(stream: &mut Stream, node: &Alone, request: Value) {
 }
 
 fn sent(stream: &mut Stream) -> Vec<WatchResponse> {
-    std::iter::from_fn(|| stream.next_response(Origin::default())).collect()
+    std::iter::from_fn(|| stream.next_response(Origin::default())).map(checked).collect()
+}
+
+/// Returns the whole message, after comparing it with the encodings of its parts.
+fn checked(response: Response<Changed>) -> WatchResponse {
+    let mut parts = response.head.encode_to_vec();
+    parts.extend(response.changes.iter().flat_map(|(revision, changed)| encode_event(changed, *revision)));
+    let whole = response.whole();
+    assert_eq!(parts, whole.encode_to_vec());
+    whole
 }
 
 fn revision(response: &WatchResponse) -> i64 {

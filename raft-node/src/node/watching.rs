@@ -9,13 +9,16 @@ use raft_core::types::{LogIndex, Time};
 use super::{Node, ReadOptions, RequestError, WatchRequest, misfit};
 use crate::api::protocol::NO_REVISION;
 use crate::node::inbox::Input;
-use crate::node::watched::{HALF_FULL, Source, WatchFigures, Watched, Watchers};
+use crate::node::watched::{HALF_FULL, HandedOut, Shown, Source, WatchFigures, Watched, Watchers};
 
 /// The most changes that the event loop looks at when a watcher reads the history.
 const LOOK: usize = 4096;
-/// About how long the node works to wake a watcher and to send it what it gets.
+/// About how long the node works to wake a watcher, and to send it each change.
 const WAKING: Duration = Duration::from_micros(15);
-/// The node spends at most one part in so many on waking watchers. Under load, they get more changes at once.
+const SENDING: Duration = Duration::from_nanos(250);
+/// The most work of sending that counts at a time. To wait longer would only let more changes pile up.
+const MOST_SENDING: Duration = Duration::from_micros(100);
+/// The node spends at most one part in so many on that. Under load, they get more changes at once.
 const SHARE: u32 = 20;
 /// The node may be this far ahead of its share. So a change does not wait because a few came just before it.
 const AHEAD: Duration = Duration::from_millis(2);
@@ -67,14 +70,15 @@ impl Herald {
         } else if store.revision() != self.seen {
             self.has_more = now + AHEAD < self.next;
             if !self.has_more {
-                let woken = u32::try_from(self.hand_out_now(store)).unwrap_or(u32::MAX);
-                self.next = self.next.max(now) + (WAKING * SHARE).saturating_mul(woken).min(LONGEST_WAIT);
+                let HandedOut { watchers, changes } = self.hand_out_now(store);
+                let work =
+                    WAKING.saturating_mul(watchers) + SENDING.saturating_mul(changes).min(MOST_SENDING);
+                self.next = self.next.max(now) + (work * SHARE).min(LONGEST_WAIT);
             }
         }
     }
 
-    /// Returns how many watchers got something.
-    fn hand_out_now(&mut self, store: &Store) -> usize {
+    fn hand_out_now(&mut self, store: &Store) -> HandedOut {
         let before = std::mem::replace(&mut self.seen, store.revision());
         if store.remembers_after() > before {
             // A snapshot has replaced the store.
@@ -104,7 +108,7 @@ impl Herald {
             }
             last = change.revision();
             if watched.keys.contains(change.key()) {
-                queue.push(last, Arc::new(change.show(watched.previous)));
+                queue.push(last, Shown::new(change.show(watched.previous)));
             }
         }
         if queue.source == Source::Turns {
@@ -191,8 +195,18 @@ impl Watcher {
     /// that answer. After `NoLeader`, `ShuttingDown` and `Failed`, watch at another node, since
     /// [`Watcher::revision`].
     pub async fn next(&mut self) -> Result<Changes, RequestError> {
+        self.wait_to(Watchers::take).await
+    }
+
+    /// As [`Watcher::next`], but returns all changes that are there, without copying them.
+    #[cfg(feature = "etcd")]
+    pub(crate) async fn next_all(&mut self) -> Result<super::watched::Revisions, RequestError> {
+        self.wait_to(Watchers::take_all).await
+    }
+
+    async fn wait_to<T>(&mut self, take: fn(&Watchers, &Watched) -> Option<T>) -> Result<T, RequestError> {
         loop {
-            if let Some(changes) = self.take() {
+            if let Some(changes) = take(&self.node.shared.watchers, &self.watched) {
                 return Ok(changes);
             }
             let has_to_ask = {
@@ -252,18 +266,18 @@ mod tests {
     use crate::node::access::Caller;
 
     /// A store with a herald.
-    struct Shown {
+    struct Stage {
         store: Store,
         herald: Herald,
         watchers: Arc<Watchers>,
         last: u64,
     }
 
-    impl Shown {
-        fn new() -> Shown {
+    impl Stage {
+        fn new() -> Stage {
             let watchers = Watchers::new(10_000);
             let herald = Herald::new(Arc::clone(&watchers), Time::ZERO);
-            Shown { store: Store::new(), herald, watchers, last: 0 }
+            Stage { store: Store::new(), herald, watchers, last: 0 }
         }
 
         fn apply(&mut self, command: &Command) {
@@ -316,104 +330,130 @@ mod tests {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             (state >> 33) % below
         };
-        let mut shown = Shown::new();
+        let mut stage = Stage::new();
         let mut all: Vec<(Arc<Watched>, u64, Vec<Changes>)> = Vec::new();
         for round in 0..3000 {
             let key = ["a", "b", "ba", "bb/1", "c"][random(5) as usize];
             match random(4) {
-                0 => shown.apply(&Command::Delete { key: Key::new(key).unwrap() }),
-                _ => shown.set(key, random(20_000) as usize),
+                0 => stage.apply(&Command::Delete { key: Key::new(key).unwrap() }),
+                _ => stage.set(key, random(20_000) as usize),
             }
             if random(3) == 0 {
-                shown.herald.hand_out(&shown.store, Time::from_micros(round * 1000));
+                stage.herald.hand_out(&stage.store, Time::from_micros(round * 1000));
             }
             if all.len() < 30 && random(20) == 0 {
                 let range = Keys::Range { from: "b".into(), to: Some("bb".into()) };
                 let keys = [Keys::all(), Keys::starting_with(b"b"), Keys::One("a".into()), range];
                 // Some begin later than the log.
-                let since = random(shown.last + 20);
-                let watched = shown.watch(keys[random(4) as usize].clone(), random(2) == 0, since);
+                let since = random(stage.last + 20);
+                let watched = stage.watch(keys[random(4) as usize].clone(), random(2) == 0, since);
                 all.push((watched, since, Vec::new()));
             }
             // The last ones hardly ever look.
             let patience = 1 + 10 * all.len() as u64;
             if let Some((watched, _, taken)) = all.get_mut(random(patience) as usize) {
-                taken.extend(shown.take_all(watched));
+                taken.extend(stage.take_all(watched));
             }
         }
-        shown.herald.hand_out(&shown.store, Time::from_micros(u64::MAX / 2));
+        stage.herald.hand_out(&stage.store, Time::from_micros(u64::MAX / 2));
         for (watched, since, mut taken) in all {
-            taken.extend(shown.take_all(&watched));
-            assert_eq!(taken, shown.expected(&watched, since), "{:?} since {since}", watched.keys);
+            taken.extend(stage.take_all(&watched));
+            assert_eq!(taken, stage.expected(&watched, since), "{:?} since {since}", watched.keys);
             assert_eq!(watched.queue().ended, None);
-            shown.watchers.remove(&watched);
+            stage.watchers.remove(&watched);
         }
-        assert_eq!(shown.watchers.figures().open, 0);
+        assert_eq!(stage.watchers.figures().open, 0);
     }
 
     #[test]
     fn a_watch_ends_once_the_history_has_forgotten_what_it_needs() {
-        let mut shown = Shown::new();
-        shown.set("a", 10);
-        let slow = shown.watch(Keys::all(), false, 0);
+        let mut stage = Stage::new();
+        stage.set("a", 10);
+        let slow = stage.watch(Keys::all(), false, 0);
         for n in 0..80 {
-            shown.set("a", 1 << 20);
-            shown.herald.hand_out(&shown.store, Time::from_micros(n * 1_000_000));
+            stage.set("a", 1 << 20);
+            stage.herald.hand_out(&stage.store, Time::from_micros(n * 1_000_000));
         }
         let waits = slow.queue().bytes();
         assert!(waits < 2 << 20, "{waits} bytes wait for a slow watcher");
-        let oldest = shown.store.oldest();
+        let oldest = stage.store.oldest();
         assert!(oldest > LogIndex(1));
-        assert_eq!(shown.take_all(&slow), []);
+        assert_eq!(stage.take_all(&slow), []);
         assert_eq!(slow.queue().ended, Some(RequestError::Compacted { oldest }));
-        let late = shown.watch(Keys::all(), false, 1);
+        let late = stage.watch(Keys::all(), false, 1);
         assert_eq!(late.queue().ended, Some(RequestError::Compacted { oldest }));
-        assert_eq!(shown.watchers.figures().too_slow, 1, "the other one was never up to date");
+        assert_eq!(stage.watchers.figures().too_slow, 1, "the other one was never up to date");
     }
 
     #[test]
     fn a_compaction_ends_only_watches_that_begin_before_it() {
-        let mut shown = Shown::new();
-        shown.store.level_raised(raft_core::types::Level::RIGHTS);
-        let running = shown.watch(Keys::all(), false, 0);
+        let mut stage = Stage::new();
+        stage.store.level_raised(raft_core::types::Level::RIGHTS);
+        let running = stage.watch(Keys::all(), false, 0);
         // So much that the watcher has to read the history.
-        (0..4).for_each(|_| shown.set("a", 200_000));
+        (0..4).for_each(|_| stage.set("a", 200_000));
         let command = kv::Request::Compact { revision: LogIndex(4) }.encode();
-        shown.store.apply(&[Committed { index: LogIndex(5), command: &command }]);
-        shown.herald.hand_out(&shown.store, Time::ZERO);
-        assert_eq!(shown.take_all(&running).len(), 4);
-        let early = shown.watch(Keys::all(), false, 2);
+        stage.store.apply(&[Committed { index: LogIndex(5), command: &command }]);
+        stage.herald.hand_out(&stage.store, Time::ZERO);
+        assert_eq!(stage.take_all(&running).len(), 4);
+        let early = stage.watch(Keys::all(), false, 2);
         assert_eq!(early.queue().ended, Some(RequestError::Compacted { oldest: LogIndex(3) }));
-        let in_time = shown.watch(Keys::all(), false, 3);
-        assert_eq!(shown.take_all(&in_time).len(), 1);
+        let in_time = stage.watch(Keys::all(), false, 3);
+        assert_eq!(stage.take_all(&in_time).len(), 1);
     }
 
     #[test]
     fn under_load_changes_are_handed_out_together() {
-        let mut shown = Shown::new();
-        let watchers: Vec<_> = (0..100).map(|_| shown.watch(Keys::One("a".into()), false, 0)).collect();
-        shown.set("a", 1);
+        let mut stage = Stage::new();
+        let watchers: Vec<_> = (0..100).map(|_| stage.watch(Keys::One("a".into()), false, 0)).collect();
+        stage.set("a", 1);
         let now = Time::from_micros(1000);
-        shown.herald.hand_out(&shown.store, now);
-        assert_eq!(shown.take_all(&watchers[0]).len(), 1, "the first comes at once");
-        shown.set("a", 1);
-        shown.herald.hand_out(&shown.store, now);
-        assert_eq!(shown.take_all(&watchers[0]), []);
-        let due = shown.herald.due().unwrap();
-        assert_eq!(due.since(now), WAKING * SHARE * 100);
-        shown.herald.hand_out(&shown.store, due);
-        assert_eq!((shown.take_all(&watchers[0]).len(), shown.herald.due()), (1, None));
+        stage.herald.hand_out(&stage.store, now);
+        assert_eq!(stage.take_all(&watchers[0]).len(), 1, "the first comes at once");
+        stage.set("a", 1);
+        stage.herald.hand_out(&stage.store, now);
+        assert_eq!(stage.take_all(&watchers[0]), []);
+        let due = stage.herald.due().unwrap();
+        assert_eq!(due.since(now), (WAKING + SENDING) * SHARE * 100);
+        stage.herald.hand_out(&stage.store, due);
+        assert_eq!((stage.take_all(&watchers[0]).len(), stage.herald.due()), (1, None));
+    }
+
+    #[test]
+    fn a_flood_of_changes_waits_a_little_longer() {
+        let mut stage = Stage::new();
+        let _watched = stage.watch(Keys::all(), false, 0);
+        (0..500).for_each(|_| stage.set("a", 1));
+        stage.herald.hand_out(&stage.store, Time::ZERO);
+        stage.set("a", 1);
+        stage.herald.hand_out(&stage.store, Time::ZERO);
+        assert_eq!(stage.herald.due(), Some(Time::ZERO + (WAKING + MOST_SENDING) * SHARE));
+    }
+
+    #[cfg(feature = "etcd")]
+    #[test]
+    fn watchers_that_take_all_revisions_at_once_share_the_changes() {
+        let mut stage = Stage::new();
+        let watchers = [(); 2].map(|()| stage.watch(Keys::starting_with(b"a"), false, 0));
+        ["a1", "b", "a2", "b"].into_iter().for_each(|key| stage.set(key, 1));
+        stage.herald.hand_out(&stage.store, Time::ZERO);
+        let [first, second] = watchers.each_ref().map(|watched| stage.watchers.take_all(watched).unwrap());
+        assert_eq!(first.iter().map(|(revision, _)| revision.0).collect::<Vec<_>>(), [1, 3]);
+        assert!(first.iter().zip(&second).all(|((_, one), (_, other))| Arc::ptr_eq(one, other)));
+        assert!(stage.watchers.take_all(&watchers[0]).is_none());
+        assert_eq!((watchers[0].queue().bytes(), stage.watchers.figures().told), (0, 4));
+        assert_eq!(stage.watchers.reached(&watchers[0]), LogIndex(4));
     }
 
     #[test]
     fn a_few_changes_in_a_row_are_handed_out_at_once() {
-        let mut shown = Shown::new();
-        let watched = shown.watch(Keys::all(), false, 0);
+        let mut stage = Stage::new();
+        let watched = stage.watch(Keys::all(), false, 0);
         for _ in 0..20 {
-            shown.set("a", 1);
-            shown.herald.hand_out(&shown.store, Time::from_micros(1000));
+            stage.set("a", 1);
+            stage.herald.hand_out(&stage.store, Time::from_micros(1000));
         }
-        assert!((3..10).contains(&shown.take_all(&watched).len()));
+        assert!((3..10).contains(&stage.take_all(&watched).len()));
     }
 
     #[test]

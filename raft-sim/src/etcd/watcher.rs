@@ -145,6 +145,7 @@ impl Watcher {
         let mut events = 0;
         for _ in 0..most {
             let Some(response) = connection.stream.next_response(Origin::default()) else { break };
+            let response = response.whole();
             events += response.events.len() as u64;
             self.handle(&mut connection, server, response);
         }

@@ -19,7 +19,15 @@ use tokio::sync::Notify;
 use crate::api::error::RequestError;
 use crate::node::access::Caller;
 use index::Index;
-pub(crate) use queue::{HALF_FULL, Queue, Source};
+#[cfg(feature = "etcd")]
+pub(crate) use queue::Revisions;
+pub(crate) use queue::{HALF_FULL, Queue, Shown, Source};
+
+/// How many watchers got something, and how many changes they got together.
+pub(crate) struct HandedOut {
+    pub(crate) watchers: u32,
+    pub(crate) changes: u32,
+}
 
 /// What the event loop and one watcher share.
 #[derive(Debug)]
@@ -127,21 +135,22 @@ impl Watchers {
         self.open.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Hands out changes: all those after the revision `seen`, up to `revision`. Returns how many watchers
-    /// got something.
+    /// Hands out changes: all those after the revision `seen`, up to `revision`.
     pub(crate) fn hand_out<'a>(
         &self,
         changes: impl Iterator<Item = &'a Change>,
         revision: LogIndex,
-    ) -> usize {
+    ) -> HandedOut {
         let mut woken = Vec::new();
+        let mut told: u32 = 0;
         let table = self.table.lock();
         for change in changes {
             // Without and with what the key held before.
             let mut shown = [None, None];
             table.index.each(change.key(), |watched| {
                 let changed = shown[usize::from(watched.previous)]
-                    .get_or_insert_with(|| Arc::new(change.show(watched.previous)));
+                    .get_or_insert_with(|| Shown::new(change.show(watched.previous)));
+                told = told.saturating_add(1);
                 if watched.queue().add(change.revision(), changed) {
                     woken.push(Arc::clone(watched));
                 }
@@ -153,7 +162,7 @@ impl Watchers {
             watched.news.notify_one();
         }
         self.seen.store(revision.0, Ordering::Release);
-        woken.len()
+        HandedOut { watchers: u32::try_from(woken.len()).unwrap_or(u32::MAX), changes: told }
     }
 
     /// Lets all watchers read the history, because the changes after the revision `seen` cannot be handed
@@ -179,6 +188,15 @@ impl Watchers {
         let changes = watched.queue().take()?;
         self.told.fetch_add(1, Ordering::Relaxed);
         Some(changes)
+    }
+
+    /// Takes all changes that are ready for a watcher.
+    #[cfg(feature = "etcd")]
+    pub(crate) fn take_all(&self, watched: &Watched) -> Option<Revisions> {
+        let mut all = watched.queue().take_all()?;
+        let revisions = all.make_contiguous().chunk_by(|(one, _), (next, _)| one == next).count();
+        self.told.fetch_add(revisions as u64, Ordering::Relaxed);
+        Some(all)
     }
 
     /// Ends a watch whose changes the history has forgotten.

@@ -1,5 +1,6 @@
 //! The changes that wait for one watcher.
 
+use std::borrow::Borrow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -25,11 +26,38 @@ pub(crate) enum Source {
     Turns,
 }
 
+/// A change that all watchers of its key share.
+#[derive(Debug)]
+pub(crate) struct Shown {
+    pub(crate) changed: Changed,
+    /// Its event in gRPC, once a watcher has needed it.
+    #[cfg(feature = "etcd")]
+    pub(crate) event: std::sync::OnceLock<Vec<u8>>,
+}
+
+impl Shown {
+    pub(crate) fn new(changed: Changed) -> Arc<Shown> {
+        Arc::new(Shown {
+            changed,
+            #[cfg(feature = "etcd")]
+            event: std::sync::OnceLock::new(),
+        })
+    }
+}
+
+impl Borrow<Changed> for Shown {
+    fn borrow(&self) -> &Changed {
+        &self.changed
+    }
+}
+
+/// Changes, each with its revision.
+pub(crate) type Revisions = VecDeque<(LogIndex, Arc<Shown>)>;
+
 /// The changes that wait for one watcher.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
-    /// Each with its revision. All watchers of a key share its change.
-    changes: VecDeque<(LogIndex, Arc<Changed>)>,
+    changes: Revisions,
     /// How many of them belong to complete revisions.
     ready: usize,
     bytes: usize,
@@ -65,24 +93,24 @@ impl Queue {
     }
 
     /// Adds a change that is handed out. Returns whether [`Queue::complete`] must follow.
-    pub(super) fn add(&mut self, revision: LogIndex, changed: &Arc<Changed>) -> bool {
+    pub(super) fn add(&mut self, revision: LogIndex, shown: &Arc<Shown>) -> bool {
         if self.source != Source::Turns || revision <= self.up_to {
             return false;
         }
         let is_alone = || self.changes.front().is_none_or(|(first, _)| *first == revision);
-        if self.bytes + changed.cost() > FULL && !is_alone() {
+        if self.bytes + shown.changed.cost() > FULL && !is_alone() {
             self.forget();
             return true;
         }
         let is_first = self.changes.len() == self.ready;
-        self.push(revision, Arc::clone(changed));
+        self.push(revision, Arc::clone(shown));
         is_first
     }
 
     /// Adds a change from the history.
-    pub(crate) fn push(&mut self, revision: LogIndex, changed: Arc<Changed>) {
-        self.bytes += changed.cost();
-        self.changes.push_back((revision, changed));
+    pub(crate) fn push(&mut self, revision: LogIndex, shown: Arc<Shown>) {
+        self.bytes += shown.changed.cost();
+        self.changes.push_back((revision, shown));
     }
 
     /// Forgets what waits, because the history still has it.
@@ -115,19 +143,38 @@ impl Queue {
         self.ready = self.changes.len();
     }
 
+    /// Takes the next revision.
     pub(super) fn take(&mut self) -> Option<Changes> {
         let &(revision, _) = self.changes.front().filter(|_| self.ready > 0)?;
         let count = self.changes.iter().take_while(|(of, _)| *of == revision).count();
-        let changes = self.changes.drain(..count).map(|(_, changed)| Arc::unwrap_or_clone(changed));
+        let changes = self.changes.drain(..count).map(|(_, shown)| match Arc::try_unwrap(shown) {
+            Ok(shown) => shown.changed,
+            Err(shared) => shared.changed.clone(),
+        });
         let next = Changes { revision, changes: changes.collect() };
         self.ready -= count;
-        self.bytes -= next.changes.iter().map(Changed::cost).sum::<usize>();
+        self.has_given(revision, next.changes.iter().map(Changed::cost).sum());
+        Some(next)
+    }
+
+    /// Takes all complete revisions.
+    #[cfg(feature = "etcd")]
+    pub(super) fn take_all(&mut self) -> Option<Revisions> {
+        let &(revision, _) = self.changes.get(self.ready.checked_sub(1)?)?;
+        let rest = self.changes.split_off(std::mem::take(&mut self.ready));
+        let taken = std::mem::replace(&mut self.changes, rest);
+        self.has_given(revision, taken.iter().map(|(_, shown)| shown.changed.cost()).sum());
+        Some(taken)
+    }
+
+    /// Notes that the watcher has taken so many bytes, up to this revision.
+    fn has_given(&mut self, revision: LogIndex, bytes: usize) {
+        self.bytes -= bytes;
         self.taken = revision;
         if self.changes.is_empty() {
             self.taken = self.taken.max(self.up_to);
             // An idle watcher keeps no memory.
             self.changes = VecDeque::new();
         }
-        Some(next)
     }
 }

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
-use raft_core::kv::{Changes, Keys};
+use raft_core::kv::Keys;
 use raft_core::types::LogIndex;
 use raft_etcd::messages::{WatchCreateRequest, WatchRequest};
-use raft_etcd::watch::{MESSAGE_BYTES, Stream};
+use raft_etcd::watch::{MESSAGE_BYTES, Response, Stream, encode_event};
 use raft_etcd::{Backend as _, Code, Error, calls};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
@@ -18,6 +18,7 @@ use super::call::{Call, ELECTION};
 use super::errors::in_etcd;
 use super::wire::{Duplex, Format};
 use crate::api::error::RequestError;
+use crate::node::watched::{Revisions, Shown};
 use crate::node::{Consistency, Watcher};
 
 /// How often a quiet watch reports its progress, if it asks for that. Kubernetes sets etcd to this time.
@@ -35,7 +36,7 @@ struct Source {
 }
 
 /// A source with its next changes. `None` if its watch has ended.
-type News = Option<(Box<Source>, Result<Changes, RequestError>)>;
+type News = Option<(Box<Source>, Result<Revisions, RequestError>)>;
 
 /// A watch whose source waits for changes. Dropping it ends that source.
 struct Watch {
@@ -45,7 +46,7 @@ struct Watch {
 
 struct Watches {
     call: Call,
-    stream: Stream,
+    stream: Stream<Shown>,
     watches: BTreeMap<i64, Watch>,
     sources: FuturesUnordered<Pin<Box<dyn Future<Output = News> + Send>>>,
 }
@@ -72,7 +73,7 @@ pub(super) async fn watch(call: Call, mut duplex: Duplex) -> Result<(), Error> {
         all.stream.report_progress(|id| reached(&all.watches, id));
         let origin = all.call.origin();
         while let Some(response) = all.stream.next_response(origin) {
-            duplex.push(&response);
+            push(&mut duplex, all.call.format, response);
         }
         duplex.flush().await;
         done?;
@@ -84,6 +85,17 @@ pub(super) async fn watch(call: Call, mut duplex: Duplex) -> Result<(), Error> {
     }
 }
 
+/// Adds a response. In gRPC, each event is encoded once for all its watches.
+fn push(duplex: &mut Duplex, format: Format, response: Response<Shown>) {
+    if format == Format::Json {
+        return duplex.push(&response.whole());
+    }
+    let events = response.changes.iter().map(|(revision, shown)| {
+        shown.event.get_or_init(|| encode_event(&shown.changed, *revision)).as_slice()
+    });
+    duplex.push_with(&response.head, events);
+}
+
 fn reached(watches: &BTreeMap<i64, Watch>, id: i64) -> LogIndex {
     watches.get(&id).map_or(LogIndex::ZERO, |watch| (watch.reached)())
 }
@@ -93,8 +105,8 @@ fn reached(watches: &BTreeMap<i64, Watch>, id: i64) -> LogIndex {
 /// Clients read keys and then watch them from the revision of that answer. A snapshot that an older release
 /// has written lacks the changes of that revision. Some clients would then read and watch again without a
 /// pause.
-async fn next_of(watcher: &mut Watcher) -> Result<Changes, RequestError> {
-    let next = watcher.next().await;
+async fn next_of(watcher: &mut Watcher) -> Result<Revisions, RequestError> {
+    let next = watcher.next_all().await;
     if matches!(next, Err(RequestError::Compacted { oldest }) if oldest.0 == watcher.revision().0 + 1) {
         Box::pin(sleep(Duration::from_secs(1))).await;
     }
@@ -167,23 +179,16 @@ impl Watches {
         let mut next = Some(first);
         while let Some(news) = next {
             match news {
-                Some((source, Ok(changes))) => self.take(source, changes),
+                Some((source, Ok(changes))) => {
+                    self.stream.add(source.id, changes);
+                    self.wait_for(source);
+                }
                 Some((source, Err(error))) => Box::pin(self.ended(*source, error)).await?,
                 None => {}
             }
             next = if self.stream.is_full() { None } else { self.sources.next().now_or_never().flatten() };
         }
         Ok(())
-    }
-
-    fn take(&mut self, mut source: Box<Source>, first: Changes) {
-        self.stream.changed(source.id, first);
-        while !self.stream.is_full()
-            && let Some(changes) = source.watcher.take()
-        {
-            self.stream.changed(source.id, changes);
-        }
-        self.wait_for(source);
     }
 
     /// Handles the end of a watcher. An error ends the whole stream.
