@@ -92,7 +92,10 @@ impl<'a> Frame<'a> {
         let id = self.stream.to_be_bytes();
         let head = [length[0], length[1], length[2], self.kind, self.flags, id[0], id[1], id[2], id[3]];
         out.extend_from_slice(&head);
-        out.extend_from_slice(self.payload);
+        out.reserve(self.payload.len());
+        // Both buffers often begin at a page, so the payload moves by just the header. On AMD's Zen 3,
+        // glibc 2.36 takes 20 times as long for such a copy, unless it comes in short parts.
+        self.payload.chunks(2048).for_each(|part| out.extend_from_slice(part));
     }
 }
 
