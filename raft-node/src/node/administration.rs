@@ -5,7 +5,8 @@ use std::time::Duration;
 use raft_core::replica::{Administered, Refused, Reply, Task};
 use raft_core::types::{LogIndex, NodeId};
 
-use super::{Answer, Change, Input, Node, Snapshot, Transferred, misfit, refusal};
+use super::asking::refusal;
+use super::{Answer, Change, Input, Node, Snapshot, Transferred, misfit};
 use crate::api::error::RequestError;
 
 impl Node {
@@ -70,9 +71,8 @@ impl Node {
             let reason = format!("{} was removed from the cluster: ask a member", self.config().node_id);
             return Err(RequestError::NoLeader { reason });
         }
-        let answer =
-            self.ask(|respond| Input::Administer { task, deadline, respond: respond.into() }).await?;
-        match answer.ok_or(RequestError::TaskUnknown)? {
+        let asked = self.send(|respond| Input::Administer { task, deadline, respond: respond.into() })?;
+        match asked.await.or(Err(RequestError::TaskUnknown))? {
             Answer { reply: Reply::Administered(done), .. } => Ok(done),
             Answer { reply: Reply::Declined(why), .. } => Err(RequestError::Declined(why)),
             Answer { reply: Reply::Refused(Refused::Unknown), .. } => Err(RequestError::TaskUnknown),

@@ -150,7 +150,8 @@ impl Driver {
             } else if self.replica.can_apply() {
                 intake.glance().await;
             } else {
-                let after = LastTurn { has_messages, has_clients: self.waiters.take_activity() };
+                let has_answers = self.waiters.take_has_answered();
+                let after = LastTurn { has_messages, has_answers, open: self.waiters.len() };
                 intake.wait(self.deadline(), after, &self.node.shared.pace).await;
             }
             intake.load_commands();
@@ -321,7 +322,7 @@ impl Driver {
         let origin = self.node.shared.origin;
         for message in messages.by_ref() {
             if let Some(refusal) = self.limiter.refuse_forwarded(&self.replica, &message) {
-                self.outgoing.push(&from, refusal);
+                self.outgoing.push(&from, &refusal);
                 continue;
             }
             let cost = Cost::of(&message);
@@ -390,7 +391,7 @@ impl Driver {
             match action {
                 Action::Send { to, message } => {
                     self.votes.sent(&message, || elapsed(self.node.shared.origin));
-                    self.outgoing.push(&to, message);
+                    self.outgoing.push(&to, &message);
                 }
                 Action::Disk(batch) => {
                     self.node.figures().submitted.set(batch.seq.0);

@@ -3,6 +3,7 @@
 pub(crate) mod access;
 mod administration;
 mod apart;
+mod asking;
 mod clock;
 mod contact;
 mod courier;
@@ -54,13 +55,13 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raft_core::entry::{Command, Payload};
+use raft_core::entry::Payload;
 use raft_core::kv::{self, ExcerptPage};
 use raft_core::message::{AppendEntries, AppendResult, RequestVote, VoteReply};
-use raft_core::replica::{Call, CallReply, CommandResult, Outcome, Refused, Reply};
-use raft_core::types::{ClusterId, NodeId, Time};
+use raft_core::replica::{Call, CallReply, CommandResult, Outcome};
+use raft_core::types::{ClusterId, NodeId};
 use raft_fork::sync::Mutex;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 
 use crate::api::error::RequestError;
 use crate::api::figures::Figures;
@@ -198,11 +199,6 @@ impl Node {
         self.shared.inbox.clone()
     }
 
-    fn deadline(&self, timeout: Option<Duration>) -> Time {
-        let now = driver::elapsed(self.shared.origin);
-        now + timeout.unwrap_or(self.shared.config.request_timeout)
-    }
-
     /// Sets a key. Any node accepts the request and forwards it to the leader. Returns once the write is
     /// committed and applied.
     ///
@@ -211,7 +207,8 @@ impl Node {
     /// not.
     pub async fn set(&self, key: Key, value: Value, options: WriteOptions) -> Result<Written, RequestError> {
         check_json(&value)?;
-        self.set_parsed(key, value, &options).await
+        let command = self.encode_set(key, value)?;
+        written(&self.commit(command, &options).await?)
     }
 
     /// Sets a key to a value that was parsed, so that its JSON is valid.
@@ -221,16 +218,13 @@ impl Node {
         value: Value,
         options: &WriteOptions,
     ) -> Result<Written, RequestError> {
+        let command = self.encode_set(key, value)?;
+        written(&self.commit(command, options).await?)
+    }
+
+    fn encode_set(&self, key: Key, value: Value) -> Result<Bytes, RequestError> {
         self.check_size("the value", value.len())?;
-        let command = self.encode(&kv::Command::Set { key, value })?;
-        let outcome = self.commit(command, options).await?;
-        match answer_of(&outcome)? {
-            kv::Answer::Set => Ok(Written { revision: outcome.index, properties: None }),
-            kv::Answer::Written(written) => {
-                Ok(Written { revision: outcome.index, properties: Some(written) })
-            }
-            other => Err(misfit(other)),
-        }
+        self.encode(&kv::Command::Set { key, value })
     }
 
     /// Deletes a key, in the same way as [`Node::set`].
@@ -257,7 +251,8 @@ impl Node {
     ) -> Result<(), RequestError> {
         self.caller.check_role(TokenRole::Write)?;
         let session = Some(SessionStep { client, sequence: Sequence::Open });
-        let outcome = self.propose_command(Bytes::new(), &WriteOptions { session, timeout }).await?;
+        let outcome =
+            self.outcome(self.send_command(Bytes::new(), &WriteOptions { session, timeout })?).await?;
         match outcome.result {
             CommandResult::SessionOpen => Ok(()),
             _ => session_answer(&outcome).map(|_| ()),
@@ -268,18 +263,6 @@ impl Node {
     fn encode(&self, command: &kv::Command) -> Result<Bytes, RequestError> {
         self.caller.check_command(command)?;
         Ok(command.encode())
-    }
-
-    /// Passes a command to the replica, and waits until it is committed and applied.
-    async fn propose_command(&self, data: Bytes, options: &WriteOptions) -> Result<Outcome, RequestError> {
-        let command = Command { session: options.session.clone().map(Box::new), data };
-        let deadline = self.deadline(options.timeout);
-        let answer = self.ask(|to| Input::Propose { command, deadline, respond: to.into() }).await?;
-        match answer {
-            Some(Answer { reply: Reply::Done(outcome), .. }) => Ok(outcome),
-            Some(answer) => Err(refusal(answer)),
-            None => Err(Box::pin(self.lost()).await),
-        }
     }
 
     /// Reads a key.
@@ -334,39 +317,6 @@ impl Node {
     ) -> Result<kv::QueryAnswer, RequestError> {
         self.caller.check_query(query)?;
         Ok(kv::QueryAnswer::decode(&self.ask_machine(query.encode(), options).await?))
-    }
-
-    /// Passes a query to the state machine, once the replica allows the read.
-    async fn pass_query(&self, query: Bytes, options: ReadOptions) -> Result<Bytes, RequestError> {
-        let consistency = options.consistency;
-        let deadline = self.deadline(options.timeout);
-        let answer = self.ask(|to| Input::Query { query, deadline, consistency, respond: to.into() }).await?;
-        match answer {
-            Some(Answer { reply: Reply::Found(found), .. }) => Ok(found),
-            Some(answer) => Err(refusal(answer)),
-            None => Err(Box::pin(self.lost_read()).await),
-        }
-    }
-
-    /// Sends a request to the replica and waits for the answer. Returns `None` if the replica's thread ends
-    /// first.
-    async fn ask<T>(
-        &self,
-        input: impl FnOnce(oneshot::Sender<T>) -> Input,
-    ) -> Result<Option<T>, RequestError> {
-        let (respond, answer) = oneshot::channel();
-        match self.shared.inbox.try_send(input(respond)) {
-            Ok(()) => Ok(answer.await.ok()),
-            Err(mpsc::error::TrySendError::Full(_)) => Err(RequestError::Overloaded),
-            Err(mpsc::error::TrySendError::Closed(_)) => Err(self.gone()),
-        }
-    }
-
-    /// Like [`Node::ask`], but waits for room in the queue: a report matters most when the node is busy.
-    async fn inquire<T>(&self, input: impl FnOnce(oneshot::Sender<T>) -> Input) -> Option<T> {
-        let (respond, answer) = oneshot::channel();
-        self.shared.inbox.send(input(respond)).await.ok()?;
-        answer.await.ok()
     }
 
     /// Returns why this node cannot continue, if it has failed.
@@ -472,8 +422,7 @@ impl Node {
         if from == self.shared.config.node_id || !is_member {
             return Err(RequestError::NotAMember { node_id: from });
         }
-        let answer = self.ask(|respond| Input::Call { from, call, respond }).await?;
-        answer.ok_or_else(|| self.gone())
+        self.send(|respond| Input::Call { from, call, respond })?.await.map_err(|_| self.gone())
     }
 
     /// Returns the flight recorder's files, or `None` if the node does not record.
@@ -542,6 +491,16 @@ fn check_json(value: &Value) -> Result<(), RequestError> {
     crate::api::value::check(value).map_err(|error| RequestError::Invalid(format!("the value {error}")))
 }
 
+/// Returns what a command that sets a key has done.
+fn written(outcome: &Outcome) -> Result<Written, RequestError> {
+    let properties = match answer_of(outcome)? {
+        kv::Answer::Set => None,
+        kv::Answer::Written(properties) => Some(properties),
+        other => return Err(misfit(other)),
+    };
+    Ok(Written { revision: outcome.index, properties })
+}
+
 /// Returns the store's answer to a command.
 fn answer_of(outcome: &Outcome) -> Result<kv::Answer, RequestError> {
     session_answer(outcome).map(|answer| kv::Answer::decode(answer))
@@ -559,27 +518,6 @@ fn session_answer(outcome: &Outcome) -> Result<&Bytes, RequestError> {
 
 fn misfit(answer: impl std::fmt::Debug) -> RequestError {
     RequestError::Failed { reason: format!("internal error: unexpected answer {answer:?}") }
-}
-
-fn refusal(answer: Answer) -> RequestError {
-    let obstacle = answer.obstacle.unwrap_or_default();
-    match answer.reply {
-        Reply::Refused(Refused::NoLeader) => RequestError::NoLeader { reason: obstacle },
-        Reply::Refused(Refused::DiskFull) => RequestError::DiskFull { reason: obstacle },
-        Reply::Refused(Refused::LevelTooLow(too_low)) => RequestError::LevelTooLow(too_low),
-        Reply::Refused(Refused::Unknown) if !obstacle.is_empty() => {
-            RequestError::FailedMeanwhile { reason: obstacle }
-        }
-        Reply::Refused(Refused::Unknown) => RequestError::Unknown,
-        Reply::Refused(Refused::ReadTimeout) => RequestError::ReadTimeout,
-        Reply::Refused(Refused::Overloaded) if !obstacle.is_empty() => {
-            RequestError::StoreFull { reason: obstacle }
-        }
-        Reply::Refused(Refused::Overloaded) => RequestError::Overloaded,
-        Reply::Refused(Refused::ShuttingDown) => RequestError::ShuttingDown,
-        Reply::Refused(Refused::Failed) => RequestError::Failed { reason: obstacle },
-        other => misfit(other),
-    }
 }
 
 fn call_refused(reply: CallReply) -> RequestError {

@@ -59,17 +59,23 @@ impl Node {
     }
 
     /// Commits a command in the caller's name.
+    ///
+    /// Each waiting call keeps this future, and thousands of them must fit into the processor's cache. So the
+    /// rare cases are in boxes.
     pub(super) async fn commit(&self, data: Bytes, options: &WriteOptions) -> Result<Outcome, RequestError> {
         let must_wait =
             !self.objects().has_store() && !is_for_object(&data) && machine_command(&data).is_some();
-        let shortened = if must_wait { Some(Box::pin(self.wait_for_store(options)).await?) } else { None };
-        let options = shortened.as_ref().unwrap_or(options);
-        let called = self.called(&data);
-        let outcome = self.propose_command(called.clone(), options).await?;
-        if !is_refused(&outcome) {
-            return Ok(outcome);
+        let shortened =
+            if must_wait { Some(Box::new(Box::pin(self.wait_for_store(options)).await?)) } else { None };
+        let options = shortened.as_deref().unwrap_or(options);
+        let called = self.called(data);
+        let asked = self.send_command(called.clone(), options)?;
+        match self.outcome(asked).await? {
+            outcome if is_refused(&outcome) => {}
+            outcome => return Ok(outcome),
         }
-        let outcome = Box::pin(self.propose_command(self.named_at_last(&called)?, options)).await?;
+        let asked = self.send_command(self.named_at_last(&called)?, options)?;
+        let outcome = self.outcome(asked).await?;
         if is_refused(&outcome) { Err(self.unauthorized()) } else { Ok(outcome) }
     }
 
@@ -79,7 +85,7 @@ impl Node {
         query: Bytes,
         options: ReadOptions,
     ) -> Result<Bytes, RequestError> {
-        let called = self.called(&query);
+        let called = self.called(query);
         let answer = self.pass_query(called.clone(), options).await?;
         if !is_refusal(&answer) {
             return Ok(answer);
@@ -101,12 +107,12 @@ impl Node {
     }
 
     /// Adds the caller to a command or query, if the cluster may check it.
-    fn called(&self, data: &Bytes) -> Bytes {
+    fn called(&self, data: Bytes) -> Bytes {
         let gate = self.gate();
         let may_check = gate.has_tokens() && self.links().level() >= Level::TRANSACTIONS;
         match self.caller.named().filter(|_| may_check) {
-            Some(caller) => caller.call(data),
-            None => data.clone(),
+            Some(caller) => caller.call(&data),
+            None => data,
         }
     }
 

@@ -15,15 +15,14 @@ use crate::disk::Completion;
 use crate::node::Pace;
 use crate::node::inbox::Input;
 
-/// The most inputs of a usual turn. The followers work on the entries of one turn while the leader takes the
-/// next inputs. If many wait, a turn takes twice as many: they still fill several turns.
+/// A turn takes half of the requests under way, within these bounds. The followers then work on its entries
+/// while the leader takes the other half.
 const BATCH: usize = 128;
-const MANY: usize = 4 * BATCH;
+const LARGEST_BATCH: usize = 1024;
 
-/// With more inputs waiting than this, the node is overloaded. Turns are then larger and follow each other at
-/// once, or the connections that bring new inputs would get more of the thread than the replica.
+/// With more inputs waiting than this, the node is overloaded. Turns then follow each other at once, or the
+/// connections that bring new inputs would get more of the thread than the replica.
 const CROWD: usize = 2048;
-const CROWDED_BATCH: usize = 1024;
 
 /// If the timer fires later than this, the thread was busy, and sockets may hold unread messages.
 const LATE: Duration = Duration::from_millis(20);
@@ -38,8 +37,10 @@ const AWAKE: Duration = Duration::from_millis(10);
 pub(super) struct LastTurn {
     /// Whether it has queued messages for peers.
     pub(super) has_messages: bool,
-    /// Whether it has answered clients, or some still wait.
-    pub(super) has_clients: bool,
+    /// Whether it has answered clients.
+    pub(super) has_answers: bool,
+    /// How many clients still wait.
+    pub(super) open: usize,
 }
 
 /// What the event loop receives.
@@ -86,19 +87,16 @@ impl Intake {
     /// Waits until something has arrived or the deadline has come.
     pub(super) async fn wait(&mut self, deadline: Instant, after: LastTurn, pace: &Pace) {
         let began = Instant::now();
+        let LastTurn { has_messages, has_answers, open } = after;
+        let is_active = has_messages || has_answers || open > 0;
         match self.inbox.len() {
-            0 if (after.has_clients || after.has_messages) && self.polling.pays(began) => {
-                self.stay_awake(began).await
-            }
+            few if has_messages && open > BATCH && few < BATCH.min(open / 4) => self.give_way(began).await,
+            0 if is_active && open <= BATCH && self.polling.pays(began) => self.stay_awake(began).await,
             // Let the connections send first.
-            1..=CROWD if after.has_messages => yield_now().await,
+            1..=CROWD if has_messages => yield_now().await,
             _ => {}
         }
-        let most = match self.inbox.len() {
-            ..MANY => BATCH,
-            MANY..=CROWD => 2 * BATCH,
-            _ => CROWDED_BATCH,
-        };
+        let most = ((open + self.inbox.len()) / 2).clamp(BATCH, LARGEST_BATCH);
         if deadline < self.alarm.deadline() {
             self.alarm.as_mut().reset(deadline);
         }
@@ -142,6 +140,18 @@ impl Intake {
             if has_arrived || now - began >= polling::LONGEST {
                 return self.polling.ended(now, now - began, has_arrived);
             }
+        }
+    }
+
+    /// Lets the connections send, and other threads run. Otherwise the loop would keep pace with a busy caller
+    /// on another core, and spend a turn and a message on every few requests.
+    async fn give_way(&mut self, began: Instant) {
+        yield_now().await;
+        if !self.polling.is_paused(began) {
+            let yielded = Instant::now();
+            std::thread::yield_now();
+            self.polling.gave_way(Instant::now(), yielded.elapsed());
+            yield_now().await;
         }
     }
 

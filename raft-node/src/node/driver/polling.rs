@@ -4,7 +4,7 @@
 //! peer or a caller on the same machine may answer as fast. So a node that has clients, or has just sent
 //! messages, polls first if it has not waited long lately. That rules out a slow disk or network, and rare
 //! requests. If polling fails all the same, or other threads need the core, the node pauses, so that it loses
-//! about 2 % of its time at most.
+//! about 2 % of its time at most. The same pause applies when a busy node lets other threads go first.
 
 use std::time::Duration;
 
@@ -30,6 +30,9 @@ const MOST_SAVED: Duration = Duration::from_millis(20);
 const PAUSE: u32 = 50;
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
+/// A thread that keeps the core for longer is no peer or caller. It never sleeps, and takes what it gets.
+const SLICE: Duration = Duration::from_millis(2);
+
 /// What polling has gained lately.
 #[derive(Debug, Default)]
 pub(super) struct Polling {
@@ -40,7 +43,19 @@ pub(super) struct Polling {
 
 impl Polling {
     pub(super) fn pays(&self, now: Instant) -> bool {
-        self.short_waits >= STREAK && self.paused_until.is_none_or(|until| until <= now)
+        self.short_waits >= STREAK && !self.is_paused(now)
+    }
+
+    /// Whether the loop must neither poll nor give way to other threads.
+    pub(super) fn is_paused(&self, now: Instant) -> bool {
+        self.paused_until.is_some_and(|until| now < until)
+    }
+
+    /// Notes how long other threads have kept the core that the loop gave them.
+    pub(super) fn gave_way(&mut self, now: Instant, took: Duration) {
+        if took > SLICE {
+            self.ended(now, took, false);
+        }
     }
 
     /// Notes how long the loop has waited for a turn, polling or not.
@@ -91,6 +106,16 @@ mod tests {
         let mut rare = [40; 1000];
         rare[999] = 4000;
         assert!(share(&rare, Duration::MAX) > 0.99, "nor does a rare stall");
+    }
+
+    #[test]
+    fn the_loop_stops_giving_way_to_a_thread_that_never_sleeps() {
+        let now = Instant::now();
+        let mut polling = Polling::default();
+        polling.gave_way(now, SLICE / 2);
+        assert!(!polling.is_paused(now));
+        polling.gave_way(now, 2 * SLICE);
+        assert!(polling.is_paused(now + 99 * SLICE) && !polling.is_paused(now + 100 * SLICE));
     }
 
     #[test]

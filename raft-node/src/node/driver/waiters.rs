@@ -38,9 +38,9 @@ impl Waiters {
         self.all.remove(&token.0)
     }
 
-    /// Whether a caller waits, or was answered since the last call.
-    pub(super) fn take_activity(&mut self) -> bool {
-        std::mem::take(&mut self.has_answered) || !self.all.is_empty()
+    /// Whether a caller was answered since the last call.
+    pub(super) fn take_has_answered(&mut self) -> bool {
+        std::mem::take(&mut self.has_answered)
     }
 
     pub(super) fn len(&self) -> usize {

@@ -11,10 +11,9 @@ use http_body_util::{BodyExt, Empty, Limited};
 use hyper::header::{AUTHORIZATION, CONNECTION, HOST, UPGRADE};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
-use raft_core::message::Message;
 use raft_core::types::{Incarnation, Level, NodeId};
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
@@ -45,8 +44,8 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(400);
 /// can tell a peer that has lost its disk of its cluster, before the peer founds another one.
 const LONGEST_PAUSE_HERE: Duration = Duration::from_millis(80);
 
-/// Batches that wait are written together, until they have this many bytes.
-const TOGETHER: usize = 64 << 10;
+/// Frames that are shorter than this are written together.
+const TOGETHER: usize = 16 << 10;
 
 /// How a node introduces itself.
 #[derive(Clone, Debug)]
@@ -117,7 +116,7 @@ pub(super) struct Dialler {
     pub(super) addresses: watch::Receiver<Vec<String>>,
     pub(super) states: LinkStates,
     pub(super) inbox: mpsc::Sender<Input>,
-    pub(super) queue: mpsc::Receiver<Vec<Message>>,
+    pub(super) queue: mpsc::Receiver<Vec<Bytes>>,
     /// The position of the token to use, in the token file.
     pub(super) token: usize,
     pub(super) outage: Outage,
@@ -219,8 +218,8 @@ impl Dialler {
     }
 
     async fn send_all(&mut self, stream: Stream) -> (String, bool) {
-        let (mut reader, mut writer) = tokio::io::split(stream);
-        let mut buffer = Vec::with_capacity(TOGETHER);
+        let (mut reader, writer) = tokio::io::split(stream);
+        let mut writer = BufWriter::with_capacity(TOGETHER, writer);
         let mut unexpected = [0; 64];
         loop {
             let batch = tokio::select! {
@@ -236,20 +235,15 @@ impl Dialler {
                 },
             };
             let Some(batch) = batch else { return ("this node sends nothing more".to_owned(), false) };
-            frame::encode_all(batch, &mut buffer);
-            while buffer.len() < TOGETHER
-                && let Ok(batch) = self.queue.try_recv()
-            {
-                frame::encode_all(batch, &mut buffer);
-            }
             let written = async {
-                writer.write_all(&buffer).await?;
-                writer.flush().await
+                for frame in batch {
+                    writer.write_all(&frame).await?;
+                }
+                if self.queue.is_empty() { writer.flush().await } else { Ok(()) }
             };
             if let Err(error) = written.await {
                 return (describe(&error), is_far_end(&error));
             }
-            buffer.clear();
         }
     }
 }

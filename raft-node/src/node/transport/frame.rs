@@ -44,11 +44,6 @@ pub(crate) fn encode(message: &Message, out: &mut Vec<u8>) {
     out[start + 4..start + HEADER].copy_from_slice(&checksum.to_le_bytes());
 }
 
-/// Appends messages to the output buffer.
-pub(crate) fn encode_all(messages: Vec<Message>, out: &mut Vec<u8>) {
-    messages.iter().for_each(|message| encode(message, out));
-}
-
 /// Removes the next message from the received bytes. Returns `None` if it is incomplete.
 pub(crate) fn decode(received: &mut BytesMut) -> Result<Option<Message>, FrameError> {
     let Some(header) = received.first_chunk::<HEADER>() else { return Ok(None) };

@@ -1,19 +1,14 @@
-//! The state of the connections to the peers, for status reports and for sending.
+//! The state of the connections to the peers, for status reports.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use raft_core::message::Message;
 use raft_core::types::{Level, NodeId};
 use raft_fork::sync::Mutex;
-use tokio::sync::mpsc;
 
 use crate::machine::{Introduction, Objects};
-
-/// The maximum number of batches that wait for one peer. Further ones are dropped, as a network might do.
-const QUEUE: usize = 1024;
 
 /// How long to report a duplicate after a member's last warning. As long as the duplicate runs, it keeps
 /// calling the members, and they repeat the warning.
@@ -148,48 +143,5 @@ impl LinkStates {
         let state = LinkState { error: Some(error), obstacle, ..LinkState::default() };
         let before = self.0.links.lock().insert(peer.clone(), state.clone());
         before.is_none_or(|before| before.opened.is_some() || before.error != state.error)
-    }
-}
-
-/// The queues of messages to the peers.
-#[derive(Debug, Default)]
-pub(crate) struct Outgoing {
-    queues: BTreeMap<NodeId, Queue>,
-}
-
-#[derive(Debug)]
-struct Queue {
-    sender: mpsc::Sender<Vec<Message>>,
-    /// The messages of this turn.
-    batch: Vec<Message>,
-}
-
-impl Outgoing {
-    pub(crate) fn add(&mut self, peer: NodeId) -> mpsc::Receiver<Vec<Message>> {
-        let (sender, receiver) = mpsc::channel(QUEUE);
-        self.queues.insert(peer, Queue { sender, batch: Vec::new() });
-        receiver
-    }
-
-    pub(crate) fn remove(&mut self, peer: &NodeId) {
-        self.queues.remove(peer);
-    }
-
-    /// Adds a message to the batch for a peer. Drops it if there is no queue for that peer.
-    pub(crate) fn push(&mut self, to: &NodeId, message: Message) {
-        if let Some(queue) = self.queues.get_mut(to) {
-            queue.batch.push(message);
-        }
-    }
-
-    /// Passes the batches to the connections. Returns whether there were any.
-    pub(crate) fn flush(&mut self) -> bool {
-        let mut has_messages = false;
-        for queue in self.queues.values_mut().filter(|queue| !queue.batch.is_empty()) {
-            // If the queue is full, drop the batch. The leader notices this with the next heartbeat.
-            let _ = queue.sender.try_send(std::mem::take(&mut queue.batch));
-            has_messages = true;
-        }
-        has_messages
     }
 }

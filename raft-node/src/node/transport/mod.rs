@@ -18,13 +18,15 @@ pub(crate) mod frame;
 mod golden;
 mod links;
 mod outage;
+mod outgoing;
 mod streams;
 
 use std::collections::BTreeMap;
 
 use raft_core::types::NodeId;
 
-pub(crate) use links::{Duplicate, End, LinkStates, Obstacle, Outgoing};
+pub(crate) use links::{Duplicate, End, LinkStates, Obstacle};
+pub(crate) use outgoing::Outgoing;
 pub(crate) use streams::Streams;
 
 /// The addresses of each peer. A node tries them in turn until one answers.

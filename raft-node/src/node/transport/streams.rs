@@ -10,8 +10,9 @@ use tokio::time::Instant;
 
 use super::Addresses;
 use super::dial::{Caller, Dialler};
-use super::links::{LinkStates, Outgoing};
+use super::links::LinkStates;
 use super::outage::Outage;
+use super::outgoing::Outgoing;
 use crate::network::tls::Connector;
 use crate::node::access::Badge;
 use crate::node::inbox::Input;
