@@ -131,17 +131,14 @@ impl Driver {
         let mut intake = Intake::new(inbox, completions);
         let mut turn = catch_unwind(AssertUnwindSafe(|| self.act(self.now())));
         loop {
-            if let Err(panic) = turn {
-                self.recorder.break_off();
-                return Err(FailedNode {
-                    panic,
-                    replica: self.replica,
-                    _recorder: self.recorder,
-                    _disk: self.disk,
-                    inbox: intake.inbox,
-                });
-            }
-            let has_messages = self.outgoing.flush();
+            let has_messages = match turn {
+                Ok(has_messages) => has_messages,
+                Err(panic) => {
+                    self.recorder.break_off();
+                    let Driver { replica, recorder: _recorder, disk: _disk, .. } = self;
+                    return Err(FailedNode { panic, replica, _recorder, _disk, inbox: intake.inbox });
+                }
+            };
             if self.stopped {
                 return Ok(());
             }
@@ -168,7 +165,8 @@ impl Driver {
     }
 
     /// Handles the received inputs, up to the limit of a turn, then carries out the replica's actions.
-    fn turn(&mut self, inputs: &mut Vec<Input>, done: &mut Vec<Completion>) {
+    /// Returns whether there are messages for peers.
+    fn turn(&mut self, inputs: &mut Vec<Input>, done: &mut Vec<Completion>) -> bool {
         let now = self.now();
         for completion in done.drain(..) {
             if let Completion::Persisted(seq) = &completion {
@@ -187,8 +185,9 @@ impl Driver {
         if self.replica.deadline() <= now {
             self.step(now, Event::Tick);
         }
-        self.act(now);
+        let has_messages = self.act(now);
         self.node.tokens_applied(self.replica.tokens());
+        // Tasks run in the order in which they are woken. So no commit waits while watchers get their changes.
         self.tell_watchers(now);
         self.complain(now);
         let took = self.now().since(now);
@@ -200,6 +199,7 @@ impl Driver {
                  the others replace it"
             );
         }
+        has_messages
     }
 
     /// Tells the replica whether an object on its own thread hangs.
@@ -363,8 +363,9 @@ impl Driver {
         self.node.shared.apart.added_to(found, &self.node.config().node_id)
     }
 
-    /// Carries out the replica's actions, and those that follow from writes that need no time.
-    fn act(&mut self, now: Time) {
+    /// Carries out the replica's actions, and those that follow from writes that need no time. Returns
+    /// whether there are messages for peers.
+    fn act(&mut self, now: Time) -> bool {
         while let Some(seq) = self.carry_out(now) {
             self.node.figures().persisted.set(seq.0);
             self.step(now, Event::Persisted(seq));
@@ -375,6 +376,7 @@ impl Driver {
         self.follow_snapshots();
         self.recorder.nudge();
         self.courier.leave(now);
+        self.outgoing.flush()
     }
 
     /// Carries out the replica's actions in their order. Messages and answers are collected, and leave
