@@ -185,7 +185,7 @@ impl Store {
         }
     }
 
-    /// Adds the fresh changes to the digest and the history. The old items are seldom in the processor's cache.
+    /// Adds the fresh changes to the digest and the history. Their old items are seldom in the cache.
     fn settle_fresh(&mut self) {
         cache::load(self.fresh.iter().filter_map(Change::before).map(Stored::command), cache::USUAL);
         self.items_digest = self.fresh.iter().map(Change::digest).fold(self.items_digest, u64::wrapping_add);

@@ -187,7 +187,7 @@ impl Driver {
         }
         let has_messages = self.act(now);
         self.node.tokens_applied(self.replica.tokens());
-        // Tasks run in the order in which they are woken. So no commit waits while watchers get their changes.
+        // Tasks run in the order in which they are woken, so the messages leave before the changes.
         self.tell_watchers(now);
         self.complain(now);
         let took = self.now().since(now);

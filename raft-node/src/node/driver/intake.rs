@@ -143,8 +143,8 @@ impl Intake {
         }
     }
 
-    /// Lets the connections send, and other threads run. Otherwise the loop would keep pace with a busy caller
-    /// on another core, and spend a turn and a message on every few requests.
+    /// Lets the connections send, and other threads run. Otherwise the loop would keep pace with a busy
+    /// caller on another core, and spend a turn and a message on every few requests.
     async fn give_way(&mut self, began: Instant) {
         yield_now().await;
         if !self.polling.is_paused(began) {
