@@ -17,9 +17,14 @@ pub(crate) const TOGETHER: usize = 32;
 /// Loads the first `most` bytes of each buffer, and its count of references.
 #[inline]
 pub fn load<'a>(buffers: impl Iterator<Item = &'a Bytes>, most: usize) {
-    let load_one = |seen: u8, buffer: &Bytes| {
+    let load_one = |mut seen: u8, buffer: &Bytes| {
         let first = &buffer[..buffer.len().min(most)];
-        first.chunks(LINE).fold(seen ^ u8::from(buffer.is_unique()), |seen, line| seen ^ line[0])
+        let mut at = 0;
+        while let Some(byte) = first.get(at) {
+            seen ^= byte;
+            at += LINE;
+        }
+        seen ^ u8::from(buffer.is_unique())
     };
     core::hint::black_box(buffers.fold(0, load_one));
 }

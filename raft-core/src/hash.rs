@@ -4,7 +4,8 @@
 
 use twox_hash::XxHash3_64;
 
-#[inline]
+/// Not inlined: beside its calls of any length, the compiler would not specialise those of [`of_words`].
+#[inline(never)]
 pub(crate) fn of_bytes(bytes: &[u8]) -> u64 {
     XxHash3_64::oneshot(bytes)
 }

@@ -481,7 +481,7 @@ impl<'a> Iterator for Range<'a> {
     }
 
     /// Loops over each chunk's slice, which is faster than calls of `next`.
-    #[inline]
+    #[inline(always)]
     fn fold<B, F: FnMut(B, &'a Entry) -> B>(mut self, mut folded: B, mut add: F) -> B {
         loop {
             folded = self.entries.fold(folded, &mut add);
