@@ -1,4 +1,7 @@
 //! Passes requests to the event loop, and waits for its answers.
+//!
+//! A future has room for each value that lives across an `await`. So a `match` on an answer ends before the
+//! next `await`.
 
 use std::time::Duration;
 

@@ -207,6 +207,7 @@ impl Node {
     /// not.
     pub async fn set(&self, key: Key, value: Value, options: WriteOptions) -> Result<Written, RequestError> {
         check_json(&value)?;
+        // A call of `set_parsed` would keep key and value a second time in this future.
         let command = self.encode_set(key, value)?;
         written(&self.commit(command, &options).await?)
     }

@@ -18,7 +18,7 @@ const WAKING: Duration = Duration::from_micros(15);
 const SENDING: Duration = Duration::from_nanos(250);
 /// The most work of sending that counts at a time. To wait longer would only let more changes pile up.
 const MOST_SENDING: Duration = Duration::from_micros(100);
-/// The node spends at most one part in so many on that. Under load, they get more changes at once.
+/// The node spends at most one part in so many on both. Under load, watchers get more changes at once.
 const SHARE: u32 = 20;
 /// The node may be this far ahead of its share. So a change does not wait because a few came just before it.
 const AHEAD: Duration = Duration::from_millis(2);
