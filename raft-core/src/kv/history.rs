@@ -10,6 +10,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::keys::{KeyValue, Keys};
+use super::leaving::Leaving;
 use super::stored::Stored;
 use super::value::Value;
 use crate::cache;
@@ -126,6 +127,7 @@ pub(super) struct History {
     begins: LogIndex,
     /// The most bytes that the history keeps in use.
     room: usize,
+    leaving: Leaving,
 }
 
 impl Default for History {
@@ -144,6 +146,7 @@ impl History {
             bytes: 0,
             begins: LogIndex::ZERO,
             room: room.max(Self::LEAST_ROOM),
+            leaving: Leaving::default(),
         }
     }
 
@@ -166,6 +169,7 @@ impl History {
         while self.bytes > self.room {
             self.forget_oldest();
         }
+        self.leaving.release();
     }
 
     /// Forgets the oldest revision.
@@ -174,11 +178,13 @@ impl History {
         if oldest.0.is_multiple_of(cache::TOGETHER as u64) {
             let next = self.changes.iter().take(cache::TOGETHER);
             let items = next.flat_map(|change| change.before.iter().chain(&change.after));
-            // To free a buffer writes to its first line.
-            cache::load(items.map(Stored::command), 1);
+            cache::load(items.map(Stored::command), 0);
         }
         while let Some(change) = self.changes.pop_front_if(|change| change.revision == oldest) {
             self.bytes -= change.cost();
+            if let Some(after) = change.after {
+                self.leaving.add(after.into_command());
+            }
         }
         self.begins = oldest;
     }
