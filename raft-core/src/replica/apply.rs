@@ -25,6 +25,10 @@ use crate::types::{ClusterId, EntryId, Level, LogIndex, Term};
 /// The most entries applied in one turn, so that a long log does not delay heartbeats and timeouts.
 pub(super) const MAX_APPLY: u64 = 1024;
 
+/// The same while clients wait for outcomes. Answers leave at the end of a turn, so the first clients can go
+/// on while the leader applies the commands of the others.
+const MAX_ANSWERED: u64 = 256;
+
 /// A follower acknowledges new entries before it applies so many. Fewer are not worth a turn of their own.
 /// The upper bound keeps a follower that is never idle from falling behind.
 const APPLIED_LATER: Range<u64> = 16..MAX_APPLY / 2;
@@ -312,7 +316,8 @@ impl Replica {
         if self.is_restoring() {
             return;
         }
-        let last = self.consensus.commit_index.min(LogIndex(self.handed_out.0 + MAX_APPLY));
+        let most = if self.writes.appended.is_empty() { MAX_APPLY } else { MAX_ANSWERED };
+        let last = self.consensus.commit_index.min(LogIndex(self.handed_out.0 + most));
         self.hand_out(last);
         while !self.backlog.is_empty() && self.work_off_backlog() && self.backlog.holds_back {
             self.hand_out(last);

@@ -81,3 +81,15 @@ fn a_follower_hears_at_once_that_its_command_is_committed() {
     });
     assert_eq!(commits.collect::<Vec<_>>(), [(node("n2"), LogIndex(2))]);
 }
+
+#[test]
+fn a_leader_answers_the_first_clients_before_it_applies_the_commands_of_many_others() {
+    let mut replica = leading();
+    (1..=300).for_each(|token| replica.step(at(301), propose(token, at(9000))));
+    happens(&mut replica, at(301), Event::Tick);
+    let last = replica.consensus().log().last_index();
+    let first_turn = happens(&mut replica, at(302), received("n2", matched(last.0)));
+    assert!(told(&first_turn, 1).is_some() && told(&first_turn, 300).is_none());
+    assert!(replica.deadline() <= at(302), "the next turn is due at once");
+    assert!(told(&happens(&mut replica, at(302), Event::Tick), 300).is_some());
+}
