@@ -74,7 +74,7 @@ impl Store {
 
     fn growth(&self, command: &Bytes) -> Growth {
         match CommandRef::decode(command) {
-            Some(CommandRef::Set { key, .. }) => self.growth_by(key.as_bytes(), command.len() as u64),
+            Some(CommandRef::Set { key, .. }) => self.growth_by(key, command.len() as u64),
             Some(CommandRef::Delete { .. }) => Growth::default(),
             None => match (Command::decode(command), Request::decode(command)) {
                 (Some(Command::Transact(transaction)), _) | (_, Some(Request::Transact(transaction))) => {

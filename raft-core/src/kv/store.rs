@@ -94,7 +94,7 @@ impl Store {
                 let written = self.put(Stored::new(command, key, value, index));
                 if self.has_transactions { Answer::Written(written) } else { Answer::Set }
             }
-            Some(CommandRef::Delete { key }) => Answer::Deleted(self.delete(index, key.as_bytes()).is_some()),
+            Some(CommandRef::Delete { key }) => Answer::Deleted(self.delete(index, key).is_some()),
             None => return self.apply_later_command(index, command),
         };
         answer.encode()

@@ -26,8 +26,8 @@ use crate::{encoding, hash};
 /// A decoded [`super::Command`] that borrows its content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum CommandRef<'a> {
-    Set { key: &'a str, value: ValueRef<'a> },
-    Delete { key: &'a str },
+    Set { key: &'a [u8], value: ValueRef<'a> },
+    Delete { key: &'a [u8] },
 }
 
 /// A decoded [`Value`] that borrows its content.
@@ -43,7 +43,9 @@ impl<'a> CommandRef<'a> {
         let (&VERSION, rest) = command.split_first()? else { return None };
         let (read, []) = postcard::take_from_bytes::<CommandRef<'a>>(rest).ok()? else { return None };
         let (CommandRef::Set { key, .. } | CommandRef::Delete { key }) = read;
-        Key::check(key).ok().map(|()| read)
+        // The first check is much faster for a short key.
+        let is_text = key.is_ascii() || core::str::from_utf8(key).is_ok();
+        (is_text && Key::is_valid_length(key.len())).then_some(read)
     }
 }
 
@@ -81,7 +83,7 @@ pub(super) struct Stored {
 
 impl Stored {
     /// Creates an item from an encoded command and its decoded parts.
-    pub(super) fn new(command: &Bytes, key: &str, value: ValueRef<'_>, revision: LogIndex) -> Stored {
+    pub(super) fn new(command: &Bytes, key: &[u8], value: ValueRef<'_>, revision: LogIndex) -> Stored {
         // postcard also accepts numbers that are encoded in more bytes than needed. A command is longer than
         // `shortest` only if it has such numbers.
         let lengths = length_of(key.len()) + length_of(value.len());
@@ -367,7 +369,7 @@ mod tests {
                 _ => None,
             });
             let read = CommandRef::decode(&bytes).map(|read| match read {
-                CommandRef::Set { key, .. } | CommandRef::Delete { key } => String::from(key),
+                CommandRef::Set { key, .. } | CommandRef::Delete { key } => String::from_utf8(key.to_vec()).unwrap(),
             });
             prop_assert_eq!(plain, read);
             if let Some(one) = stored(&bytes.clone().into(), 1) {

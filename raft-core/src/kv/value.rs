@@ -32,12 +32,8 @@ impl Key {
     /// # Errors
     /// When it is empty or longer than 4 KiB.
     pub fn new(key: &str) -> Result<Key, InvalidKey> {
-        Self::check(key).map(|()| Key(key.into()))
-    }
-
-    /// Checks the length of a key.
-    pub(super) fn check(key: &str) -> Result<(), InvalidKey> {
-        if Self::is_valid_length(key.len()) { Ok(()) } else { Err(InvalidKey { length: key.len() }) }
+        let length = key.len();
+        if Self::is_valid_length(length) { Ok(Key(key.into())) } else { Err(InvalidKey { length }) }
     }
 
     /// Whether a key may have this many bytes. That holds for keys that are not text, too.
