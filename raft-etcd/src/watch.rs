@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message as _;
-use raft_core::kv::{Changed, Changes, Keys};
+use raft_core::kv::{Changed, Keys};
 use raft_core::types::LogIndex;
 
 use crate::convert;
@@ -29,7 +29,7 @@ pub type Shared<C> = (LogIndex, Arc<C>);
 
 /// The watches of one stream, and the responses that wait to be sent. `C` holds a change.
 #[derive(Debug)]
-pub struct Stream<C = Changed> {
+pub struct Stream<C> {
     watches: BTreeMap<i64, Watch>,
     /// The search for a free id begins here.
     next_id: i64,
@@ -83,13 +83,6 @@ struct Waiting<C> {
     response: Response<C>,
     revision: LogIndex,
     bytes: usize,
-}
-
-impl Stream {
-    /// As [`Stream::add`], for one revision whose changes no other watch shares.
-    pub fn changed(&mut self, id: i64, Changes { revision, changes }: Changes) {
-        self.add(id, changes.into_iter().map(|changed| (revision, Arc::new(changed))).collect());
-    }
 }
 
 impl<C: Borrow<Changed>> Stream<C> {

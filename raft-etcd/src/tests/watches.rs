@@ -1,4 +1,6 @@
-use raft_core::kv::Changed;
+use std::sync::Arc;
+
+use raft_core::kv::{Changed, Changes};
 use raft_core::types::LogIndex;
 use serde_json::{Value, json};
 
@@ -8,15 +10,16 @@ use crate::watch::{MESSAGE_BYTES, Response, Stream, encode_event};
 use crate::{Error, Message as _, Origin, calls};
 
 /// Creates a watch, and gives it all changes so far.
-fn watch(stream: &mut Stream, node: &Alone, request: Value) {
+fn watch(stream: &mut Stream<Changed>, node: &Alone, request: Value) {
     let Some(opening) = stream.create(message(request), LogIndex(node.last())) else { return };
     let id = opening.id;
     let changes = node.changes(opening.keys.clone(), opening.since).unwrap();
     stream.opened(opening);
-    changes.into_iter().for_each(|changes| stream.changed(id, changes));
+    let shared = |Changes { revision, changes }| changes.into_iter().map(move |it| (revision, Arc::new(it)));
+    stream.add(id, changes.into_iter().flat_map(shared).collect());
 }
 
-fn sent(stream: &mut Stream) -> Vec<WatchResponse> {
+fn sent(stream: &mut Stream<Changed>) -> Vec<WatchResponse> {
     std::iter::from_fn(|| stream.next_response(Origin::default())).map(checked).collect()
 }
 
@@ -116,7 +119,7 @@ fn progress_waits_for_the_slowest_watch_and_never_precedes_a_start() {
     watch(&mut stream, &node, json!({"key": "a", "start_revision": 2, "progress_notify": true}));
     watch(&mut stream, &node, json!({"key": "b", "start_revision": 2, "progress_notify": true}));
     sent(&mut stream);
-    let reports = |stream: &mut Stream| -> Vec<_> {
+    let reports = |stream: &mut Stream<Changed>| -> Vec<_> {
         sent(stream).iter().map(|sent| (sent.watch_id, revision(sent))).collect()
     };
     stream.request_progress(LogIndex(2));

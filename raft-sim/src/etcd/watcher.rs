@@ -4,8 +4,9 @@
 //! response splits a revision, or promises too much or too little, events are lost or come twice.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
-use raft_core::kv::{Keys, Query, QueryAnswer};
+use raft_core::kv::{Changed, Changes, Keys, Query, QueryAnswer};
 use raft_core::types::LogIndex;
 use raft_etcd::Origin;
 use raft_etcd::messages::{Event, WatchCreateRequest, WatchResponse};
@@ -55,7 +56,7 @@ pub(super) struct Start {
 }
 
 struct Connection {
-    stream: Stream,
+    stream: Stream<Changed>,
     sources: BTreeMap<i64, Source>,
     /// The positions of the watches that wait for their ids.
     creating: VecDeque<usize>,
@@ -258,10 +259,12 @@ impl Connection {
             let QueryAnswer::Changes(page) = answer else { panic!("Etcd Watch: a source gets {answer:?}") };
             let most = dice.as_mut().and_then(|dice| dice.one_in(3).then(|| dice.index(3)));
             let is_whole = most.is_none_or(|most| most >= page.changes.len());
-            for changes in page.changes.into_iter().take(most.unwrap_or(usize::MAX)) {
-                *reached = changes.revision;
-                self.stream.changed(*id, changes);
+            let mut given = VecDeque::new();
+            for Changes { revision, changes } in page.changes.into_iter().take(most.unwrap_or(usize::MAX)) {
+                *reached = revision;
+                given.extend(changes.into_iter().map(|changed| (revision, Arc::new(changed))));
             }
+            self.stream.add(*id, given);
             if is_whole {
                 *reached = page.up_to;
             }
