@@ -9,16 +9,13 @@ use raft_core::types::{LogIndex, Time};
 use super::{Node, ReadOptions, RequestError, WatchRequest, misfit};
 use crate::api::protocol::NO_REVISION;
 use crate::node::inbox::Input;
-use crate::node::watched::{HALF_FULL, HandedOut, Shown, Source, WatchFigures, Watched, Watchers};
+use crate::node::watched::{HALF_FULL, Shown, Source, WatchFigures, Watched, Watchers};
 
 /// The most changes that the event loop looks at when a watcher reads the history.
 const LOOK: usize = 4096;
-/// About how long the node works to wake a watcher, and to send it each change.
+/// About how long the node works to wake a watcher.
 const WAKING: Duration = Duration::from_micros(15);
-const SENDING: Duration = Duration::from_nanos(250);
-/// The most work of sending that counts at a time. To wait longer would only let more changes pile up.
-const MOST_SENDING: Duration = Duration::from_micros(100);
-/// The node spends at most one part in so many on both. Under load, watchers get more changes at once.
+/// The node spends at most one part in so many on that. Under load, watchers get more changes at once.
 const SHARE: u32 = 20;
 /// The node may be this far ahead of its share. So a change does not wait because a few came just before it.
 const AHEAD: Duration = Duration::from_millis(2);
@@ -70,15 +67,14 @@ impl Herald {
         } else if store.revision() != self.seen {
             self.has_more = now + AHEAD < self.next;
             if !self.has_more {
-                let HandedOut { watchers, changes } = self.hand_out_now(store);
-                let work =
-                    WAKING.saturating_mul(watchers) + SENDING.saturating_mul(changes).min(MOST_SENDING);
+                let work = WAKING.saturating_mul(self.hand_out_now(store));
                 self.next = self.next.max(now) + (work * SHARE).min(LONGEST_WAIT);
             }
         }
     }
 
-    fn hand_out_now(&mut self, store: &Store) -> HandedOut {
+    /// Returns how many watchers got something.
+    fn hand_out_now(&mut self, store: &Store) -> u32 {
         let before = std::mem::replace(&mut self.seen, store.revision());
         if store.remembers_after() > before {
             // A snapshot has replaced the store.
@@ -414,20 +410,9 @@ mod tests {
         stage.herald.hand_out(&stage.store, now);
         assert_eq!(stage.take_all(&watchers[0]), []);
         let due = stage.herald.due().unwrap();
-        assert_eq!(due.since(now), (WAKING + SENDING) * SHARE * 100);
+        assert_eq!(due.since(now), WAKING * SHARE * 100);
         stage.herald.hand_out(&stage.store, due);
         assert_eq!((stage.take_all(&watchers[0]).len(), stage.herald.due()), (1, None));
-    }
-
-    #[test]
-    fn a_flood_of_changes_waits_a_little_longer() {
-        let mut stage = Stage::new();
-        let _watched = stage.watch(Keys::all(), false, 0);
-        (0..500).for_each(|_| stage.set("a", 1));
-        stage.herald.hand_out(&stage.store, Time::ZERO);
-        stage.set("a", 1);
-        stage.herald.hand_out(&stage.store, Time::ZERO);
-        assert_eq!(stage.herald.due(), Some(Time::ZERO + (WAKING + MOST_SENDING) * SHARE));
     }
 
     #[cfg(feature = "etcd")]

@@ -23,12 +23,6 @@ use index::Index;
 pub(crate) use queue::Revisions;
 pub(crate) use queue::{HALF_FULL, Queue, Shown, Source};
 
-/// How many watchers got something, and how many changes they got together.
-pub(crate) struct HandedOut {
-    pub(crate) watchers: u32,
-    pub(crate) changes: u32,
-}
-
 /// What the event loop and one watcher share.
 #[derive(Debug)]
 pub(crate) struct Watched {
@@ -135,14 +129,10 @@ impl Watchers {
         self.open.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Hands out changes: all those after the revision `seen`, up to `revision`.
-    pub(crate) fn hand_out<'a>(
-        &self,
-        changes: impl Iterator<Item = &'a Change>,
-        revision: LogIndex,
-    ) -> HandedOut {
+    /// Hands out changes: all those after the revision `seen`, up to `revision`. Returns how many watchers
+    /// got something.
+    pub(crate) fn hand_out<'a>(&self, changes: impl Iterator<Item = &'a Change>, revision: LogIndex) -> u32 {
         let mut woken = Vec::new();
-        let mut told: u32 = 0;
         let table = self.table.lock();
         for change in changes {
             // Without and with what the key held before.
@@ -150,7 +140,6 @@ impl Watchers {
             table.index.each(change.key(), |watched| {
                 let changed = shown[usize::from(watched.previous)]
                     .get_or_insert_with(|| Shown::new(change.show(watched.previous)));
-                told = told.saturating_add(1);
                 if watched.queue().add(change.revision(), changed) {
                     woken.push(Arc::clone(watched));
                 }
@@ -162,7 +151,7 @@ impl Watchers {
             watched.news.notify_one();
         }
         self.seen.store(revision.0, Ordering::Release);
-        HandedOut { watchers: u32::try_from(woken.len()).unwrap_or(u32::MAX), changes: told }
+        u32::try_from(woken.len()).unwrap_or(u32::MAX)
     }
 
     /// Lets all watchers read the history, because the changes after the revision `seen` cannot be handed
