@@ -16,8 +16,9 @@ const FIRST_LOOK: Duration = Duration::from_millis(500);
 
 impl Client {
     /// Learns the members before the first write or watch returns. The program may rely on a lease or a watch
-    /// from then on, and the given endpoints may be gone before its next call.
-    pub(super) async fn know_members(&self, deadline: Instant) {
+    /// from then on, and the given endpoints may be gone before its next call. `answering` is the position of
+    /// the endpoint that has just answered.
+    pub(super) async fn know_members(&self, answering: usize, deadline: Instant) {
         if self.shared.first_look.initialized() {
             return;
         }
@@ -25,7 +26,7 @@ impl Client {
             if self.learns() {
                 // If this fails, the client looks again in the background.
                 let end = deadline.min(Instant::now() + FIRST_LOOK);
-                if timeout_at(end, self.look()).await.is_ok() {
+                if timeout_at(end, self.look(answering)).await.is_ok() {
                     *self.shared.look_at.lock() = Instant::now() + LOOK_FOR_LEADER;
                 }
             }
@@ -48,7 +49,7 @@ impl Client {
             *look_at = now + LOOK_FOR_LEADER;
         }
         let client = self.clone();
-        tokio::spawn(async move { client.look().await });
+        tokio::spawn(async move { client.look(client.shared.endpoints.preferred()).await });
     }
 
     fn learns(&self) -> bool {
@@ -56,10 +57,10 @@ impl Client {
     }
 
     /// Asks a node for the members. If the leader is a known endpoint, the client asks it first from now on.
-    async fn look(&self) {
+    async fn look(&self, first: usize) {
         let endpoints = &self.shared.endpoints;
         let journey = Journey::new(endpoints, LOOK_FOR_LEADER);
-        let arrival = endpoints.call(&Ask::report("/api/status"), &journey).await;
+        let arrival = endpoints.call_from(first, &Ask::report("/api/status"), &journey).await;
         let Ok(Arrival::Answer(answer)) = arrival else { return };
         let Ok(status) = wire::report::<Status>(&answer) else { return };
         if status.leader_id.is_some() && !status.members.is_empty() {

@@ -94,7 +94,7 @@ impl Client {
         };
         watcher.connect(self.timeout).await?;
         watcher.has_begun = true;
-        self.know_members(deadline).await;
+        self.know_members(watcher.next, deadline).await;
         // A short limit was for the beginning. When a node fails later, others need time to elect a leader.
         watcher.client.timeout = watcher.client.timeout.max(self.shared.timeout);
         Ok(watcher)

@@ -41,9 +41,10 @@ async fn a_watch_begins_soon_though_endpoints_are_silent() {
         let client = client(&[&off, &frozen, &good.address], millis);
         let began = Instant::now();
         client.watch(request.clone()).await.unwrap();
-        // The watch begins at a random endpoint. Each silent one costs it up to 500 ms. It then waits up to
-        // `FIRST_LOOK` for the members.
-        assert!(began.elapsed() < Duration::from_millis(2200), "{:?}", began.elapsed());
+        // The watch begins at a random endpoint. Each silent one costs it up to 500 ms.
+        assert!(began.elapsed() < Duration::from_millis(1400), "{:?}", began.elapsed());
+        let asked = good.beside.lock().drain(..).any(|seen| seen.line.starts_with("GET /api/status"));
+        assert!(asked, "the endpoint that has answered is asked for the members");
     }
 }
 
