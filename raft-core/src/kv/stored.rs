@@ -276,7 +276,6 @@ impl Ord for Stored {
 
 #[cfg(test)]
 mod tests {
-    use alloc::string::String;
     use alloc::vec;
 
     use proptest::prelude::*;
@@ -335,6 +334,13 @@ mod tests {
         }
     }
 
+    #[test]
+    fn the_key_of_a_command_must_be_text() {
+        let delete = |key: [u8; 2]| CommandRef::decode(&[VERSION, 1, 2, key[0], key[1]]).is_some();
+        assert!(delete(*b"ab") && delete([0xc3, 0xa9]));
+        assert!(!delete([b'a', 0xff]) && !delete([0xa9, 0xc3]));
+    }
+
     proptest! {
         #[test]
         fn it_is_what_the_command_says(
@@ -365,11 +371,11 @@ mod tests {
             bytes in proptest::collection::vec(0..5_u8, 0..12),
         ) {
             let plain = Command::decode(&bytes).and_then(|command| match command {
-                Command::Set { key, .. } | Command::Delete { key } => Some(String::from(key.as_str())),
+                Command::Set { key, .. } | Command::Delete { key } => Some(key.as_str().as_bytes().to_vec()),
                 _ => None,
             });
             let read = CommandRef::decode(&bytes).map(|read| match read {
-                CommandRef::Set { key, .. } | CommandRef::Delete { key } => String::from_utf8(key.to_vec()).unwrap(),
+                CommandRef::Set { key, .. } | CommandRef::Delete { key } => key.to_vec(),
             });
             prop_assert_eq!(plain, read);
             if let Some(one) = stored(&bytes.clone().into(), 1) {
