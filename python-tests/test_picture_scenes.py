@@ -161,6 +161,18 @@ def test_a_split_vote_of_seven_with_long_names(page: Page) -> None:
     assert_accessible(page)
 
 
+def test_votes_that_arrive_in_one_turn_count_in_the_candidates_order(page: Page) -> None:
+    past = Past("a", "b", "c", "d", "e")
+    past.silence(5000)
+    past.elect("b", 5200, 2, "e", "d", "c")
+    events = [event for node in "bcde" for event in past.events[node]]
+    votes = [e for e in events if e["kind"] == "answered" and e["for_term"] == 2 and not e["pre_vote"]]
+    arrival = max(vote["at_us"] for vote in votes)
+    for vote in votes:
+        vote["at_us"] = arrival - (200 if vote["sent"] else 0)
+    assert "e and d vote for b. 3 of 5 are a majority: b leads term 2." in show(page, past, 9000).steps
+
+
 def test_messages_correct_a_clock_that_has_drifted(page: Page) -> None:
     past = Past("a", "b", "c")
     past.silence(5000)

@@ -15,13 +15,20 @@ function kindOfMessage(event) {
   return "timeout_now";
 }
 
-/** The messages of elections. `sent` or `arrives` is null if that end did not note the message. */
+/** The messages that a node handles in one turn arrive at the same time, but in an order. */
+const byArrival = (one, other) =>
+  (one.arrives ?? one.sent) - (other.arrives ?? other.sent) || one.place - other.place;
+
+/**
+ * The messages of elections. `sent` or `arrives` is null if that end did not note the message. `place` is
+ * that of the later end among the events.
+ */
 function messagesOf(events) {
   const named = new Map();
   const ends = events
-    .map((event) => [nameOfMessage(event.node, event), event])
+    .map((event, place) => [nameOfMessage(event.node, event), event, place])
     .filter(([name]) => name !== null);
-  for (const [name, event] of [
+  for (const [name, event, place] of [
     ...ends.filter(([, end]) => end.sent),
     ...ends.filter(([, end]) => !end.sent),
   ]) {
@@ -30,6 +37,7 @@ function messagesOf(events) {
     const known = event.sent ? undefined : named.get(name).findLast(isIt);
     if (known !== undefined) {
       known.arrives = Math.max(event.at, known.sent);
+      known.place = place;
       continue;
     }
     named
@@ -41,6 +49,7 @@ function messagesOf(events) {
         at: event.at,
         sent: event.sent ? event.at : null,
         arrives: event.sent ? null : event.at,
+        place,
         term: event.for_term ?? event.term,
         isPre: event.pre_vote === true,
         isTransfer: event.transfer === true,
@@ -87,7 +96,7 @@ function roundsOf(events, messages) {
   }
   rounds.sort(byTime);
   const answers = messages.filter(({ kind }) => kind === "yes" || kind === "no");
-  for (const answer of answers.sort((a, b) => (a.arrives ?? a.sent) - (b.arrives ?? b.sent))) {
+  for (const answer of answers.sort(byArrival)) {
     const isFor = (round) =>
       round.node === answer.to && round.isPre === answer.isPre && round.at <= answer.at + SLACK;
     const round = rounds.findLast(isFor);
