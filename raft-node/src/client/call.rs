@@ -204,22 +204,8 @@ impl Endpoints {
 
     /// Tries one endpoint after another, the preferred one first, until one answers or the deadline passes.
     /// While one is silent, the next ones are asked, too.
-    pub(super) fn call(
-        &self,
-        ask: &Ask<'_>,
-        journey: &Journey,
-    ) -> impl Future<Output = Result<Arrival, ClientError>> {
-        self.call_from(self.preferred(), ask, journey)
-    }
-
-    /// As [`Endpoints::call`], but begins with the endpoint at this position.
-    pub(super) async fn call_from(
-        &self,
-        preferred: usize,
-        ask: &Ask<'_>,
-        journey: &Journey,
-    ) -> Result<Arrival, ClientError> {
-        let call = Call { endpoints: self, preferred, ask, journey };
+    pub(super) async fn call(&self, ask: &Ask<'_>, journey: &Journey) -> Result<Arrival, ClientError> {
+        let call = Call { endpoints: self, preferred: self.preferred(), ask, journey };
         let waiting = Waiting(call);
         let done = call.run().await;
         if !matches!(done, Err(ClientError::Timeout { .. } | ClientError::Unreachable { .. })) {

@@ -16,9 +16,8 @@ const FIRST_LOOK: Duration = Duration::from_millis(500);
 
 impl Client {
     /// Learns the members before the first write or watch returns. The program may rely on a lease or a watch
-    /// from then on, and the given endpoints may be gone before its next call. `answering` is the position of
-    /// the endpoint that has just answered.
-    pub(super) async fn know_members(&self, answering: usize, deadline: Instant) {
+    /// from then on, and the given endpoints may be gone before its next call.
+    pub(super) async fn know_members(&self, deadline: Instant) {
         if self.shared.first_look.initialized() {
             return;
         }
@@ -26,7 +25,7 @@ impl Client {
             if self.learns() {
                 // If this fails, the client looks again in the background.
                 let end = deadline.min(Instant::now() + FIRST_LOOK);
-                if timeout_at(end, self.look(answering)).await.is_ok() {
+                if timeout_at(end, self.look()).await.is_ok() {
                     *self.shared.look_at.lock() = Instant::now() + LOOK_FOR_LEADER;
                 }
             }
@@ -49,7 +48,7 @@ impl Client {
             *look_at = now + LOOK_FOR_LEADER;
         }
         let client = self.clone();
-        tokio::spawn(async move { client.look(client.shared.endpoints.preferred()).await });
+        tokio::spawn(async move { client.look().await });
     }
 
     fn learns(&self) -> bool {
@@ -57,10 +56,10 @@ impl Client {
     }
 
     /// Asks a node for the members. If the leader is a known endpoint, the client asks it first from now on.
-    async fn look(&self, first: usize) {
+    async fn look(&self) {
         let endpoints = &self.shared.endpoints;
         let journey = Journey::new(endpoints, LOOK_FOR_LEADER);
-        let arrival = endpoints.call_from(first, &Ask::report("/api/status"), &journey).await;
+        let arrival = endpoints.call(&Ask::report("/api/status"), &journey).await;
         let Ok(Arrival::Answer(answer)) = arrival else { return };
         let Ok(status) = wire::report::<Status>(&answer) else { return };
         if status.leader_id.is_some() && !status.members.is_empty() {

@@ -94,7 +94,12 @@ impl Client {
         };
         watcher.connect(self.timeout).await?;
         watcher.has_begun = true;
-        self.know_members(watcher.next, deadline).await;
+        if !self.shared.first_look.initialized() {
+            // This endpoint answers. The others may be silent.
+            let endpoints = &self.shared.endpoints;
+            endpoints.prefer(watcher.next % endpoints.all().len());
+        }
+        self.know_members(deadline).await;
         // A short limit was for the beginning. When a node fails later, others need time to elect a leader.
         watcher.client.timeout = watcher.client.timeout.max(self.shared.timeout);
         Ok(watcher)

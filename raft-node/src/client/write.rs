@@ -54,7 +54,7 @@ impl Client {
             let ask = Ask { once: Some(Once::Ticket(&ticket)), ..ask };
             match endpoints.call(&ask, &journey).await? {
                 Arrival::Answer(answer) => {
-                    self.know_members(endpoints.preferred(), journey.deadline).await;
+                    self.know_members(journey.deadline).await;
                     self.look_for_leader();
                     return Ok(answer);
                 }

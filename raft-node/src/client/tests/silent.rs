@@ -45,6 +45,7 @@ async fn a_watch_begins_soon_though_endpoints_are_silent() {
         assert!(began.elapsed() < Duration::from_millis(1400), "{:?}", began.elapsed());
         let asked = good.beside.lock().drain(..).any(|seen| seen.line.starts_with("GET /api/status"));
         assert!(asked, "the endpoint that has answered is asked for the members");
+        assert_eq!(client.shared.endpoints.preferred(), 2, "and gets the next call");
     }
 }
 
