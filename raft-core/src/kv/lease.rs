@@ -101,16 +101,21 @@ struct Timers {
 
 impl Timers {
     fn start(&mut self, id: LeaseId, end: Time) {
-        self.stop(id);
-        self.ends.insert(id, end);
+        if let Some(before) = self.ends.insert(id, end) {
+            self.forget(id, before);
+        }
         self.due.insert((end, id));
     }
 
     fn stop(&mut self, id: LeaseId) {
         if let Some(end) = self.ends.remove(&id) {
-            self.due.remove(&(end, id));
-            self.ending.remove(&id);
+            self.forget(id, end);
         }
+    }
+
+    fn forget(&mut self, id: LeaseId, end: Time) {
+        self.due.remove(&(end, id));
+        self.ending.remove(&id);
     }
 }
 
@@ -138,22 +143,29 @@ impl Leases {
 
     /// Lets a lease that was made for one key last without it, because another key gets it too.
     pub(super) fn share(&mut self, id: LeaseId) {
-        if let Some(lease) = self.all.get_mut(&id).filter(|lease| lease.for_one_key) {
-            if let Some(frozen) = &mut self.frozen {
-                frozen.save(&id, Some(lease));
-            }
-            self.digest = self.digest.wrapping_sub(lease.digest(id));
-            lease.for_one_key = false;
-            self.digest = self.digest.wrapping_add(lease.digest(id));
+        if self.all.get(&id).is_some_and(|lease| lease.for_one_key) {
+            self.change(id, |lease| lease.for_one_key = false);
         }
     }
 
     /// Notes that a lease was kept at this index. Returns its time, or `None` if it does not exist.
     pub(super) fn keep(&mut self, id: LeaseId, index: LogIndex) -> Option<u64> {
-        let lease = self.all.get(&id)?.clone();
-        let ttl_ms = lease.ttl_ms;
-        self.put(id, Lease { kept: index, ..lease });
+        let lease = self.change(id, |lease| lease.kept = index)?;
+        let (ttl_ms, ttl) = (lease.ttl_ms, lease.ttl());
+        self.timers.start(id, self.timers.now + ttl);
         Some(ttl_ms)
+    }
+
+    /// Changes a lease in its place, and returns it.
+    fn change(&mut self, id: LeaseId, change: impl FnOnce(&mut Lease)) -> Option<&Lease> {
+        let lease = self.all.get_mut(&id)?;
+        if let Some(frozen) = &mut self.frozen {
+            frozen.save(&id, Some(lease));
+        }
+        self.digest = self.digest.wrapping_sub(lease.digest(id));
+        change(lease);
+        self.digest = self.digest.wrapping_add(lease.digest(id));
+        Some(lease)
     }
 
     /// Removes a lease, but not its keys.
