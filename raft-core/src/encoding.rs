@@ -2,7 +2,6 @@
 
 use alloc::vec::Vec;
 
-use bytes::Bytes;
 use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 
@@ -24,33 +23,6 @@ pub(crate) fn push_number(mut number: u64, to: &mut Vec<u8>) {
         number >>= 7;
     }
     to.push(number as u8);
-}
-
-/// Returns `first` and the encoding of a value, if that takes 32 bytes at most. Memory of the exact length
-/// needs one allocation, any other needs two.
-pub(crate) fn short<T: Serialize>(first: u8, value: &T) -> Option<Bytes> {
-    postcard::serialize_with_flavor(value, Short { bytes: [first; 32], length: 1 }).ok()
-}
-
-struct Short {
-    bytes: [u8; 32],
-    length: usize,
-}
-
-/// Adds one byte at a time, which is faster for numbers than a call of `memcpy`.
-impl Flavor for Short {
-    type Output = Bytes;
-
-    #[inline]
-    fn try_push(&mut self, data: u8) -> postcard::Result<()> {
-        *self.bytes.get_mut(self.length).ok_or(postcard::Error::SerializeBufferFull)? = data;
-        self.length += 1;
-        Ok(())
-    }
-
-    fn finalize(self) -> postcard::Result<Bytes> {
-        Ok(Bytes::copy_from_slice(&self.bytes[..self.length]))
-    }
 }
 
 struct End(Vec<u8>);

@@ -250,7 +250,12 @@ pub(super) fn encode<T: Serialize>(thing: &T, size_hint: usize) -> Bytes {
 }
 
 pub(super) fn encode_answer<T: Serialize>(answer: &T) -> Bytes {
-    encoding::short(VERSION, answer).unwrap_or_else(|| encode(answer, 64))
+    // Memory of the exact length takes one allocation, any other takes two.
+    let mut short = [VERSION; 32];
+    match postcard::to_slice(answer, &mut short[1..]).map(|encoded| encoded.len()) {
+        Ok(length) => Bytes::copy_from_slice(&short[..=length]),
+        Err(_) => encode(answer, 2 * short.len()),
+    }
 }
 
 pub(super) fn decode<T: DeserializeOwned>(data: &[u8]) -> Option<T> {
