@@ -102,6 +102,29 @@ def test_a_watch_in_json_has_a_chunk_for_each_response_and_ends_with_its_client(
         assert (result["canceled"], int(result["compact_revision"]), chunks.next()) == (True, revision, None)
 
 
+def test_watches_that_share_their_events_each_get_their_own_choice(node: Node, grpc: Grpc) -> None:
+    first = put(node.http, "k")
+    stream = grpc.begin(WATCH)
+    no_puts, no_deletes = {5: 0}, {5: 1}
+    kinds = [{}, {3: first}, no_puts, no_deletes, {6: 1}] * 20
+    grpc.send(stream, *(encode({1: encode({1: b"k", **kind})}) for kind in kinds), encode({2: b""}))
+    grpc.until(lambda: any(4 in response for response in grpc.streams[stream].messages))  # Watch 0 has ended.
+    puts, deletes = [], []
+    for _ in range(30):
+        puts.append(put(node.http, "k"))
+        deleted = node.http.post("/v3/kv/deleterange", {"key": b64("k")}).ok()
+        deletes.append(int(deleted["header"]["revision"]))
+    grpc.send(stream, encode({3: b""}))
+    grpc.until(lambda: grpc.streams[stream].messages[-1].get(2) == [2**64 - 1])  # The progress of all.
+    events: list[list[dict[int, list[bytes]]]] = [[] for _ in kinds]
+    for response in grpc.streams[stream].messages[:-1]:
+        events[response.get(2, [0])[0]] += map(decode, response.get(11, []))
+    both = sorted(puts + deletes)
+    expected = [both, [first, *both], deletes, puts, both] * 20
+    assert [[decode(event[2][0])[3][0] for event in got] for got in events] == [[], *expected[1:]]
+    assert [any(3 in event for event in got) for got in events] == [6 in kind for kind in kinds]
+
+
 def test_progress_follows_its_events_and_responses_fit_into_clients(node: Node, grpc: Grpc) -> None:
     revisions = []
     for _ in range(5):

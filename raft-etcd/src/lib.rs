@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | [`messages`], [`json`] | etcd's messages, in protobuf and in the JSON of its gateway |
 //! | [`calls`] | each call as an async function that asks a [`Backend`] |
-//! | [`watch`] | a stream of watches |
+//! | [`watch`], [`Events`] | a stream of watches, and their encoded events |
 //!
 //! A revision is a log index. So revisions grow as etcd's do, but with gaps.
 //!
@@ -18,6 +18,7 @@ mod backend;
 pub mod calls;
 mod convert;
 mod error;
+mod events;
 mod header;
 pub mod json;
 pub mod messages;
@@ -27,6 +28,7 @@ pub mod watch;
 
 pub use backend::Backend;
 pub use error::{Code, Error};
+pub use events::Events;
 pub use header::{Origin, cluster_id, member_id};
 pub use prost::Message;
 

@@ -4,36 +4,35 @@
 //! The caller owns a source of changes for each watch. It opens the source when [`Stream::create`] asks for
 //! one, and drops it when the watch ends.
 
-use std::borrow::Borrow;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message as _;
-use raft_core::kv::{Changed, Keys};
+use raft_core::kv::Keys;
 use raft_core::types::LogIndex;
 
 use crate::convert;
 use crate::error::Error;
+use crate::events::{Events, Span};
 use crate::header::{FIRST, Origin};
-use crate::messages::{Event, EventType, FilterType, KeyValue, WatchCreateRequest, WatchResponse};
+use crate::messages::{FilterType, WatchCreateRequest, WatchResponse};
 
 /// The usual size of a full response. gRPC clients accept 4 MiB unless they are told otherwise.
 pub const MESSAGE_BYTES: usize = 1 << 20;
 
+/// The usual size of a response without its events, rounded up.
+const HEAD_BYTES: usize = 64;
+
 /// The id in a response that belongs to no single watch.
 const NO_WATCH: i64 = -1;
 
-/// A change with its revision. All watches of a key can share it.
-pub type Shared<C> = (LogIndex, Arc<C>);
-
-/// The watches of one stream, and the responses that wait to be sent. `C` holds a change.
+/// The watches of one stream, and the responses that wait to be sent.
 #[derive(Debug)]
-pub struct Stream<C> {
+pub struct Stream {
     watches: BTreeMap<i64, Watch>,
     /// The search for a free id begins here.
     next_id: i64,
-    waiting: VecDeque<Waiting<C>>,
+    waiting: VecDeque<Waiting>,
     /// The size of all waiting events.
     bytes: usize,
     message_bytes: usize,
@@ -68,28 +67,29 @@ struct Watch {
     is_quiet: bool,
 }
 
-/// A response whose events are not made yet.
+/// A response whose events are encoded already. In protobuf, the head and the parts of the events, one after
+/// the other, are the whole message.
 #[derive(Debug)]
-pub struct Response<C> {
+pub struct Response {
     /// Everything but the events.
     pub head: WatchResponse,
-    /// One for each event.
-    pub changes: Vec<Shared<C>>,
+    /// Each part has one event or more.
+    pub events: Vec<Bytes>,
 }
 
 /// A response without its header.
 #[derive(Debug)]
-struct Waiting<C> {
-    response: Response<C>,
+struct Waiting {
+    response: Response,
     revision: LogIndex,
     bytes: usize,
 }
 
-impl<C: Borrow<Changed>> Stream<C> {
+impl Stream {
     /// Creates a stream whose responses have about `message_bytes` at most. Only a single revision can make
     /// one longer, and only if its watch does not accept fragments.
     #[must_use]
-    pub fn new(message_bytes: usize) -> Stream<C> {
+    pub fn new(message_bytes: usize) -> Stream {
         let watches = BTreeMap::new();
         Stream { watches, next_id: 0, waiting: VecDeque::new(), bytes: 0, message_bytes, owed: None }
     }
@@ -184,41 +184,44 @@ impl<C: Borrow<Changed>> Stream<C> {
         existed
     }
 
-    /// Adds the next revisions from a watch's source. Each must be whole.
-    pub fn add(&mut self, id: i64, mut changes: VecDeque<Shared<C>>) {
+    /// Adds the next revisions from a watch's source.
+    pub fn add(&mut self, id: i64, events: &Events) {
         let Some(watch) = self.watches.get_mut(&id) else { return };
-        let reached = changes.back().map_or(watch.after, |(revision, _)| watch.after.max(*revision));
-        changes.retain(|&(revision, ref changed)| {
-            let is_wanted = if change(changed).deleted { watch.wants_deletes } else { watch.wants_puts };
-            is_wanted && revision > watch.after
-        });
-        watch.after = reached;
-        watch.is_quiet &= changes.is_empty();
-        let wants_fragments = watch.wants_fragments;
-        while let Some(&(revision, _)) = changes.front() {
-            let whole = changes.iter().take_while(|(of, _)| *of == revision);
-            let bytes: usize = whole.map(|(_, changed)| size(change(changed))).sum();
-            self.bytes += bytes;
-            if !self.waiting.back().is_some_and(|last| last.takes(id, bytes, self.message_bytes)) {
-                self.waiting.push_back(Waiting::for_events(id, revision));
-            }
-            while let Some(next) = changes.pop_front_if(|(of, _)| *of == revision) {
-                self.push_event(id, next, wants_fragments);
-            }
+        let is_new = |&Span { revision, .. }: &Span| revision > watch.after;
+        let new = &events.spans[events.spans.partition_point(|span| !is_new(span))..];
+        let (Some(first), Some(last)) = (new.first(), new.last()) else { return };
+        watch.after = watch.after.max(last.revision);
+        let Watch { wants_puts, wants_deletes, .. } = *watch;
+        let all = Span { bytes: first.bytes.start..last.bytes.end, ..*last };
+        if wants_puts && wants_deletes && all.bytes.len() <= self.message_bytes {
+            // The usual case costs the same for any number of events.
+            return self.push_together(id, &events.data, [&all].into_iter());
+        }
+        for revision in new.chunk_by(|one, next| one.revision == next.revision) {
+            let is_wanted = |span: &&Span| if span.is_delete { wants_deletes } else { wants_puts };
+            self.push_together(id, &events.data, revision.iter().filter(is_wanted));
         }
     }
 
-    /// Adds an event to the last response, which is one of this watch.
-    fn push_event(&mut self, id: i64, (revision, changed): Shared<C>, wants_fragments: bool) {
-        let bytes = size(change(&changed));
-        let Some(mut last) = self.waiting.back_mut() else { return };
-        if wants_fragments && last.bytes > 0 && last.bytes + bytes > self.message_bytes {
-            last.response.head.fragment = true;
-            last = self.waiting.push_back_mut(Waiting::for_events(id, revision));
+    /// Adds events to one response. Only fragments can divide them.
+    fn push_together<'a>(&mut self, id: i64, data: &Bytes, spans: impl Iterator<Item = &'a Span> + Clone) {
+        let bytes: usize = spans.clone().map(|span| span.bytes.len()).sum();
+        let Some(watch) = self.watches.get_mut(&id).filter(|_| bytes > 0) else { return };
+        watch.is_quiet = false;
+        self.bytes += bytes;
+        let mut last = match self.waiting.back_mut() {
+            Some(last) if last.takes(id, bytes, self.message_bytes) => last,
+            _ => self.waiting.push_back_mut(Waiting::for_events(id, watch.after)),
+        };
+        for span in spans {
+            if watch.wants_fragments && last.bytes > 0 && last.bytes + span.bytes.len() > self.message_bytes {
+                last.response.head.fragment = true;
+                last = self.waiting.push_back_mut(Waiting::for_events(id, span.revision));
+            }
+            last.revision = span.revision;
+            last.bytes += span.bytes.len();
+            last.response.events.push(data.slice(span.bytes.clone()));
         }
-        last.revision = revision;
-        last.bytes += bytes;
-        last.response.changes.push((revision, changed));
     }
 
     /// Handles a request for progress. `current` is the store's revision.
@@ -270,14 +273,14 @@ impl<C: Borrow<Changed>> Stream<C> {
         }
     }
 
-    /// Whether enough events wait for a full response. Send them before you add more.
+    /// About how many bytes the waiting responses have in protobuf. Send them before this grows large.
     #[must_use]
-    pub fn is_full(&self) -> bool {
-        self.bytes >= self.message_bytes
+    pub fn bytes(&self) -> usize {
+        self.bytes + self.waiting.len() * HEAD_BYTES
     }
 
     /// Takes the next response to send.
-    pub fn next_response(&mut self, origin: Origin) -> Option<Response<C>> {
+    pub fn next_response(&mut self, origin: Origin) -> Option<Response> {
         let Waiting { mut response, revision, bytes } = self.waiting.pop_front()?;
         self.bytes -= bytes;
         response.head.header = origin.header(revision);
@@ -289,40 +292,31 @@ impl<C: Borrow<Changed>> Stream<C> {
     }
 }
 
-impl<C: Borrow<Changed>> Response<C> {
-    /// Makes the events, and returns the message.
+impl Response {
+    /// Decodes the events, and returns the message.
     #[must_use]
-    pub fn whole(self) -> WatchResponse {
-        let events = self.changes.iter().map(|(revision, changed)| event(change(changed), *revision));
-        WatchResponse { events: events.collect(), ..self.head }
+    pub fn whole(mut self) -> WatchResponse {
+        for part in self.events {
+            self.head.merge(part).expect("`Events::new` has encoded them");
+        }
+        self.head
     }
 }
 
-/// Encodes the event of a change in protobuf. The head of a response and its events, one after the other, are
-/// the encoding of the whole response.
-#[must_use]
-pub fn encode_event(changed: &Changed, revision: LogIndex) -> Vec<u8> {
-    WatchResponse { events: vec![event(changed, revision)], ..WatchResponse::default() }.encode_to_vec()
-}
-
-impl<C> Waiting<C> {
-    fn new(head: WatchResponse, revision: LogIndex) -> Waiting<C> {
-        Waiting { response: Response { head, changes: Vec::new() }, revision, bytes: 0 }
+impl Waiting {
+    fn new(head: WatchResponse, revision: LogIndex) -> Waiting {
+        Waiting { response: Response { head, events: Vec::new() }, revision, bytes: 0 }
     }
 
     /// A response without events so far. If it gets none, it reports progress.
-    fn for_events(watch_id: i64, revision: LogIndex) -> Waiting<C> {
+    fn for_events(watch_id: i64, revision: LogIndex) -> Waiting {
         Waiting::new(WatchResponse { watch_id, ..WatchResponse::default() }, revision)
     }
 
     /// Whether the response has events of this watch, and room for more.
     fn takes(&self, id: i64, bytes: usize, most: usize) -> bool {
-        self.response.head.watch_id == id && !self.response.changes.is_empty() && self.bytes + bytes <= most
+        self.response.head.watch_id == id && !self.response.events.is_empty() && self.bytes + bytes <= most
     }
-}
-
-fn change<C: Borrow<Changed>>(shared: &Arc<C>) -> &Changed {
-    C::borrow(shared)
 }
 
 fn canceled(watch_id: i64) -> WatchResponse {
@@ -332,19 +326,4 @@ fn canceled(watch_id: i64) -> WatchResponse {
 /// Writes an error as etcd does in this place: with the words of Go's gRPC before it.
 fn reason(error: &Error) -> String {
     format!("rpc error: code = {:?} desc = {error}", error.code)
-}
-
-/// About how many bytes the event of a change has.
-fn size(changed: &Changed) -> usize {
-    changed.now.size() + changed.previous.as_ref().map_or(0, |previous| previous.size())
-}
-
-fn event(changed: &Changed, revision: LogIndex) -> Event {
-    let changed = changed.clone();
-    let prev_kv = changed.previous.map(convert::key_value);
-    if !changed.deleted {
-        return Event { kind: EventType::PUT, kv: Some(convert::key_value(changed.now)), prev_kv };
-    }
-    let kv = KeyValue { key: changed.now.key, mod_revision: revision.0.cast_signed(), ..KeyValue::default() };
-    Event { kind: EventType::DELETE, kv: Some(kv), prev_kv }
 }

@@ -66,6 +66,19 @@ impl Change {
         self.stored().key()
     }
 
+    /// About the length of the keys and values that [`Change::show`] returns.
+    #[must_use]
+    pub fn bytes(&self, previous: bool) -> usize {
+        let now = self.after.as_ref().map_or_else(|| self.key().len(), Stored::len);
+        now + self.before.as_ref().filter(|_| previous).map_or(0, Stored::len)
+    }
+
+    /// The memory with the key and its value, for [`cache::load`].
+    #[must_use]
+    pub fn command(&self) -> &Bytes {
+        self.stored().command()
+    }
+
     /// Returns the change as watchers see it. `previous` adds what the key held before.
     #[must_use]
     pub fn show(&self, previous: bool) -> Changed {

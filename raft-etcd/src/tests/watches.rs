@@ -1,32 +1,28 @@
-use std::sync::Arc;
-
-use raft_core::kv::{Changed, Changes};
 use raft_core::types::LogIndex;
 use serde_json::{Value, json};
 
 use super::{Alone, done, message};
 use crate::messages::WatchResponse;
-use crate::watch::{MESSAGE_BYTES, Response, Stream, encode_event};
+use crate::watch::{MESSAGE_BYTES, Response, Stream};
 use crate::{Error, Message as _, Origin, calls};
 
 /// Creates a watch, and gives it all changes so far.
-fn watch(stream: &mut Stream<Changed>, node: &Alone, request: Value) {
+fn watch(stream: &mut Stream, node: &Alone, request: Value) {
     let Some(opening) = stream.create(message(request), LogIndex(node.last())) else { return };
     let id = opening.id;
     let changes = node.changes(opening.keys.clone(), opening.since).unwrap();
     stream.opened(opening);
-    let shared = |Changes { revision, changes }| changes.into_iter().map(move |it| (revision, Arc::new(it)));
-    stream.add(id, changes.into_iter().flat_map(shared).collect());
+    stream.add(id, &changes.into_iter().collect());
 }
 
-fn sent(stream: &mut Stream<Changed>) -> Vec<WatchResponse> {
+fn sent(stream: &mut Stream) -> Vec<WatchResponse> {
     std::iter::from_fn(|| stream.next_response(Origin::default())).map(checked).collect()
 }
 
 /// Returns the whole message, after comparing it with the encodings of its parts.
-fn checked(response: Response<Changed>) -> WatchResponse {
+fn checked(response: Response) -> WatchResponse {
     let mut parts = response.head.encode_to_vec();
-    parts.extend(response.changes.iter().flat_map(|(revision, changed)| encode_event(changed, *revision)));
+    parts.extend(response.events.concat());
     let whole = response.whole();
     assert_eq!(parts, whole.encode_to_vec());
     whole
@@ -100,10 +96,10 @@ fn only_fragments_divide_a_revision() {
     }
     done(calls::delete_range(&node, message(json!({"key": "a", "range_end": "z"})))).unwrap();
     let parts = |fragment: bool| -> Vec<_> {
-        let mut stream = Stream::new(260);
+        let mut stream = Stream::new(180);
         let request = json!({"key": "a", "range_end": "z", "start_revision": 2, "fragment": fragment});
         watch(&mut stream, &node, request);
-        assert!(stream.is_full());
+        assert!(stream.bytes() > 3 * 180);
         sent(&mut stream)[1..].iter().map(|sent| (revision(sent), sent.events.len(), sent.fragment)).collect()
     };
     assert_eq!(parts(false), [(3, 2, false), (4, 1, false), (5, 3, false)]);
@@ -119,7 +115,7 @@ fn progress_waits_for_the_slowest_watch_and_never_precedes_a_start() {
     watch(&mut stream, &node, json!({"key": "a", "start_revision": 2, "progress_notify": true}));
     watch(&mut stream, &node, json!({"key": "b", "start_revision": 2, "progress_notify": true}));
     sent(&mut stream);
-    let reports = |stream: &mut Stream<Changed>| -> Vec<_> {
+    let reports = |stream: &mut Stream| -> Vec<_> {
         sent(stream).iter().map(|sent| (sent.watch_id, revision(sent))).collect()
     };
     stream.request_progress(LogIndex(2));

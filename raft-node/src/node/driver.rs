@@ -71,7 +71,7 @@ pub(super) struct Driver {
     life: watch::Sender<Life>,
     /// Inputs that the loop has received but not handled.
     pending: VecDeque<Input>,
-    /// How much work from peers this turn has done.
+    /// How much work for peers and watchers this turn has done.
     budget: TurnBudget,
     /// Empty between turns, which use its memory again.
     actions: Vec<Action>,
@@ -276,7 +276,9 @@ impl Driver {
                 if let Some(store) = self.replica.machine() {
                     self.herald.read_history(store, &watched);
                 }
-                return ControlFlow::Continue(());
+                let is_full =
+                    self.budget.is_full_with(Cost::Part, || elapsed(self.node.shared.origin).since(now));
+                return if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
             }
             question => {
                 self.answer(now, question);

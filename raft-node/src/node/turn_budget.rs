@@ -1,12 +1,12 @@
-//! Limits how much work from peers one turn does, because the thread handles nothing else meanwhile. Entries
-//! and snapshots can arrive by the megabyte, so they are spread over several turns. Other messages are short:
-//! a turn handles all of them, and their writes go to the disk together.
+//! Limits how much work for peers and watchers one turn does, because the thread handles nothing else
+//! meanwhile. Entries, snapshots and the history come by the megabyte, so they are spread over several turns.
+//! Other messages are short: a turn handles all of them, and their writes go to the disk together.
 
 use std::time::Duration;
 
 use raft_core::message::Message;
 
-/// After this time, a turn handles no more parts of a snapshot.
+/// After this time, a turn handles no more parts.
 const SLICE: Duration = Duration::from_millis(2);
 
 /// After this many log entries, a turn handles no more messages with entries. Writing and applying them later
@@ -24,7 +24,7 @@ pub(super) struct TurnBudget {
 pub(super) enum Cost {
     /// The number of log entries, which is 0 for most messages.
     Entries(usize),
-    /// A part of a snapshot.
+    /// A part of a snapshot, or of the history for a watcher.
     Part,
 }
 

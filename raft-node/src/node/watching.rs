@@ -1,6 +1,6 @@
 //! Lets users watch the store, and hands them its changes.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use raft_core::kv::{self, Changes, Keys, Store};
@@ -9,7 +9,7 @@ use raft_core::types::{LogIndex, Time};
 use super::{Node, ReadOptions, RequestError, WatchRequest, misfit};
 use crate::api::protocol::NO_REVISION;
 use crate::node::inbox::Input;
-use crate::node::watched::{HALF_FULL, Shown, Source, WatchFigures, Watched, Watchers};
+use crate::node::watched::{Batch, Bell, HALF_FULL, Handed, Picked, Source, WatchFigures, Watched, Watchers};
 
 /// The most changes that the event loop looks at when a watcher reads the history.
 const LOOK: usize = 4096;
@@ -21,6 +21,9 @@ const SHARE: u32 = 20;
 const AHEAD: Duration = Duration::from_millis(2);
 /// The longest time that changes wait for more of them.
 const LONGEST_WAIT: Duration = Duration::from_millis(250);
+/// Changes do not wait any longer once each watcher gets about so many bytes. Waking it is then a small part
+/// of the work, and more would fill its queue.
+const ENOUGH: u64 = HALF_FULL as u64 / 2;
 
 /// Hands changes to the watchers, for the event loop.
 #[derive(Debug)]
@@ -30,15 +33,37 @@ pub(super) struct Herald {
     seen: LogIndex,
     /// When to hand out again.
     next: Time,
+    /// How many revisions were [`ENOUGH`] the last time.
+    enough: u64,
     /// Whether there is something to hand out then.
     has_more: bool,
     /// When the node last knew a leader.
     led_at: Time,
+    /// Watchers that fall behind together, or connect again together, ask for the same.
+    last_read: Read,
+}
+
+/// A part of the history that a watcher has got.
+#[derive(Debug, Default)]
+struct Read {
+    reader: Weak<Watched>,
+    /// The batch has the watcher's changes after this revision.
+    after: LogIndex,
+    up_to: LogIndex,
+    batch: Weak<Batch>,
 }
 
 impl Herald {
     pub(super) fn new(watchers: Arc<Watchers>, now: Time) -> Herald {
-        Herald { watchers, seen: LogIndex::ZERO, next: Time::ZERO, has_more: false, led_at: now }
+        Herald {
+            watchers,
+            seen: LogIndex::ZERO,
+            next: Time::ZERO,
+            enough: u64::MAX,
+            has_more: false,
+            led_at: now,
+            last_read: Read::default(),
+        }
     }
 
     /// When to call [`Herald::hand_out`] again, if nothing else happens.
@@ -65,16 +90,19 @@ impl Herald {
         if self.watchers.is_empty() {
             self.seen = store.revision();
         } else if store.revision() != self.seen {
-            self.has_more = now + AHEAD < self.next;
+            let revisions = store.revision().0.saturating_sub(self.seen.0);
+            self.has_more = now + AHEAD < self.next && revisions < self.enough;
             if !self.has_more {
-                let work = WAKING.saturating_mul(self.hand_out_now(store));
-                self.next = self.next.max(now) + (work * SHARE).min(LONGEST_WAIT);
+                let Handed { watchers, bytes } = self.hand_out_now(store);
+                let wait = (WAKING * SHARE).saturating_mul(watchers).min(LONGEST_WAIT);
+                self.next = self.next.clamp(now, now + AHEAD) + wait;
+                let wanted = (ENOUGH * u64::from(watchers)).saturating_mul(revisions);
+                self.enough = wanted.checked_div(bytes).unwrap_or(u64::MAX);
             }
         }
     }
 
-    /// Returns how many watchers got something.
-    fn hand_out_now(&mut self, store: &Store) -> u32 {
+    fn hand_out_now(&mut self, store: &Store) -> Handed {
         let before = std::mem::replace(&mut self.seen, store.revision());
         if store.remembers_after() > before {
             // A snapshot has replaced the store.
@@ -83,37 +111,60 @@ impl Herald {
         self.watchers.hand_out(store.changes_after(before), self.seen)
     }
 
-    /// Gives a watcher that has asked for it the next changes from the history. Once that has no more, the
-    /// event loop hands it each change.
-    pub(super) fn read_history(&mut self, store: &Store, watched: &Watched) {
-        // The others get everything first, so that this watcher can join them.
-        self.hand_out_now(store);
+    /// Gives a watcher that has asked for it the next changes from the history. Once it has as much as the
+    /// others, it gets the changes together with them.
+    pub(super) fn read_history(&mut self, store: &Store, watched: &Arc<Watched>) {
         let after = watched.queue().taken;
         // A compaction does not end a watch that runs already.
         let needed = if watched.queue().was_current { store.remembers_after() } else { store.oldest() };
         if after < needed {
             return self.watchers.end_compacted(watched, store.oldest());
         }
+        let (batch, up_to) =
+            self.read_again(watched, after).unwrap_or_else(|| self.read(store, watched, after));
         let mut queue = watched.queue();
+        let is_current = up_to >= self.seen;
+        queue.source = if is_current { Source::Turns } else { Source::History };
+        queue.was_current |= is_current;
+        if let Some(batch) = batch {
+            queue.push(batch);
+        }
+        queue.reached(up_to);
+        watched.wake();
+    }
+
+    /// Returns a watcher's next changes after a revision, and the revision up to which they are complete.
+    fn read(
+        &mut self,
+        store: &Store,
+        watched: &Arc<Watched>,
+        after: LogIndex,
+    ) -> (Option<Arc<Batch>>, LogIndex) {
+        let mut picked = Picked::new(watched.previous);
+        let mut up_to = after.max(store.revision());
         let mut last = after;
-        queue.source = Source::Turns;
         for (looked_at, change) in store.changes_after(after).enumerate() {
-            if change.revision() > last && (looked_at >= LOOK || queue.bytes() >= HALF_FULL) {
-                queue.source = Source::History;
+            if change.revision() > last && (looked_at >= LOOK || picked.bytes >= HALF_FULL) {
+                up_to = last;
                 break;
             }
             last = change.revision();
             if watched.keys.contains(change.key()) {
-                queue.push(last, Shown::new(change.show(watched.previous)));
+                picked.push(change);
             }
         }
-        if queue.source == Source::Turns {
-            queue.was_current = true;
-            last = last.max(self.seen);
+        let batch = picked.batch();
+        if let Some(batch) = batch.as_ref().map(Arc::downgrade) {
+            self.last_read = Read { reader: Arc::downgrade(watched), after, up_to, batch };
         }
-        queue.reached(last);
-        queue.complete();
-        watched.news.notify_one();
+        (batch, up_to)
+    }
+
+    /// Returns the last result of [`Herald::read`], if it suits this watcher and is still in memory.
+    fn read_again(&self, watched: &Watched, after: LogIndex) -> Option<(Option<Arc<Batch>>, LogIndex)> {
+        let read = &self.last_read;
+        read.reader.upgrade().filter(|reader| read.after == after && reader.is_like(watched))?;
+        Some((Some(read.batch.upgrade()?), read.up_to))
     }
 }
 
@@ -147,10 +198,12 @@ impl Node {
                 )));
             }
         }
-        self.watch_since(keys, since, previous).await
+        self.watch_since(keys, since, previous, None).await
     }
 
     /// Watches keys after a revision that the cluster is known to have reached. This needs no leader.
+    ///
+    /// A watcher with a bell cannot wait. Whenever that rings, take its changes and call [`Watcher::go_on`].
     ///
     /// # Errors
     /// As [`Node::watch`].
@@ -159,9 +212,10 @@ impl Node {
         keys: Keys,
         since: LogIndex,
         previous: bool,
+        bell: Option<Bell>,
     ) -> Result<Watcher, RequestError> {
         self.caller.check_keys(|token| token.has_keys(&keys))?;
-        let watched = Watched::new(keys, previous, since, self.caller.clone());
+        let watched = Watched::new(keys, previous, since, self.caller.clone(), bell);
         self.shared.watchers.add(&watched)?;
         let watcher = Watcher { node: self.clone(), watched };
         watcher.ask().await?;
@@ -191,32 +245,34 @@ impl Watcher {
     /// that answer. After `NoLeader`, `ShuttingDown` and `Failed`, watch at another node, since
     /// [`Watcher::revision`].
     pub async fn next(&mut self) -> Result<Changes, RequestError> {
-        self.wait_to(Watchers::take).await
-    }
-
-    /// As [`Watcher::next`], but returns all changes that are there, without copying them.
-    #[cfg(feature = "etcd")]
-    pub(crate) async fn next_all(&mut self) -> Result<super::watched::Revisions, RequestError> {
-        self.wait_to(Watchers::take_all).await
-    }
-
-    async fn wait_to<T>(&mut self, take: fn(&Watchers, &Watched) -> Option<T>) -> Result<T, RequestError> {
         loop {
-            if let Some(changes) = take(&self.node.shared.watchers, &self.watched) {
+            if let Some(changes) = self.take() {
                 return Ok(changes);
             }
-            let has_to_ask = {
-                let queue = self.watched.queue();
-                if let Some(ended) = queue.ended.as_ref().filter(|_| queue.is_empty()) {
-                    return Err(ended.clone());
-                }
-                queue.must_ask()
-            };
-            if has_to_ask {
-                self.ask().await?;
-            }
+            self.go_on().await?;
             self.watched.news.notified().await;
         }
+    }
+
+    /// Returns all changes that are there, without copying them.
+    #[cfg(feature = "etcd")]
+    pub(crate) fn take_all(&mut self) -> super::watched::Batches {
+        self.node.shared.watchers.take_all(&self.watched).unwrap_or_default()
+    }
+
+    /// Makes sure that news will follow.
+    ///
+    /// # Errors
+    /// As [`Watcher::next`], once all changes are taken.
+    pub(crate) async fn go_on(&self) -> Result<(), RequestError> {
+        let has_to_ask = {
+            let queue = self.watched.queue();
+            if let Some(ended) = queue.ended.as_ref().filter(|_| queue.is_empty()) {
+                return Err(ended.clone());
+            }
+            queue.must_ask()
+        };
+        if has_to_ask { self.ask().await } else { Ok(()) }
     }
 
     /// Asks the event loop for changes from the history.
@@ -288,14 +344,14 @@ mod tests {
         }
 
         fn watch(&mut self, keys: Keys, previous: bool, since: u64) -> Arc<Watched> {
-            let watched = Watched::new(keys, previous, LogIndex(since), Caller::Member);
+            let watched = Watched::new(keys, previous, LogIndex(since), Caller::Member, None);
             self.watchers.add(&watched).unwrap();
             self.herald.read_history(&self.store, &watched);
             watched
         }
 
         /// Takes what a watcher can get by now.
-        fn take_all(&mut self, watched: &Watched) -> Vec<Changes> {
+        fn take_all(&mut self, watched: &Arc<Watched>) -> Vec<Changes> {
             let mut taken = Vec::new();
             loop {
                 taken.extend(std::iter::from_fn(|| self.watchers.take(watched)));
@@ -415,6 +471,23 @@ mod tests {
         assert_eq!((stage.take_all(&watchers[0]).len(), stage.herald.due()), (1, None));
     }
 
+    #[test]
+    fn a_flood_is_handed_out_before_it_fills_the_queues() {
+        let mut stage = Stage::new();
+        let watchers: Vec<_> = (0..100).map(|_| stage.watch(Keys::One("a".into()), false, 0)).collect();
+        let mut got = Vec::new();
+        for turn in 0..400 {
+            (0..10).for_each(|_| stage.set("a", 100));
+            stage.herald.hand_out(&stage.store, Time::from_micros(100 * turn));
+            for watched in &watchers {
+                got.push(std::iter::from_fn(|| stage.watchers.take(watched)).count());
+                assert!(!watched.queue().must_ask(), "a watcher that keeps up has to read the history");
+            }
+        }
+        got.retain(|count| *count > 0);
+        assert!(got[watchers.len()..].iter().all(|count| *count > 100), "{got:?}");
+    }
+
     #[cfg(feature = "etcd")]
     #[test]
     fn watchers_that_take_all_revisions_at_once_share_the_changes() {
@@ -423,11 +496,24 @@ mod tests {
         ["a1", "b", "a2", "b"].into_iter().for_each(|key| stage.set(key, 1));
         stage.herald.hand_out(&stage.store, Time::ZERO);
         let [first, second] = watchers.each_ref().map(|watched| stage.watchers.take_all(watched).unwrap());
-        assert_eq!(first.iter().map(|(revision, _)| revision.0).collect::<Vec<_>>(), [1, 3]);
-        assert!(first.iter().zip(&second).all(|((_, one), (_, other))| Arc::ptr_eq(one, other)));
+        assert_eq!((first.len(), second.len()), (1, 1));
+        assert!(Arc::ptr_eq(&first[0], &second[0]));
         assert!(stage.watchers.take_all(&watchers[0]).is_none());
         assert_eq!((watchers[0].queue().bytes(), stage.watchers.figures().told), (0, 4));
         assert_eq!(stage.watchers.reached(&watchers[0]), LogIndex(4));
+    }
+
+    #[cfg(feature = "etcd")]
+    #[test]
+    fn watchers_that_ask_for_the_same_history_share_it() {
+        let mut stage = Stage::new();
+        ["a", "b", "a"].into_iter().for_each(|key| stage.set(key, 1));
+        let asked = [("a", false, 0), ("a", false, 0), ("a", false, 1), ("a", true, 1), ("b", true, 1)];
+        let watchers =
+            asked.map(|(key, previous, since)| stage.watch(Keys::One(key.into()), previous, since));
+        let got = watchers.each_ref().map(|watched| stage.watchers.take_all(watched).unwrap());
+        let shared: Vec<_> = got.windows(2).map(|pair| Arc::ptr_eq(&pair[0][0], &pair[1][0])).collect();
+        assert_eq!(shared, [true, false, false, false]);
     }
 
     #[test]
@@ -447,7 +533,7 @@ mod tests {
         let all: Vec<_> = (0..3)
             .map(|n| {
                 let key = Keys::One(Bytes::from(n.to_string()));
-                Watched::new(key, false, LogIndex::ZERO, Caller::Member)
+                Watched::new(key, false, LogIndex::ZERO, Caller::Member, None)
             })
             .collect();
         for watched in &all {

@@ -4,9 +4,8 @@
 //! response splits a revision, or promises too much or too little, events are lost or come twice.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
-use raft_core::kv::{Changed, Changes, Keys, Query, QueryAnswer};
+use raft_core::kv::{Keys, Query, QueryAnswer};
 use raft_core::types::LogIndex;
 use raft_etcd::Origin;
 use raft_etcd::messages::{Event, WatchCreateRequest, WatchResponse};
@@ -20,7 +19,7 @@ use crate::machine::Memory;
 const WATCHES: usize = 3;
 
 /// So few bytes fill a response that revisions need fragments.
-const MESSAGE_BYTES: usize = 150;
+const MESSAGE_BYTES: usize = 80;
 
 #[derive(Default)]
 pub(crate) struct Watcher {
@@ -56,7 +55,7 @@ pub(super) struct Start {
 }
 
 struct Connection {
-    stream: Stream<Changed>,
+    stream: Stream,
     sources: BTreeMap<i64, Source>,
     /// The positions of the watches that wait for their ids.
     creating: VecDeque<usize>,
@@ -259,12 +258,8 @@ impl Connection {
             let QueryAnswer::Changes(page) = answer else { panic!("Etcd Watch: a source gets {answer:?}") };
             let most = dice.as_mut().and_then(|dice| dice.one_in(3).then(|| dice.index(3)));
             let is_whole = most.is_none_or(|most| most >= page.changes.len());
-            let mut given = VecDeque::new();
-            for Changes { revision, changes } in page.changes.into_iter().take(most.unwrap_or(usize::MAX)) {
-                *reached = revision;
-                given.extend(changes.into_iter().map(|changed| (revision, Arc::new(changed))));
-            }
-            self.stream.add(*id, given);
+            let given = page.changes.into_iter().take(most.unwrap_or(usize::MAX));
+            self.stream.add(*id, &given.inspect(|changes| *reached = changes.revision).collect());
             if is_whole {
                 *reached = page.up_to;
             }

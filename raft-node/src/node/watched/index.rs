@@ -1,4 +1,4 @@
-//! Finds the watchers of a key without asking each of them.
+//! Finds the watchers of a key without asking each of them. A watcher may stand for a whole group.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
@@ -54,6 +54,19 @@ impl<T> Index<T> {
         }
     }
 
+    /// Finds the watcher of these keys that `is_it` recognizes.
+    pub(super) fn find(&mut self, keys: &Keys, is_it: impl Fn(&T) -> bool) -> Option<&mut T> {
+        match Kind::of(keys) {
+            Kind::Key(key) => self.keys.get_mut(&key)?.iter_mut().find(|watcher| is_it(watcher)),
+            Kind::Prefix(prefix) | Kind::Within(prefix) => self
+                .prefixes
+                .get_mut(&prefix)?
+                .iter_mut()
+                .map(|(_, watcher)| watcher)
+                .find(|watcher| is_it(watcher)),
+        }
+    }
+
     /// Removes the watcher of these keys that `is_it` recognizes.
     pub(super) fn remove(&mut self, keys: &Keys, is_it: impl Fn(&T) -> bool) {
         match Kind::of(keys) {
@@ -78,7 +91,7 @@ impl<T> Index<T> {
     }
 
     /// Calls `found` with each watcher of a key.
-    pub(super) fn each(&self, key: &[u8], mut found: impl FnMut(&T)) {
+    pub(super) fn each<'a>(&'a self, key: &[u8], mut found: impl FnMut(&'a T)) {
         if let Some(watchers) = self.keys.get(key) {
             watchers.iter().for_each(&mut found);
         }

@@ -5,52 +5,26 @@
 //! costs little memory, and never delays a write. Its watch ends only if the history has forgotten what it
 //! needs.
 
+mod batch;
+mod groups;
 mod index;
 mod queue;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use raft_core::kv::{Change, Changes, Keys};
+use raft_core::kv::{Change, Changes};
 use raft_core::types::LogIndex;
-use raft_fork::sync::{Mutex, MutexGuard};
-use tokio::sync::Notify;
+use raft_fork::sync::Mutex;
 
 use crate::api::error::RequestError;
 use crate::node::access::Caller;
-use index::Index;
+pub(crate) use batch::{Batch, Picked};
+use groups::Groups;
+pub(crate) use groups::Handed;
 #[cfg(feature = "etcd")]
-pub(crate) use queue::Revisions;
-pub(crate) use queue::{HALF_FULL, Queue, Shown, Source};
-
-/// What the event loop and one watcher share.
-#[derive(Debug)]
-pub(crate) struct Watched {
-    pub(crate) keys: Keys,
-    /// Whether the watcher gets what the keys held before.
-    pub(crate) previous: bool,
-    /// Who watches.
-    pub(crate) caller: Caller,
-    queue: Mutex<Queue>,
-    pub(crate) news: Notify,
-}
-
-impl Watched {
-    /// A watcher that has everything up to the revision `since`.
-    pub(crate) fn new(keys: Keys, previous: bool, since: LogIndex, caller: Caller) -> Arc<Watched> {
-        Arc::new(Watched {
-            keys,
-            previous,
-            caller,
-            queue: Mutex::new(Queue::new(since)),
-            news: Notify::new(),
-        })
-    }
-
-    pub(crate) fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock()
-    }
-}
+pub(crate) use queue::Batches;
+pub(crate) use queue::{Bell, HALF_FULL, Source, Watched};
 
 /// All watchers of a node, and what they did so far.
 #[derive(Debug, Default)]
@@ -68,7 +42,7 @@ pub(crate) struct Watchers {
 
 #[derive(Debug, Default)]
 struct Table {
-    index: Index<Arc<Watched>>,
+    groups: Groups,
     /// Why the node serves no watchers any more.
     ended: Option<RequestError>,
 }
@@ -119,47 +93,33 @@ impl Watchers {
             return Err(RequestError::TooManyWatchers { limit: self.limit });
         }
         self.open.fetch_add(1, Ordering::Relaxed);
-        table.index.add(&watched.keys, Arc::clone(watched));
+        table.groups.add(watched);
         Ok(())
     }
 
     /// Removes a watcher that was added.
     pub(crate) fn remove(&self, watched: &Arc<Watched>) {
-        self.table.lock().index.remove(&watched.keys, |other| Arc::ptr_eq(other, watched));
+        self.table.lock().groups.remove(watched);
         self.open.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Hands out changes: all those after the revision `seen`, up to `revision`. Returns how many watchers
-    /// got something.
-    pub(crate) fn hand_out<'a>(&self, changes: impl Iterator<Item = &'a Change>, revision: LogIndex) -> u32 {
-        let mut woken = Vec::new();
-        let table = self.table.lock();
-        for change in changes {
-            // Without and with what the key held before.
-            let mut shown = [None, None];
-            table.index.each(change.key(), |watched| {
-                let changed = shown[usize::from(watched.previous)]
-                    .get_or_insert_with(|| Shown::new(change.show(watched.previous)));
-                if watched.queue().add(change.revision(), changed) {
-                    woken.push(Arc::clone(watched));
-                }
-            });
-        }
-        drop(table);
-        for watched in &woken {
-            watched.queue().complete();
-            watched.news.notify_one();
-        }
+    /// Hands out changes: all those after the revision `seen`, up to `revision`.
+    pub(crate) fn hand_out<'a>(
+        &self,
+        changes: impl Iterator<Item = &'a Change>,
+        revision: LogIndex,
+    ) -> Handed {
+        let handed = self.table.lock().groups.hand_out(changes);
         self.seen.store(revision.0, Ordering::Release);
-        u32::try_from(woken.len()).unwrap_or(u32::MAX)
+        handed
     }
 
     /// Lets all watchers read the history, because the changes after the revision `seen` cannot be handed
     /// out.
     pub(crate) fn send_to_history(&self, seen: LogIndex) {
-        for watched in self.table.lock().index.all() {
+        for watched in self.table.lock().groups.watchers() {
             watched.queue().leave_turns(seen);
-            watched.news.notify_one();
+            watched.wake();
         }
     }
 
@@ -181,10 +141,9 @@ impl Watchers {
 
     /// Takes all changes that are ready for a watcher.
     #[cfg(feature = "etcd")]
-    pub(crate) fn take_all(&self, watched: &Watched) -> Option<Revisions> {
-        let mut all = watched.queue().take_all()?;
-        let revisions = all.make_contiguous().chunk_by(|(one, _), (next, _)| one == next).count();
-        self.told.fetch_add(revisions as u64, Ordering::Relaxed);
+    pub(crate) fn take_all(&self, watched: &Watched) -> Option<Batches> {
+        let all = watched.queue().take_all()?;
+        self.told.fetch_add(all.iter().map(|batch| batch.revisions).sum(), Ordering::Relaxed);
         Some(all)
     }
 
@@ -193,7 +152,7 @@ impl Watchers {
         let mut queue = watched.queue();
         self.too_slow.fetch_add(u64::from(queue.was_current), Ordering::Relaxed);
         queue.ended.get_or_insert(RequestError::Compacted { oldest });
-        watched.news.notify_one();
+        watched.wake();
     }
 
     /// Ends the watches of all callers that satisfy the condition.
@@ -212,8 +171,8 @@ impl Watchers {
 }
 
 fn end(table: &Table, why: &RequestError, of: impl Fn(&Caller) -> bool) {
-    for watched in table.index.all().filter(|watched| of(&watched.caller)) {
+    for watched in table.groups.watchers().filter(|watched| of(&watched.caller)) {
         watched.queue().ended.get_or_insert_with(|| why.clone());
-        watched.news.notify_one();
+        watched.wake();
     }
 }

@@ -1,13 +1,16 @@
-//! The changes that wait for one watcher.
+//! One watcher, and the changes that wait for it.
 
-use std::borrow::Borrow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use raft_core::kv::{Changed, Changes};
+use raft_core::kv::{Changes, Keys};
 use raft_core::types::LogIndex;
+use raft_fork::sync::{Mutex, MutexGuard};
+use tokio::sync::{Notify, mpsc};
 
+use super::batch::{Batch, Picked};
 use crate::api::error::RequestError;
+use crate::node::access::Caller;
 
 /// About how many bytes of changes wait for a watcher before it has to read the history.
 const FULL: usize = 256 << 10;
@@ -26,40 +29,78 @@ pub(crate) enum Source {
     Turns,
 }
 
-/// A change that all watchers of its key share.
+/// Tells a task with many watchers which of them has news.
 #[derive(Debug)]
-pub(crate) struct Shown {
-    pub(crate) changed: Changed,
-    /// Its event in gRPC, once a watcher has needed it.
-    #[cfg(feature = "etcd")]
-    pub(crate) event: std::sync::OnceLock<Vec<u8>>,
+pub(crate) struct Bell {
+    pub(crate) rings: mpsc::UnboundedSender<i64>,
+    pub(crate) id: i64,
 }
 
-impl Shown {
-    pub(crate) fn new(changed: Changed) -> Arc<Shown> {
-        Arc::new(Shown {
-            changed,
-            #[cfg(feature = "etcd")]
-            event: std::sync::OnceLock::new(),
+/// What the event loop and one watcher share.
+#[derive(Debug)]
+pub(crate) struct Watched {
+    pub(crate) keys: Keys,
+    /// Whether the watcher gets what the keys held before.
+    pub(crate) previous: bool,
+    /// Who watches.
+    pub(crate) caller: Caller,
+    queue: Mutex<Queue>,
+    /// Wakes the watcher, unless it has a bell.
+    pub(crate) news: Notify,
+    bell: Option<Bell>,
+}
+
+impl Watched {
+    /// A watcher that has everything up to the revision `since`.
+    pub(crate) fn new(
+        keys: Keys,
+        previous: bool,
+        since: LogIndex,
+        caller: Caller,
+        bell: Option<Bell>,
+    ) -> Arc<Watched> {
+        Arc::new(Watched {
+            keys,
+            previous,
+            caller,
+            queue: Mutex::new(Queue::new(since)),
+            news: Notify::new(),
+            bell,
         })
     }
-}
 
-impl Borrow<Changed> for Shown {
-    fn borrow(&self) -> &Changed {
-        &self.changed
+    /// Tells the watcher to look at its queue.
+    pub(crate) fn wake(&self) {
+        match &self.bell {
+            // Ignore the error: the task has ended.
+            Some(Bell { rings, id }) => _ = rings.send(*id),
+            None => self.news.notify_one(),
+        }
+    }
+
+    /// Whether both watchers get the same changes.
+    pub(crate) fn is_like(&self, other: &Watched) -> bool {
+        self.previous == other.previous && self.keys == other.keys
+    }
+
+    pub(crate) fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock()
     }
 }
 
-/// Changes, each with its revision.
-pub(crate) type Revisions = VecDeque<(LogIndex, Arc<Shown>)>;
+/// Batches in their order.
+pub(crate) type Batches = VecDeque<Arc<Batch>>;
+
+/// Whether no queue takes these changes. A single revision cannot be divided, so it may have any size.
+pub(super) fn is_too_large(picked: &Picked<'_>) -> bool {
+    picked.bytes > FULL && picked.revisions > 1
+}
 
 /// The changes that wait for one watcher.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
-    changes: Revisions,
-    /// How many of them belong to complete revisions.
-    ready: usize,
+    /// The watcher may have taken a part of the first one.
+    batches: Batches,
     bytes: usize,
     pub(crate) source: Source,
     /// The watcher has taken everything up to this revision.
@@ -73,18 +114,19 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
-    pub(super) fn new(since: LogIndex) -> Queue {
+    fn new(since: LogIndex) -> Queue {
         Queue { taken: since, up_to: since, ..Queue::default() }
     }
 
     /// About how many bytes wait.
+    #[cfg(test)]
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Whether nothing waits.
     pub(crate) fn is_empty(&self) -> bool {
-        self.changes.is_empty()
+        self.batches.is_empty()
     }
 
     /// Whether the watcher has to ask for changes from the history.
@@ -92,33 +134,36 @@ impl Queue {
         self.is_empty() && self.source == Source::History
     }
 
-    /// Adds a change that is handed out. Returns whether [`Queue::complete`] must follow.
-    pub(super) fn add(&mut self, revision: LogIndex, shown: &Arc<Shown>) -> bool {
-        if self.source != Source::Turns || revision <= self.up_to {
+    /// Adds changes that are handed out. `batch` has them, unless they are too large. Returns whether the
+    /// watcher has to be woken.
+    pub(super) fn add(&mut self, picked: &Picked<'_>, batch: Option<&Arc<Batch>>) -> bool {
+        if self.source != Source::Turns {
             return false;
         }
-        let is_alone = || self.changes.front().is_none_or(|(first, _)| *first == revision);
-        if self.bytes + shown.changed.cost() > FULL && !is_alone() {
-            self.forget();
-            return true;
+        match batch.filter(|batch| self.is_empty() || self.bytes + batch.bytes <= FULL) {
+            None => self.forget(picked),
+            Some(batch) if batch.after >= self.up_to => self.push(Arc::clone(batch)),
+            // The watcher has joined the others within these changes, or after them.
+            Some(_) => match picked.after(self.up_to).batch() {
+                Some(rest) => self.push(rest),
+                None => return false,
+            },
         }
-        let is_first = self.changes.len() == self.ready;
-        self.push(revision, Arc::clone(shown));
-        is_first
+        true
     }
 
-    /// Adds a change from the history.
-    pub(crate) fn push(&mut self, revision: LogIndex, shown: Arc<Shown>) {
-        self.bytes += shown.changed.cost();
-        self.changes.push_back((revision, shown));
+    /// Adds changes from the history.
+    pub(crate) fn push(&mut self, batch: Arc<Batch>) {
+        self.bytes += batch.bytes;
+        self.batches.push_back(batch);
     }
 
-    /// Forgets what waits, because the history still has it.
-    fn forget(&mut self) {
-        if let Some((first, _)) = self.changes.front() {
-            self.taken = self.taken.max(first.prev());
-        }
-        (self.changes, self.ready, self.bytes) = (VecDeque::new(), 0, 0);
+    /// Forgets what waits and the changes after it, because the history still has them.
+    fn forget(&mut self, next: &Picked<'_>) {
+        let after = self.batches.front().map(|batch| batch.after);
+        let after = after.or(next.changes.first().map(|change| change.revision().prev()));
+        self.taken = self.taken.max(after.unwrap_or_default());
+        (self.batches, self.bytes) = (VecDeque::new(), 0);
         (self.source, self.up_to) = (Source::History, self.taken);
     }
 
@@ -133,48 +178,43 @@ impl Queue {
     /// Reports that everything up to this revision was added.
     pub(crate) fn reached(&mut self, revision: LogIndex) {
         self.up_to = revision;
-        if self.changes.is_empty() {
+        if self.is_empty() {
             self.taken = revision;
         }
     }
 
-    /// Lets the watcher take what was added.
-    pub(crate) fn complete(&mut self) {
-        self.ready = self.changes.len();
-    }
-
     /// Takes the next revision.
     pub(super) fn take(&mut self) -> Option<Changes> {
-        let &(revision, _) = self.changes.front().filter(|_| self.ready > 0)?;
-        let count = self.changes.iter().take_while(|(of, _)| *of == revision).count();
-        let changes = self.changes.drain(..count).map(|(_, shown)| match Arc::try_unwrap(shown) {
-            Ok(shown) => shown.changed,
-            Err(shared) => shared.changed.clone(),
-        });
+        let batch = self.batches.front()?;
+        let rest = &batch.changes[batch.changes.partition_point(|(of, _)| *of <= self.taken)..];
+        let &(revision, _) = rest.first()?;
+        let changes = rest.iter().take_while(|(of, _)| *of == revision).map(|(_, changed)| changed.clone());
         let next = Changes { revision, changes: changes.collect() };
-        self.ready -= count;
-        self.has_given(revision, next.changes.iter().map(Changed::cost).sum());
+        if revision == batch.last {
+            self.bytes -= batch.bytes;
+            self.batches.pop_front();
+        }
+        self.has_given(revision);
         Some(next)
     }
 
-    /// Takes all complete revisions.
+    /// Takes all batches. A watcher uses either this or [`Queue::take`].
     #[cfg(feature = "etcd")]
-    pub(super) fn take_all(&mut self) -> Option<Revisions> {
-        let &(revision, _) = self.changes.get(self.ready.checked_sub(1)?)?;
-        let rest = self.changes.split_off(std::mem::take(&mut self.ready));
-        let taken = std::mem::replace(&mut self.changes, rest);
-        self.has_given(revision, taken.iter().map(|(_, shown)| shown.changed.cost()).sum());
+    pub(super) fn take_all(&mut self) -> Option<Batches> {
+        let revision = self.batches.back()?.last;
+        let taken = std::mem::take(&mut self.batches);
+        self.bytes = 0;
+        self.has_given(revision);
         Some(taken)
     }
 
-    /// Notes that the watcher has taken so many bytes, up to this revision.
-    fn has_given(&mut self, revision: LogIndex, bytes: usize) {
-        self.bytes -= bytes;
+    /// Notes that the watcher has taken everything up to this revision.
+    fn has_given(&mut self, revision: LogIndex) {
         self.taken = revision;
-        if self.changes.is_empty() {
+        if self.is_empty() {
             self.taken = self.taken.max(self.up_to);
             // An idle watcher keeps no memory.
-            self.changes = VecDeque::new();
+            self.batches = VecDeque::new();
         }
     }
 }

@@ -269,7 +269,7 @@ impl Backend for Call {
     async fn next_change(&self, keys: Keys, after: LogIndex) -> Result<Changes, Error> {
         let changed = async {
             loop {
-                let mut watcher = self.node.watch_since(keys.clone(), after, false).await?;
+                let mut watcher = self.node.watch_since(keys.clone(), after, false, None).await?;
                 match watcher.next().await {
                     Err(RequestError::NoLeader { .. }) if !self.metadata.needs_leader => {}
                     next => return next,

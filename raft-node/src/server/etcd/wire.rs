@@ -101,24 +101,25 @@ impl Duplex {
         Ok(requests)
     }
 
+    /// Makes room for responses of so many bytes, so that adding them moves nothing.
+    pub(super) fn reserve(&mut self, bytes: usize) {
+        self.unsent.reserve(bytes);
+    }
+
     /// Adds a response, which leaves with the next flush.
     pub(super) fn push(&mut self, message: &impl Message) {
         match self.format {
-            Format::Grpc => self.push_with(message, std::iter::empty()),
+            Format::Grpc => self.push_with(message, &[]),
             Format::Json => self.unsent.extend(json::to_stream_line(message)),
         }
     }
 
     /// Adds a response in gRPC, with further fields that are encoded already.
-    pub(super) fn push_with<'a>(
-        &mut self,
-        head: &impl Message,
-        fields: impl Iterator<Item = &'a [u8]> + Clone,
-    ) {
-        let length = head.encoded_len() + fields.clone().map(<[u8]>::len).sum::<usize>();
+    pub(super) fn push_with(&mut self, head: &impl Message, fields: &[Bytes]) {
+        let length = head.encoded_len() + fields.iter().map(Bytes::len).sum::<usize>();
         self.unsent.reserve(PREFIX + length);
         push_prefixed(&mut self.unsent, head, length);
-        fields.for_each(|field| self.unsent.extend_from_slice(field));
+        fields.iter().for_each(|field| self.unsent.extend_from_slice(field));
     }
 
     /// Hands the responses to the connection. Waits while the client has not taken the earlier ones.
