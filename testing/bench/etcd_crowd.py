@@ -2,15 +2,21 @@
 """Measures what 10,000 watches and 10,000 leases of etcd's clients cost the writers.
 
 Each lease lasts 10 s, has a key, and is kept after a third of its time. Watches and leases are spread over 30
-connections to all nodes. The writers use as many keys as there are watches. Rounds take turns:
+connections to all nodes. The writers use as many keys as there are watches. Each round measures these, in
+changing order:
 
   none    only the writers
   quiet   the watches are on keys that nobody writes
   busy    each write is an event for one watch
+
+The machine's speed changes from second to second, so this needs many rounds. The output has their means,
+and the standard error of each ratio.
 """
 
 import argparse
+import itertools
 import json
+import math
 import statistics
 import subprocess
 
@@ -22,10 +28,10 @@ from bench_tools import (
     run_load,
     scratch_directory,
 )
-from raft_harness import Cluster, eventually
+from raft_harness import Cluster
 
 KINDS = ("none", "quiet", "busy")
-WARMUP = 1
+WARMUP = 0.3
 
 
 def write(cluster: Cluster, options: argparse.Namespace) -> tuple[float, float]:
@@ -43,7 +49,8 @@ def write(cluster: Cluster, options: argparse.Namespace) -> tuple[float, float]:
 def write_in_a_crowd(cluster: Cluster, options: argparse.Namespace, first_key: int) -> tuple[float, float]:
     given = (
         f"watch --endpoints {cluster.endpoints} --connections 30 --watches {options.watches}"
-        f" --first-key {first_key} --leases {options.leases} --seconds {options.seconds + 1}"
+        f" --first-key {first_key} --keys {options.watches} --leases {options.leases}"
+        f" --seconds {options.seconds + 2 * WARMUP} --warmup 0"
     )
     command = [str(load_generator("raft-bench-grpc")), *given.split()]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as crowd:
@@ -56,11 +63,14 @@ def write_in_a_crowd(cluster: Cluster, options: argparse.Namespace, first_key: i
         f"    {figures['changes_per_second']:,.0f} events/s, {figures['kept_per_second']:,.0f} keep-alives/s"
     )
     assert figures["ended_early"] == 0, "watches or leases were lost"
-    leases = {"key": "bGVhc2Ut", "range_end": "bGVhc2Uu", "count_only": True}  # lease- to lease.
-    eventually(
-        lambda: "count" not in cluster[0].http.post("/v3/kv/range", leases).ok(), "leases end", 30, 0.5
-    )
     return measured
+
+
+def compared(measured: tuple[float, ...], bases: tuple[float, ...]) -> str:
+    mean, base = statistics.mean(measured), statistics.mean(bases)
+    differences = [one - other for one, other in zip(measured, bases, strict=True)]
+    error = statistics.pstdev(differences) / math.sqrt(max(1, len(bases) - 1)) / base
+    return f"{mean:,.1f} ({mean / base:.2f} ± {error:.2f})"
 
 
 def main() -> None:
@@ -70,16 +80,17 @@ def main() -> None:
     parser.add_argument("--watches", type=int, default=10_000)
     parser.add_argument("--leases", type=int, default=10_000)
     parser.add_argument("--in-flight", type=int, default=256)
-    parser.add_argument("--seconds", type=float, default=5)
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--seconds", type=float, default=3)
+    parser.add_argument("--rounds", type=int, default=30)
     options = parser.parse_args()
     notes = machine_notes()
     found: dict[str, list[tuple[float, float]]] = {kind: [] for kind in KINDS}
     with scratch_directory() as directory, Cluster(directory) as cluster:
         cluster.start()
         # New nodes first fill their log and history.
-        write(cluster, options)
-        for kind in KINDS * options.rounds:
+        write(cluster, argparse.Namespace(**{**vars(options), "seconds": 5}))
+        orders = itertools.islice(itertools.cycle(itertools.permutations(KINDS)), options.rounds)
+        for kind in itertools.chain(*orders):
             first_key = options.watches if kind == "quiet" else 0
             measured = (
                 write(cluster, options) if kind == "none" else write_in_a_crowd(cluster, options, first_key)
@@ -87,15 +98,11 @@ def main() -> None:
             print(f"  {kind}: {measured[0]:,.0f} writes/s", flush=True)
             found[kind].append(measured)
     print("", *notes, sep="\n")
-    medians = {
-        kind: [statistics.median(column) for column in zip(*found[kind], strict=True)] for kind in KINDS
-    }
-    base_rate, base_cost = medians["none"]
-    for kind, (rate, cost) in medians.items():
-        print(
-            f"{kind}: {rate:,.0f} writes/s ({rate / base_rate:.2f}), {cost:.1f} µs of the nodes' time"
-            f" for each ({cost / base_cost:.2f})"
-        )
+    for kind, rounds in found.items():
+        rates, costs = zip(*rounds, strict=True)
+        base_rates, base_costs = zip(*found["none"], strict=True)
+        print(f"{kind}: {compared(rates, base_rates)} writes a second")
+        print(f"  {compared(costs, base_costs)} µs of the nodes' time for each")
 
 
 if __name__ == "__main__":

@@ -35,8 +35,8 @@ write meanwhile, and counts the changes that arrive.
   --timeout S          how long to wait for an answer (10)
   --tls-ca FILE        speak TLS, and trust the authority whose certificate this is
   --max-ops N          end after so many requests, whatever the time (100000000)
-  --watches N          for watch of raft-bench-grpc: instead of all keys, watch N keys one by one
-  --first-key K        … from the key of this number on (0)
+  --watches N          for watch of raft-bench-grpc: instead of all keys, open N watches of one key each
+  --first-key K        … in turn on as many keys as --keys says, from this number on (0)
   --leases N           … and keep N leases of 10 s alive (0)
 
 Prints one JSON object. Latencies are in microseconds; `errors` counts every answer but 200 by its status.
@@ -140,7 +140,7 @@ pub struct Args {
     pub route: Route,
     pub timeout: Duration,
     pub max_ops: u64,
-    /// How many single keys to watch. `None` if each connection watches all keys.
+    /// How many watches of a single key to open. `None` if each connection watches all keys.
     pub watches: Option<u64>,
     pub first_key: u64,
     pub leases: u64,

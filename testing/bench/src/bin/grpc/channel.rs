@@ -14,7 +14,7 @@ use std::task::{Poll, Waker};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::task::spawn_local;
+use tokio::task::{spawn_local, yield_now};
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
@@ -120,7 +120,11 @@ impl Channel {
                 self.0.borrow_mut().receive(head[3], head[4], number(&head[5..]), payload);
                 rest = after;
             }
-            read.drain(..read.len() - rest.len());
+            let taken = read.drain(..read.len() - rest.len()).len();
+            if taken > LONGEST_FRAME * 4 {
+                // The calls read a flood while it is still in the processor's cache.
+                yield_now().await;
+            }
         }
         let shared = &mut *self.0.borrow_mut();
         shared.is_closed = true;

@@ -27,8 +27,15 @@ pub(crate) fn push_bytes(out: &mut Vec<u8>, field: u64, bytes: &[u8]) {
 }
 
 fn take_varint(rest: &mut &[u8]) -> Option<u64> {
-    let length = rest.iter().take(10).position(|byte| *byte < 0x80)? + 1;
-    Some(rest.split_off(..length)?.iter().rev().fold(0, |number, byte| number << 7 | u64::from(byte & 0x7f)))
+    let mut number = 0;
+    for shift in (0..64).step_by(7) {
+        let byte = *rest.split_off_first()?;
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
 }
 
 /// Returns the fields of a message with their numbers.

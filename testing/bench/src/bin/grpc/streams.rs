@@ -31,6 +31,7 @@ struct Counts {
 }
 
 type Shared = Rc<RefCell<Counts>>;
+type Leases = Rc<RefCell<Vec<u64>>>;
 
 /// Spreads the watches and leases over the connections. Says `ready` on stderr once all of them exist.
 pub(crate) async fn run(args: &Args, channels: &[Channel]) -> Result<Value, String> {
@@ -39,13 +40,13 @@ pub(crate) async fn run(args: &Args, channels: &[Channel]) -> Result<Value, Stri
     for (n, channel) in channels.iter().enumerate() {
         let share = |total: u64| (n as u64..total).step_by(channels.len());
         let ranges = match args.watches {
-            Some(watches) => share(watches).map(|n| (key(args.first_key + n), "")).collect(),
+            Some(watches) => share(watches).map(|n| (key(args.first_key + n % args.keys), "")).collect(),
             None => vec![("key-".to_owned(), "key.")],
         };
         spawn_local(watch(channel.clone(), ranges, Rc::clone(&counts)));
         granting.spawn_local(hold_leases(channel.clone(), share(args.leases).count(), Rc::clone(&counts)));
     }
-    granting.join_all().await.into_iter().collect::<Result<(), String>>()?;
+    let held = granting.join_all().await.into_iter().collect::<Result<Vec<_>, String>>()?;
     let began = Instant::now();
     while counts.borrow().created < args.watches.unwrap_or(channels.len() as u64) {
         if began.elapsed() > PATIENCE {
@@ -60,6 +61,11 @@ pub(crate) async fn run(args: &Args, channels: &[Channel]) -> Result<Value, Stri
     sleep(args.seconds).await;
     let after = *counts.borrow();
     let took = began.elapsed().as_secs_f64();
+    let mut revoking = JoinSet::new();
+    for (channel, leases) in held {
+        revoking.spawn_local(revoke(channel, leases.take()));
+    }
+    revoking.join_all().await.into_iter().collect::<Result<(), String>>()?;
     Ok(json!({
         "target": args.target.name(),
         "operation": args.operation.name(),
@@ -103,11 +109,11 @@ async fn follow(stream: &Stream, counts: &Shared, count: impl Fn(&mut Counts, &[
 }
 
 /// Creates leases with a key each, and keeps them in the background. Returns once all exist.
-async fn hold_leases(channel: Channel, count: usize, counts: Shared) -> Result<(), String> {
+async fn hold_leases(channel: Channel, count: usize, counts: Shared) -> Result<(Channel, Leases), String> {
+    let leases = Leases::default();
     if count == 0 {
-        return Ok(());
+        return Ok((channel, leases));
     }
-    let leases = Rc::new(RefCell::new(Vec::new()));
     let stream = Rc::new(channel.begin("/etcdserverpb.Lease/LeaseKeepAlive"));
     spawn_local(keep(Rc::clone(&stream), Rc::clone(&leases)));
     spawn_local(async move {
@@ -128,11 +134,21 @@ async fn hold_leases(channel: Channel, count: usize, counts: Shared) -> Result<(
         proto::push_number(&mut request, 3, lease);
         channel.call("/etcdserverpb.KV/Put", &request, |_| ()).await?;
     }
+    Ok((channel, leases))
+}
+
+async fn revoke(channel: Channel, leases: Vec<u64>) -> Result<(), String> {
+    for lease in leases {
+        let mut request = Vec::new();
+        proto::push_number(&mut request, 1, lease);
+        let revoked = channel.call("/etcdserverpb.Lease/LeaseRevoke", &request, |_| ()).await;
+        revoked.map_err(|error| format!("cannot revoke a lease: {error}"))?;
+    }
     Ok(())
 }
 
 /// Keeps a part of the leases at each look.
-async fn keep(stream: Rc<Stream>, leases: Rc<RefCell<Vec<u64>>>) {
+async fn keep(stream: Rc<Stream>, leases: Leases) {
     let mut looks = interval(KEPT_EVERY / LOOKS);
     for part in (0..LOOKS as usize).cycle() {
         looks.tick().await;
