@@ -12,7 +12,7 @@ const LINE: usize = 64;
 pub const USUAL: usize = 8 * LINE;
 
 /// How many old buffers to load together.
-pub(crate) const TOGETHER: usize = 32;
+pub const TOGETHER: usize = 32;
 
 /// Loads the first `most` bytes of each buffer, and its count of references.
 #[inline]

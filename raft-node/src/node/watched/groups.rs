@@ -13,9 +13,6 @@ use super::batch::Picked;
 use super::index::Index;
 use super::queue::{Watched, is_too_large};
 
-/// How many changes are loaded together. Those that have waited are no longer in the processor's cache.
-const TOGETHER: usize = 32;
-
 /// All watchers. No group is empty.
 #[derive(Debug, Default)]
 pub(super) struct Groups(Index<Group>);
@@ -83,10 +80,11 @@ impl Groups {
         let mut all: Vec<(&Group, Picked<'_>)> = Vec::new();
         let mut next = Vec::new();
         loop {
-            next.extend(changes.by_ref().take(TOGETHER));
+            next.extend(changes.by_ref().take(cache::TOGETHER));
             if next.is_empty() {
                 return all;
             }
+            // Changes that have waited are no longer in the processor's cache.
             cache::load(next.iter().map(|change| change.command()), 1);
             for change in next.drain(..) {
                 self.0.each(change.key(), |group| {
