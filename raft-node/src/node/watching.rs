@@ -497,6 +497,7 @@ mod tests {
         stage.herald.hand_out(&stage.store, Time::ZERO);
         let [first, second] = watchers.each_ref().map(|watched| stage.watchers.take_all(watched).unwrap());
         assert_eq!((first.len(), second.len()), (1, 1));
+        assert_eq!(first[0].changes.iter().map(|(revision, _)| revision.0).collect::<Vec<_>>(), [1, 3]);
         assert!(Arc::ptr_eq(&first[0], &second[0]));
         assert!(stage.watchers.take_all(&watchers[0]).is_none());
         assert_eq!((watchers[0].queue().bytes(), stage.watchers.figures().told), (0, 4));

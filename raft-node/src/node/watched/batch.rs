@@ -26,7 +26,7 @@ pub(crate) struct Batch {
     pub(super) bytes: usize,
     #[cfg(feature = "etcd")]
     pub(super) revisions: u64,
-    pub(super) changes: Vec<(LogIndex, Changed)>,
+    pub(crate) changes: Vec<(LogIndex, Changed)>,
     /// This copies the values, so it waits until a client is ready for them.
     #[cfg(feature = "etcd")]
     events: std::sync::OnceLock<raft_etcd::Events>,
