@@ -31,14 +31,14 @@ mod founding;
 mod refusal;
 
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 pub use refusal::Refusal;
 use serde::{Deserialize, Serialize};
 
-use super::{Configuration, Consensus, Member, MemberRole, RoleState};
+use super::{Configuration, Consensus, Member, MemberRole};
 use crate::log::Record;
 use crate::message::{Hello, KnownBy, Message, Unwelcome};
 use crate::notice::Notice;
@@ -369,11 +369,7 @@ impl Consensus {
                 false
             }
             None => {
-                if self.configurations.index() > LogIndex::ZERO && !self.configuration().contains(from) {
-                    let address = self.admission.introduced.get(from).map(|said| said.address.clone());
-                    self.tell_of_removal(from, address.unwrap_or_default());
-                }
-                // Otherwise the peer has not introduced itself yet, or was refused.
+                self.answer_unknown(from);
                 false
             }
         }
@@ -496,43 +492,12 @@ impl Consensus {
         // Otherwise the peer waits to be added, or knows that it was removed.
     }
 
-    fn tell_of_removal(&mut self, peer: &NodeId, address: String) {
-        self.notify(Notice::FormerMember { peer: peer.clone(), address });
-        let index = self.configurations.index();
-        self.send(peer, Message::Unwelcome(Unwelcome::Removed { index }));
-    }
-
     /// Whether a peer presents a configuration at least as new as ours that names it and this server.
     fn is_unlisted_member(&self, from: &NodeId, hello: &Hello) -> bool {
         let ours = self.configurations.index();
         let theirs = hello.configuration_index;
         let is_later = theirs > LogIndex::ZERO && theirs >= ours && hello.cluster_id.is_some();
         is_later && hello.members.contains(from) && hello.members.contains(&self.id)
-    }
-
-    /// Handles a peer whose configuration is newer and does not name this server.
-    fn told_of_removal(&mut self, peer: &NodeId, index: LogIndex) {
-        let known = self.admission.removed_by.as_ref().map_or(self.configurations.index(), |(_, at)| *at);
-        if index <= known || matches!(self.role, RoleState::Leader(_)) {
-            return;
-        }
-        if self.admission.removed_by.replace((peer.clone(), index)).is_none() {
-            self.notify(Notice::Removed { peer: peer.clone() });
-        }
-    }
-
-    fn refuse(&mut self, peer: &NodeId, reason: Unwelcome) {
-        self.note_refusal(peer, Refusal::here(reason.clone()));
-        self.send(peer, Message::Unwelcome(reason));
-    }
-
-    /// Remembers why the two servers do not talk to each other, and notifies the operator if the reason is
-    /// new.
-    fn note_refusal(&mut self, peer: &NodeId, refusal: Refusal) {
-        let reason = refusal.to_string();
-        if self.admission.refusals.insert(peer.clone(), refusal.clone()).as_ref() != Some(&refusal) {
-            self.notify(Notice::Unwelcome { peer: peer.clone(), reason });
-        }
     }
 
     /// Handles a peer's welcome. Ignores a welcome that was meant for an earlier data directory.
@@ -561,38 +526,6 @@ impl Consensus {
         self.records.push(Record::Admitted);
         self.notify(Notice::Admitted);
         self.reset_election_deadline();
-    }
-
-    /// Handles a peer's refusal to talk to this server.
-    pub(crate) fn handle_unwelcome(&mut self, from: &NodeId, reason: Unwelcome) {
-        self.end_rest();
-        if let Unwelcome::Removed { index } = reason {
-            if index <= self.configurations.index() && self.configuration().contains(from) {
-                // One of the two was removed and added again, and the peer's log does not show that yet. The
-                // stream between them may have stayed open, in which case neither has introduced itself
-                // since.
-                return self.introduce_again(from);
-            }
-            return self.told_of_removal(from, index);
-        }
-        let known = match &reason {
-            Unwelcome::OtherIncarnation { known, shown } if *shown == self.incarnation => Some(*known),
-            _ => None,
-        };
-        if known.is_some() {
-            // An introduction from an earlier process of this server may have reached the peer last.
-            self.introduce_again(from);
-        }
-        match (known, &self.admission.standing) {
-            (Some(known), Standing::Waiting { .. }) => {
-                self.admission.refusals.insert(from.clone(), Refusal::There(reason));
-                self.admission.standing = Standing::Wiped { peer: from.clone(), known };
-                if self.admission.suspended.is_none() {
-                    self.notify(Notice::Wiped { peer: from.clone(), known });
-                }
-            }
-            _ => self.note_refusal(from, Refusal::There(reason)),
-        }
     }
 }
 

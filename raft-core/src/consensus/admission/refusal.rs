@@ -1,9 +1,14 @@
-//! Why two servers do not talk to each other.
+//! Why two servers do not talk to each other, and how they tell each other.
+
+use alloc::string::{String, ToString};
 
 use serde::{Deserialize, Serialize};
 
-use crate::message::Unwelcome;
-use crate::types::Incarnation;
+use super::Standing;
+use crate::consensus::{Consensus, RoleState};
+use crate::message::{Message, Unwelcome};
+use crate::notice::Notice;
+use crate::types::{Incarnation, LogIndex, NodeId};
 
 /// Why two servers do not talk to each other, worded from this server's point of view.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -25,7 +30,7 @@ pub enum Refusal {
 
 impl Refusal {
     /// Turns the reason sent to the peer into the same reason seen from this server.
-    pub(super) fn here(told: Unwelcome) -> Refusal {
+    fn here(told: Unwelcome) -> Refusal {
         match told {
             Unwelcome::OtherIncarnation { known, shown } => Refusal::Here { known, shown },
             Unwelcome::OtherCluster { theirs, yours } => {
@@ -35,6 +40,89 @@ impl Refusal {
                 Refusal::There(Unwelcome::OtherMembers { theirs: yours, yours: theirs })
             }
             Unwelcome::Removed { index } => Refusal::There(Unwelcome::Removed { index }),
+        }
+    }
+}
+
+impl Consensus {
+    /// Answers a message from a peer of which no disk counts here.
+    pub(super) fn answer_unknown(&mut self, peer: &NodeId) {
+        let index = self.configurations.index();
+        match self.configuration().member(peer) {
+            None if index > LogIndex::ZERO => {
+                let address = self.admission.introduced.get(peer).map(|said| said.address.clone());
+                self.tell_of_removal(peer, address.unwrap_or_default());
+            }
+            // The peer was removed and added again since it introduced itself, and may lead by now. If its
+            // log is that far, this answer makes it introduce itself again (`handle_unwelcome`).
+            Some(member) if member.is_unnamed() => {
+                self.send(peer, Message::Unwelcome(Unwelcome::Removed { index }));
+            }
+            // The peer has not introduced itself yet, or was refused.
+            _ => {}
+        }
+    }
+
+    pub(super) fn tell_of_removal(&mut self, peer: &NodeId, address: String) {
+        self.notify(Notice::FormerMember { peer: peer.clone(), address });
+        let index = self.configurations.index();
+        self.send(peer, Message::Unwelcome(Unwelcome::Removed { index }));
+    }
+
+    /// Handles a peer whose configuration is newer and does not name this server.
+    pub(super) fn told_of_removal(&mut self, peer: &NodeId, index: LogIndex) {
+        let known = self.admission.removed_by.as_ref().map_or(self.configurations.index(), |(_, at)| *at);
+        if index <= known || matches!(self.role, RoleState::Leader(_)) {
+            return;
+        }
+        if self.admission.removed_by.replace((peer.clone(), index)).is_none() {
+            self.notify(Notice::Removed { peer: peer.clone() });
+        }
+    }
+
+    pub(super) fn refuse(&mut self, peer: &NodeId, reason: Unwelcome) {
+        self.note_refusal(peer, Refusal::here(reason.clone()));
+        self.send(peer, Message::Unwelcome(reason));
+    }
+
+    /// Remembers why the two servers do not talk to each other, and notifies the operator if the reason is
+    /// new.
+    fn note_refusal(&mut self, peer: &NodeId, refusal: Refusal) {
+        let reason = refusal.to_string();
+        if self.admission.refusals.insert(peer.clone(), refusal.clone()).as_ref() != Some(&refusal) {
+            self.notify(Notice::Unwelcome { peer: peer.clone(), reason });
+        }
+    }
+
+    /// Handles a peer's refusal to talk to this server.
+    pub(crate) fn handle_unwelcome(&mut self, from: &NodeId, reason: Unwelcome) {
+        self.end_rest();
+        if let Unwelcome::Removed { index } = reason {
+            if index <= self.configurations.index() && self.configuration().contains(from) {
+                // One of the two was removed and added again, and the peer's log does not show that yet. The
+                // stream between them may have stayed open, in which case neither has introduced itself
+                // since.
+                return self.introduce_again(from);
+            }
+            return self.told_of_removal(from, index);
+        }
+        let known = match &reason {
+            Unwelcome::OtherIncarnation { known, shown } if *shown == self.incarnation => Some(*known),
+            _ => None,
+        };
+        if known.is_some() {
+            // An introduction from an earlier process of this server may have reached the peer last.
+            self.introduce_again(from);
+        }
+        match (known, &self.admission.standing) {
+            (Some(known), Standing::Waiting { .. }) => {
+                self.admission.refusals.insert(from.clone(), Refusal::There(reason));
+                self.admission.standing = Standing::Wiped { peer: from.clone(), known };
+                if self.admission.suspended.is_none() {
+                    self.notify(Notice::Wiped { peer: from.clone(), known });
+                }
+            }
+            _ => self.note_refusal(from, Refusal::There(reason)),
         }
     }
 }

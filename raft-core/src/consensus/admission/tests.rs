@@ -234,3 +234,25 @@ fn a_peer_cannot_make_this_server_keep_more_unlisted_peers_than_members() {
     assert!(!is_welcome(Configuration::MAX_MEMBERS));
     assert!(is_welcome(0), "it is one of them already");
 }
+
+/// `n1` was removed and added again, and may lead by now. This server has only the first part of that story.
+#[test]
+fn a_member_that_has_become_a_learner_without_a_disk_is_made_to_introduce_itself_again() {
+    let mut behind = member(3, two());
+    assert!(behind.check_sender(&named("n1"), Incarnation(1)));
+    let mut added_again = two();
+    added_again.members.get_mut(&named("n1")).unwrap().role = MemberRole::Learner;
+    behind.append_to_log(configuration_at(4, added_again));
+    assert!(!behind.check_sender(&named("n1"), Incarnation(1)));
+    let Some((_, Message::Unwelcome(reason))) = behind.next_message() else { panic!("n1 is not told") };
+    assert_eq!(behind.take_notices(), None, "n1 is a member");
+
+    let mut ahead = Consensus::new(Start { id: named("n1"), admitted: true, ..start_with(6, two()) });
+    ahead.peer_connected(&named("n2"));
+    ahead.handle_welcome(&named("n2"), Incarnation(2), KnownBy::Record);
+    ahead.handle_unwelcome(&named("n2"), reason);
+    assert_eq!((ahead.admission.deadline(), ahead.removed()), (Some(Time::ZERO + REPEAT), None));
+
+    behind.handle_hello(&named("n1"), Incarnation(1), ahead.introduction());
+    assert!(behind.check_sender(&named("n1"), Incarnation(1)));
+}
