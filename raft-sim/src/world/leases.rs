@@ -24,7 +24,7 @@ impl World {
         let mut works_since = self.now;
         while let Some((lease, ttl)) = self.next_lease() {
             let works = self.nodes.iter().all(|node| self.has_working_disk(node));
-            let by = works_since.max(self.leads_since) + ttl + LATEST;
+            let by = works_since.max(self.leases_since) + ttl + LATEST;
             if self.queue.next_at().is_some_and(|at| at <= by || !works) {
                 self.next();
                 if !works {

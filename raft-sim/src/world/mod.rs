@@ -84,8 +84,9 @@ pub(crate) struct World {
     /// thread.
     is_recorded: bool,
     times: Times,
-    /// When a server last became leader.
-    leads_since: Time,
+    /// When leases may last have begun anew: a server became leader, or a forwarded write arrived, however
+    /// late.
+    leases_since: Time,
     /// When all faults stopped, if they have.
     healed_at: Option<Time>,
     /// A server may still be stopping until then.
@@ -123,7 +124,7 @@ impl World {
             recording_dice,
             release_dice: Dice::stream(seed, "releases"),
             times: Times::default(),
-            leads_since: Time::ZERO,
+            leases_since: Time::ZERO,
             healed_at: None,
             stops_until: Time::ZERO,
             wrong_until: Time::ZERO,

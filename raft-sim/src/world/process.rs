@@ -325,7 +325,7 @@ impl World {
         self.trace.note(self.now, format_args!("{notice:?}"));
         match notice {
             Notice::RoleChanged { role: Role::Leader, .. } => {
-                (self.counts.leaders, self.leads_since) = (self.counts.leaders + 1, self.now);
+                (self.counts.leaders, self.leases_since) = (self.counts.leaders + 1, self.now);
             }
             Notice::SnapshotInstalled { .. } => self.counts.installed += 1,
             Notice::Failed { reason } => {

@@ -100,6 +100,9 @@ impl World {
             }
             return;
         }
+        if matches!(message, Message::Forward { .. }) {
+            self.leases_since = self.now;
+        }
         self.spoil_on_arrival(to, &mut message);
         self.trace.tell(self.now, || format!("n{} -> n{} {}", from + 1, to + 1, describe::message(&message)));
         let from = self.nodes[from].id.clone();
