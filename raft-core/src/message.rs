@@ -262,6 +262,12 @@ pub enum Unwelcome {
     },
 }
 
+impl Unwelcome {
+    /// Asks a member to introduce itself again. Every release answers so to a removal that is no later than
+    /// its own configuration.
+    pub(crate) const INTRODUCE_AGAIN: Unwelcome = Unwelcome::Removed { index: LogIndex::ZERO };
+}
+
 /// Asks for a vote, or with `pre_vote` whether the receiver would vote for the sender.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RequestVote {

@@ -45,21 +45,19 @@ impl Refusal {
 }
 
 impl Consensus {
-    /// Answers a message from a peer of which no disk counts here.
+    /// Answers a message from a peer whose disk this server does not know.
     pub(super) fn answer_unknown(&mut self, peer: &NodeId) {
-        let index = self.configurations.index();
-        match self.configuration().member(peer) {
-            None if index > LogIndex::ZERO => {
-                let address = self.admission.introduced.get(peer).map(|said| said.address.clone());
-                self.tell_of_removal(peer, address.unwrap_or_default());
-            }
-            // The peer was removed and added again since it introduced itself, and may lead by now. If its
-            // log is that far, this answer makes it introduce itself again (`handle_unwelcome`).
-            Some(member) if member.is_unnamed() => {
-                self.send(peer, Message::Unwelcome(Unwelcome::Removed { index }));
-            }
+        if self.configurations.index() == LogIndex::ZERO {
             // The peer has not introduced itself yet, or was refused.
-            _ => {}
+            return;
+        }
+        if self.configuration().contains(peer) {
+            // The peer may have been welcomed under another configuration, which named its disk. It does not
+            // know that this server's log has changed since, and it may be the leader.
+            self.send(peer, Message::Unwelcome(Unwelcome::INTRODUCE_AGAIN));
+        } else {
+            let address = self.admission.introduced.get(peer).map(|said| said.address.clone());
+            self.tell_of_removal(peer, address.unwrap_or_default());
         }
     }
 
@@ -99,9 +97,9 @@ impl Consensus {
         self.end_rest();
         if let Unwelcome::Removed { index } = reason {
             if index <= self.configurations.index() && self.configuration().contains(from) {
-                // One of the two was removed and added again, and the peer's log does not show that yet. The
-                // stream between them may have stayed open, in which case neither has introduced itself
-                // since.
+                // The peer asks for that. Or one of the two was removed and added again, and the peer's log
+                // does not show it yet. The stream between them may have stayed open, in which case neither
+                // has introduced itself since.
                 return self.introduce_again(from);
             }
             return self.told_of_removal(from, index);

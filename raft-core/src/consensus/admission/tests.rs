@@ -235,24 +235,42 @@ fn a_peer_cannot_make_this_server_keep_more_unlisted_peers_than_members() {
     assert!(is_welcome(0), "it is one of them already");
 }
 
-/// `n1` was removed and added again, and may lead by now. This server has only the first part of that story.
+/// Checks that `n2` drops a message of `n1`, and hears it again once `n1` has followed the answer.
+fn is_heard_after_a_new_introduction(n2: &mut Consensus) {
+    assert!(!n2.check_sender(&named("n1"), Incarnation(1)));
+    let Some((_, Message::Unwelcome(reason))) = n2.next_message() else { panic!("n1 is not told") };
+    assert_eq!(n2.take_notices(), None, "n1 is a member");
+
+    let n1_at = |index| {
+        let mut n1 = Consensus::new(Start { id: named("n1"), admitted: true, ..start_with(index, two()) });
+        n1.peer_connected(&named("n2"));
+        n1.handle_welcome(&named("n2"), Incarnation(2), KnownBy::Record);
+        n1.handle_unwelcome(&named("n2"), reason.clone());
+        assert_eq!((n1.admission.deadline(), n1.removed()), (Some(Time::ZERO + REPEAT), None), "{index}");
+        n1
+    };
+    // With an older log, it must not take itself for removed either.
+    n1_at(2);
+    n2.handle_hello(&named("n1"), Incarnation(1), n1_at(6).introduction());
+    assert!(n2.check_sender(&named("n1"), Incarnation(1)));
+}
+
+/// `n1` was removed and added again, and may lead by now. `n2` has only the first of these entries.
 #[test]
-fn a_member_that_has_become_a_learner_without_a_disk_is_made_to_introduce_itself_again() {
-    let mut behind = member(3, two());
-    assert!(behind.check_sender(&named("n1"), Incarnation(1)));
+fn a_member_that_has_become_a_learner_without_a_disk_is_heard_again() {
+    let mut n2 = member(3, two());
+    assert!(n2.check_sender(&named("n1"), Incarnation(1)));
     let mut added_again = two();
     added_again.members.get_mut(&named("n1")).unwrap().role = MemberRole::Learner;
-    behind.append_to_log(configuration_at(4, added_again));
-    assert!(!behind.check_sender(&named("n1"), Incarnation(1)));
-    let Some((_, Message::Unwelcome(reason))) = behind.next_message() else { panic!("n1 is not told") };
-    assert_eq!(behind.take_notices(), None, "n1 is a member");
+    n2.append_to_log(configuration_at(4, added_again));
+    is_heard_after_a_new_introduction(&mut n2);
+}
 
-    let mut ahead = Consensus::new(Start { id: named("n1"), admitted: true, ..start_with(6, two()) });
-    ahead.peer_connected(&named("n2"));
-    ahead.handle_welcome(&named("n2"), Incarnation(2), KnownBy::Record);
-    ahead.handle_unwelcome(&named("n2"), reason);
-    assert_eq!((ahead.admission.deadline(), ahead.removed()), (Some(Time::ZERO + REPEAT), None));
-
-    behind.handle_hello(&named("n1"), Incarnation(1), ahead.introduction());
-    assert!(behind.check_sender(&named("n1"), Incarnation(1)));
+#[test]
+fn a_member_whose_disk_only_a_truncated_entry_named_is_heard_again() {
+    let mut n2 = Consensus::new(Start { admitted: true, ..start_with(3, two()) });
+    n2.append_to_log(configuration_at(4, with_disk(1)));
+    assert!(n2.check_sender(&named("n1"), Incarnation(1)));
+    n2.truncate_log(LogIndex(4));
+    is_heard_after_a_new_introduction(&mut n2);
 }
