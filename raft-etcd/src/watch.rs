@@ -171,11 +171,6 @@ impl Stream {
         true
     }
 
-    /// Ends a watch for another reason.
-    pub fn end(&mut self, id: i64, error: &Error, current: LogIndex) {
-        self.remove(WatchResponse { cancel_reason: reason(error), ..canceled(id) }, current);
-    }
-
     fn remove(&mut self, last: WatchResponse, current: LogIndex) -> bool {
         let existed = self.watches.remove(&last.watch_id).is_some();
         if existed {

@@ -3,7 +3,7 @@
 //! Watchers of the same keys form a group, and share each batch. So a further watcher costs the event loop
 //! one step for a batch, not one for each change.
 
-use std::cell::Cell;
+use std::cell::{Cell, LazyCell};
 use std::sync::Arc;
 
 use raft_core::cache;
@@ -65,8 +65,9 @@ impl Groups {
         let mut handed = Handed::default();
         for (group, picked) in self.pick(changes) {
             group.position.set(None);
-            let batch = if is_too_large(&picked) { None } else { picked.batch() };
-            for watched in group.watchers.iter().filter(|one| one.queue().add(&picked, batch.as_ref())) {
+            // Watchers that read the history need none.
+            let batch = LazyCell::new(|| if is_too_large(&picked) { None } else { picked.batch() });
+            for watched in group.watchers.iter().filter(|one| one.queue().add(&picked, || batch.as_ref())) {
                 watched.wake();
                 handed.watchers += 1;
                 handed.bytes += picked.bytes as u64;

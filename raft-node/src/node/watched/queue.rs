@@ -134,13 +134,17 @@ impl Queue {
         self.is_empty() && self.source == Source::History
     }
 
-    /// Adds changes that are handed out. `batch` has them, unless they are too large. Returns whether the
-    /// watcher has to be woken.
-    pub(super) fn add(&mut self, picked: &Picked<'_>, batch: Option<&Arc<Batch>>) -> bool {
+    /// Adds changes that are handed out. `batch` returns them, unless they are too large. Returns whether
+    /// the watcher has to be woken.
+    pub(super) fn add<'a>(
+        &mut self,
+        picked: &Picked<'_>,
+        batch: impl Fn() -> Option<&'a Arc<Batch>>,
+    ) -> bool {
         if self.source != Source::Turns {
             return false;
         }
-        match batch.filter(|batch| self.is_empty() || self.bytes + batch.bytes <= FULL) {
+        match batch().filter(|batch| self.is_empty() || self.bytes + batch.bytes <= FULL) {
             None => self.forget(picked),
             Some(batch) if batch.after >= self.up_to => self.push(Arc::clone(batch)),
             // The watcher has joined the others within these changes, or after them.
