@@ -17,6 +17,7 @@ use crate::server::dashboard;
 use crate::server::http::problem::{Code, Problem};
 use crate::server::http::reply::{self, Response};
 use crate::settings::features;
+use crate::system::platform;
 
 /// How long `/readyz` waits for the node to become ready. Kubernetes waits for a second by default.
 const READY: Duration = Duration::from_millis(800);
@@ -89,7 +90,7 @@ pub(super) async fn contents(call: &Call<'_>) -> Result<Response, Problem> {
 
 /// `GET /metrics`.
 pub(super) async fn metrics(call: &Call<'_>) -> Result<Response, Problem> {
-    let text = open_metrics(call.node, Some(call.api)).await;
+    let text = open_metrics(call.node, Some(call.api), platform::resident_bytes()).await;
     let format = Format::accepted(call.headers());
     let mut response = reply::ok(format.media_type(), format.write(text));
     response.headers_mut().insert(VARY, HeaderValue::from_static("accept"));
@@ -101,12 +102,13 @@ impl Node {
     /// its own metrics.
     pub async fn metrics(&self) -> String {
         let api = self.server().get().and_then(|server| server.upgrade()?.downcast::<Api>().ok());
-        Format::PlainText.write(open_metrics(self, api.as_deref()).await)
+        // The program reports its memory itself, and no metric may come twice.
+        Format::PlainText.write(open_metrics(self, api.as_deref(), None).await)
     }
 }
 
 /// Returns the metrics as OpenMetrics. There is no `api` just after the start, and after the end.
-async fn open_metrics(node: &Node, api: Option<&Api>) -> String {
+async fn open_metrics(node: &Node, api: Option<&Api>, resident: Option<u64>) -> String {
     let status = node.status().await;
     let observed = Observed {
         status: &status,
@@ -120,6 +122,7 @@ async fn open_metrics(node: &Node, api: Option<&Api>) -> String {
         backlog: node.backlog(),
         expires: node.door().expires(),
         is_refused: node.door().problem().is_some(),
+        resident,
     };
     observed.render()
 }

@@ -28,6 +28,8 @@ pub(super) struct Observed<'a> {
     pub(super) expires: Option<u64>,
     /// Whether its certificate files cannot be used, or others refuse the certificate.
     pub(super) is_refused: bool,
+    /// The bytes of the process in memory, if they are to be told.
+    pub(super) resident: Option<u64>,
 }
 
 impl Observed<'_> {
@@ -45,6 +47,9 @@ impl Observed<'_> {
         limits::add_to(&mut scrape, self.limits);
         tell_of_problems(&mut scrape, &self.status.problems);
         tell_of_watchers(&mut scrape, self.watchers);
+        if let Some(bytes) = self.resident {
+            scrape.memory(bytes);
+        }
         scrape.finish()
     }
 

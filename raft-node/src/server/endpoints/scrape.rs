@@ -18,11 +18,20 @@ pub(super) struct Scrape(Registry);
 
 impl Scrape {
     pub(super) fn new() -> Scrape {
-        Scrape(Registry::with_prefix("raft"))
+        Scrape(Registry::default())
     }
 
     pub(super) fn add(&mut self, name: &str, help: &str, metric: impl Metric) {
-        self.0.register(name, help, metric);
+        self.0.register(format!("raft_{name}"), help, metric);
+    }
+
+    /// Adds the process's memory under Prometheus' usual name, which `etcdctl check datascale` looks for.
+    pub(super) fn memory(&mut self, bytes: u64) {
+        self.0.register(
+            "process_resident_memory_bytes",
+            "Memory that the process uses",
+            ConstGauge::new(bytes),
+        );
     }
 
     pub(super) fn gauge(&mut self, name: &str, help: &str, value: impl Into<u64>) {

@@ -30,6 +30,13 @@ pub(crate) fn limit_silence(socket: &SockRef<'_>, silence: Duration) -> io::Resu
     socket.set_tcp_user_timeout(Some(silence))
 }
 
+/// Returns how many bytes of this process are in memory.
+pub(crate) fn resident_bytes() -> Option<u64> {
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    let size = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"))?;
+    Some(size.trim().parse::<u64>().ok()? << 10)
+}
+
 /// Returns the id of this process, its parent, or another child of that with the same program, if that
 /// process listens on the address.
 pub(crate) fn listener(address: SocketAddr) -> Option<u32> {

@@ -23,6 +23,11 @@ pub(crate) fn limit_silence(_: &SockRef<'_>, _: Duration) -> io::Result<()> {
     Ok(())
 }
 
+/// Nothing portable tells how much memory the process uses now.
+pub(crate) fn resident_bytes() -> Option<u64> {
+    None
+}
+
 /// Nothing portable tells who listens.
 pub(crate) fn listener(_: SocketAddr) -> Option<u32> {
     None

@@ -303,6 +303,7 @@ mod tests {
         figures.persisted.set(7);
         figures.answered(&Reply::Refused(Refused::Unknown), Duration::ZERO, Instant::now());
         let observed = Observed {
+            resident: None,
             status: &status(),
             pace: &Pace::new(),
             figures: &figures,
