@@ -2,6 +2,7 @@
 
 import shutil
 import struct
+import sys
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -11,7 +12,7 @@ from urllib.parse import urlsplit
 
 import pytest
 from conftest import CALM, MakeCluster
-from raft_harness import Cluster, Http, Node, eventually
+from raft_harness import Cluster, Http, Joining, Node, eventually
 from raft_harness.etcd_api import (
     DATA,
     RST_STREAM,
@@ -26,6 +27,7 @@ from raft_harness.etcd_api import (
     put,
 )
 from raft_harness.left_out import not_installed
+from raft_harness.ports import free_ports
 from raft_harness.secure import SecureCluster
 
 CLUSTER_ARGUMENTS = (*CALM, "--body-timeout", "1000", "--allow-origin", "http://app.example")
@@ -354,3 +356,54 @@ def test_streams_outlast_a_lost_majority_and_end_when_their_node_stops(make_clus
     # Clients watch from the revision of their last read, which is now that of a snapshot.
     with closing(watch(node.start().wait_healthy(), "k", start_revision=revision)) as chunks:
         assert int(chunks.next()["result"]["events"][0]["kv"]["mod_revision"]) == revision
+
+
+def test_every_node_knows_the_time_that_the_leader_gives_a_lease(
+    make_cluster: MakeCluster, tmp_path: Path
+) -> None:
+    (tmp_path / "token").write_text(ROOT)
+    root = {"authorization": f"Bearer {ROOT}"}
+    cluster = make_cluster(kind=SecureCluster, arguments=[*CALM, "--token-file", tmp_path / "token"]).start()
+    leader = cluster.by_id(cluster[0].http.request("GET", "/api/status", None, root).ok()["leader_id"])
+    restarted, heir = cluster.others(leader)
+    for lease in (2, -3):
+        leader.http.post("/v3/lease/grant", {"ID": lease, "TTL": 600}, root).ok()
+
+    def times(node: Node) -> list[float]:
+        return [
+            int(node.http.post("/v3/lease/timetolive", {"ID": -3}, root).ok()["TTL"]) + 0.5,
+            node.http.request("GET", "/api/leases/2", None, root).ok()["remaining_ms"] / 1000,
+            node.http.request("GET", "/api/leases", None, root).ok()["leases"][1]["remaining_ms"] / 1000,
+        ]
+
+    def assert_agree(leader: Node, follower: Node) -> None:
+        before, told, after = times(leader)[1], times(follower), times(leader)[1]
+        assert all(after - 0.5 <= time <= before + 0.5 for time in told), (before, told, after)
+
+    # A node's own timers begin when it starts, and a new leader's when it takes over.
+    eventually(lambda: times(leader)[1] < 598, "two seconds have passed")
+    restarted.kill()
+    restarted.start().wait_healthy()
+    assert_agree(leader, restarted)
+    leader.http.post("/api/transfer", {"node_id": heir.node_id}, root).ok()
+    assert_agree(heir, leader)
+    page = heir.http.request("GET", "/api/leases?limit=1", None, root).ok()
+    assert ([found["lease"] for found in page["leases"]], page["more"]) == ([2], True)
+
+
+def test_only_a_learner_that_has_caught_up_is_promoted(cluster: Cluster) -> None:
+    late = Joining(cluster, "late", free_ports(1)[0])
+    cluster[0].http.post("/api/members", {"node_id": "late", "address": late.address, "learner": True}).ok()
+    members = cluster[0].http.post("/v3/cluster/member/list", {"linearizable": True}).ok()["members"]
+    promotion = {"ID": next(member["ID"] for member in members if member["name"] == "late")}
+    for node in cluster:
+        refused = node.http.post("/v3/cluster/member/promote", promotion).json()
+        assert refused["message"].endswith("a learner member which is in sync with leader")
+    follower = cluster.followers()[0]
+    cluster.nodes.append(late.start())
+    eventually(lambda: follower.http.post("/v3/cluster/member/promote", promotion).status == 200, "it votes")
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells")
+def test_etcdctl_finds_the_memory_of_the_process(node: Node) -> None:
+    assert 1 << 20 < node.metrics()["process_resident_memory_bytes"] < 1 << 30

@@ -89,6 +89,8 @@ errors! {
     AUTH_NOT_ENABLED: FailedPrecondition, "etcdserver: authentication is not enabled";
     BAD_TRANSFEREE: FailedPrecondition, "etcdserver: bad leader transferee";
     MEMBER_NOT_LEARNER: FailedPrecondition, "etcdserver: can only promote a learner member";
+    LEARNER_NOT_READY: FailedPrecondition,
+        "etcdserver: can only promote a learner member which is in sync with leader";
     NOT_ENOUGH_STARTED: FailedPrecondition,
         "etcdserver: re-configuration failed due to not enough started members";
     COMPACTED: OutOfRange, "etcdserver: mvcc: required revision has been compacted";

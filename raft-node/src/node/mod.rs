@@ -14,6 +14,7 @@ mod failed_node;
 mod history;
 pub(crate) mod inbox;
 mod join;
+mod leader_reports;
 mod leadership;
 mod limiter;
 mod listing;
@@ -110,6 +111,8 @@ struct Shared {
     apart: apart::Apart,
     /// Who leads, as last published by the driver.
     leadership: watch::Sender<Leadership>,
+    /// Where questions to the leader go, once the node runs.
+    questions: OnceLock<mpsc::Sender<leader_reports::Question>>,
     /// `None` if the node does not record.
     archive: Option<Arc<Archive>>,
     snapshots: snapshots::Kept,

@@ -121,6 +121,7 @@ fn start_here(
     let (end, ended) = watch::channel(());
     let shared = Shared {
         leadership: watch::Sender::default(),
+        questions: Default::default(),
         apart: apart::Apart::default(),
         members: watch::Sender::new(members::of_replica(&config, &replica)),
         watchers: Watchers::new(config.limits.watchers),
@@ -279,6 +280,7 @@ async fn run(parts: Parts, companions: Companions) -> Option<Runtime> {
     let serve = {
         let node = node.clone();
         async move {
+            tokio::spawn(node.clone().send_questions());
             match tokio::net::TcpListener::from_std(listener) {
                 Ok(listener) => (companions.serve)(listener, node, shutting_down).await,
                 Err(error) => tracing::error!(%error, "cannot serve"),

@@ -1,5 +1,6 @@
 //! Transactions and leases of the key-value store.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -8,11 +9,13 @@ use raft_core::kv::{
     Response, Set, Transacted, Transaction,
 };
 use raft_core::message::LevelTooLow;
-use raft_core::replica::Outcome;
+use raft_core::replica::{Consistency, Outcome};
 use raft_core::types::{Level, LogIndex, NodeId};
+use serde::Deserialize;
 
 use super::{Node, ReadOptions, Value, WriteOptions, answer_of, check_json, clock, misfit, session_answer};
 use crate::api::error::RequestError;
+use crate::api::protocol::MOST_LEASES;
 use crate::node::access::Caller;
 
 /// A transaction may have twice the size of the longest value, and twice this size in any case.
@@ -237,7 +240,8 @@ impl Node {
         RequestError::NoLeader { reason }
     }
 
-    /// Returns the leases after `after`, ordered by their ids.
+    /// Returns the leases after `after`, ordered by their ids. Their remaining times are the leader's, unless
+    /// the read is stale or the leader does not tell them in time.
     ///
     /// # Errors
     /// See [`RequestError`].
@@ -248,13 +252,51 @@ impl Node {
         keys: bool,
         options: ReadOptions,
     ) -> Result<Vec<LeaseInfo>, RequestError> {
-        match self.ask_store(&Query::Leases { after, limit, keys }, options).await? {
-            QueryAnswer::Leases(mut leases) => {
-                self.hide_keys(&mut leases);
-                Ok(leases)
+        let is_stale = options.consistency == Consistency::Stale;
+        let mut leases = self.stored_leases(after, limit, keys, options).await?;
+        self.hide_keys(&mut leases);
+        for page in leases.chunks_mut(MOST_LEASES as usize).filter(|_| !is_stale) {
+            let times = self.leaders_times(page[0].lease, page.len()).await;
+            for info in page {
+                info.remaining_ms = times.get(&info.lease).copied().unwrap_or(info.remaining_ms);
             }
+        }
+        Ok(leases)
+    }
+
+    async fn stored_leases(
+        &self,
+        after: LeaseId,
+        limit: u32,
+        keys: bool,
+        options: ReadOptions,
+    ) -> Result<Vec<LeaseInfo>, RequestError> {
+        match self.ask_store(&Query::Leases { after, limit, keys }, options).await? {
+            QueryAnswer::Leases(leases) => Ok(leases),
             other => Err(misfit(other)),
         }
+    }
+
+    /// Asks the leader how many milliseconds so many leases have left, from `first` on. Returns none if this
+    /// node leads. A follower's own timers may be far off: they begin again when it starts, and not when the
+    /// leader changes.
+    pub(crate) async fn leaders_times(&self, first: LeaseId, count: usize) -> BTreeMap<LeaseId, u64> {
+        #[derive(Deserialize)]
+        struct Page {
+            leases: Vec<Left>,
+        }
+        #[derive(Deserialize)]
+        struct Left {
+            lease: LeaseId,
+            remaining_ms: u64,
+        }
+        if self.leader().is_leader {
+            return BTreeMap::new();
+        }
+        let target =
+            format!("/api/leases?after={}&limit={count}&consistency=stale", first.0.saturating_sub(1));
+        let leases = self.ask_leader::<Page>(target).await.into_iter().flat_map(|page| page.leases);
+        leases.map(|left| (left.lease, left.remaining_ms)).collect()
     }
 
     /// Removes the keys that the caller may not see.
@@ -270,7 +312,7 @@ impl Node {
         }
         let after = LeaseId(lease.0.saturating_sub(1));
         let everything = self.as_caller(Caller::Member);
-        let leases = everything.leases(after, 1, true, ReadOptions::default()).await?;
+        let leases = everything.stored_leases(after, 1, true, ReadOptions::default()).await?;
         let mut keys = leases.iter().filter(|found| found.lease == lease).flat_map(|found| &found.keys);
         keys.try_for_each(|key| self.caller.check_keys(|token| token.has_key(key)))
     }

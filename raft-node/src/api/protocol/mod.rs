@@ -34,6 +34,9 @@ pub(crate) const NOT_SET: &str = "the key is not set";
 /// How the refusal of a watch begins if `since` lies beyond the log. Clients recognize this text, too.
 pub(crate) const NO_REVISION: &str = "there is no revision";
 
+/// The most leases in one answer.
+pub(crate) const MOST_LEASES: u32 = 10_000;
+
 /// The longest time limit that a client can request, in milliseconds.
 pub(crate) const MAX_TIMEOUT_MS: u64 = 60_000;
 

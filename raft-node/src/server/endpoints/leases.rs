@@ -10,13 +10,11 @@ use utoipa::ToSchema;
 
 use super::asked::{Answer, Asked, document};
 use crate::api::error::RequestError;
+use crate::api::protocol::MOST_LEASES;
 use crate::api::value::{BytesAs, to_json};
 use crate::node::Value;
 use crate::server::http::json::{maybe_whole, whole};
 use crate::server::store_json::{lease_id, wrong};
-
-/// The most leases in one answer.
-const MOST_LEASES: u32 = 10_000;
 
 /// Creates a lease.
 #[derive(Deserialize, ToSchema)]
@@ -53,7 +51,7 @@ pub(super) struct RevokeAnswer {
 pub(super) struct Lease {
     lease: u64,
     ttl_ms: u64,
-    /// How long it still lasts, by the clock of the node that answers.
+    /// How long it still lasts, by the leader's clock. A stale read uses that of the node that answers.
     remaining_ms: u64,
     /// Only for a single lease.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -116,7 +114,8 @@ pub(super) async fn show(asked: Asked<'_>) -> Answer {
 /// `GET /api/leases`.
 pub(super) async fn list(asked: Asked<'_>) -> Answer {
     let after = LeaseId(asked.query.after_lease);
-    let found = asked.node.leases(after, MOST_LEASES, false, asked.query.read_options()).await?;
-    let more = found.len() == MOST_LEASES as usize;
+    let limit = asked.query.limit.map_or(MOST_LEASES, |limit| limit.min(MOST_LEASES));
+    let found = asked.node.leases(after, limit, false, asked.query.read_options()).await?;
+    let more = found.len() == limit as usize;
     document(&Leases { leases: found.iter().map(Lease::from).collect(), more })
 }

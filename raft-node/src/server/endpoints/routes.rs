@@ -182,7 +182,7 @@ fn leases() -> Vec<Route> {
     vec![
         read("GET /api/leases", "leases", "Lists leases, without their keys")
             .details("If `more` is true, ask again with the last lease as `after`.")
-            .params(&[AfterLease, Consistency, TimeoutMs])
+            .params(&[AfterLease, Limit, Consistency, TimeoutMs])
             .gives(&[json::<leases::Leases>()])
             .json(|asked| Box::pin(leases::list(asked))),
         write("POST /api/leases", "grant_lease", "Creates a lease")

@@ -11,7 +11,8 @@ use raft_etcd::{Backend as _, Code, Error, VERSION, calls, member_id};
 
 use super::call::Call;
 use super::errors::in_etcd;
-use crate::node::{Change, Consistency, MemberStatus, ReadOptions};
+use crate::client;
+use crate::node::{Change, Consistency, MemberStatus, Node, ReadOptions};
 use crate::settings::config::TlsMode;
 
 /// Returns the header of an answer that is not about the store.
@@ -88,6 +89,10 @@ pub(super) async fn member_promote(
     if !is_learner(&member) {
         return Err(Error::MEMBER_NOT_LEARNER);
     }
+    // The node would promote it whenever it has caught up, long after the client has seen an error.
+    if !has_caught_up(&call.node, &member.node_id).await.ok_or(Error::NO_LEADER)? {
+        return Err(Error::LEARNER_NOT_READY);
+    }
     call.node
         .change_members(Change::Promote { id: member.node_id }, call.timeout())
         .await
@@ -95,6 +100,24 @@ pub(super) async fn member_promote(
     let mut all = members(call);
     all.members.iter_mut().for_each(|member| member.is_learner &= member.id != request.id);
     Ok(all)
+}
+
+/// Whether the leader hears a member, and that has nine tenths of the log, as etcd asks.
+async fn has_caught_up(node: &Node, id: &NodeId) -> Option<bool> {
+    let (committed, matched) = if node.leader().is_leader {
+        let status = node.status().await;
+        (
+            status.commit_index.0,
+            status.peers.get(id).filter(|peer| peer.reachable).map(|peer| peer.match_index.0),
+        )
+    } else {
+        let status: client::Status = node.ask_leader("/api/status".to_owned()).await?;
+        (
+            status.commit_index,
+            status.peers.get(id.as_str()).filter(|peer| peer.reachable).map(|peer| peer.match_index),
+        )
+    };
+    Some(matched.is_some_and(|matched| matched >= committed - committed / 10))
 }
 
 /// Transfers leadership. Unlike etcd, any node accepts this.

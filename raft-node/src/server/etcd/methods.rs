@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::call::{Call, Metadata, Need};
 use super::service::{MOST_METHODS, Service};
 use super::wire::{Arrived, Duplex, Format, Message, Running, Work};
-use super::{auth, cluster, keep, locks, watch};
+use super::{auth, cluster, leases, locks, watch};
 use crate::server::http::budget::Grant;
 use crate::server::http::tally::{self, Tally};
 
@@ -97,11 +97,11 @@ static METHODS: &[Method] = &[
         Run::Endless(|call, stream| Box::pin(watch::watch(call, stream)))),
 
     row("/etcdserverpb.Lease/LeaseKeepAlive", "/v3/lease/keepalive", WRITE,
-        Run::Exchange(|call, stream| Box::pin(keep::keep_alive(call, stream)))),
+        Run::Exchange(|call, stream| Box::pin(leases::keep_alive(call, stream)))),
     row("/etcdserverpb.Lease/LeaseGrant", "/v3/lease/grant", WRITE, unary!(calls::lease_grant)),
     row("/etcdserverpb.Lease/LeaseRevoke", "/v3/lease/revoke", WRITE, unary!(calls::lease_revoke)),
     row("/etcdserverpb.Lease/LeaseTimeToLive", "/v3/lease/timetolive", READ,
-        unary!(calls::lease_time_to_live)),
+        unary!(leases::time_to_live)),
     row("/etcdserverpb.Lease/LeaseLeases", "/v3/lease/leases", READ,
         unary!(|call, _: Empty| calls::lease_leases(call))),
 

@@ -16,7 +16,7 @@ mod cluster;
 mod errors;
 mod gateway;
 mod grpc;
-mod keep;
+mod leases;
 mod locks;
 mod methods;
 mod service;

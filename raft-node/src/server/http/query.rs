@@ -195,9 +195,9 @@ impl Query {
             Param::After => self.after = Some(value.into_owned()),
             Param::AfterBase64 => self.after_base64 = Some(value.into_owned()),
             Param::AfterLease => {
-                let lease = number(&value).filter(|id| *id <= MAX_LEASE);
-                self.after_lease =
-                    lease.ok_or_else(|| bad(param, &value, "the id of a lease, or 0 for the first"))?;
+                // The negative ids of etcd's clients come after `MAX_LEASE`.
+                self.after_lease = number(&value)
+                    .ok_or_else(|| bad(param, &value, "the id of a lease, or 0 for the first"))?;
             }
             Param::Values => self.keys_only = !switch(param, &value)?,
             Param::Force => self.force = switch(param, &value)?,
@@ -338,10 +338,10 @@ mod tests {
             let problem = Query::parse(Some(text), ALL).unwrap_err();
             assert!(problem.detail.contains(name), "{text}: {}", problem.detail);
         }
-        for (text, lease) in [("after=0", 0), ("after=9223372036854775807", MAX_LEASE)] {
+        for (text, lease) in [("after=0", 0), ("after=18446744073709551615", u64::MAX)] {
             assert_eq!(Query::parse(Some(text), &[Param::AfterLease]).unwrap().after_lease, lease);
         }
-        for text in ["after=", "after=a", "after=-1", "after=9223372036854775808"] {
+        for text in ["after=", "after=a", "after=-1", "after=18446744073709551616"] {
             let problem = Query::parse(Some(text), &[Param::AfterLease]).unwrap_err();
             assert!(problem.detail.starts_with("the query parameter after is "), "{}", problem.detail);
         }

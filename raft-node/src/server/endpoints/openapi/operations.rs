@@ -232,12 +232,12 @@ fn query_parameter(param: Param, is_required: bool) -> Parameter {
             whole_number(1, MAX_LONG_TIMEOUT_MS),
         ),
         Param::Prefix => ("Only keys that start with this.", text()),
-        Param::Limit => ("The most keys to return.", whole_number(1, u64::from(u32::MAX))),
+        Param::Limit => ("The most keys or leases to return.", whole_number(1, u64::from(u32::MAX))),
         Param::After => ("Only keys after this one.", text()),
         Param::AfterBase64 => {
             ("As `after`, for a key that is not text, in base64.", text().pattern(Some(rules::BASE64)))
         }
-        Param::AfterLease => ("Only leases after this one.", whole_number(0, MAX_LEASE)),
+        Param::AfterLease => ("Only leases after this one.", whole_number(0, u64::MAX)),
         Param::Values => ("`false` returns only keys, in `keys`.", switch()),
         Param::Force => (
             "`true` removes the member even if a majority of the remaining voters cannot be reached.",

@@ -1,10 +1,12 @@
-//! Keeps leases alive. The keep-alives of all streams with the same token share one log entry.
+//! Keeps leases alive, and tells how long they last. The keep-alives of all streams with the same token share
+//! one log entry.
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use raft_core::kv::LeaseId;
 use raft_core::types::Level;
-use raft_etcd::messages::LeaseKeepAliveRequest;
+use raft_etcd::messages::{LeaseKeepAliveRequest, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use raft_etcd::{Backend as _, Error, calls};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -19,6 +21,21 @@ const AT_ONCE: usize = 16_384;
 /// client never waits, and many clients need few entries.
 const PAUSE: Duration = Duration::from_millis(1);
 const LONGEST_PAUSE: Duration = Duration::from_millis(20);
+
+/// Returns how long a lease still lasts by the leader's clock.
+pub(super) async fn time_to_live(
+    call: &Call,
+    request: LeaseTimeToLiveRequest,
+) -> Result<LeaseTimeToLiveResponse, Error> {
+    let mut found = calls::lease_time_to_live(call, request).await?;
+    let lease = LeaseId(found.id.cast_unsigned());
+    if found.ttl >= 0
+        && let Some(left_ms) = call.node.leaders_times(lease, 1).await.get(&lease)
+    {
+        found.ttl = (left_ms / 1000).cast_signed();
+    }
+    Ok(found)
+}
 
 /// Answers each request of a stream, in order.
 pub(super) async fn keep_alive(call: Call, mut stream: Duplex) -> Result<(), Error> {

@@ -1,0 +1,74 @@
+//! Asks the leader, as a client would, for what only it knows: its timers, and how far the others have come.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+
+use super::Node;
+use crate::client::Probe;
+use crate::settings::token::Token;
+
+/// How long the leader may take to answer. That includes the time in the queue.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// The most questions that are under way. Each needs a connection.
+const AT_ONCE: usize = 8;
+/// The most questions that wait for their turn.
+const WAITING: usize = 1024;
+
+/// A request for one of the leader's reports.
+#[derive(Debug)]
+pub(super) struct Question {
+    target: String,
+    until: Instant,
+    answer: oneshot::Sender<Box<RawValue>>,
+}
+
+impl Node {
+    /// Returns the leader's answer to `GET target`, or `None` if it gives none in time. The request has the
+    /// rights of the node, so check those of the caller first.
+    pub(crate) async fn ask_leader<T: DeserializeOwned>(&self, target: String) -> Option<T> {
+        let (answer, answered) = oneshot::channel();
+        self.shared
+            .questions
+            .get()?
+            .try_send(Question { target, until: Instant::now() + PATIENCE, answer })
+            .ok()?;
+        serde_json::from_str(answered.await.ok()?.get()).ok()
+    }
+
+    /// Sends the questions to whoever leads. This is a task of the node, because callers may have another
+    /// runtime or none.
+    pub(super) async fn send_questions(self) {
+        let (sender, mut questions) = mpsc::channel(WAITING);
+        self.shared.questions.get_or_init(|| sender);
+        let turns = Arc::new(Semaphore::new(AT_ONCE));
+        let mut kept = None;
+        while let Some(Question { target, until, answer }) = questions.recv().await {
+            let Ok(turn) = Arc::clone(&turns).acquire_owned().await else { return };
+            let Some(left) = until.checked_duration_since(Instant::now()) else { continue };
+            let Some(probe) = self.probe_of_leader(&mut kept) else { continue };
+            tokio::spawn(async move {
+                if let Ok(report) = probe.ask(&target, left).await {
+                    // Ignore the error: the caller has gone.
+                    let _ = answer.send(report);
+                }
+                drop(turn);
+            });
+        }
+    }
+
+    /// Returns the probe in `kept`, with its connections, as long as the leader and the tokens are the same.
+    fn probe_of_leader(&self, kept: &mut Option<(String, Vec<Token>, Arc<Probe>)>) -> Option<Arc<Probe>> {
+        let leader = self.leader().leader_id?;
+        let address = self.members().members.into_iter().find(|member| member.node_id == leader)?.address;
+        let tokens = self.gate().own_tokens();
+        if kept.as_ref().is_none_or(|(at, with, _)| (at, with) != (&address, &tokens)) {
+            let probe = Probe::new(&address, self.connector(), tokens.clone()).ok()?;
+            *kept = Some((address, tokens, Arc::new(probe)));
+        }
+        kept.as_ref().map(|(.., probe)| Arc::clone(probe))
+    }
+}
