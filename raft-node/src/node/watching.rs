@@ -21,6 +21,10 @@ const SHARE: u32 = 20;
 const AHEAD: Duration = Duration::from_millis(2);
 /// The longest time that changes wait for more of them.
 const LONGEST_WAIT: Duration = Duration::from_millis(250);
+/// Watchers that get more revisions at once are in a flood. Each batch then also wakes their clients and
+/// delays many writes, so the next one waits at least [`FLOOD_WAIT`].
+const FLOOD: u64 = 32;
+const FLOOD_WAIT: Duration = Duration::from_millis(3);
 /// Changes do not wait any longer once each watcher gets about so many bytes. Waking it is then a small part
 /// of the work, and more would fill its queue.
 const ENOUGH: u64 = HALF_FULL as u64 / 2;
@@ -93,8 +97,9 @@ impl Herald {
             let revisions = store.revision().0.saturating_sub(self.seen.0);
             self.has_more = now + AHEAD < self.next && revisions < self.enough;
             if !self.has_more {
-                let Handed { watchers, bytes } = self.hand_out_now(store);
-                let wait = (WAKING * SHARE).saturating_mul(watchers).min(LONGEST_WAIT);
+                let Handed { watchers, revisions: told, bytes } = self.hand_out_now(store);
+                let least = if told > FLOOD * u64::from(watchers) { FLOOD_WAIT } else { Duration::ZERO };
+                let wait = (WAKING * SHARE).saturating_mul(watchers).clamp(least, LONGEST_WAIT);
                 self.next = self.next.clamp(now, now + AHEAD) + wait;
                 let wanted = (ENOUGH * u64::from(watchers)).saturating_mul(revisions);
                 self.enough = wanted.checked_div(bytes).unwrap_or(u64::MAX);
@@ -547,5 +552,19 @@ mod tests {
         watchers.end(&RequestError::ShuttingDown, true);
         assert_eq!(all[1].queue().ended, Some(RequestError::ShuttingDown));
         assert_eq!(watchers.add(&all[0]), Err(RequestError::ShuttingDown));
+    }
+
+    #[test]
+    fn a_flood_is_handed_out_less_often() {
+        for (watched, due) in [("a", Some(Time::ZERO + FLOOD_WAIT)), ("b", None)] {
+            let mut stage = Stage::new();
+            let _watched = stage.watch(Keys::One(watched.into()), false, 0);
+            (0..=FLOOD).for_each(|_| stage.set("a", 1));
+            for _ in 0..2 {
+                stage.set("b", 1);
+                stage.herald.hand_out(&stage.store, Time::ZERO);
+            }
+            assert_eq!(stage.herald.due(), due, "the watcher of {watched}");
+        }
     }
 }

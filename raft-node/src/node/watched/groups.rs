@@ -30,6 +30,8 @@ struct Group {
 pub(crate) struct Handed {
     /// How many watchers got something.
     pub(crate) watchers: u32,
+    /// How many revisions they got in all.
+    pub(crate) revisions: u64,
     /// How many bytes they got in all.
     pub(crate) bytes: u64,
 }
@@ -70,6 +72,7 @@ impl Groups {
             for watched in group.watchers.iter().filter(|one| one.queue().add(&picked, || batch.as_ref())) {
                 watched.wake();
                 handed.watchers += 1;
+                handed.revisions += picked.revisions;
                 handed.bytes += picked.bytes as u64;
             }
         }
