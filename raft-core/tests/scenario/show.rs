@@ -50,7 +50,7 @@ pub(crate) fn message(message: &Message) -> String {
         Message::Welcome { by: KnownBy::Record, .. } => "Welcome".into(),
         Message::Welcome { by: KnownBy::Configuration, .. } => "Welcome, as the configuration says".into(),
         Message::Welcome { by: KnownBy::Introduction, .. } => "Welcome, whoever it is".into(),
-        Message::Unwelcome(reason) => format!("Unwelcome: {reason}"),
+        Message::Unwelcome(_) => raft_core::describe::message(message),
         Message::RequestVote(request) => request_vote(request),
         Message::VoteReply(reply) => vote_reply(reply),
         Message::AppendEntries(append) => append_entries(append),
