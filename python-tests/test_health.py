@@ -134,6 +134,6 @@ def test_metrics_are_prometheus_text(shared_cluster: Cluster) -> None:
     assert reply.headers["content-type"].startswith("text/plain")
     samples = [line for line in reply.body.decode().splitlines() if line and not line.startswith("#")]
     assert samples
-    assert all(line.startswith("raft_") for line in samples), samples
+    assert all(line.startswith(("raft_", "process_resident_memory_bytes ")) for line in samples), samples
     for line in samples:
         float(line.rsplit(" ", 1)[1])
