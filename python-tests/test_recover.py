@@ -60,7 +60,7 @@ def test_one_of_three_goes_on_alone(make_cluster: MakeCluster) -> None:
     """All that the survivor has is there; nothing is done before it was told and asked for."""
     old = make_cluster(3).start()
     written = fill(old[0], 150)
-    old.wait_settled()
+    old.wait_stored()
     before = cluster_id(old[0])
     last = old[0].status()["last_log_index"]
     old.kill_all()
@@ -102,11 +102,11 @@ def test_the_better_log_of_two_out_of_five(make_cluster: MakeCluster) -> None:
     of the old cluster is not let in."""
     old = make_cluster(5).start()
     written = fill(old[0], 40)
-    old.wait_settled()
+    old.wait_stored()
     old[4].kill()
     leader = eventually(old.leader, "four follow one leader")
     written |= fill(leader, 60, start=40)
-    old.wait_settled()
+    old.wait_stored()
     old.kill_all()
     for node in old.nodes[:3]:
         node.wipe()
@@ -145,7 +145,7 @@ def test_machines_that_met_the_old_cluster_join_the_new_one(make_cluster: MakeCl
     """The others were started with empty directories before anybody thought of `recover`."""
     old = make_cluster(3).start()
     written = fill(old[0], 10)
-    old.wait_settled()
+    old.wait_stored()
     old.kill_all()
     for node in old.nodes[1:]:
         node.wipe()
@@ -179,7 +179,7 @@ def test_old_data_does_not_join_the_new_cluster(make_cluster: MakeCluster) -> No
     """It says that the directory has to go, and once it is gone the machine joins."""
     old = make_cluster(3).start()
     fill(old[0], 5)
-    old.wait_settled()
+    old.wait_stored()
     old.kill_all()
     new = Cluster(old.directory, 1)
     recover(old[0], options=(*peers(new), "--yes"))
@@ -210,7 +210,7 @@ def test_old_data_does_not_join_the_new_cluster(make_cluster: MakeCluster) -> No
 def test_what_is_refused(make_cluster: MakeCluster, tmp_path: Path) -> None:
     one, other = make_cluster(3).start(), make_cluster(1).start()
     fill(one[0], 5)
-    one.wait_settled()
+    one.wait_stored()
     fill(other[0], 5)
     assert "in use by process" in recover(one[0], code=2).one_line_error()
     one.kill_all()

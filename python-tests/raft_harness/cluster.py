@@ -287,6 +287,12 @@ class Cluster:
 
         eventually(applied, "all nodes have applied the same log", timeout)
 
+    def wait_stored(self) -> None:
+        """Waits until every running node also has the log on its disk. It may apply an entry before that."""
+        self.wait_settled()
+        writes = 'raft_queue_length{queue="disk"}'
+        eventually(lambda: not any(node.metrics()[writes] for node in self.alive), "all disks have written")
+
     def assert_stores_equal(self, timeout: float = 20.0) -> dict[str, Any]:
         """All running nodes hold the same store; returns it."""
         self.wait_settled(timeout)
