@@ -31,7 +31,7 @@ def test_a_member_whose_disk_went_back_catches_up_and_votes_again(cluster: Clust
     copy_data(gone_back, tmp_path / "copy")
     for n in range(5):
         leader.http.set_key(f"later/{n}", n).ok()
-    cluster.wait_settled()
+    cluster.wait_stored()
 
     gone_back.kill()
     shutil.rmtree(gone_back.data)
