@@ -9,7 +9,6 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::Node;
 use crate::client::Probe;
-use crate::settings::token::Token;
 
 /// How long the leader may take to answer. That includes the time in the queue.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -60,15 +59,13 @@ impl Node {
         }
     }
 
-    /// Returns the probe in `kept`, with its connections, as long as the leader and the tokens are the same.
-    fn probe_of_leader(&self, kept: &mut Option<(String, Vec<Token>, Arc<Probe>)>) -> Option<Arc<Probe>> {
+    /// Returns the probe in `kept`, with its connections, as long as the leader has the same address.
+    fn probe_of_leader(&self, kept: &mut Option<Arc<Probe>>) -> Option<Arc<Probe>> {
         let leader = self.leader().leader_id?;
         let address = self.members().members.into_iter().find(|member| member.node_id == leader)?.address;
-        let tokens = self.gate().own_tokens();
-        if kept.as_ref().is_none_or(|(at, with, _)| (at, with) != (&address, &tokens)) {
-            let probe = Probe::new(&address, self.connector(), tokens.clone()).ok()?;
-            *kept = Some((address, tokens, Arc::new(probe)));
+        if kept.as_ref().is_none_or(|probe| probe.address() != address) {
+            *kept = Some(Arc::new(Probe::new(&address, self.connector(), self.gate().own_tokens()).ok()?));
         }
-        kept.as_ref().map(|(.., probe)| Arc::clone(probe))
+        kept.clone()
     }
 }

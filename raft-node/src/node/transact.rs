@@ -252,10 +252,12 @@ impl Node {
         keys: bool,
         options: ReadOptions,
     ) -> Result<Vec<LeaseInfo>, RequestError> {
-        let is_stale = options.consistency == Consistency::Stale;
         let mut leases = self.stored_leases(after, limit, keys, options).await?;
         self.hide_keys(&mut leases);
-        for page in leases.chunks_mut(MOST_LEASES as usize).filter(|_| !is_stale) {
+        if options.consistency == Consistency::Stale {
+            return Ok(leases);
+        }
+        for page in leases.chunks_mut(MOST_LEASES as usize) {
             let times = self.leaders_times(page[0].lease, page.len()).await;
             for info in page {
                 info.remaining_ms = times.get(&info.lease).copied().unwrap_or(info.remaining_ms);

@@ -34,6 +34,8 @@ pub(crate) const NOT_SET: &str = "the key is not set";
 /// How the refusal of a watch begins if `since` lies beyond the log. Clients recognize this text, too.
 pub(crate) const NO_REVISION: &str = "there is no revision";
 
+/// The highest id of a lease.
+pub(crate) const MAX_LEASE: u64 = i64::MAX as u64;
 /// The most leases in one answer.
 pub(crate) const MOST_LEASES: u32 = 10_000;
 

@@ -11,9 +11,6 @@ use crate::api::protocol::{MAX_LONG_TIMEOUT_MS, MAX_TIMEOUT_MS};
 use crate::api::value::BytesAs;
 use crate::node::Consistency;
 
-/// The highest id of a lease.
-pub(crate) const MAX_LEASE: u64 = i64::MAX as u64;
-
 /// A query parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Param {

@@ -3,7 +3,7 @@
 use raft_core::kv::LONGEST_TTL;
 
 use super::shape::{Field, Kind, Shape};
-use crate::server::http::query::MAX_LEASE;
+use crate::api::protocol::MAX_LEASE;
 
 pub(super) const fn field(name: &'static str, kind: Kind, about: &'static str) -> Field {
     Field { name, kind, about }

@@ -11,8 +11,8 @@ use serde_json::value::RawValue;
 use super::fields::{KEY, KEY_BASE64, SELECTION};
 use super::shape::Item;
 use crate::api::error::RequestError;
+use crate::api::protocol::MAX_LEASE;
 use crate::api::value;
-use crate::server::http::query::MAX_LEASE;
 
 /// An object of a request. Its methods return `None` for a field that is missing or null.
 #[derive(Clone, Copy)]

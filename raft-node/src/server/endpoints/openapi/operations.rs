@@ -7,11 +7,11 @@ use utoipa::openapi::security::SecurityRequirement;
 use utoipa::openapi::{self, HeaderBuilder, Required, ResponseBuilder};
 
 use super::{TOKEN, rules, schemas};
-use crate::api::protocol::{MAX_LONG_TIMEOUT_MS, MAX_TIMEOUT_MS};
+use crate::api::protocol::{MAX_LEASE, MAX_LONG_TIMEOUT_MS, MAX_TIMEOUT_MS};
 use crate::node::Key;
 use crate::server::endpoints::route::{BYTES, Content, JSON, Mark, Need, Route, Run, Schemas, refer};
 use crate::server::http::problem::{Code, PROBLEM_JSON};
-use crate::server::http::query::{MAX_LEASE, Param};
+use crate::server::http::query::Param;
 
 /// Describes the operation of a route, and adds the schemas that it refers to.
 pub(super) fn describe(route: &Route, schemas: &mut Schemas) -> Operation {
