@@ -144,6 +144,29 @@ def test_progress_follows_its_events_and_responses_fit_into_clients(node: Node, 
     eventually(lambda: node.metrics()["raft_watchers"] == 0, "the node drops the watch")
 
 
+@pytest.mark.parametrize("kind", [Cluster, SecureCluster])
+def test_a_client_that_reads_late_gets_every_value_intact(
+    make_cluster: MakeCluster, kind: type[Cluster]
+) -> None:
+    node = make_cluster(1, kind=kind).start()[0]
+    # Short events are copied, long ones are shared, and together they are more than the sockets hold.
+    values = [f"{n}," * count for n, count in enumerate([1, 300, 600, 9000, 100_000] * 8)]
+    with closing(Grpc(node)) as grpc:
+        streams = [grpc.begin(WATCH) for _ in range(5)]
+        for stream in streams:
+            grpc.send(stream, encode({1: encode({1: b"k"})}))
+            grpc.messages(stream, 1)
+        for value in values:
+            put(node.http, "k", value)
+
+        def events(stream: int) -> list[bytes]:
+            return [event for response in grpc.streams[stream].messages for event in response.get(11, [])]
+
+        grpc.until(lambda: all(len(events(stream)) >= len(values) for stream in streams))
+        for stream in streams:
+            assert [decode(decode(event)[2][0])[5][0].decode() for event in events(stream)] == values
+
+
 def test_keep_alives_of_many_streams_share_log_entries(node: Node, grpc: Grpc) -> None:
     lease = grant(node)
     assert lease > 1 << 32, "CoreDNS takes a small id for a time"

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use raft_etcd::{CLUSTER_VERSION, Code, Error, VERSION};
@@ -92,20 +92,19 @@ async fn call(
     // The receiver lives as long as the call.
     let _ = requests.send(Arrived { data, grant });
     drop(requests);
-    let first = running.next().await?.unwrap_or_default();
+    let mut all = running.next().await?.unwrap_or_default().take_all();
     if let Run::Endless(_) = found.run() {
-        return Ok(reply::parts("application/json", lines(first, Some(running))));
+        return Ok(reply::parts("application/json", lines(all.into(), Some(running))));
     }
     // The length is known then, so the client can keep its connection.
-    let mut all = BytesMut::from(first);
     loop {
         match running.next().await {
-            Ok(Some(more)) => all.extend_from_slice(&more),
+            Ok(Some(mut more)) => all.extend(more.take_all()),
             Ok(None) => break,
             Err(error) => break all.extend(error.to_stream_line()),
         }
     }
-    Ok(reply::json(all.freeze()))
+    Ok(reply::json(all))
 }
 
 /// Returns these lines and all further ones of a call. Each line is a chunk of its own, because some clients
@@ -114,7 +113,7 @@ fn lines(mut unsent: Bytes, mut running: Option<Running>) -> Rest {
     Rest(Box::pin(async move {
         if unsent.is_empty() {
             match running.as_mut()?.next().await {
-                Ok(next) => unsent = next?,
+                Ok(next) => unsent = next?.take_all().into(),
                 Err(error) => return Some((error.to_stream_line().into(), lines(Bytes::new(), None))),
             }
         }

@@ -17,7 +17,7 @@ use super::{auth, cluster, leases, locks, watch};
 use crate::server::http::budget::Grant;
 use crate::server::http::tally::{self, Tally};
 
-type Answer = for<'a> fn(&'a Call, Bytes) -> Work<'a, Bytes>;
+type Answer = for<'a> fn(&'a Call, Bytes) -> Work<'a, Vec<u8>>;
 type Serve = fn(Call, Duplex) -> Work<'static, ()>;
 
 /// What answers a call.
@@ -61,7 +61,7 @@ fn answer<'a, Q: Message, A: Message, F>(
     call: &'a Call,
     request: Bytes,
     work: impl FnOnce(&'a Call, Q) -> F + Send + 'a,
-) -> Work<'a, Bytes>
+) -> Work<'a, Vec<u8>>
 where
     F: Future<Output = Result<A, Error>> + Send + 'a,
 {
@@ -158,7 +158,7 @@ pub(super) struct Found {
 }
 
 /// The response of a call, and the memory that is reserved for it.
-pub(super) type Answered = Result<(Bytes, Option<Grant>), Error>;
+pub(super) type Answered = Result<(Vec<u8>, Option<Grant>), Error>;
 
 impl Method {
     fn path(&self, format: Format) -> &'static str {

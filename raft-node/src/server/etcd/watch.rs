@@ -23,8 +23,7 @@ use crate::node::{Consistency, Watcher};
 const PROGRESS: Duration = Duration::from_secs(5);
 /// How soon a requested report of progress is tried again.
 const AGAIN: Duration = Duration::from_millis(2);
-/// About how many bytes go to the connection at once. It copies them, and so many stay in the processor's
-/// cache until then.
+/// About how many bytes go to the connection at once.
 const AT_ONCE: usize = 128 << 10;
 
 /// How long a watch waits before it reports that it has just missed the history. Clients read keys and then
@@ -70,7 +69,6 @@ pub(super) async fn watch(call: Call, mut duplex: Duplex) -> Result<(), Error> {
         }
         all.stream.report_progress(|id| reached(&all.sources, id));
         let origin = all.call.origin();
-        duplex.reserve(all.stream.bytes());
         while let Some(response) = all.stream.next_response(origin) {
             push(&mut duplex, all.call.format, response);
         }
@@ -86,7 +84,7 @@ pub(super) async fn watch(call: Call, mut duplex: Duplex) -> Result<(), Error> {
 
 fn push(duplex: &mut Duplex, format: Format, response: Response) {
     match format {
-        Format::Grpc => duplex.push_with(&response.head, &response.events),
+        Format::Grpc => duplex.push_with(&response.head, response.events),
         Format::Json => duplex.push(&response.whole()),
     }
 }

@@ -4,15 +4,18 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use raft_etcd::json::{self, Json};
 use raft_etcd::{Code, Error};
 use tokio::sync::mpsc;
 
 use crate::server::http::budget::Grant;
+use crate::server::http2::Unsent;
 
 /// What gRPC puts before a message: whether it is compressed, and its length.
 pub(super) const PREFIX: usize = 5;
+/// Room for a usual response without its events.
+const HEAD_ROOM: usize = 128;
 /// The most requests of a stream that a call takes at once.
 const AT_ONCE: usize = 4096;
 
@@ -41,15 +44,15 @@ impl Format {
     }
 
     /// Encodes the only response of a call.
-    pub(super) fn encode(self, message: &impl Message) -> Bytes {
+    pub(super) fn encode(self, message: &impl Message) -> Vec<u8> {
         match self {
             Format::Grpc => {
                 let length = message.encoded_len();
                 let mut out = Vec::with_capacity(PREFIX + length);
                 push_prefixed(&mut out, message, length);
-                out.into()
+                out
             }
-            Format::Json => json::to_vec(message).into(),
+            Format::Json => json::to_vec(message),
         }
     }
 }
@@ -72,8 +75,8 @@ pub(super) struct Duplex {
     format: Format,
     requests: mpsc::UnboundedReceiver<Arrived>,
     /// The responses since the last flush.
-    unsent: Vec<u8>,
-    responses: mpsc::Sender<Bytes>,
+    unsent: Unsent,
+    responses: mpsc::Sender<Unsent>,
 }
 
 impl Duplex {
@@ -101,32 +104,27 @@ impl Duplex {
         Ok(requests)
     }
 
-    /// Makes room for responses of so many bytes, so that adding them moves nothing.
-    pub(super) fn reserve(&mut self, bytes: usize) {
-        self.unsent.reserve(bytes);
-    }
-
     /// Adds a response, which leaves with the next flush.
     pub(super) fn push(&mut self, message: &impl Message) {
         match self.format {
-            Format::Grpc => self.push_with(message, &[]),
-            Format::Json => self.unsent.extend(json::to_stream_line(message)),
+            Format::Grpc => self.push_with(message, Vec::new()),
+            Format::Json => self.unsent.end().extend(json::to_stream_line(message)),
         }
     }
 
     /// Adds a response in gRPC, with further fields that are encoded already.
-    pub(super) fn push_with(&mut self, head: &impl Message, fields: &[Bytes]) {
+    pub(super) fn push_with(&mut self, head: &impl Message, fields: Vec<Bytes>) {
         let length = head.encoded_len() + fields.iter().map(Bytes::len).sum::<usize>();
-        self.unsent.reserve(PREFIX + length);
-        push_prefixed(&mut self.unsent, head, length);
-        fields.iter().for_each(|field| self.unsent.extend_from_slice(field));
+        self.unsent.end().reserve(HEAD_ROOM);
+        push_prefixed(self.unsent.end(), head, length);
+        fields.into_iter().for_each(|field| self.unsent.share(field));
     }
 
     /// Hands the responses to the connection. Waits while the client has not taken the earlier ones.
     pub(super) async fn flush(&mut self) {
-        if !self.unsent.is_empty() {
+        if self.unsent.has_remaining() {
             // The receiver lives as long as the call.
-            let _ = self.responses.send(std::mem::take(&mut self.unsent).into()).await;
+            let _ = self.responses.send(std::mem::take(&mut self.unsent)).await;
         }
     }
 }
@@ -137,7 +135,7 @@ pub(super) struct Running {
     /// `None` once the call has ended.
     work: Option<Work<'static, ()>>,
     outcome: Result<(), Error>,
-    responses: mpsc::Receiver<Bytes>,
+    responses: mpsc::Receiver<Unsent>,
 }
 
 impl Running {
@@ -148,12 +146,12 @@ impl Running {
     ) -> (mpsc::UnboundedSender<Arrived>, Running) {
         let (arriving, requests) = mpsc::unbounded_channel();
         let (responding, responses) = mpsc::channel(1);
-        let work = call(Duplex { format, requests, unsent: Vec::new(), responses: responding });
+        let work = call(Duplex { format, requests, unsent: Unsent::default(), responses: responding });
         (arriving, Running { work: Some(work), outcome: Ok(()), responses })
     }
 
     /// Returns the next responses, or `None` after the last ones.
-    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+    pub(super) async fn next(&mut self) -> Result<Option<Unsent>, Error> {
         poll_fn(|cx| {
             if self.responses.is_empty()
                 && let Some(work) = &mut self.work

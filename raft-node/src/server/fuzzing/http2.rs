@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::server::http2::{Connection, Event, Frame, Violation};
+use crate::server::http2::{Connection, Event, Frame, Unsent, Violation};
 
 /// The server's side of a connection.
 #[derive(Debug)]
@@ -28,12 +28,14 @@ impl Http2 {
 
     /// Answers a stream, and ends it.
     pub fn answer(&mut self, stream: u32, data: Bytes) {
-        self.0.send(stream, b"head", data, Some(Bytes::from_static(b"trailers")));
+        let mut unsent = Unsent::default();
+        unsent.share(data);
+        self.0.send(stream, b"head", unsent, Some(Bytes::from_static(b"trailers")));
     }
 
     /// Takes the bytes to send.
     pub fn sent(&mut self) -> Vec<u8> {
         self.0.send_waiting();
-        std::mem::take(&mut self.0.out)
+        self.0.out.take_all()
     }
 }

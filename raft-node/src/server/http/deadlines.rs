@@ -469,7 +469,7 @@ impl Write for Socket {
         Pin::new(&mut self.io).poll_shutdown(cx)
     }
 
-    /// Forbids vectored writes, because they cannot use `MSG_NOSIGNAL`. If the client has gone, such a write
+    /// Forbids vectored writes, because tokio's lack `MSG_NOSIGNAL`. If the client has gone, such a write
     /// raises SIGPIPE. That would end a host process that keeps the default action for the signal, as C
     /// programs do.
     fn is_write_vectored(&self) -> bool {

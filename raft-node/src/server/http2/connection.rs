@@ -10,8 +10,9 @@ use bytes::{Buf as _, Bytes};
 use super::fields::{Decoder, Fields, NO_TABLE, TOO_LARGE};
 use super::frame::{
     ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, Frame, GOAWAY, HEADERS, LONGEST, PING, PUSH_PROMISE,
-    RST_STREAM, Reason, SETTINGS, Violation, WINDOW_UPDATE, without_top_bit,
+    RST_STREAM, Reason, SETTINGS, Violation, WINDOW_UPDATE, push_data, without_top_bit,
 };
+use super::unsent::Unsent;
 
 /// What a client sends before its first frame.
 pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -56,7 +57,7 @@ struct Stream<T> {
     is_receiving: bool,
     /// Whether the answer's headers are sent.
     has_head: bool,
-    unsent: Bytes,
+    unsent: Unsent,
     /// What ends the stream after `unsent`.
     trailers: Option<Bytes>,
     /// Whether the stream is in [`Connection::waiting`].
@@ -66,8 +67,8 @@ struct Stream<T> {
 /// A connection. Each stream has a `T`, which is dropped when either side ends the stream.
 #[derive(Debug)]
 pub(crate) struct Connection<T> {
-    /// The bytes to send. The caller clears it once they are sent.
-    pub(crate) out: Vec<u8>,
+    /// The bytes to send. The caller takes them.
+    pub(crate) out: Unsent,
     /// The streams that have sent all their data and are not ended. The caller empties it.
     pub(crate) drained: Vec<u32>,
     /// Boxed, because the map moves its values whenever a stream begins or ends.
@@ -103,7 +104,7 @@ impl<T: Default> Connection<T> {
             settings.extend(id.to_be_bytes());
             settings.extend(value.to_be_bytes());
         }
-        let mut out = Vec::new();
+        let mut out = Unsent::default();
         Frame { kind: SETTINGS, flags: 0, stream: 0, payload: &settings }.push(&mut out);
         push_number(&mut out, WINDOW_UPDATE, 0, WINDOW - FIRST_WINDOW);
         Connection {
@@ -145,7 +146,7 @@ impl<T: Default> Connection<T> {
 
     /// Whether [`Connection::out`] should be sent before more is added.
     pub(crate) fn is_full(&self) -> bool {
-        self.out.len() >= SENT_AT_ONCE
+        self.out.held() >= SENT_AT_ONCE
     }
 
     /// Handles a frame.
@@ -224,7 +225,7 @@ impl<T: Default> Connection<T> {
             received: 0,
             is_receiving: !is_last,
             has_head: false,
-            unsent: Bytes::new(),
+            unsent: Unsent::default(),
             trailers: None,
             is_waiting: false,
         };
@@ -288,19 +289,19 @@ impl<T: Default> Connection<T> {
     /// them, the stream appears in [`Connection::drained`] once it can take the next part.
     ///
     /// Head and trailers must fit into one frame together.
-    pub(crate) fn send(&mut self, id: u32, head: &[u8], data: Bytes, trailers: Option<Bytes>) {
+    pub(crate) fn send(&mut self, id: u32, head: &[u8], data: Unsent, trailers: Option<Bytes>) {
         let is_full = self.is_full();
         let Some(stream) = self.streams.get_mut(&id) else { return };
         if !std::mem::replace(&mut stream.has_head, true) {
-            if let Some(trailers) = trailers.as_ref().filter(|_| data.is_empty()) {
+            if let Some(trailers) = trailers.as_ref().filter(|_| !data.has_remaining()) {
                 return self.end(id, &[head, trailers].concat());
             }
             push_headers(&mut self.out, &mut self.has_sent_headers, (id, END_HEADERS), head);
         }
-        let fits = !is_full && self.waiting.is_empty() && data.len() as i64 <= self.window;
+        let fits = !is_full && self.waiting.is_empty() && data.remaining() as i64 <= self.window;
         stream.unsent = data;
         stream.trailers = trailers;
-        if fits || stream.unsent.is_empty() {
+        if fits || !stream.unsent.has_remaining() {
             self.send_frame(id);
         } else {
             stream.wait_in(&mut self.waiting, id);
@@ -321,21 +322,21 @@ impl<T: Default> Connection<T> {
     fn send_frame(&mut self, id: u32) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         stream.is_waiting = false;
-        let length = stream.unsent.len().min(LONGEST).min(self.window.min(stream.window).max(0) as usize);
+        let length =
+            stream.unsent.remaining().min(LONGEST).min(self.window.min(stream.window).max(0) as usize);
         if length > 0 {
-            Frame { kind: DATA, flags: 0, stream: id, payload: &stream.unsent[..length] }.push(&mut self.out);
-            stream.unsent.advance(length);
+            push_data(&mut self.out, id, &mut stream.unsent, length);
             stream.window -= length as i64;
             self.window -= length as i64;
         }
-        if !stream.unsent.is_empty() {
+        if stream.unsent.has_remaining() {
             if stream.window > 0 {
                 stream.wait_in(&mut self.waiting, id);
             }
         } else if let Some(trailers) = stream.trailers.take() {
             self.end(id, &trailers);
         } else {
-            stream.unsent = Bytes::new();
+            stream.unsent = Unsent::default();
             self.drained.push(id);
         }
     }
@@ -366,13 +367,13 @@ impl<T: Default> Connection<T> {
 impl<T> Stream<T> {
     /// Joins the queue of streams that have something to send.
     fn wait_in(&mut self, waiting: &mut VecDeque<u32>, id: u32) {
-        if !self.unsent.is_empty() && !std::mem::replace(&mut self.is_waiting, true) {
+        if self.unsent.has_remaining() && !std::mem::replace(&mut self.is_waiting, true) {
             waiting.push_back(id);
         }
     }
 }
 
-fn push_headers(out: &mut Vec<u8>, has_sent: &mut bool, (stream, flags): (u32, u8), block: &[u8]) {
+fn push_headers(out: &mut Unsent, has_sent: &mut bool, (stream, flags): (u32, u8), block: &[u8]) {
     let frame = Frame { kind: HEADERS, flags, stream, payload: block };
     if std::mem::replace(has_sent, true) {
         frame.push(out);
@@ -382,12 +383,12 @@ fn push_headers(out: &mut Vec<u8>, has_sent: &mut bool, (stream, flags): (u32, u
 }
 
 /// Appends a frame whose payload is a number.
-fn push_number(out: &mut Vec<u8>, kind: u8, stream: u32, number: u32) {
+fn push_number(out: &mut Unsent, kind: u8, stream: u32, number: u32) {
     Frame { kind, flags: 0, stream, payload: &number.to_be_bytes() }.push(out);
 }
 
 /// Counts received data, and gives the client its window back once half of it is used.
-fn count_received(out: &mut Vec<u8>, stream: u32, received: &mut u32, length: u32) {
+fn count_received(out: &mut Unsent, stream: u32, received: &mut u32, length: u32) {
     *received += length;
     if *received >= WINDOW / 2 {
         push_number(out, WINDOW_UPDATE, stream, std::mem::take(received));

@@ -1,5 +1,7 @@
 //! Reads and writes frames (RFC 9113 §4, §6).
 
+use super::unsent::Unsent;
+
 /// The length of a frame's head.
 const HEAD: usize = 9;
 /// The longest payload that both sides accept without a setting.
@@ -87,16 +89,22 @@ impl<'a> Frame<'a> {
     }
 
     /// Appends the frame.
-    pub(super) fn push(&self, out: &mut Vec<u8>) {
-        let [_, length @ ..] = (self.payload.len() as u32).to_be_bytes();
-        let id = self.stream.to_be_bytes();
-        let head = [length[0], length[1], length[2], self.kind, self.flags, id[0], id[1], id[2], id[3]];
-        out.extend_from_slice(&head);
-        out.reserve(self.payload.len());
-        // Both buffers often begin at a page, so the payload moves by just the header. On AMD's Zen 3,
-        // glibc 2.36 takes 20 times as long for such a copy, unless it comes in short parts.
-        self.payload.chunks(2048).for_each(|part| out.extend_from_slice(part));
+    pub(super) fn push(&self, out: &mut Unsent) {
+        out.end().extend_from_slice(&head(self.kind, self.flags, self.stream, self.payload.len()));
+        out.end().extend_from_slice(self.payload);
     }
+}
+
+/// Appends a frame of DATA, and moves its payload from `data`.
+pub(super) fn push_data(out: &mut Unsent, stream: u32, data: &mut Unsent, length: usize) {
+    out.end().extend_from_slice(&head(DATA, 0, stream, length));
+    data.move_to(out, length);
+}
+
+fn head(kind: u8, flags: u8, stream: u32, length: usize) -> [u8; HEAD] {
+    let [_, length @ ..] = (length as u32).to_be_bytes();
+    let id = stream.to_be_bytes();
+    [length[0], length[1], length[2], kind, flags, id[0], id[1], id[2], id[3]]
 }
 
 /// Reads a number whose top bit is reserved.

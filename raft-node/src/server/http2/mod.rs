@@ -8,6 +8,7 @@
 //!
 //! | file | does |
 //! | --- | --- |
+//! | `unsent` | collects the bytes to send |
 //! | `frame` | reads and writes frames |
 //! | `fields`, `huffman` | read and write headers (RFC 7541) |
 //! | `connection` | keeps the streams, and sends as much as the client's windows allow |
@@ -18,7 +19,9 @@ mod frame;
 mod huffman;
 #[cfg(test)]
 mod tests;
+mod unsent;
 
 pub(crate) use connection::{Connection, Event, PREFACE};
 pub(crate) use fields::{Fields, push_field};
 pub(crate) use frame::{Frame, Reason, Violation};
+pub(crate) use unsent::Unsent;

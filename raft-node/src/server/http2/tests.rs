@@ -1,11 +1,11 @@
 //! Tests the frames that a connection answers with.
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 
 use super::connection::{MOST_STREAMS, WINDOW};
 use super::fields::Decoder;
 use super::frame::*;
-use super::{Connection, Event, push_field};
+use super::{Connection, Event, Unsent, push_field};
 
 /// A frame that was sent: its kind, flags, stream and payload.
 type Sent = (u8, u8, u32, Vec<u8>);
@@ -24,7 +24,7 @@ fn decoded(decoder: &mut Decoder, block: &[u8]) -> Result<String, Violation> {
 
 fn connected() -> Connection<()> {
     let mut connection = Connection::new(4096);
-    connection.out.clear();
+    connection.out.take_all();
     connection
 }
 
@@ -39,7 +39,7 @@ fn open(connection: &mut Connection<()>, stream: u32) {
 
 fn sent(connection: &mut Connection<()>) -> Vec<Sent> {
     connection.send_waiting();
-    let out = std::mem::take(&mut connection.out);
+    let out = connection.out.take_all();
     let mut rest = &out[..];
     let frames = std::iter::from_fn(|| Frame::take(&mut rest).unwrap());
     frames.map(|frame| (frame.kind, frame.flags, frame.stream, frame.payload.to_vec())).collect()
@@ -130,7 +130,7 @@ fn data_waits_for_both_windows_and_holds_no_other_stream_up() {
     connection.receive(frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 10])).unwrap();
     (1..=5).step_by(2).for_each(|stream| open(&mut connection, stream));
     connection.send(1, b"head", vec![0; 100_000].into(), Some("end".into()));
-    connection.send(3, b"head", "short".into(), Some("end".into()));
+    connection.send(3, b"head", b"short".to_vec().into(), Some("end".into()));
     connection.send(5, b"head", vec![0; 11].into(), None);
     let frames = sent(&mut connection);
     assert_eq!([1, 3, 5].map(|stream| data_of(&frames, stream)), [(10, false), (5, true), (10, false)]);
@@ -145,6 +145,48 @@ fn data_waits_for_both_windows_and_holds_no_other_stream_up() {
 }
 
 #[test]
+fn bytes_keep_their_order_however_they_are_moved_and_written() {
+    let all: Bytes = (0..20_000_u32).map(|n| (n % 251) as u8).collect();
+    for (moved, written) in [(1, 1), (700, 9), (1500, 1499), (3000, 5000), (20_000, 0), (20_000, 4000)] {
+        let mut from = Unsent::default();
+        let mut rest = all.clone();
+        for length in [3000, 2000, 5, 0, 1023, 1024, 40, 12_900, 8] {
+            from.share(rest.split_to(length));
+        }
+        let mut out = Unsent::default();
+        let mut got: Vec<u8> = Vec::new();
+        while from.has_remaining() {
+            from.move_to(&mut out, moved);
+            let before = got.len();
+            got.extend(out.slices(2).iter().flat_map(|slice| slice.iter()).take(written));
+            out.advance(got.len() - before);
+        }
+        got.extend(out.take_all());
+        assert_eq!((got, from.held(), out.held()), (all.to_vec(), 0, 0), "{moved} and {written} at a time");
+    }
+}
+
+#[test]
+fn shared_data_is_not_copied_but_fills_the_connection() {
+    let mut connection = connected();
+    connection.receive(frame(SETTINGS, 0, 0, &[0, 4, 1, 0, 0, 0])).unwrap();
+    connection.receive(frame(WINDOW_UPDATE, 0, 0, &[1, 0, 0, 0])).unwrap();
+    open(&mut connection, 1);
+    let events = Bytes::from(vec![7; 1 << 20]);
+    let mut data = Unsent::default();
+    data.share(events.clone());
+    connection.send(1, b"head", data, None);
+    connection.send_waiting();
+    assert_eq!(connection.out.slices(2)[1].as_ptr_range(), events[..LONGEST].as_ptr_range());
+    assert!(connection.is_full() && connection.out.remaining() < events.len() / 2);
+    while connection.out.has_remaining() {
+        connection.out.advance(connection.out.remaining());
+        connection.send_waiting();
+    }
+    assert!(connection.drained == [1] && events.is_unique());
+}
+
+#[test]
 fn a_client_gets_its_windows_back() {
     let mut connection = connected();
     connection.receive(frame(HEADERS, END_HEADERS, 1, &[])).unwrap();
@@ -154,7 +196,7 @@ fn a_client_gets_its_windows_back() {
     let half = |stream| (WINDOW_UPDATE, 0, stream, (WINDOW / 2).to_be_bytes().to_vec());
     assert_eq!(sent(&mut connection), [half(0), half(1), half(0), half(1)]);
     // The answer comes before the end of the request.
-    connection.send(1, b"head", Bytes::new(), Some("end".into()));
+    connection.send(1, b"head", Unsent::default(), Some("end".into()));
     let only = (HEADERS, END_HEADERS | END_STREAM, 1, b"\x20headend".to_vec());
     assert_eq!(sent(&mut connection), [only, (RST_STREAM, 0, 1, vec![0; 4])]);
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use raft_etcd::{Code, Error};
@@ -21,7 +21,7 @@ use crate::server::etcd::wire::{Arrived, Running};
 use crate::server::http::bounds::Bounds;
 use crate::server::http::budget::{Budget, Grant, SMALL};
 use crate::server::http::deadlines::time_to_read;
-use crate::server::http2::{Connection, Event, Frame, Reason, Violation};
+use crate::server::http2::{Connection, Event, Frame, Reason, Unsent, Violation};
 
 /// The most calls of a connection that the node works on, apart from streams and those that wait for a lock.
 /// The others wait in the client's socket. A call counts until it is done, even if its client cancels it.
@@ -67,7 +67,7 @@ struct Flow {
 enum Step {
     /// The only response of a call that began at this time.
     Answered(Found, Instant, Answered),
-    Responses(Bytes, Box<Flow>),
+    Responses(Unsent, Box<Flow>),
     Ended(Found, Option<Error>),
 }
 
@@ -125,7 +125,8 @@ impl Calls {
             Head::Call(found, metadata) => (found, metadata),
             Head::Refused(found, error) => return self.end(stream, found, Some(&error)),
             Head::Other => {
-                return self.connection.send(stream, &framing::use_http1(), Bytes::new(), Some(Bytes::new()));
+                let head = framing::use_http1();
+                return self.connection.send(stream, &head, Unsent::default(), Some(Bytes::new()));
             }
         };
         let Some(exchange) = self.connection.state(stream) else { return };
@@ -195,7 +196,7 @@ impl Calls {
         if exchange.paused.is_some() {
             return self.connection.reset(stream, Reason::Internal);
         }
-        self.connection.send(stream, HEAD, Bytes::new(), Some(framing::trailers(Some(error))));
+        self.send_status(stream, Some(error));
     }
 
     /// Begins to work on a call that has one response.
@@ -276,8 +277,9 @@ impl Calls {
         let is_unary = matches!(found.run(), Run::Unary(_));
         self.unary -= usize::from(is_unary);
         match answered {
-            Ok(response) => {
-                let length = response.0.len();
+            Ok((response, grant)) => {
+                let length = response.len();
+                let response = (response.into(), grant);
                 if let Some(exchange) = self.send(stream, response, Some(framing::trailers(None))) {
                     exchange.due = Some(now + time_to_read(length));
                 }
@@ -286,9 +288,7 @@ impl Calls {
             Err(error) if is_unary && error == Error::STOPPED => {
                 self.connection.reset(stream, Reason::RefusedStream);
             }
-            Err(error) => {
-                self.connection.send(stream, HEAD, Bytes::new(), Some(framing::trailers(Some(&error))))
-            }
+            Err(error) => self.send_status(stream, Some(&error)),
         }
     }
 
@@ -296,10 +296,10 @@ impl Calls {
     fn send(
         &mut self,
         stream: u32,
-        (data, mut grant): (Bytes, Option<Grant>),
+        (data, mut grant): (Unsent, Option<Grant>),
         trailers: Option<Bytes>,
     ) -> Option<&mut Exchange> {
-        let length = data.len();
+        let length = data.remaining();
         self.connection.send(stream, HEAD, data, trailers);
         self.connection.state(stream)?;
         grant = grant.or_else(|| self.memory.take_any(length.min(MEMORY / 4)).ok());
@@ -314,7 +314,11 @@ impl Calls {
 
     fn end(&mut self, stream: u32, found: Found, error: Option<&Error>) {
         found.count(&self.service, error, Duration::ZERO);
-        self.connection.send(stream, HEAD, Bytes::new(), Some(framing::trailers(error)));
+        self.send_status(stream, error);
+    }
+
+    fn send_status(&mut self, stream: u32, error: Option<&Error>) {
+        self.connection.send(stream, HEAD, Unsent::default(), Some(framing::trailers(error)));
     }
 
     /// Ends the streams whose client takes too long to send a request, or to read the only answer.

@@ -28,6 +28,8 @@ use calls::Calls;
 /// The least room for a read. The buffer grows to `READ_AT_ONCE` while reads fill it.
 const ROOM: usize = 2 << 10;
 const READ_AT_ONCE: usize = 128 << 10;
+/// The most pieces in one write. Linux, macOS and the BSDs take 1,024.
+const SLICES: usize = 512;
 /// How often the connection looks for requests and answers that take too long.
 const SWEEP: Duration = Duration::from_secs(2);
 
@@ -45,7 +47,7 @@ impl Http2 for Arc<Service> {
             stream,
             read: read.into(),
             room: ROOM,
-            written: 0,
+            must_flush: false,
             calls,
             activity,
             watchdog,
@@ -95,8 +97,8 @@ struct Link {
     read: BytesMut,
     /// How much the next read may bring.
     room: usize,
-    /// How many of the bytes to send are written.
-    written: usize,
+    /// Whether TLS may still hold bytes that were written.
+    must_flush: bool,
     calls: Calls,
     activity: Arc<Activity>,
     watchdog: Watchdog,
@@ -209,22 +211,22 @@ impl Link {
     /// Ready once everything is sent.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let out = &mut self.calls.connection.out;
-        if out.is_empty() {
+        self.must_flush |= out.has_remaining();
+        if !self.must_flush {
             return Poll::Ready(Ok(()));
         }
-        while self.written < out.len() {
-            let written = Pin::new(&mut self.stream).poll_write(cx, &out[self.written..]);
+        while out.has_remaining() {
+            let written = self.stream.poll_write_slices(cx, &out.slices(SLICES));
             self.activity.on_write(written.is_ready());
             match ready!(written)? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                count => self.written += count,
+                count => out.advance(count),
             }
         }
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
         self.activity.on_write(flushed.is_ready());
         ready!(flushed)?;
-        out.clear();
-        self.written = 0;
+        self.must_flush = false;
         Poll::Ready(Ok(()))
     }
 
@@ -237,7 +239,7 @@ impl Link {
             }
             End::Lost => return,
         }
-        let last = self.calls.connection.out.split_off(self.written);
+        let last = self.calls.connection.out.take_all();
         drop(self.calls);
         Socket::new(self.stream, Bytes::new(), self.activity).say_last(last).await;
     }
