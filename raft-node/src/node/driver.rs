@@ -32,7 +32,7 @@ use crate::api::error::RequestError;
 use crate::disk::recorder::Recorder;
 use crate::disk::{Completion, Disk};
 use crate::node::transport::{LinkStates, Outgoing, Streams};
-use intake::{Intake, LastTurn};
+use intake::{Intake, LastTurn, event_of};
 use waiters::{Waiter, Waiters};
 
 /// How long a node has no leader before it logs the reason, and how often it repeats that.
@@ -145,6 +145,10 @@ impl Driver {
             if !self.pending.is_empty() {
                 intake.pause().await;
             } else if self.replica.can_apply() {
+                if self.is_writing_for_leader() {
+                    // The disk thread may need this core to begin. Applying can wait.
+                    intake.offer_core();
+                }
                 intake.glance().await;
             } else {
                 let has_answers = self.waiters.take_has_answered();
@@ -154,6 +158,11 @@ impl Driver {
             intake.load_commands();
             turn = catch_unwind(AssertUnwindSafe(|| self.turn(&mut intake.inputs, &mut intake.done)));
         }
+    }
+
+    fn is_writing_for_leader(&self) -> bool {
+        let figures = self.node.figures();
+        self.replica.consensus().role() == Role::Follower && figures.persisted.get() < figures.submitted.get()
     }
 
     /// When the next turn is due, if nothing arrives before.
@@ -585,15 +594,5 @@ impl Driver {
             self.complain_at = now + COMPLAIN_EVERY;
             complain(&self.explain());
         }
-    }
-}
-
-fn event_of(completion: Completion) -> Event {
-    match completion {
-        Completion::Persisted(seq) => Event::Persisted(seq),
-        Completion::Aside { seq, outcome } => Event::AsideDone { seq, outcome },
-        Completion::Full(failure) => Event::DiskFull { reason: failure.to_string() },
-        Completion::HasRoom => Event::DiskHasRoom,
-        Completion::Failed(failure) => Event::DiskFailed { reason: failure.to_string() },
     }
 }

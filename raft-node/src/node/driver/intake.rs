@@ -6,6 +6,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use raft_core::cache;
+use raft_core::replica::Event;
 use tokio::sync::mpsc;
 use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
@@ -90,7 +91,7 @@ impl Intake {
         let LastTurn { has_messages, has_answers, open } = after;
         let is_active = has_messages || has_answers || open > 0;
         match self.inbox.len() {
-            few if has_messages && open > BATCH && few < BATCH.min(open / 4) => self.give_way(began).await,
+            few if has_messages && open > BATCH && few < BATCH.min(open / 4) => self.give_way().await,
             0 if is_active && open <= BATCH && self.polling.pays(began) => self.stay_awake(began).await,
             // Let the connections send first.
             1..=CROWD if has_messages => yield_now().await,
@@ -145,14 +146,22 @@ impl Intake {
 
     /// Lets the connections send, and other threads run. Otherwise the loop would keep pace with a busy
     /// caller on another core, and spend a turn and a message on every few requests.
-    async fn give_way(&mut self, began: Instant) {
+    async fn give_way(&mut self) {
         yield_now().await;
-        if !self.polling.is_paused(began) {
-            let yielded = Instant::now();
-            std::thread::yield_now();
-            self.polling.gave_way(Instant::now(), yielded.elapsed());
+        if self.offer_core() {
             yield_now().await;
         }
+    }
+
+    /// Lets other threads run on this core, unless one has kept it for long lately. Returns whether it did.
+    pub(super) fn offer_core(&mut self) -> bool {
+        let yielded = Instant::now();
+        if self.polling.is_paused(yielded) {
+            return false;
+        }
+        std::thread::yield_now();
+        self.polling.gave_way(Instant::now(), yielded.elapsed());
+        true
     }
 
     fn is_empty(&self) -> bool {
@@ -174,5 +183,16 @@ impl Intake {
             self.alarm.as_mut().reset(deadline);
         }
         Poll::Pending
+    }
+}
+
+/// Returns the event for a report of the disk.
+pub(super) fn event_of(completion: Completion) -> Event {
+    match completion {
+        Completion::Persisted(seq) => Event::Persisted(seq),
+        Completion::Aside { seq, outcome } => Event::AsideDone { seq, outcome },
+        Completion::Full(failure) => Event::DiskFull { reason: failure.to_string() },
+        Completion::HasRoom => Event::DiskHasRoom,
+        Completion::Failed(failure) => Event::DiskFailed { reason: failure.to_string() },
     }
 }
