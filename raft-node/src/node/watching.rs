@@ -9,7 +9,7 @@ use raft_core::types::{LogIndex, Time};
 use super::{Node, ReadOptions, RequestError, WatchRequest, misfit};
 use crate::api::protocol::NO_REVISION;
 use crate::node::inbox::Input;
-use crate::node::watched::{Batch, Bell, HALF_FULL, Handed, Picked, Source, WatchFigures, Watched, Watchers};
+use crate::node::watched::{Batch, Bell, Handed, PORTION, Picked, Source, WatchFigures, Watched, Watchers};
 
 /// The most changes that the event loop looks at when a watcher reads the history.
 const LOOK: usize = 4096;
@@ -21,13 +21,10 @@ const SHARE: u32 = 20;
 const AHEAD: Duration = Duration::from_millis(2);
 /// The longest time that changes wait for more of them.
 const LONGEST_WAIT: Duration = Duration::from_millis(250);
-/// Watchers that get more revisions at once are in a flood. Each batch then also wakes their clients and
-/// delays many writes, so the next one waits at least [`FLOOD_WAIT`].
-const FLOOD: u64 = 32;
-const FLOOD_WAIT: Duration = Duration::from_millis(3);
-/// Changes do not wait any longer once each watcher gets about so many bytes. Waking it is then a small part
-/// of the work, and more would fill its queue.
-const ENOUGH: u64 = HALF_FULL as u64 / 2;
+/// Revisions that reach each watcher faster than one in this time are a flood. Each batch then also wakes the
+/// clients and delays many writes. So the next one waits this long for each revision, up to [`FLOOD_WAIT`].
+const FLOOD_PACE: Duration = Duration::from_micros(100);
+const FLOOD_WAIT: Duration = Duration::from_millis(10);
 
 /// Hands changes to the watchers, for the event loop.
 #[derive(Debug)]
@@ -37,7 +34,7 @@ pub(super) struct Herald {
     seen: LogIndex,
     /// When to hand out again.
     next: Time,
-    /// How many revisions were [`ENOUGH`] the last time.
+    /// How many revisions made a [`PORTION`] the last time. So many do not wait any longer.
     enough: u64,
     /// Whether there is something to hand out then.
     has_more: bool,
@@ -98,10 +95,11 @@ impl Herald {
             self.has_more = now + AHEAD < self.next && revisions < self.enough;
             if !self.has_more {
                 let Handed { watchers, revisions: told, bytes } = self.hand_out_now(store);
-                let least = if told > FLOOD * u64::from(watchers) { FLOOD_WAIT } else { Duration::ZERO };
+                let each = u32::try_from(told).unwrap_or(u32::MAX) / watchers.max(1);
+                let least = (FLOOD_PACE * each).min(FLOOD_WAIT);
                 let wait = (WAKING * SHARE).saturating_mul(watchers).clamp(least, LONGEST_WAIT);
                 self.next = self.next.clamp(now, now + AHEAD) + wait;
-                let wanted = (ENOUGH * u64::from(watchers)).saturating_mul(revisions);
+                let wanted = (PORTION as u64 * u64::from(watchers)).saturating_mul(revisions);
                 self.enough = wanted.checked_div(bytes).unwrap_or(u64::MAX);
             }
         }
@@ -149,7 +147,7 @@ impl Herald {
         let mut up_to = after.max(store.revision());
         let mut last = after;
         for (looked_at, change) in store.changes_after(after).enumerate() {
-            if change.revision() > last && (looked_at >= LOOK || picked.bytes >= HALF_FULL) {
+            if change.revision() > last && (looked_at >= LOOK || picked.bytes >= PORTION) {
                 up_to = last;
                 break;
             }
@@ -555,11 +553,24 @@ mod tests {
     }
 
     #[test]
+    fn changes_do_not_wait_once_a_flood_has_ebbed() {
+        let mut stage = Stage::new();
+        let watched = stage.watch(Keys::all(), false, 0);
+        (0..200).for_each(|_| stage.set("a", 1));
+        for millis in 0..30 {
+            stage.set("a", 1);
+            stage.herald.hand_out(&stage.store, Time::from_micros(millis * 1000));
+            let count = stage.take_all(&watched).len();
+            assert!(millis < 15 || count == 1, "{count} changes after {millis} ms");
+        }
+    }
+
+    #[test]
     fn a_flood_is_handed_out_less_often() {
         for (watched, due) in [("a", Some(Time::ZERO + FLOOD_WAIT)), ("b", None)] {
             let mut stage = Stage::new();
             let _watched = stage.watch(Keys::One(watched.into()), false, 0);
-            (0..=FLOOD).for_each(|_| stage.set("a", 1));
+            (0..200).for_each(|_| stage.set("a", 1));
             for _ in 0..2 {
                 stage.set("b", 1);
                 stage.herald.hand_out(&stage.store, Time::ZERO);

@@ -24,7 +24,7 @@ use groups::Groups;
 pub(crate) use groups::Handed;
 #[cfg(feature = "etcd")]
 pub(crate) use queue::Batches;
-pub(crate) use queue::{Bell, HALF_FULL, Source, Watched};
+pub(crate) use queue::{Bell, PORTION, Source, Watched};
 
 /// All watchers of a node, and what they did so far.
 #[derive(Debug, Default)]

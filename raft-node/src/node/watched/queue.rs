@@ -13,9 +13,10 @@ use crate::api::error::RequestError;
 use crate::node::access::Caller;
 
 /// About how many bytes of changes wait for a watcher before it has to read the history.
-const FULL: usize = 256 << 10;
-/// How many bytes a watcher gets from the history at once. So there is room for what happens next.
-pub(crate) const HALF_FULL: usize = FULL / 2;
+const FULL: usize = 512 << 10;
+/// About how many bytes a watcher gets at once, from the history or in a flood. Waking it is then a small
+/// part of the work, and its queue has room for what happens next.
+pub(crate) const PORTION: usize = FULL / 3;
 
 /// Where a watcher gets its next changes from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
