@@ -104,7 +104,7 @@ pub enum Message {
     },
     /// Reports how far each member's disk has come, as far as the sender knows.
     Disks {
-        /// The cluster's level, as far as the sender has applied its log.
+        /// The cluster's level, as far as the sender knows it.
         level: Level,
         /// The records of all members' disks.
         disks: DiskRecords,

@@ -86,7 +86,12 @@ impl Levels {
 
     /// Whether this server may write records to its log that need this level.
     pub(crate) fn may_store(&self, level: Level) -> bool {
-        self.current.max(self.recorded) >= level
+        self.known() >= level
+    }
+
+    /// The highest level that the cluster is known to have reached. A restart does not lower it.
+    pub(super) fn known(&self) -> Level {
+        self.current.max(self.recorded)
     }
 }
 
@@ -120,7 +125,7 @@ impl Consensus {
         if self.levels.current == level {
             return;
         }
-        if level > self.levels.current.max(self.levels.recorded) {
+        if level > self.levels.known() {
             self.notify(Notice::LevelRaised { level });
         }
         self.levels.current = level;

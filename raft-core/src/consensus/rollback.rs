@@ -102,7 +102,8 @@ impl Consensus {
     pub(super) fn share_disks_with(&mut self, peer: &NodeId) {
         if self.levels.may_send(peer, Level::RUNS) {
             let disks = self.all_disks();
-            self.send(peer, Message::Disks { level: self.level(), disks });
+            // A peer whose disk went back to a low level needs ours to store its new incarnation.
+            self.send(peer, Message::Disks { level: self.levels.known(), disks });
         }
     }
 
@@ -323,6 +324,17 @@ mod tests {
             told += leader.outbox.iter().filter(|(_, said)| matches!(said, Message::Disks { .. })).count();
         }
         assert_eq!(told, 3);
+    }
+
+    #[test]
+    fn a_restarted_server_reports_its_stored_level_before_it_has_applied_its_log() {
+        let members = Configuration::new(["n1", "n2", "n3"].map(named));
+        let level = Level::LATEST;
+        let mut server = Consensus::new(Start { admitted: true, supported: level, level, ..start(members) });
+        server.peer_connected(&named("n1"));
+        server.peer_understands(&named("n1"), level);
+        assert_eq!(server.level(), Level::FIRST);
+        assert!(matches!(server.outbox.back(), Some((_, Message::Disks { level: Level::LATEST, .. }))));
     }
 
     /// The leader may fall silent while a snapshot is being installed, and the server may then stand.
