@@ -263,8 +263,11 @@ impl Level {
     /// [`Request`](crate::kv::Request).
     pub const RIGHTS: Level = Level(4);
 
+    /// The store never generates a lease id twice (`kv/lease_ids.rs`).
+    pub const UNIQUE_IDS: Level = Level(5);
+
     /// The highest level that this release understands.
-    pub const LATEST: Level = Level::RIGHTS;
+    pub const LATEST: Level = Level::UNIQUE_IDS;
 }
 
 impl Default for Level {

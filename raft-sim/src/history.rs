@@ -16,6 +16,7 @@ use raft_core::types::{LogIndex, Time};
 use crate::leases::{self, Times};
 use crate::linearizable::{Action, Call, Search, search};
 use crate::machine::Executed;
+use crate::model::Upgrades;
 use crate::past::{self, Past};
 use crate::values::{key_name, number};
 use crate::watching::{self, Look, Watcher};
@@ -299,9 +300,9 @@ impl History {
     }
 
     /// Checks all answers against the commands that the log executed, and checks that each key behaved like
-    /// a register. Transactions are possible after the log index `raised`.
-    pub(crate) fn check(&self, executed: &[Executed], raised: Option<LogIndex>, keys: usize, times: &Times) {
-        let past = Past::of(executed, raised);
+    /// a register.
+    pub(crate) fn check(&self, executed: &[Executed], upgrades: Upgrades, keys: usize, times: &Times) {
+        let past = Past::of(executed, upgrades);
         self.check_order(&past);
         self.check_leases(executed, &past, times);
         self.check_looks(&past);
@@ -398,10 +399,10 @@ impl History {
             let Some(Told::Did(answer)) = &operation.told else { continue };
             let command = kv::Command::decode(&operation.command).expect("a client sent it");
             for (lease, ttl_ms) in leases::begun(&command, answer) {
-                let is_end = |(ended, at): &&(LeaseId, usize)| {
-                    *ended == lease && executed[*at].index.0 > operation.index
+                let is_end = |(ended, granted, at): &&(LeaseId, LogIndex, usize)| {
+                    *ended == lease && (granted.0..executed[*at].index.0).contains(&operation.index)
                 };
-                if let Some((_, at)) = past.expired.iter().find(is_end) {
+                if let Some((.., at)) = past.expired.iter().find(is_end) {
                     times.check(lease, ttl_ms, operation.sent, *at);
                 }
             }

@@ -11,6 +11,15 @@ use raft_core::kv::{
 };
 use raft_core::types::LogIndex;
 
+use crate::machine::Executed;
+
+/// The log indexes at which the cluster reached the levels that change the store's rules.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Upgrades {
+    pub(crate) transactions: Option<LogIndex>,
+    pub(crate) unique_ids: Option<LogIndex>,
+}
+
 /// A lease.
 #[derive(Clone, Copy, Debug)]
 struct Lease {
@@ -35,7 +44,12 @@ pub(crate) struct Model {
     pub(crate) items: BTreeMap<Bytes, KeyValue>,
     leases: BTreeMap<LeaseId, Lease>,
     /// Whether the cluster's level allows transactions.
-    pub(crate) has_transactions: bool,
+    has_transactions: bool,
+    /// The lease in each result of the store's response to the current command. The store may generate any id
+    /// that is new. Empty at the levels at which it must take the first free one.
+    reported_leases: Vec<Option<LeaseId>>,
+    /// Every id that a lease has had, with the log index at which it was last granted.
+    pub(crate) granted: BTreeMap<LeaseId, LogIndex>,
     /// The revision of the last compaction.
     pub(crate) compacted: LogIndex,
     revision: LogIndex,
@@ -49,6 +63,21 @@ pub(crate) struct Model {
 }
 
 impl Model {
+    /// Selects the rules for the next command.
+    pub(crate) fn prepare(&mut self, next: &Executed, upgrades: Upgrades) {
+        let is_after = |upgrade: Option<LogIndex>| upgrade.is_some_and(|index| index < next.index);
+        self.has_transactions = is_after(upgrades.transactions);
+        let lease_of = |result: &OperationResult| match result {
+            OperationResult::Set { written, .. } => written.lease,
+            _ => None,
+        };
+        self.reported_leases = match is_after(upgrades.unique_ids).then(|| Answer::decode(&next.answer)) {
+            Some(Answer::Leased { lease, .. }) => vec![Some(lease)],
+            Some(Answer::Transacted(answer)) => answer.results.iter().map(lease_of).collect(),
+            _ => Vec::new(),
+        };
+    }
+
     /// Carries out a command. Returns its answer, and what it changed.
     pub(crate) fn apply(&mut self, index: LogIndex, command: &Command) -> (Answer, Changes) {
         self.expired.clear();
@@ -67,11 +96,11 @@ impl Model {
                 })
             }
             Command::Grant { lease, ttl_ms } => {
-                let lease = lease.unwrap_or_else(|| self.free_lease(index));
+                let lease = lease.unwrap_or_else(|| self.new_lease_id(index, 0));
                 if self.leases.contains_key(&lease) {
                     return (Answer::Refused(Refusal::LeaseExists(lease)), Changes::new());
                 }
-                self.leases.insert(lease, Lease { ttl_ms: *ttl_ms, kept: index, for_one_key: false });
+                self.grant(lease, Lease { ttl_ms: *ttl_ms, kept: index, for_one_key: false });
                 Answer::Leased { lease, ttl_ms: *ttl_ms }
             }
             Command::Keep { lease } => match self.leases.get_mut(lease) {
@@ -184,7 +213,7 @@ impl Model {
                     results[at] = OperationResult::Transacted { succeeded, operations: list.len() as u32 };
                     continue;
                 }
-                Operation::Set(set) => now.set(index, set)?,
+                Operation::Set(set) => now.set(index, set, results.len())?,
                 Operation::Delete { keys, previous } => {
                     let all = Listing {
                         keys: keys.clone(),
@@ -245,7 +274,7 @@ impl Model {
         if selected.is_empty() { compare(None) } else { selected.into_iter().all(|item| compare(Some(item))) }
     }
 
-    fn set(&mut self, index: LogIndex, set: &Set) -> Result<OperationResult, Refusal> {
+    fn set(&mut self, index: LogIndex, set: &Set, position: usize) -> Result<OperationResult, Refusal> {
         let old = self.items.get(&set.key).cloned();
         let kept = old.as_ref().and_then(|old| old.value.clone());
         let value = set.value.clone().or(kept).ok_or_else(|| Refusal::NoSuchKey(set.key.clone()))?;
@@ -262,8 +291,8 @@ impl Model {
                 Some(lease)
             }
             Attach::New { ttl_ms } => {
-                let lease = self.free_lease(index);
-                self.leases.insert(lease, Lease { ttl_ms, kept: index, for_one_key: true });
+                let lease = self.new_lease_id(index, position);
+                self.grant(lease, Lease { ttl_ms, kept: index, for_one_key: true });
                 Some(lease)
             }
         };
@@ -314,8 +343,25 @@ impl Model {
         keys.len() as u64
     }
 
-    fn free_lease(&self, index: LogIndex) -> LeaseId {
-        (index.0..).map(LeaseId).find(|id| !self.leases.contains_key(id)).expect("one is free")
+    fn grant(&mut self, id: LeaseId, lease: Lease) {
+        self.left.retain(|left| *left != id);
+        self.granted.insert(id, lease.kept);
+        self.leases.insert(id, lease);
+    }
+
+    /// The id of the lease that the operation at this position of a command creates.
+    fn new_lease_id(&self, index: LogIndex, position: usize) -> LeaseId {
+        if let Some(&Some(id)) = self.reported_leases.get(position) {
+            if let Some(before) = self.granted.get(&id) {
+                panic!("Unique Lease Ids: {id} was granted at {before}, and generated again at {index}");
+            }
+            assert!((1..1 << 53).contains(&id.0), "Unique Lease Ids: {id} is not exact in JavaScript");
+            return id;
+        }
+        let is_free = |id: &LeaseId| {
+            self.leases.get(id).is_none_or(|lease| lease.for_one_key && self.left.contains(id))
+        };
+        (index.0..).map(LeaseId).find(is_free).expect("one is free")
     }
 }
 

@@ -12,7 +12,7 @@ use raft_core::types::LogIndex;
 
 use crate::linearizable::Action;
 use crate::machine::Executed;
-use crate::model::{Changes, Model};
+use crate::model::{Changes, Model, Upgrades};
 use crate::values::{key_name, number};
 
 /// The effects of all executed commands.
@@ -22,17 +22,18 @@ pub(crate) struct Past {
     pub(crate) changes: BTreeMap<u64, Changes>,
     /// The log index of each transaction of a native client. No two request the same one.
     pub(crate) ran: HashMap<Bytes, u64>,
-    /// The leases that ended because their time was over, with the position of the command that ended each.
-    pub(crate) expired: Vec<(LeaseId, usize)>,
+    /// The leases that ended because their time was over, each with the log index of its grant and the
+    /// position of the command that ended it.
+    pub(crate) expired: Vec<(LeaseId, LogIndex, usize)>,
 }
 
 impl Past {
-    /// Applies the commands to the model. Transactions are possible after the log index `raised`.
-    pub(crate) fn of(executed: &[Executed], raised: Option<LogIndex>) -> Past {
+    /// Applies the commands to the model.
+    pub(crate) fn of(executed: &[Executed], upgrades: Upgrades) -> Past {
         let mut past = Past::default();
         let mut model = Model::default();
-        for (position, Executed { index, command, answer }) in executed.iter().enumerate() {
-            model.has_transactions = raised.is_some_and(|raised| raised < *index);
+        for (position, next @ Executed { index, command, answer }) in executed.iter().enumerate() {
+            model.prepare(next, upgrades);
             if Request::decode(command).is_some() {
                 past.note(*index, model.follow(*index, command));
                 continue;
@@ -48,7 +49,7 @@ impl Past {
                 given == expected || are_refused,
                 "Transactions: {decoded:?} at {index} was answered {given:?}, and should be {expected:?}"
             );
-            past.expired.extend(model.expired.iter().map(|lease| (*lease, position)));
+            past.expired.extend(model.expired.iter().map(|lease| (*lease, model.granted[lease], position)));
             if matches!(&decoded, Command::Transact(transaction) if is_numbered(transaction)) {
                 let before = past.ran.insert(command.clone(), index.0);
                 assert!(before.is_none(), "Exactly Once: {decoded:?} ran at {before:?} and {index}");

@@ -42,7 +42,7 @@ pub enum Command {
     Transact(Transaction),
     /// Creates a lease.
     Grant {
-        /// Its id; `None` for a free one.
+        /// Its id; `None` to generate one.
         lease: Option<LeaseId>,
         /// How long it lasts unless it is kept.
         ttl_ms: u64,

@@ -14,6 +14,7 @@ use core::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::lease_ids::LeaseIds;
 use super::limits::Prefixes;
 use crate::encoding;
 use crate::hash;
@@ -71,6 +72,8 @@ pub(super) struct Leases {
     pub(super) limited: u64,
     /// Set while a snapshot is taken.
     pub(super) frozen: Option<Frozen<LeaseId, Lease>>,
+    /// `None` below [`Level::UNIQUE_IDS`](crate::types::Level::UNIQUE_IDS).
+    pub(super) ids: Option<LeaseIds>,
     searched: Searched,
     timers: Timers,
 }
@@ -178,16 +181,26 @@ impl Leases {
             self.digest = self.digest.wrapping_sub(lease.digest(id));
             self.limited -= u64::from(lease.made_for.is_some());
             self.all.remove(&id);
-            if self.searched.ids.contains(&id.0) {
+            if let Some(ids) = &mut self.ids {
+                ids.retire(id.0);
+            } else if self.searched.ids.contains(&id.0) {
                 self.searched.free.insert(id.0);
             }
             self.timers.stop(id);
         }
     }
 
-    /// The id of a new lease that a command at this index creates: the first free one from the index on.
-    /// Every release must choose the same.
-    pub(super) fn free_id(&mut self, index: LogIndex) -> LeaseId {
+    /// The id of a new lease that a command at this index creates. Every release must choose the same.
+    pub(super) fn new_id(&mut self, index: LogIndex) -> LeaseId {
+        match &mut self.ids {
+            Some(ids) => LeaseId(ids.generate(index, |id| self.all.contains_key(&LeaseId(id)))),
+            None => self.free_id(index),
+        }
+    }
+
+    /// The first free id from the index on. An ended lease may have had it, but logs of lower levels must
+    /// replay with this rule.
+    fn free_id(&mut self, index: LogIndex) -> LeaseId {
         let Searched { ids, free } = &mut self.searched;
         if !(ids.start..=ids.end).contains(&index.0) {
             (*ids, *free) = (index.0..index.0, BTreeSet::new());

@@ -7,6 +7,7 @@ mod json;
 mod keys;
 mod last_revision;
 mod lease;
+mod lease_ids;
 mod leaving;
 mod level;
 mod limits;

@@ -28,6 +28,13 @@
 //! first piece    version u8 · 6 u8 · as with 2, then the last compaction and the number of changes
 //! last pieces    version u8 · 7 u8 · the keys that changed last, with their items before
 //! ```
+//!
+//! From [`Level::UNIQUE_IDS`](crate::types::Level::UNIQUE_IDS) on, it has the generator of lease ids
+//! (`lease_ids.rs`):
+//!
+//! ```text
+//! first piece    version u8 · 8 u8 · as with 6, then the next id and the ranges of ids to skip
+//! ```
 
 use alloc::collections::BTreeMap;
 use alloc::vec::{self, Vec};
@@ -57,6 +64,7 @@ const FULL_ITEMS: u8 = 4;
 const LIMITED_LEASES: u8 = 5;
 const HISTORY_HEAD: u8 = 6;
 const CHANGES: u8 = 7;
+const IDS_HEAD: u8 = 8;
 
 /// The maximum number of keys read in one call.
 const LOOKS: usize = 4096;
@@ -84,7 +92,9 @@ struct LeasesHead {
 /// key keeps its own revision. Returns `None` if it is not the first piece of a store.
 #[must_use]
 pub fn raise_revision(piece: &[u8], to: LogIndex) -> Option<Bytes> {
-    let [VERSION, kind @ (HEAD | FULL_HEAD | HISTORY_HEAD), head @ ..] = piece else { return None };
+    let [VERSION, kind @ (HEAD | FULL_HEAD | HISTORY_HEAD | IDS_HEAD), head @ ..] = piece else {
+        return None;
+    };
     let (head, rest) = postcard::take_from_bytes::<Head>(head).ok()?;
     let mut raised = encoding::append(&Head { revision: to, ..head }, [VERSION, *kind].to_vec());
     raised.extend_from_slice(rest);
@@ -170,6 +180,7 @@ impl Store {
         let kind = match (is_full, &history) {
             (false, _) => HEAD,
             (true, None) => FULL_HEAD,
+            (true, Some(_)) if self.leases.ids.is_some() => IDS_HEAD,
             (true, Some(_)) => HISTORY_HEAD,
         };
         let mut first = encoding::append(&head, [VERSION, kind].to_vec());
@@ -179,6 +190,9 @@ impl Store {
         }
         if let Some((head, _)) = &history {
             first = encoding::append(head, first);
+        }
+        if let Some(ids) = &self.leases.ids {
+            first = encoding::append(ids, first);
         }
         let changes = history.map(|(_, changes)| changes).unwrap_or_default().into_iter();
         let items = Frozen::new(&self.items);
@@ -253,8 +267,12 @@ impl Restoring {
                 (self.head, self.leases_head) = (Some(head), Some(leases));
                 Ok(())
             }
-            ([VERSION, HISTORY_HEAD, heads @ ..], None) => {
-                let (head, leases, history) = postcard::from_bytes(heads).map_err(|_| unreadable())?;
+            ([VERSION, kind @ (HISTORY_HEAD | IDS_HEAD), heads @ ..], None) => {
+                let ((head, leases, history), ids) =
+                    postcard::take_from_bytes(heads).map_err(|_| unreadable())?;
+                if *kind == IDS_HEAD {
+                    self.leases.ids = Some(postcard::from_bytes(ids).map_err(|_| unreadable())?);
+                }
                 self.head = Some(head);
                 self.leases_head = Some(leases);
                 self.history_head = Some(history);

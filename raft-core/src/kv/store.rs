@@ -11,6 +11,7 @@ use super::history::{Change, History};
 use super::items::Items;
 use super::keys::Keys;
 use super::lease::{LeaseId, Leases};
+use super::lease_ids::LeaseIds;
 use super::operation::Written;
 use super::request::Request;
 use super::snapshot::Snapshots;
@@ -314,10 +315,12 @@ impl StateMachine for Store {
         }
         self.has_transactions = level >= Level::TRANSACTIONS;
         self.has_requests = level >= Level::RIGHTS;
+        self.leases.ids = (level >= Level::UNIQUE_IDS).then(|| self.leases.ids.take().unwrap_or_default());
     }
 
     fn digest(&self) -> u64 {
-        let all = self.items_digest.wrapping_add(self.leases.digest);
+        let ids = self.leases.ids.as_ref().map_or(0, LeaseIds::digest);
+        let all = self.items_digest.wrapping_add(self.leases.digest).wrapping_add(ids);
         // Without a compaction, the digest is that of earlier releases.
         all.wrapping_add(match self.compacted {
             LogIndex::ZERO => hash::of_words([self.revision.0]),

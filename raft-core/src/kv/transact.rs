@@ -241,7 +241,7 @@ impl Store {
             Attach::Same => self.stored(stored.key()).and_then(|before| before.lease),
             Attach::Lease(lease) => Some(lease),
             Attach::New { ttl_ms } => {
-                let id = self.leases.free_id(stored.revision);
+                let id = self.leases.new_id(stored.revision);
                 self.leases
                     .put(id, Lease { ttl_ms, kept: stored.revision, for_one_key: true, made_for: None });
                 Some(id)
@@ -250,7 +250,7 @@ impl Store {
         self.put(stored)
     }
 
-    /// Creates a lease. Without an id, it gets a free one.
+    /// Creates a lease. Without an id, it gets a generated one.
     pub(super) fn grant(
         &mut self,
         index: LogIndex,
@@ -258,7 +258,7 @@ impl Store {
         ttl_ms: u64,
         made_for: Option<Prefixes>,
     ) -> Answer {
-        let id = id.unwrap_or_else(|| self.leases.free_id(index));
+        let id = id.unwrap_or_else(|| self.leases.new_id(index));
         if self.leases.contains(id) {
             return Answer::Refused(Refusal::LeaseExists(id));
         }

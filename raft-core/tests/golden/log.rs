@@ -216,6 +216,8 @@ fn changes_of_the_store() -> Vec<kv::Command> {
         kv::Command::Grant { lease: None, ttl_ms: 1000 },
         kv::Command::Grant { lease: Some(kv::LeaseId(8)), ttl_ms: 1000 },
         kv::Command::Revoke { lease: kv::LeaseId(8) },
+        kv::Command::Grant { lease: Some(kv::LeaseId(1 << 40)), ttl_ms: 1000 },
+        kv::Command::Revoke { lease: kv::LeaseId(1 << 40) },
         kv::Command::Grant { lease: Some(lease), ttl_ms: 10_000 },
         kv::Command::Keep { lease },
         kv::Command::Expire { leases: vec![(lease, LogIndex(1))] },

@@ -21,6 +21,8 @@ const SHORTEST: i64 = 2;
 const LONGEST: i64 = LONGEST_TTL.as_secs().cast_signed();
 /// etcd refuses longer leases.
 const LONGEST_ASKED: i64 = 9_000_000_000;
+/// This bit keeps random ids apart from those that the store generates.
+const ABOVE_GENERATED: u64 = 1 << 62;
 /// The most leases that one query lists.
 const PART: u32 = 1 << 16;
 
@@ -33,8 +35,9 @@ pub async fn lease_grant(
         return Err(Error::TTL_TOO_LARGE);
     }
     let ttl = request.ttl.clamp(SHORTEST, LONGEST);
-    // The store would choose a small number. CoreDNS takes the lower bits of the id for a time.
-    let id = if request.id == 0 { (backend.random() >> 1).max(1).cast_signed() } else { request.id };
+    // CoreDNS takes the lower bits of the id for a time, and those of a generated id are a small number.
+    let id =
+        if request.id == 0 { (backend.random() >> 1 | ABOVE_GENERATED).cast_signed() } else { request.id };
     let grant = Request::Grant { lease: Some(convert::lease(id)), ttl_ms: ttl.cast_unsigned() * 1000 };
     let (_, revision) = store::answer(backend, grant, Consistency::Linearizable).await?;
     Ok(LeaseGrantResponse { header: backend.origin().header(revision), id, ttl })

@@ -17,7 +17,7 @@ use super::model::{Etcd, State, selects, state_at};
 use super::watcher::{Start, Watch, Watcher};
 use crate::leases::Times;
 use crate::machine::Executed;
-use crate::model::Model;
+use crate::model::{Model, Upgrades};
 
 /// A call, and what became of it. A *moment* is the number of commands that any server had executed.
 #[derive(Debug)]
@@ -40,8 +40,8 @@ pub(crate) struct Record {
 /// The log of a run.
 pub(crate) struct Log<'a> {
     pub(crate) executed: &'a [Executed],
-    /// The log indexes at which the cluster reached the levels of transactions and of requests.
-    pub(crate) has_transactions: LogIndex,
+    pub(crate) upgrades: Upgrades,
+    /// The log index at which the cluster reached the level of requests.
     pub(crate) has_requests: LogIndex,
     pub(crate) times: &'a Times,
 }
@@ -77,8 +77,8 @@ impl<'a> Past<'a> {
         }
         let mut past = Past { log, states: vec![State::new()], expired: Vec::new() };
         let mut store = Model::default();
-        for (position, Executed { index, command, .. }) in past.log.executed.iter().enumerate() {
-            store.has_transactions = *index > past.log.has_transactions;
+        for (position, next @ Executed { index, command, .. }) in past.log.executed.iter().enumerate() {
+            store.prepare(next, past.log.upgrades);
             let has_changed = !store.follow(*index, command).is_empty();
             past.expired.extend(store.expired.iter().map(|lease| (*lease, position)));
             let before = &past.states[position];

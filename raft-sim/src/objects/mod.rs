@@ -71,7 +71,7 @@ impl Objects {
         };
         Objects {
             all: NAMES.into_iter().take(count).enumerate().map(draw).collect(),
-            old_release: [Level::FIRST, Level::TRANSACTIONS][dice.index(2)],
+            old_release: [Level::FIRST, Level::TRANSACTIONS, Level::RIGHTS][dice.index(3)],
             answer_bytes: [MAX_ANSWER_BYTES, 1500, 6000][dice.index(3)],
             dice,
         }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use raft_core::consensus::Promotion;
-use raft_core::types::{Level, NodeId};
+use raft_core::types::NodeId;
 
 use super::World;
 use super::clock::Clock;
@@ -44,9 +44,8 @@ impl World {
         }
         self.pass_until("remembers how far its members' disks have come", World::know_their_disks);
         self.pass_until("notices that a member's disk went back in time", World::knows_all_losses);
-        let raised = self.checks.raised_to(Level::TRANSACTIONS);
         self.film_the_end();
-        self.history.check(self.checks.executed(), raised, self.plan.keys, &self.times);
+        self.history.check(self.checks.executed(), self.upgrades(), self.plan.keys, &self.times);
         self.check_etcd();
         self.check_logs();
         (0..self.nodes.len()).for_each(|at| self.end_recording(at));

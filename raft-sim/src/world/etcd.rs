@@ -306,7 +306,7 @@ impl World {
         let raised = |level| self.checks.raised_to(level).unwrap_or(LogIndex(i64::MAX.cast_unsigned()));
         let log = Log {
             executed: self.checks.executed(),
-            has_transactions: raised(Level::TRANSACTIONS),
+            upgrades: self.upgrades(),
             has_requests: raised(Level::RIGHTS),
             times: &self.times,
         };

@@ -9,6 +9,7 @@ use super::World;
 use super::coming::Coming;
 use super::node::Node;
 use crate::checks::first_release;
+use crate::model::Upgrades;
 use crate::plan::Releases;
 
 /// How long a refused process waits before it connects again.
@@ -118,6 +119,14 @@ impl World {
             "Level: {} raises the level to {level}, and {unasked:?} have not said that they understand it",
             leader.id
         );
+    }
+
+    /// Where in the log the store's rules changed.
+    pub(super) fn upgrades(&self) -> Upgrades {
+        Upgrades {
+            transactions: self.checks.raised_to(Level::TRANSACTIONS),
+            unique_ids: self.checks.raised_to(Level::UNIQUE_IDS),
+        }
     }
 
     /// Whether all members have reached the highest level that the servers of this world understand.

@@ -20,7 +20,7 @@ const COUNTERS: u64 = 2;
 /// The number of keys that may have a lease.
 const LEASED: u64 = 4;
 
-/// The ids that clients choose for leases begin here. The store chooses log indexes.
+/// Most ids that clients choose for leases begin here, far from those that the store generates.
 const FIRST_LEASE: u64 = 1_000_000;
 
 impl World {
@@ -58,11 +58,21 @@ impl World {
             _ if dice.one_in(4) => Attach::Same,
             _ => Attach::New { ttl_ms },
         };
-        match (dice.below(8), lease) {
+        match (dice.below(11), lease) {
             (0, _) => Command::Grant { lease: None, ttl_ms },
             (1, _) => Command::Grant { lease: Some(LeaseId(FIRST_LEASE + operation as u64)), ttl_ms },
             (2..4, Some(lease)) => Command::Keep { lease },
             (4, Some(lease)) => Command::Revoke { lease },
+            // An id that the store may generate soon after this short lease has ended.
+            (5, Some(lease)) => Command::Grant { lease: Some(LeaseId(lease.0 + dice.below(40))), ttl_ms: 20 },
+            // Several leases at one log index take the generated ids ahead of the log.
+            (6..8, _) => {
+                let set = |key| {
+                    let (key, value) = (Bytes::from(format!("l{key}")), Some(value_of(operation, 0)));
+                    Operation::Set(Set { key, value, lease: Attach::New { ttl_ms }, previous: false })
+                };
+                Command::Transact(Transaction::new(vec![], (0..LEASED).map(set).collect(), vec![]))
+            }
             _ => {
                 let key = Bytes::from(format!("l{}", dice.below(LEASED)));
                 let value = Some(value_of(operation, 0));

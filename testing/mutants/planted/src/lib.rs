@@ -176,6 +176,10 @@ bugs! {
     RefusedHalfDone,
     /// A lease ends although it was kept after the leader had found that its time was over.
     KeptLeaseExpires,
+    /// A new lease gets the first free id from its log index on, which an ended lease may have had.
+    LeaseIdReused,
+    /// The store generates an id that a client had chosen for a lease that has ended.
+    ChosenLeaseIdReused,
     /// A watcher is not told that a snapshot has replaced changes that it has not seen.
     WatchOverGap,
     /// The changes of one transaction reach a watcher in two parts.
