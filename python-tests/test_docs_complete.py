@@ -15,15 +15,18 @@ from raft_harness.pages import PAGES, SESSIONS, blocks
 from raft_harness.process import REPOSITORY
 from raft_harness.shell import raft_server
 
+# The generated references list every name, so they would satisfy these checks trivially.
+GUIDES = [page for page in PAGES if page.parent.name != "reference"]
+
 
 def _code() -> str:
     """What stands in blocks, and the C programs that they compile."""
-    text = "".join(block.text for page in [*PAGES, *SESSIONS] for block in blocks(page))
+    text = "".join(block.text for page in [*GUIDES, *SESSIONS] for block in blocks(page))
     programs = sorted(set(re.findall(r"examples/c/\w+\.c", text)))
     return "\n".join([text, *((REPOSITORY / program).read_text() for program in programs)])
 
 
-MANUAL = "\n".join(page.read_text() for page in PAGES)
+MANUAL = "\n".join(page.read_text() for page in GUIDES)
 CODE = _code()
 
 
@@ -98,3 +101,28 @@ def test_every_name_of_the_python_package_is_there() -> None:
 
 def test_every_function_of_the_header_is_shown() -> None:
     assert not [function.name for function in c_header.functions() if f"{function.name}(" not in CODE]
+
+
+def test_the_cli_reference_has_every_command_and_option(helps: dict[tuple[str, ...], str]) -> None:
+    page = (REPOSITORY / "docs/reference/cli.md").read_text()
+    sections = dict(re.findall(r"^#+ (raft-server[^\n]*)(.*?)(?=^#+ |\Z)", page, re.MULTILINE | re.DOTALL))
+    for command, text in helps.items():
+        with_parents = [command[:length] for length in range(1, len(command))] + [command]
+        documented = "".join(sections[" ".join(["raft-server", *path])] for path in with_parents)
+        options = set(re.findall(r"^ {2,6}(?:-\w, )?(--[a-z-]+)", text, re.MULTILINE))
+        assert not [option for option in options - {"--help", "--version"} if option not in documented]
+
+
+def test_the_settings_reference_has_every_default(helps: dict[tuple[str, ...], str]) -> None:
+    page = (REPOSITORY / "docs/reference/settings.md").read_text()
+    defaults = re.findall(r"\[default:\s+(\w+)\]\s+\[env:\s+(\w+)\]", helps[()])
+    assert len(defaults) > 20
+    assert not [variable for default, variable in defaults if f"| `{variable}` | {default} |" not in page]
+
+
+def test_the_python_reference_has_every_name() -> None:
+    page = (REPOSITORY / "docs/reference/python.md").read_text()
+    names = set(raft_py.__all__) - {"__version__"}
+    for kind in (raft_py.RaftNode, raft_py.RaftClient, raft_py.AsyncRaftClient):
+        names |= {f"{kind.__name__}.{name}" for name in dir(kind) if not name.startswith("_")}
+    assert not names - set(re.findall(r"^#+ (.+)$", page, re.MULTILINE))

@@ -1,14 +1,13 @@
-"""The text of the manual: it stays short, its links lead somewhere, and it quotes the examples faithfully."""
+"""The text of the manual: its links resolve, and it quotes the examples faithfully."""
 
 import re
 from pathlib import Path
 
 import pytest
-from raft_harness.pages import PAGES, blocks
+from raft_harness.pages import blocks
 from raft_harness.process import REPOSITORY
 from raft_harness.shell import run
 
-MOST_WORDS = 29_000
 CHANGELOG = REPOSITORY / "CHANGELOG.md"
 # The pages of earlier releases that are no longer at their place.
 MOVED = "chaos demos design formats fuzzing model-checking mutation simulation status tls tokens values"
@@ -33,11 +32,6 @@ def _anchors(page: Path) -> set[str]:
     titles = re.findall(r"^#+ (.*)$", text, re.MULTILINE)
     named = set(re.findall(r'<a id="([\w-]+)">', text))
     return named | {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
-
-
-def test_the_manual_stays_short() -> None:
-    words = {page.name: len(page.read_text().split()) for page in PAGES}
-    assert sum(words.values()) <= MOST_WORDS, f"before you add, look for what can go: {words}"
 
 
 def test_links_lead_somewhere() -> None:

@@ -60,7 +60,8 @@ def test_the_quick_start_with_packages_that_were_built_here(tmp_path: Path) -> N
         shutil.copy(done.out.splitlines()[-1], packages)
     assert list(packages.glob("raft_py-*manylinux_2_17_*.whl")), list(packages.iterdir())
     flags = re.MULTILINE | re.DOTALL
-    (block,) = re.findall(r"^```python\n(.*?)^```", (REPOSITORY / "README.md").read_text(), flags)
+    programs = re.findall(r"^```python\n(.*?)^```", (REPOSITORY / "README.md").read_text(), flags)
+    (block,) = [program for program in programs if "RaftClient" in program]
     (packages / "first_write.py").write_text(block.replace('"Raft"', '"Raft from Python"'))
     (packages / "quick-start").write_text(QUICK_START)
     inside = ["unshare", "--net", "--pid", "--fork", "--kill-child", f"--mount-proc={root}/proc", "sh", "-c"]

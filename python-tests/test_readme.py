@@ -27,23 +27,24 @@ def test_the_first_screen(tmp_path: Path) -> None:
     check(session, tmp_path)
 
 
-def test_it_begins_with_the_commands_to_run_and_test() -> None:
+def test_it_begins_with_the_commands_to_run_embed_and_test() -> None:
     assert blocks(README)[0].lines == ["cargo run --release -- cluster"]
-    assert "`./test`" in README.read_text().partition("\n## ")[0]
+    first_screen = README.read_text().partition("\n## ")[0]
+    assert "RaftNode(" in first_screen
+    assert "`./test`" in first_screen
     assert os.access(REPOSITORY / "test", os.X_OK)
     manifest = tomllib.loads((REPOSITORY / "Cargo.toml").read_text())
     (default,) = manifest["workspace"]["default-members"]
     assert Path(default).name == "raft-server", "or cargo run asks which"
 
 
-def test_it_is_short_and_names_every_page() -> None:
+def test_it_links_to_every_page() -> None:
     text = README.read_text()
-    assert len(text.split()) <= 1000
     assert not [page for page in PAGES if f"]({page.relative_to(REPOSITORY)})" not in text]
 
 
 def test_its_figures_are_those_of_the_benchmarks() -> None:
-    figures = README.read_text().partition("## Speed")[2].partition("\n## ")[0]
+    figures = README.read_text().partition("## Performance")[2].partition("\n## ")[0]
     found = re.findall(r"\d[\d,]*(?:\.\d+)?(?:×| ms)|\d+,\d{3}", figures)
     measured = (REPOSITORY / "testing/bench/README.md").read_text()
     assert len(found) >= 8

@@ -88,20 +88,20 @@ def three(tmp_path: Path, *arguments: str) -> str:
     return raft_server(*given, "--peers", peers, directory=tmp_path).one_line_error()
 
 
-@provokes("The port is taken")
+@provokes("Port already in use")
 def port_taken(make_cluster: MakeCluster, tmp_path: Path) -> str:
     taken = make_cluster(1).start()[0]
     peers = f"node_0={taken.address}"
     return raft_server("node_0", str(taken.port), "--peers", peers, directory=tmp_path).one_line_error()
 
 
-@provokes("The peer list does not fit")
+@provokes("Node does not match the peer list")
 def not_listed(_: MakeCluster, tmp_path: Path) -> str:
     other_port = str(free_ports(1)[0])
     return three(tmp_path, "node_9", "PORT") + "\n" + three(tmp_path, "node_0", other_port)
 
 
-@provokes("The data directory is in use")
+@provokes("Data directory is locked")
 def directory_in_use(make_cluster: MakeCluster, _: Path) -> str:
     cluster = make_cluster(1).start()
     port = str(free_ports(1)[0])
@@ -109,12 +109,12 @@ def directory_in_use(make_cluster: MakeCluster, _: Path) -> str:
     return raft_server("node_0", port, *peers, directory=cluster.directory).one_line_error()
 
 
-@provokes("The address is open to the network")
+@provokes("Cannot listen on a public address")
 def exposed(_: MakeCluster, tmp_path: Path) -> str:
     return three(tmp_path, "node_0", "PORT", "--host", "0.0.0.0")
 
 
-@provokes("The log is damaged")
+@provokes("Corrupt log")
 def damaged(make_cluster: MakeCluster, _: Path) -> str:
     cluster = make_cluster(1).start()
     node = cluster[0]
@@ -131,14 +131,14 @@ def damaged(make_cluster: MakeCluster, _: Path) -> str:
     return node.said()
 
 
-@provokes("The other members are not there")
+@provokes("Connection refused")
 def alone(make_cluster: MakeCluster, _: Path) -> str:
     node = make_cluster(3)[0]
     node.start().wait_answering()
     return why_of(node, "peer_unreachable")
 
 
-@provokes("A firewall drops what the nodes send")
+@provokes("Firewall or network partition")
 def firewalled(make_cluster: MakeCluster, _: Path) -> str:
     if reason := namespaces.why_not():
         pytest.skip(reason)
@@ -150,7 +150,7 @@ def firewalled(make_cluster: MakeCluster, _: Path) -> str:
     return said_by(cluster[0].why())
 
 
-@provokes("A member hangs")
+@provokes("Unresponsive member")
 def paused(make_cluster: MakeCluster, _: Path) -> str:
     cluster = make_cluster(3).start()
     leader = cluster.wait_for_leader()
@@ -160,7 +160,7 @@ def paused(make_cluster: MakeCluster, _: Path) -> str:
     return why_of(leader, "peer_silent").replace(hanging.node_id, "node_1")
 
 
-@provokes("The number of members is even")
+@provokes("No quorum with an even number of members")
 def half_gone(make_cluster: MakeCluster, _: Path) -> str:
     cluster = make_cluster(2).start()
     cluster.wait_for_leader()
@@ -184,7 +184,7 @@ def wiped(make_cluster: MakeCluster, _: Path) -> str:
     return re.sub(r"node_\d knows it", "node_0 knows it", why_of(cluster[2], "wiped"))
 
 
-@provokes("Too many members lost their disks")
+@provokes("No quorum after disk loss")
 def majority_lost(make_cluster: MakeCluster, _: Path) -> str:
     cluster: Cluster = make_cluster(3).start()
     cluster[0].set_eventually("k", 1)
@@ -195,7 +195,7 @@ def majority_lost(make_cluster: MakeCluster, _: Path) -> str:
     return why_of(cluster[0], "majority_lost")
 
 
-@provokes("The data is of another cluster")
+@provokes("Cluster ID mismatch")
 def other_cluster(make_cluster: MakeCluster, _: Path) -> str:
     old, new = make_cluster(2).start(), make_cluster(1).start()
     old[0].set_eventually("k", 1)
@@ -208,7 +208,7 @@ def other_cluster(make_cluster: MakeCluster, _: Path) -> str:
     return joining.said()
 
 
-@provokes("The peer lists differ")
+@provokes("Peer list mismatch")
 def other_members(make_cluster: MakeCluster, _: Path) -> str:
     cluster = make_cluster(3)
     node = cluster[0]
@@ -218,7 +218,7 @@ def other_members(make_cluster: MakeCluster, _: Path) -> str:
     return why_of(node.wait_answering(), "unwelcome")
 
 
-@provokes("The nodes are far apart")
+@provokes("High network latency")
 def far_apart(make_cluster: MakeCluster, _: Path) -> str:
     cluster = make_cluster(kind=FarCluster)
     for node in cluster:
@@ -247,7 +247,7 @@ def settle(node: Node) -> None:
     node.http.set_key("k", 0).ok()
 
 
-@provokes("The file system is read-only")
+@provokes("Read-only file system")
 def read_only(make_cluster: MakeCluster, _: Path) -> str:
     cluster = make_cluster(1, kind=FragileCluster).start()
     assert isinstance(cluster, FragileCluster)
@@ -265,7 +265,7 @@ def read_only(make_cluster: MakeCluster, _: Path) -> str:
     return "\n".join(said)
 
 
-@provokes("No file can be opened")
+@provokes("Too many open files")
 def no_descriptors(make_cluster: MakeCluster, _: Path) -> str:
     cluster = make_cluster(1, arguments=("--record-mib", "0")).start()
     node = cluster[0]
@@ -276,7 +276,7 @@ def no_descriptors(make_cluster: MakeCluster, _: Path) -> str:
     return why_of(node, "disk_full")
 
 
-@provokes("The disk is full")
+@provokes("Disk full")
 def disk_full(_: MakeCluster, tmp_path: Path) -> str:
     directory = tmp_path / "raft-data"
     directory.mkdir()

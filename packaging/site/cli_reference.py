@@ -1,0 +1,128 @@
+"""Converts the output of `raft-server --help` into the CLI and settings references, as Markdown blocks."""
+
+import re
+import subprocess
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+CLI_INTRODUCTION = """\
+Every `raft-server` command and option, as in `--help`. Options that a subcommand inherits are listed once,
+under its parent. For examples, see the [CLI guide](../client.md)."""
+SETTINGS_INTRODUCTION = """\
+Every node setting, with its default. A flag overrides the environment variable, which overrides `raft.toml`.
+Each heading except `config` is a key in that file. See [Configuration](../settings.md) for the syntax, and
+[`RaftNode`](python.md#raftnode) for the Python arguments and their units."""
+SECTION = re.compile(r"^(Usage|Commands|Arguments|Options):(.*?)(?=^\S|\Z)", re.MULTILINE | re.DOTALL)
+# clap indents an option by at most six columns, and its description by more.
+OPTION_START = re.compile(r"^ {2,6}(?=\S)", re.MULTILINE)
+ANNOTATION = re.compile(r" ?\[(default|env): ([^\]]+)\]")
+
+
+@dataclass(frozen=True)
+class Option:
+    """An option or a positional argument."""
+
+    syntax: str
+    description: str
+    default: str
+    variable: str
+
+
+@dataclass(frozen=True)
+class Command:
+    """The parsed help of a command."""
+
+    name: str
+    description: str
+    usage: str
+    arguments: list[Option]
+    options: list[Option]
+    notes: str
+    subcommands: list["Command"]
+
+
+def read_command(server: Path, *path: str) -> Command:
+    """Reads the help of a command and of all its subcommands."""
+    # An empty environment keeps the terminal width and RAFT_ variables out of the result.
+    text = subprocess.check_output(
+        [server, *path, "--help"], env={}, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, encoding="utf-8"
+    )
+    sections = dict(SECTION.findall(text))
+    description = text.partition("\nUsage:")[0]
+    names = re.findall(r"^  ([\w-]+)", sections.get("Commands", ""), re.MULTILINE)
+    return Command(
+        name=" ".join(["raft-server", *path]),
+        description=description.strip(),
+        usage="\n".join(line.strip() for line in sections["Usage"].strip().splitlines()),
+        arguments=list(parse_options(sections.get("Arguments", ""))),
+        options=list(parse_options(sections["Options"])),
+        notes=SECTION.sub("", text.removeprefix(description)).strip(),
+        subcommands=[read_command(server, *path, name) for name in names if name != "help"],
+    )
+
+
+def parse_options(section: str) -> Iterator[Option]:
+    for entry in OPTION_START.split(section)[1:]:
+        syntax, text = re.split(r"\n|  ", entry, maxsplit=1)
+        text = re.sub(r"\s+Possible values:\s+- ", ". Values: ", text)
+        text = " ".join(re.sub(r"\n +- (?=[\w-]+:)", "; ", text).split())
+        notes = dict(ANNOTATION.findall(text))
+        if not syntax.endswith(("--help", "--version")):
+            yield Option(syntax, ANNOTATION.sub("", text), notes.get("default", ""), notes.get("env", ""))
+
+
+def escape(text: str) -> str:
+    """Converts plain text to Markdown, with flags and environment variables as code."""
+    text = re.sub(r"[*|\\]", r"\\\g<0>", text).replace("<", "&lt;")
+    return re.sub(r"(?<![\w`])(--[a-z][a-z-]*|(?:RAFT|ETCDCTL)_\w+)", r"`\1`", text)
+
+
+def code(syntax: str) -> str:
+    # GitHub and MkDocs disagree on how to escape a pipe in code in a table.
+    return " \\| ".join(f"`{part}`" for part in syntax.replace("true|false", "BOOL").split("|"))
+
+
+def table(*rows: list[str]) -> str:
+    header, *body = rows
+    return "\n".join(f"| {' | '.join(row)} |" for row in [header, ["---"] * len(header), *body])
+
+
+def option_row(option: Option) -> list[str]:
+    variable = f" (environment: {option.variable})" if option.variable else ""
+    return [code(option.syntax), escape(option.description + variable), escape(option.default)]
+
+
+def command_blocks(command: Command, parent: Command | None = None) -> Iterator[str]:
+    yield f"{'###' if command.name.count(' ') > 1 else '##'} {command.name}"
+    yield escape(command.description)
+    yield f"```text\n{command.usage}\n```"
+    shared = [option for option in command.options if not parent or option in parent.options]
+    if own := command.arguments + [option for option in command.options if option not in shared]:
+        yield table(["Argument or option", "Description", "Default"], *map(option_row, own))
+    if shared and (not parent or parent.name == "raft-server"):
+        names = map(setting_name, shared)
+        links = ",\n".join(f"[`--{name}`](settings.md#{name})" for name in names)
+        yield f"Accepts these node settings:\n{links}."
+    if command.notes:
+        yield f"```text\n{command.notes}\n```"
+    for subcommand in command.subcommands:
+        yield from command_blocks(subcommand, command)
+
+
+def setting_name(option: Option) -> str:
+    return re.split(r"[ \[]", option.syntax.partition("--")[2])[0]
+
+
+def cli_page(root: Command) -> list[str]:
+    return ["# CLI reference", CLI_INTRODUCTION, *command_blocks(root)]
+
+
+def settings_page(root: Command) -> list[str]:
+    blocks = ["# Settings reference", SETTINGS_INTRODUCTION]
+    for option in sorted(root.options, key=setting_name):
+        default = option.default or ("false" if "true|false" in option.syntax else "not set")
+        row = [code(option.syntax), escape(option.variable), escape(default)]
+        blocks += [f"## {setting_name(option)}", f"{escape(option.description)}."]
+        blocks.append(table(["Flag", "Environment variable", "Default"], row))
+    return blocks

@@ -1,0 +1,159 @@
+"""Converts the signatures and docstrings of `raft_py` into the Python reference, as Markdown blocks.
+
+It imports the package, because the blocking methods are created at run time and static tools miss them.
+"""
+
+import ast
+import functools
+import importlib
+import inspect
+import itertools
+import re
+import sys
+import textwrap
+from collections.abc import Iterator
+from typing import Any
+
+MODULES = ["raft_py", "raft_py.batteries", "raft_py.database", "raft_py.testing"]
+LISTED_FIRST = ["RaftClient", "AsyncRaftClient", "RaftNode"]
+INTRODUCTION = """\
+The public classes, methods and functions of `raft_py`. For an introduction, see the
+[Python guide](../python.md)."""
+PRIVATE_NAME = re.compile(r"\b_\w")
+PROTOCOLS = {
+    "__enter__": "with",
+    "__aenter__": "async with",
+    "__iter__": "for",
+    "__aiter__": "async for",
+    "__len__": "len()",
+    "__contains__": "in",
+    "__getitem__": "x[key]",
+    "__setitem__": "x[key] = value",
+    "__delitem__": "del x[key]",
+}
+
+
+def docstring(text: str | None) -> Iterator[str]:
+    """Converts a Google-style docstring with doctests."""
+    for paragraph in inspect.cleandoc(text or "").split("\n\n"):
+        title, _, body = paragraph.partition("\n")
+        if paragraph.startswith(">>>"):
+            yield f"```pycon\n{paragraph}\n```"
+        elif re.fullmatch(r"[A-Z]\w+:", title):
+            yield f"**{title}**"
+            yield re.sub(r"^([\w*, .]+): ", r"- `\1`: ", textwrap.dedent(body), flags=re.MULTILINE)
+        else:
+            yield paragraph
+
+
+def signature(name: str, function: Any) -> str:
+    found = inspect.signature(function)
+    parameters = [parameter for parameter in found.parameters.values() if parameter.name != "self"]
+    parts: list[str] = []
+    for parameter in parameters:
+        if parameter.kind is parameter.KEYWORD_ONLY and not any(part.startswith("*") for part in parts):
+            parts.append("*")
+        part = str(parameter.replace(annotation=parameter.empty, default=parameter.empty))
+        if isinstance(parameter.annotation, str):
+            part += f": {parameter.annotation}"
+        if parameter.default is not parameter.empty:
+            # The repr of a sentinel contains its address.
+            part += " = " + re.sub(r"^<.*>$", "...", repr(parameter.default))
+        parts.append(part)
+    has_result = isinstance(found.return_annotation, str) and function.__name__ != "__init__"
+    result = f" -> {found.return_annotation}" if has_result else ""
+    name = f"async {name}" if inspect.iscoroutinefunction(function) else name
+    text = f"{name}({', '.join(parts)}){result}"
+    if len(text) > 80:
+        text = "\n".join([f"{name}(", *(f"    {part}," for part in parts), f"){result}"])
+    return f"```py\n{text}\n```"
+
+
+@functools.cache
+def statements(module: str) -> list[ast.stmt]:
+    return ast.parse(inspect.getsource(sys.modules[module])).body
+
+
+def assignments(body: list[ast.stmt]) -> Iterator[tuple[str, str, str]]:
+    """Yields the name, source and docstring of each public attribute. Python discards these docstrings."""
+    for statement, following in itertools.pairwise([*body, None]):
+        match statement:
+            case ast.AnnAssign(target=ast.Name(id=name)) | ast.Assign(targets=[ast.Name(id=name)]):
+                match following:
+                    case ast.Expr(value=ast.Constant(value=str(text))):
+                        description = " ".join(text.split())
+                    case _:
+                        description = ""
+                if not PRIVATE_NAME.search(source := ast.unparse(statement)):
+                    yield name, source, description
+
+
+def attributes(module: str, name: str) -> Iterator[tuple[str, str, str]]:
+    """Yields a class's attributes. It follows private bases in the source, since a TypedDict hides them."""
+    for statement in statements(module):
+        if isinstance(statement, ast.ClassDef) and statement.name == name:
+            for base in map(ast.unparse, statement.bases):
+                if base.startswith("_"):
+                    yield from attributes(module, base)
+            yield from assignments(statement.body)
+
+
+def class_blocks(cls: type, exported: list[Any]) -> Iterator[str]:
+    bases = [base for base in cls.__bases__ if base in exported or issubclass(base, (Exception, dict, tuple))]
+    if bases:
+        yield "Subclass of " + ", ".join(f"`{base.__name__}`" for base in bases) + "."
+    yield from docstring(cls.__doc__)
+    # Members of unexported bases are listed here, because they have no section of their own.
+    owners = [cls, *(base for base in cls.__mro__[1:] if base not in exported)]
+    owners = [owner for owner in reversed(owners) if owner.__module__.startswith("raft_py")]
+    members = {name: member for owner in owners for name, member in vars(owner).items()}
+    constructor = members.get("__init__")
+    # Users cannot call a constructor that takes private types.
+    if inspect.isfunction(constructor) and not PRIVATE_NAME.search(str(constructor.__annotations__)):
+        yield signature(cls.__name__, constructor)
+        yield from docstring(constructor.__doc__)
+    if protocols := [f"`{syntax}`" for name, syntax in PROTOCOLS.items() if name in members]:
+        yield f"Supports {', '.join(protocols)}."
+    fields = {
+        name: f"- `{source}`" + (f": {description}" if description else "")
+        for owner in owners
+        for name, source, description in attributes(owner.__module__, owner.__name__)
+        if not callable(members.get(name)) and not isinstance(members.get(name), property)
+    }
+    if fields and "Attributes:" not in (cls.__doc__ or ""):
+        yield from ["**Attributes:**", "\n".join(fields.values())]
+    for name in sorted(name for name in members if not name.startswith("_")):
+        yield from member_blocks(cls, name)
+
+
+def member_blocks(cls: type, name: str) -> Iterator[str]:
+    member = getattr(cls, name)
+    if isinstance(member, property):
+        annotation = getattr(member.fget, "__annotations__", {}).get("return", "Any")
+        declaration = f"```py\n{name}: {annotation}\n```"
+    elif callable(member):
+        declaration = signature(name, member)
+    else:
+        return
+    yield from [f"#### {cls.__name__}.{name}", declaration, *docstring(inspect.getdoc(member))]
+
+
+def page() -> Iterator[str]:
+    yield from ["# Python API reference", INTRODUCTION]
+    modules = list(map(importlib.import_module, MODULES))
+    aliases = {name: (source, text) for name, source, text in assignments(statements("raft_py._types"))}
+    for module in modules:
+        yield from [f"## {module.__name__}", *docstring(module.__doc__)]
+        exported = {name: getattr(module, name) for name in module.__all__ if not name.startswith("_")}
+        first = [name for name in LISTED_FIRST if name in exported]
+        rest = sorted(exported.keys() - first, key=lambda name: (name.endswith("Error"), name.lower()))
+        for name in first + rest:
+            item = exported[name]
+            yield f"### {name}"
+            if name in aliases:
+                source, text = aliases[name]
+                yield from [f"```py\n{source}\n```", text]
+            elif inspect.isclass(item):
+                yield from class_blocks(item, list(exported.values()))
+            else:
+                yield from [signature(name, item), *docstring(item.__doc__)]
