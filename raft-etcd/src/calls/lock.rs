@@ -2,6 +2,9 @@
 //!
 //! Each contender creates the key `NAME/LEASE`, with its lease in hexadecimal. The oldest key wins. Go's
 //! package `concurrency` does the same through KV and Watch, so both kinds of clients exclude each other.
+//!
+//! Calls with the same lease share a key. A client that retries at another node makes such calls, and the
+//! abandoned one can fail at any later time. See `withdraw`.
 
 use bytes::Bytes;
 use raft_core::kv::{Keys, Listing, Show};
@@ -16,9 +19,10 @@ use crate::backend::Backend;
 use crate::convert;
 use crate::error::Error;
 use crate::messages::{
-    CampaignRequest, CampaignResponse, Compare, CompareTarget, DeleteRangeRequest, HeaderResponse, KeyValue,
-    LeaderKey, LeaderRequest, LeaderResponse, LeaseGrantRequest, LockRequest, LockResponse, ProclaimRequest,
-    PutRequest, RangeRequest, RequestOp, ResignRequest, TxnRequest, TxnResponse, UnlockRequest,
+    CampaignRequest, CampaignResponse, Compare, CompareResult, CompareTarget, DeleteRangeRequest,
+    HeaderResponse, KeyValue, LeaderKey, LeaderRequest, LeaderResponse, LeaseGrantRequest, LockRequest,
+    LockResponse, ProclaimRequest, PutRequest, RangeRequest, RequestOp, ResignRequest, TxnRequest,
+    TxnResponse, UnlockRequest,
 };
 
 /// A contender without a lease gets one of so many seconds, which nobody keeps.
@@ -26,8 +30,8 @@ const DEFAULT_TTL: i64 = 60;
 
 /// Waits for a lock. If the waiting fails, this tries to delete the caller's key.
 pub async fn lock(backend: &impl Backend, request: LockRequest) -> Result<LockResponse, Error> {
-    let own = enter(backend, request.name, request.lease, None).await?;
-    let revision = win(backend, &own).await?.ok_or(Error::SESSION_EXPIRED)?;
+    let (own, written) = enter(backend, request.name, request.lease, None).await?;
+    let revision = win(backend, &own, written).await?.ok_or(Error::SESSION_EXPIRED)?;
     Ok(LockResponse { header: backend.origin().header(revision), key: own.key })
 }
 
@@ -39,8 +43,8 @@ pub async fn unlock(backend: &impl Backend, request: UnlockRequest) -> Result<He
 
 /// Waits to win an election. If the waiting fails, this tries to delete the caller's key.
 pub async fn campaign(backend: &impl Backend, request: CampaignRequest) -> Result<CampaignResponse, Error> {
-    let own = enter(backend, request.name, request.lease, Some(request.value)).await?;
-    let revision = win(backend, &own).await?.ok_or(Error::ELECTION_NOT_LEADER)?;
+    let (own, written) = enter(backend, request.name, request.lease, Some(request.value)).await?;
+    let revision = win(backend, &own, written).await?.ok_or(Error::ELECTION_NOT_LEADER)?;
     Ok(CampaignResponse { header: backend.origin().header(revision), leader: Some(own) })
 }
 
@@ -61,7 +65,8 @@ pub async fn proclaim(backend: &impl Backend, request: ProclaimRequest) -> Resul
 
 /// Gives up leadership. Does nothing if the caller has lost it already.
 pub async fn resign(backend: &impl Backend, request: ResignRequest) -> Result<HeaderResponse, Error> {
-    leave(backend, &request.leader.ok_or(Error::LEADER_KEY_MISSING)?).await
+    let own = request.leader.ok_or(Error::LEADER_KEY_MISSING)?;
+    Ok(HeaderResponse { header: if_created(backend, &own, vec![delete(&own)], Vec::new()).await?.header })
 }
 
 /// Returns the leader of an election.
@@ -121,13 +126,14 @@ impl Observer {
     }
 }
 
-/// Creates the caller's key, unless it exists. A `value` replaces that of an existing key.
+/// Creates the caller's key, or writes it again, which keeps its position. A `value` replaces that of an
+/// existing key. Also returns the revision of the write.
 async fn enter(
     backend: &impl Backend,
     name: Bytes,
     mut lease: i64,
     value: Option<Bytes>,
-) -> Result<LeaderKey, Error> {
+) -> Result<(LeaderKey, i64), Error> {
     if lease == 0 {
         lease = lease_grant(backend, LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
     }
@@ -139,24 +145,56 @@ async fn enter(
         ..RequestOp::default()
     };
     let create = vec![put(&own, value.clone().unwrap_or_default()), get.clone()];
-    let mut response = if_created(backend, &own, create, vec![get]).await?;
+    let rewrite = PutRequest {
+        key: own.key.clone(),
+        ignore_value: value.is_none(),
+        value: value.unwrap_or_default(),
+        lease,
+        ..PutRequest::default()
+    };
+    let rewrite = RequestOp { request_put: Some(rewrite), ..RequestOp::default() };
+    let mut response = if_created(backend, &own, create, vec![rewrite, get]).await?;
     let found = response.responses.pop().and_then(|last| last.response_range?.kvs.pop());
     let found = found.ok_or_else(|| Error::unexpected(&response))?;
     own.rev = found.create_revision;
-    if let Some(value) = value.filter(|value| *value != found.value) {
-        proclaim(backend, ProclaimRequest { leader: Some(own.clone()), value }).await?;
-    }
-    Ok(own)
+    Ok((own, found.mod_revision))
 }
 
 /// Waits until the caller's key is the oldest. Returns that revision, or `None` if the key is gone.
-async fn win(backend: &impl Backend, own: &LeaderKey) -> Result<Option<LogIndex>, Error> {
+async fn win(backend: &impl Backend, own: &LeaderKey, written: i64) -> Result<Option<LogIndex>, Error> {
     let won = wait_for_turn(backend, own).await;
     if won.is_err() {
         // If this fails too, the key ends with its lease.
-        drop(leave(backend, own).await);
+        drop(withdraw(backend, own, written).await);
     }
     won
+}
+
+/// Deletes the key of a call that has failed, unless another call with the same lease may depend on it.
+async fn withdraw(backend: &impl Backend, own: &LeaderKey, written: i64) -> Result<TxnResponse, Error> {
+    // A later call has written the key again.
+    let is_latest = Compare {
+        target: CompareTarget::MOD,
+        key: own.key.clone(),
+        mod_revision: written,
+        ..Compare::default()
+    };
+    let mut request =
+        TxnRequest { compare: vec![is_latest], success: vec![delete(own)], failure: Vec::new() };
+    if written != own.rev {
+        // An earlier call has created the key, and may have succeeded if the key is the oldest.
+        let is_oldest = Compare {
+            target: CompareTarget::CREATE,
+            result: CompareResult::GREATER,
+            key: [&own.name[..], b"/"].concat().into(),
+            range_end: [&own.name[..], b"0"].concat().into(),
+            create_revision: own.rev - 1,
+            ..Compare::default()
+        };
+        let otherwise = RequestOp { request_txn: Some(request), ..RequestOp::default() };
+        request = TxnRequest { compare: vec![is_oldest], success: Vec::new(), failure: vec![otherwise] };
+    }
+    Box::pin(txn(backend, request)).await
 }
 
 async fn wait_for_turn(backend: &impl Backend, own: &LeaderKey) -> Result<Option<LogIndex>, Error> {
@@ -180,10 +218,9 @@ async fn wait(backend: &impl Backend, keys: Keys, after: LogIndex) -> Result<(),
     }
 }
 
-async fn leave(backend: &impl Backend, own: &LeaderKey) -> Result<HeaderResponse, Error> {
+fn delete(own: &LeaderKey) -> RequestOp {
     let delete = DeleteRangeRequest { key: own.key.clone(), ..DeleteRangeRequest::default() };
-    let delete = RequestOp { request_delete_range: Some(delete), ..RequestOp::default() };
-    Ok(HeaderResponse { header: if_created(backend, own, vec![delete], Vec::new()).await?.header })
+    RequestOp { request_delete_range: Some(delete), ..RequestOp::default() }
 }
 
 /// Returns the contenders from the oldest on, and the store's revision.

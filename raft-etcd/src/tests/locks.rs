@@ -48,6 +48,35 @@ fn a_contender_that_has_gone_leaves_no_key() {
     assert_eq!((poll(waiting), count()), (Some(Err(Error::CANCELED)), 0));
 }
 
+/// A client that retries at another node has two calls with one lease. Either of them may arrive first.
+#[test]
+fn an_abandoned_call_does_not_delete_the_key_of_its_retry() {
+    for abandoned in [0, 1] {
+        let node = with_leases();
+        let holder = done(lock(&node, contender(11))).unwrap();
+        let mut calls = [10, 10].map(|lease| Box::pin(lock(&node, contender(lease))));
+        assert!(calls.iter_mut().all(|call| poll(call.as_mut()).is_none()));
+        done(unlock(&node, UnlockRequest { key: holder.key })).unwrap();
+        assert_eq!(poll(calls[1 - abandoned].as_mut()).unwrap().unwrap().key, "l/a");
+        node.state.lock().unwrap().is_canceled = true;
+        assert_eq!(poll(calls[abandoned].as_mut()), Some(Err(Error::CANCELED)));
+        assert_eq!(done(range(&node, message(json!({"key": "l/a"})))).unwrap().count, 1);
+    }
+}
+
+#[test]
+fn a_key_is_deleted_once_its_retry_is_abandoned_too() {
+    let node = with_leases();
+    done(lock(&node, contender(11))).unwrap();
+    let mut calls = [10, 10].map(|lease| Box::pin(lock(&node, contender(lease))));
+    assert!(calls.iter_mut().all(|call| poll(call.as_mut()).is_none()));
+    node.state.lock().unwrap().is_canceled = true;
+    for (call, keys) in calls.iter_mut().zip([1, 0]) {
+        assert_eq!(poll(call.as_mut()), Some(Err(Error::CANCELED)));
+        assert_eq!(done(range(&node, message(json!({"key": "l/a"})))).unwrap().count, keys);
+    }
+}
+
 #[test]
 fn an_observer_sees_each_value_and_each_leader() {
     let node = with_leases();
