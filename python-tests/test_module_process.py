@@ -50,14 +50,6 @@ def test_200_rounds_leave_no_thread_and_no_descriptor(tmp_path: Path) -> None:
     eventually(lambda: _descriptors() <= descriptors, f"there are {descriptors} descriptors again")
 
 
-def test_a_node_that_nobody_refers_to_is_stopped() -> None:
-    node = solo().start()
-    before, port = len(_threads()), node.port
-    del node
-    eventually(lambda: len(_threads()) < before, "its threads are gone")
-    raft_py.RaftNode("n", port, peers={"n": f"127.0.0.1:{port}"}, ephemeral=True).start().stop()
-
-
 def test_a_call_waits_without_the_gil() -> None:
     with lonely() as node:
         errors: list[BaseException] = []

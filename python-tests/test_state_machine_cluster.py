@@ -288,12 +288,12 @@ class Slots:
 
 @pytest.mark.filterwarnings("ignore:add.. changes this")
 @pytest.mark.parametrize("make", [Tally, Slots])
-def test_nothing_can_be_changed_while_nobody_refers_to_the_node(make: type[Tally]) -> None:
+def test_nothing_can_be_changed_after_the_node_is_gone(make: type[Tally]) -> None:
     tally = make()
     solo(state_machine=tally)
     tally.add(1)
     assert tally.total == 1, "without a node that has run, it is a plain object"
-    solo(state_machine=tally).start()
+    solo(state_machine=tally).start().stop()
     for _ in range(2):
         with pytest.raises(NotRunningError, match="keep a reference to the node"):
             tally.add(1)

@@ -29,6 +29,7 @@ from raft_py._machine import Host
 from raft_py._messages import MessagesByObject
 from raft_py._objects import NodeInside, hosts_of
 from raft_py._replicated import connect, here
+from raft_py._running import running_nodes
 from raft_py._store import Store, addresses
 from raft_py._types import Consistency, Tls
 
@@ -65,8 +66,8 @@ class RaftNode(Store):
     'leader'
     >>> node.stop()
 
-    Keep a reference to the object: a node without references stops, and what it replicated can no longer be
-    changed. All nodes stop when the interpreter exits.
+    A started node runs until `stop` is called or the interpreter exits. If the program no longer references
+    it, a new node with the same port or data directory replaces it.
     """
 
     __slots__ = (
@@ -75,6 +76,8 @@ class RaftNode(Store):
         "_grace_until",
         "_hosts",
         "_is_wanted",
+        "_join",
+        "_listen_host",
         "_lock",
         "_messages",
         "_node",
@@ -200,6 +203,8 @@ class RaftNode(Store):
             connect(self, hosted)
         self._node_id = node_id
         self._port = port
+        self._listen_host = host or "127.0.0.1"
+        self._join: list[str] | None = given["join"]
         self._node: _native.Node | None = None
         # Allows one start or stop at a time. Calls on the store do not need it. It is reentrant, because a
         # signal handler may stop the node that its own thread is starting or stopping.
@@ -238,6 +243,7 @@ class RaftNode(Store):
                 for host in self._hosts:
                     host.has_run = True
                 _exit.watch_node(self)
+                running_nodes.add(self)
                 if not self._is_wanted:
                     self.stop()
                     raise NotRunningError("stop() was called during the start")
@@ -247,6 +253,7 @@ class RaftNode(Store):
         """Starts the native node. Tries again while an earlier start may have its port or data directory."""
         began = time.monotonic()
         self._prepare_hosts()
+        running_nodes.replace_conflicting(self)
         while True:
             try:
                 return _native.Node(self._settings, self._may_start, timeout, self._hosts)
@@ -311,6 +318,7 @@ class RaftNode(Store):
                 node.stop(max(began + limit - time.monotonic(), limit / 4) if limit == timeout else timeout)
                 if self._node is node:
                     self._node = None
+                    running_nodes.remove(self)
         finally:
             self._lock.release()
 

@@ -18,6 +18,7 @@ from raft_py._errors import BadRequestError, ConfigError, NotRunningError, RaftE
 
 if sys.version_info >= (3, 14):
     import annotationlib
+from raft_py._running import running_nodes
 
 if TYPE_CHECKING:
     from raft_py._machine import Host
@@ -334,6 +335,8 @@ def connect(node: RaftNode, host: Host) -> None:
     """
     for name, part in parts_of(host.machine).items():
         before = _links.get(id(part))
+        if before is not None and before.node() is not node and before.host.index == 0:
+            running_nodes.stop_if_unreferenced(before.node)
         other = None if before is None else before.node()
         if other is node:
             continue
