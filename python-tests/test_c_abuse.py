@@ -16,7 +16,7 @@ import pytest
 from raft_harness import c_abuse, c_header
 from raft_harness.c_abuse import BAD, LARGE, OK, UTF8, Abuse, Row
 from raft_harness.c_door import prefix
-from raft_harness.libraft import Event
+from raft_harness.libraft import STATUS, Event
 from raft_harness.ports import free_ports
 
 pytestmark = pytest.mark.deadline(300)
@@ -79,6 +79,32 @@ c_abuse.ROWS.update(
         "raft_queue_free": Row(),
     }
 )
+
+
+def _of_lock(good: int = OK) -> Row:
+    """A call with the name of a lock, the text of a leader, or both."""
+    return Row(
+        good=good,
+        empty={"name": BAD, "text": good},
+        too_long={"name": BAD, "text": LARGE},
+        not_utf8={"name": UTF8, "text": UTF8},
+    )
+
+
+LOCKS = {
+    f"raft_{handle}_{call}": _of_lock(good)
+    for handle in ("node", "client")
+    for call, good in [("lock", OK), ("campaign", OK), ("election_leader", STATUS["RAFT_NOT_FOUND"])]
+}
+c_abuse.ROWS.update(
+    {
+        **LOCKS,
+        # Of a lock that was released.
+        **{f"raft_lock_{call}": Row() for call in ("token", "guard", "is_held", "release", "free")},
+        "raft_lock_wait_lost": Row(good=STATUS["RAFT_INTERRUPTED"]),
+        "raft_lock_proclaim": _of_lock(c_abuse.NO_LEASE),
+    }
+)
 c_abuse.GOOD_TEXTS.update({"on": b"nothing", "request": b"POST /api/txn"})
 
 
@@ -124,10 +150,16 @@ class AbuseWithMachine(Abuse):
         self.handles["raft_queue"] = raft.made("raft_node_queue", self.node)
         self._event = Event(size=ctypes.sizeof(Event))
         self.handles["raft_event"] = ctypes.addressof(self._event)
+        self.handles["raft_lock"] = raft.made("raft_node_lock", self.node, b"released", 0, 0)
+        raft.ok("raft_lock_release", self.handles["raft_lock"], 0)
 
     def fresh(self, function: c_header.Function) -> int | None:
         if function.name == "raft_queue_free":
             return self.raft.made("raft_node_queue", self.node)
+        if function.name == "raft_lock_free":
+            return self.raft.made(
+                "raft_node_lock", self._own["raft_node *"], os.urandom(8).hex().encode(), 0, 0
+            )
         return super().fresh(function)
 
     def good(self, function: c_header.Function, parameter: c_header.Parameter) -> Any:
@@ -135,6 +167,8 @@ class AbuseWithMachine(Abuse):
             return ctypes.cast(self._done, ctypes.c_void_p).value
         if function.name in REQUESTS and parameter.type in self._own:
             return self._own[parameter.type]
+        if function.name in LOCKS and parameter.name == "ttl_ms":
+            return 0
         return super().good(function, parameter)
 
 
@@ -170,7 +204,7 @@ def test_what_each_function_says_about_threads_and_pointers() -> None:
 
 def test_one_bad_argument_at_a_time() -> None:
     said = abuse("one-by-one")
-    assert re.search(r"^1[1-4]\d\d cases, 1[2-4]\d functions$", said, re.MULTILINE), said[-200:]
+    assert re.search(r"^1[1-6]\d\d cases, 1[2-5]\d functions$", said, re.MULTILINE), said[-200:]
 
 
 def test_from_eight_threads() -> None:

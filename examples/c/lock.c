@@ -1,10 +1,10 @@
 /*
- * A lock with fencing tokens: one owner at a time, and an owner who has lost the lock can write no more.
+ * A distributed lock with fencing tokens: one holder at a time, and a holder that has lost the lock can no
+ * longer write.
  *
  *   cc lock.c $(pkg-config --cflags --libs raft) -o lock
  *   ./lock                            with the documented cluster
  */
-#include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -19,31 +19,24 @@
         } \
     } while (0)
 
-/* Takes the lock. It is free again when the lease ends. Returns the fencing token, which is higher for each
- * owner, or 0 if somebody else has the lock. */
-static uint64_t lock(raft_client *client, const char *owner, uint64_t lease)
+/* Runs a transaction, and returns whether its conditions held. */
+static bool transact(raft_client *client, const char *transaction)
 {
-    raft_write_options if_free = {.size = sizeof if_free, .condition = RAFT_IF_ABSENT, .lease = lease};
-    uint64_t token;
-    raft_status status = raft_client_set_text_with(client, "lock", owner, &if_free, 0, &token);
-    if (status == RAFT_CONDITION_FAILED)
-        printf("%s has to wait: %s\n", owner, raft_last_error_current());
-    else
-        TRY(status);
-    return token;
+    char *response;
+    TRY(raft_client_txn(client, transaction, 0, &response));
+    bool succeeded = strstr(response, "\"succeeded\":true") != NULL;
+    raft_string_free(response);
+    return succeeded;
 }
 
-/* Writes what the lock protects, if the lock still has this token. */
-static bool write_guarded(raft_client *client, uint64_t token, const char *value)
+/* Writes what the lock protects, if the lock is still held when the cluster applies the write. */
+static bool write_guarded(raft_client *client, const raft_lock *lock, const char *value)
 {
-    char transaction[200], *answer;
+    char transaction[256];
     snprintf(transaction, sizeof transaction,
-             "{\"if\":[{\"key\":\"lock\",\"revision\":%" PRIu64 "}],"
-             "\"then\":[{\"set\":{\"key\":\"guarded\",\"value\":\"%s\"}}]}", token, value);
-    TRY(raft_client_txn(client, transaction, 0, &answer));
-    bool succeeded = strstr(answer, "\"succeeded\":true") != NULL;
-    raft_string_free(answer);
-    return succeeded;
+             "{\"if\":[%s],\"then\":[{\"set\":{\"key\":\"guarded\",\"value\":\"%s\"}}]}",
+             raft_lock_guard(lock), value);
+    return transact(client, transaction);
 }
 
 int main(void)
@@ -54,20 +47,24 @@ int main(void)
     TRY(raft_client_open(config, &client));
     raft_client_config_free(config);
 
-    uint64_t anns, bobs;
-    TRY(raft_client_lease_grant(client, 10000, 0, &anns));
-    TRY(raft_client_lease_grant(client, 10000, 0, &bobs));
-    uint64_t anns_token = lock(client, "Ann", anns);
-    lock(client, "Bob", bobs);
-    TRY(raft_client_lease_keep(client, anns, 0)); /* every three seconds, as long as Ann works */
-    printf("Ann writes: %d\n", write_guarded(client, anns_token, "by Ann"));
+    raft_lock *ann, *bob;
+    TRY(raft_client_lock(client, "locks/demo", 10000, 0, &ann)); /* a TTL of 10 seconds, no timeout */
+    if (raft_client_lock(client, "locks/demo", 10000, 100, &bob) == RAFT_CONFLICT)
+        printf("Bob has to wait: %s\n", raft_last_error_message());
+    printf("Ann writes: %d\n", write_guarded(client, ann, "by Ann"));
 
-    TRY(raft_client_lease_revoke(client, anns, 0, NULL)); /* or Ann's program hangs for ten seconds */
-    uint64_t bobs_token = lock(client, "Bob", bobs);
-    printf("Bob's token is higher: %d\n", bobs_token > anns_token);
-    printf("Ann writes: %d\n", write_guarded(client, anns_token, "by Ann, too late"));
-    printf("Bob writes: %d\n", write_guarded(client, bobs_token, "by Bob"));
-    TRY(raft_client_lease_revoke(client, bobs, 0, NULL));
+    /* An operator breaks the lock. Pausing Ann's process for longer than the TTL has the same effect. */
+    transact(client, "{\"then\":[{\"delete\":{\"prefix\":\"locks/demo/\"}}]}");
+    TRY(raft_client_lock(client, "locks/demo", 10000, 0, &bob));
+    printf("Bob's token is higher: %d\n", raft_lock_token(bob) > raft_lock_token(ann));
+    printf("Ann writes: %d\n", write_guarded(client, ann, "by Ann, too late"));
+    printf("Bob writes: %d\n", write_guarded(client, bob, "by Bob"));
+    TRY(raft_lock_wait_lost(ann, 0));
+    printf("Ann holds the lock: %d\n", raft_lock_is_held(ann));
+
+    TRY(raft_lock_release(bob, 0));
+    raft_lock_free(ann);
+    raft_lock_free(bob);
     raft_client_free(client);
     return EXIT_SUCCESS;
 }

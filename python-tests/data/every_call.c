@@ -176,6 +176,28 @@ static void conditions(raft_node *node, raft_client *client)
     CHECK(raft_client_delete(client, "if/n", 0, NULL, NULL) == RAFT_OK);
 }
 
+static void locks(raft_node *node, raft_client *client)
+{
+    raft_lock *lock = NULL, *other = NULL;
+    raft_value *leader = NULL;
+    CHECK(raft_node_campaign(node, "job", "first", 600000, 0, &lock) == RAFT_OK && raft_lock_is_held(lock));
+    CHECK(raft_node_lock(node, "job", 600000, 1, &other) != RAFT_OK && other == NULL);
+    CHECK(raft_lock_proclaim(lock, "second", 0) == RAFT_OK && strstr(raft_lock_guard(lock), "job/"));
+    CHECK(raft_client_election_leader(client, "job", 0, &leader) == RAFT_OK);
+    CHECK(!strcmp(raft_value_json(leader), "\"second\""));
+    CHECK(raft_value_revision(leader) == raft_lock_token(lock));
+    raft_value_free(leader);
+    CHECK(raft_lock_wait_lost(lock, 1) == RAFT_TIMEOUT);
+    CHECK(raft_lock_release(lock, 0) == RAFT_OK && !raft_lock_is_held(lock));
+    CHECK(raft_lock_wait_lost(lock, 0) == RAFT_INTERRUPTED);
+    CHECK(raft_client_lock(client, "job", 600000, 0, &other) == RAFT_OK);
+    CHECK(raft_lock_token(other) > raft_lock_token(lock));
+    raft_lock_free(lock);
+    raft_lock_free(other);
+    CHECK(raft_client_campaign(client, "", "x", 0, 0, &lock) == RAFT_BAD_REQUEST && lock == NULL);
+    CHECK(raft_node_election_leader(node, "job", 0, &leader) == RAFT_NOT_FOUND && leader == NULL);
+}
+
 static void watches(raft_node *node, raft_client *client)
 {
     raft_watch *watch = NULL;
@@ -240,6 +262,7 @@ int main(int argc, char **argv)
     documents(node, client);
     conditions(node, client);
     watches(node, client);
+    locks(node, client);
     failures(node, client);
     CHECK(raft_node_stop(node, 0) == RAFT_OK);
     CHECK(raft_set_log_callback(NULL, NULL, 0) == RAFT_OK);

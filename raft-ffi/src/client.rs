@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raft_node::blocking::queue::Queue;
-use raft_node::blocking::{Client, Cluster};
+use raft_node::blocking::{Client, Cluster, Locks};
 
 use crate::background::Background;
 use crate::client_config::raft_client_config;
@@ -35,6 +35,11 @@ impl Handle for raft_client {
 
     fn background(&self) -> Result<(Arc<dyn Cluster>, &Background), Problem> {
         Ok((self.cluster()?, &self.background))
+    }
+
+    fn locks(&self) -> Result<Arc<dyn Locks>, Problem> {
+        self.home.check()?;
+        Ok(self.client.clone())
     }
 
     fn queue(&self) -> Result<Queue, Problem> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raft_fork::Process;
 use raft_node::blocking::queue::Queue;
-use raft_node::blocking::{Cluster, Failure};
+use raft_node::blocking::{Cluster, Failure, Locks};
 
 use crate::background::Background;
 use crate::output::free;
@@ -18,6 +18,9 @@ pub(crate) trait Handle {
     /// Returns the cluster, and the threads for calls that return at once. Fails in a forked child.
     fn background(&self) -> Result<(Arc<dyn Cluster>, &Background), Problem>;
 
+    /// As [`Handle::cluster`], for locks and elections.
+    fn locks(&self) -> Result<Arc<dyn Locks>, Problem>;
+
     /// Creates a queue. Fails in a forked child.
     fn queue(&self) -> Result<Queue, Problem>;
 
@@ -25,8 +28,8 @@ pub(crate) trait Handle {
     fn name(&self) -> &'static str;
 }
 
-/// Frees a node, a client, a watch or a queue. Does nothing with NULL, and nothing in a forked child, where
-/// the parent still uses its threads and connections.
+/// Frees a node, a client, a watch, a lock or a queue. Does nothing with NULL, and nothing in a forked child,
+/// where the parent still uses its threads and connections.
 ///
 /// # Safety
 /// As [`free`].

@@ -27,6 +27,7 @@ pub(crate) struct Limit {
 pub(crate) const KEY: Limit = Limit { what: "the key", bytes: Key::MAX_LEN, too_long: RAFT_BAD_REQUEST };
 pub(crate) const NODE_ID: Limit = Limit { what: "the node's id", ..KEY };
 pub(crate) const OLD_ID: Limit = Limit { what: "the old node's id", ..KEY };
+pub(crate) const LOCK_NAME: Limit = Limit { what: "the name of the lock", ..KEY };
 pub(crate) const PREFIX: Limit = Limit { what: "the prefix", ..KEY };
 pub(crate) const TEXT: Limit = Limit { what: "the text", bytes: MAX_VALUE_BYTES, too_long: RAFT_TOO_LARGE };
 /// The limit is higher than for other values, because base64 makes bytes a third longer and JSON may have

@@ -43,6 +43,8 @@ mod writes;
 
 mod leases;
 
+pub mod lock;
+
 mod transactions;
 
 pub mod watch;

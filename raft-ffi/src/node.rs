@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use ::raft_node::Config;
 use ::raft_node::blocking::queue::Queue;
-use ::raft_node::blocking::{Call, Cluster, Failure, FailureCode, Node, STOP};
+use ::raft_node::blocking::{Call, Cluster, Failure, FailureCode, Locks, Node, STOP};
 use ::raft_node::threads;
 use parking_lot::Mutex;
 use raft_fork::sync::RwLock;
@@ -162,6 +162,11 @@ impl Handle for raft_node {
     fn background(&self) -> Result<(Arc<dyn Cluster>, &Background), Problem> {
         self.home.check()?;
         Ok((self.running().ok_or_else(not_running)?, &self.background))
+    }
+
+    fn locks(&self) -> Result<Arc<dyn Locks>, Problem> {
+        self.check()?;
+        Ok(self.running().ok_or_else(not_running)?)
     }
 
     fn queue(&self) -> Result<Queue, Problem> {

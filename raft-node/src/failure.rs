@@ -108,6 +108,12 @@ impl FailureCode {
         matches!(self, FailureCode::OutcomeUnknown | FailureCode::Interrupted)
     }
 
+    /// Whether the cluster is unavailable for now.
+    pub(crate) fn is_outage(self) -> bool {
+        use FailureCode::{DiskFull, NoLeader, OutcomeUnknown, Overloaded, Timeout, Unreachable};
+        matches!(self, DiskFull | NoLeader | OutcomeUnknown | Overloaded | Timeout | Unreachable)
+    }
+
     /// Returns the kind for the `code` of a node's problem document.
     fn of_problem(code: &str) -> FailureCode {
         FailureCode::ALL.into_iter().find(|known| known.as_str() == code).unwrap_or(FailureCode::BadRequest)

@@ -60,6 +60,7 @@
 //! | tests with several nodes that stop and restart | [`testing`] |
 //! | a large state, or commands in your own encoding | [`machine`] |
 //! | the built-in key-value store | [`Node`] with a [`Session`], or [`client`] in a program without a node |
+//! | distributed locks and leader elections | [`lock`] |
 //! | programs without an async runtime | [`blocking`] |
 //! | your own network and disk | [`raft_core`] |
 //!
@@ -87,6 +88,7 @@ pub mod client;
 pub mod disk;
 mod embedded;
 mod failure;
+pub mod lock;
 pub mod machine;
 mod network;
 pub mod node;

@@ -17,7 +17,7 @@ use crate::calls::{self, is_leaving};
 use crate::ending;
 use crate::errors::raised;
 
-/// What Python calls when a lease is lost.
+/// What Python calls when a lease is lost. Its argument says whether the node or client was closed.
 type Lost = Arc<Mutex<Option<Py<PyAny>>>>;
 
 /// A lease that is kept.
@@ -37,6 +37,11 @@ impl Kept {
     /// Relies on the lease from now on. Returns false if it may be over already.
     fn rely(&self) -> bool {
         self.lease.rely()
+    }
+
+    /// Treats the lease as lost once this key is no longer attached to it.
+    fn require_key(&self, key: String) {
+        self.lease.require_key(key);
     }
 
     /// Whether nobody keeps the lease any more.
@@ -77,7 +82,7 @@ impl Kept {
         let lost = Arc::clone(&self.lost);
         move || {
             if lease.lose() {
-                tell(lost);
+                tell(lost, lease.is_closed());
             }
         }
     }
@@ -146,11 +151,11 @@ impl<C: Keep + Clone> Keeping<C> {
 }
 
 /// Calls what Python wants to hear. The thread that keeps leases must not wait for the GIL.
-fn tell(lost: Lost) {
+fn tell(lost: Lost, is_closed: bool) {
     let call = move |py: Python<'_>| {
         let call = lost.lock().take();
         if let Some(call) = call.filter(|_| !is_leaving())
-            && let Err(error) = call.call0(py)
+            && let Err(error) = call.call1(py, (is_closed,))
         {
             error.write_unraisable(py, None);
         }

@@ -4,16 +4,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::lock::{Lock, Locker, Locks};
 use super::wait::{AtHome, Waiter};
 use super::watch::Source;
 use super::{Call, Deleted, Failure, Item, Store, Value, WatchRequest, Watcher, Written};
 use crate::client::{self, ClientConfig, ClientTls, CreatedToken, Credentials, NewToken, RevokedToken};
+use crate::lock::{Leader, LockOptions, queue};
 
 /// A blocking [`client::Client`].
 #[derive(Debug)]
 pub struct Client {
     client: AtHome<client::Client>,
     pub(super) waiter: Arc<Waiter>,
+    locker: AtHome<Locker>,
 }
 
 impl Client {
@@ -42,7 +45,11 @@ impl Client {
     }
 
     fn of(client: client::Client) -> Result<Client, Failure> {
-        Ok(Client { client: AtHome::new(client), waiter: Arc::new(Waiter::new(true)?) })
+        Ok(Client {
+            client: AtHome::new(client),
+            waiter: Arc::new(Waiter::new(true)?),
+            locker: AtHome::new(Locker::default()),
+        })
     }
 
     /// Returns the async client that this one uses.
@@ -133,6 +140,29 @@ impl Client {
     /// See [`FailureCode`](super::FailureCode).
     pub fn revoke_token(&self, name: &str, call: Call<'_>) -> Result<RevokedToken, Failure> {
         self.wait(call, async |client| client.revoke_token(name).await)
+    }
+}
+
+impl Locks for Client {
+    fn campaign(
+        &self,
+        name: &str,
+        value: Value,
+        options: LockOptions,
+        call: Call<'_>,
+    ) -> Result<Lock, Failure> {
+        self.locker.campaign(
+            &self.waiter,
+            |keeper| Arc::new(keeper.client_like(self.inner())),
+            name,
+            value,
+            options,
+            call,
+        )
+    }
+
+    fn election_leader(&self, name: &str, call: Call<'_>) -> Result<Option<Leader>, Failure> {
+        self.waiter.wait(call, queue::leader(self.inner(), name, call.time(self.client.timeout())?))
     }
 }
 

@@ -1,265 +1,26 @@
 //! Keeps leases alive for a program, whatever its own threads do meanwhile.
-//!
-//! The cluster starts a lease's time when it applies a command that grants or keeps it. That is never before
-//! this process has sent the command. So the lease lasts at least its time from then on. It may last longer:
-//! only a leader ends leases, and a new leader starts their time anew. So a program that only waits can keep
-//! a lease through an outage, however long that is.
 
 use std::future::Future;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use raft_core::kv::LeaseId;
-use raft_fork::sync::Mutex;
 use raft_fork::{Opening, Process};
-use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::{Builder, Handle};
-use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
-use crate::api::Request;
-use crate::api::error::RequestError;
 use crate::client::Client;
 use crate::failure::{Failure, FailureCode};
-use crate::node::{Node, WriteOptions};
+use crate::lock::keep_alive::Finally;
+pub use crate::lock::keep_alive::{Keep, Kept, now};
 use crate::system::threads;
-
-/// A clock that also counts the time that the machine sleeps.
-#[cfg(target_os = "linux")]
-const CLOCK: ClockId = ClockId::Boottime;
-#[cfg(not(target_os = "linux"))]
-const CLOCK: ClockId = ClockId::Monotonic;
 
 /// How long whoever is done with a node or client waits for the cluster to end its leases.
 pub const GOODBYE: Duration = Duration::from_secs(2);
 
 /// How often to tell a cluster that is away of the end of a lease.
 const AGAIN: Duration = Duration::from_millis(500);
-
-/// Returns the time since an arbitrary moment, including the time that the machine has slept.
-#[must_use]
-pub fn now() -> Duration {
-    clock_gettime(CLOCK).try_into().unwrap_or_default()
-}
-
-/// Keeps leases in the cluster.
-pub trait Keep: Send + Sync + 'static {
-    /// Lets a lease last its full time again. Waits for the cluster for `limit` at most. Fails with
-    /// `LeaseNotFound` if no later attempt can succeed.
-    fn keep(&self, lease: u64, limit: Duration) -> impl Future<Output = Result<(), Failure>> + Send;
-
-    /// Ends a lease. Waits for the cluster for `limit` at most.
-    fn revoke(&self, lease: u64, limit: Duration) -> impl Future<Output = Result<(), Failure>> + Send;
-}
-
-impl Keep for Client {
-    async fn keep(&self, lease: u64, limit: Duration) -> Result<(), Failure> {
-        let path = format!("/api/leases/{lease}/keep");
-        let limited = self.with_timeout(limit);
-        limited.request(Request::Post { path: &path, json: "" }).await?;
-        Ok(())
-    }
-
-    async fn revoke(&self, lease: u64, limit: Duration) -> Result<(), Failure> {
-        let path = format!("/api/leases/{lease}");
-        self.with_timeout(limit).request(Request::Delete { path: &path }).await?;
-        Ok(())
-    }
-}
-
-impl Keep for Node {
-    async fn keep(&self, lease: u64, limit: Duration) -> Result<(), Failure> {
-        let options = WriteOptions { session: None, timeout: Some(limit) };
-        let late = |_| Failure::new(FailureCode::Timeout, "the node did not answer in time");
-        match timeout(limit, self.keep_lease(LeaseId(lease), options)).await.map_err(late)? {
-            Ok(_) => Ok(()),
-            Err(error @ RequestError::ShuttingDown) => {
-                Err(Failure::new(FailureCode::LeaseNotFound, error.to_string()))
-            }
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    async fn revoke(&self, lease: u64, limit: Duration) -> Result<(), Failure> {
-        let options = WriteOptions { session: None, timeout: Some(limit) };
-        self.revoke_lease(LeaseId(lease), options).await?;
-        Ok(())
-    }
-}
-
-/// A lease that a program wants to have.
-#[derive(Debug)]
-pub struct Kept {
-    id: u64,
-    ttl: Duration,
-    state: Mutex<State>,
-    /// Closed once nobody keeps the lease any more. It has no permits.
-    over: Semaphore,
-    process: Process,
-}
-
-#[derive(Debug)]
-struct State {
-    /// Until when the lease lasts at least, as in [`now`].
-    until: Duration,
-    /// Whether the program relies on the lease. Then it must not last longer here than in the cluster.
-    is_relied_on: bool,
-    end: Option<End>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum End {
-    /// The program no longer wanted it.
-    Unwanted,
-    /// It may have ended too early.
-    Lost,
-    /// The program is done with the node or client that kept it.
-    Closed,
-}
-
-impl State {
-    fn left(&mut self) -> Duration {
-        let left = self.until.saturating_sub(now());
-        if left.is_zero() && self.is_relied_on && self.end.is_none() {
-            self.end = Some(End::Lost);
-        }
-        if self.end.is_some() { Duration::ZERO } else { left }
-    }
-}
-
-impl Kept {
-    /// Describes a lease that the program began to request this long ago.
-    #[must_use]
-    pub fn new(id: u64, ttl: Duration, ago: Duration) -> Kept {
-        let until = (now() + ttl).saturating_sub(ago);
-        let state = Mutex::new(State { until, is_relied_on: false, end: None });
-        Kept { id, ttl, state, over: Semaphore::new(0), process: Process::here() }
-    }
-
-    /// Returns the id by which the cluster knows the lease.
-    #[must_use]
-    pub fn id(&self) -> u64 {
-        self.id
-    }
-
-    /// Returns how long the lease lasts after it was last kept.
-    #[must_use]
-    pub fn ttl(&self) -> Duration {
-        self.ttl
-    }
-
-    /// Returns for how long the lease certainly lasts.
-    pub fn left(&self) -> Duration {
-        // In a forked child, a thread that does not exist there may hold the lock.
-        if !self.process.is_here() {
-            return Duration::ZERO;
-        }
-        let mut state = self.state.lock();
-        let left = state.left();
-        let is_over = state.end.is_some();
-        drop(state);
-        if is_over {
-            self.over.close(); // so that the program hears of it at once
-        }
-        left
-    }
-
-    /// Relies on the lease from now on: once it was not kept in time, it is lost for good. Returns false if
-    /// it may be over already.
-    pub fn rely(&self) -> bool {
-        if !self.process.is_here() {
-            return false;
-        }
-        let mut state = self.state.lock();
-        let lasts = !state.left().is_zero();
-        state.is_relied_on |= lasts;
-        lasts
-    }
-
-    /// Whether the program relies on the lease, or did so until its end.
-    pub fn is_relied_on(&self) -> bool {
-        self.process.is_here() && self.state.lock().is_relied_on
-    }
-
-    /// Whether the lease is kept no longer.
-    pub fn is_over(&self) -> bool {
-        !self.process.is_here() || self.state.lock().end.is_some()
-    }
-
-    /// Whether the lease has ended with the node or client that kept it.
-    pub fn is_closed(&self) -> bool {
-        self.process.is_here() && self.state.lock().end == Some(End::Closed)
-    }
-
-    /// Stops keeping the lease, because the program does not want it any more. Returns whether it was in
-    /// time.
-    pub fn end(&self) -> bool {
-        if !self.process.is_here() {
-            return false;
-        }
-        let mut state = self.state.lock();
-        state.left();
-        let end = *state.end.get_or_insert(End::Unwanted);
-        drop(state);
-        self.over.close();
-        end == End::Unwanted
-    }
-
-    /// Notes that nobody keeps the lease any more. Returns whether the program has to be told, because it
-    /// relied on the lease.
-    pub fn lose(&self) -> bool {
-        self.end_as(End::Lost)
-    }
-
-    fn end_as(&self, end: End) -> bool {
-        let mut state = self.state.lock();
-        let end = *state.end.get_or_insert(end);
-        let relied = state.is_relied_on;
-        drop(state);
-        self.over.close();
-        relied && end != End::Unwanted
-    }
-
-    /// Waits until nobody keeps the lease any more.
-    pub async fn ended(&self) {
-        // It has no permits, so this fails once it is closed.
-        let _ = self.over.acquire().await;
-    }
-
-    /// Keeps the lease at this interval until it is over. Dropping the future loses the lease.
-    pub async fn keep(&self, cluster: &impl Keep, interval: Duration) {
-        let _over = Finally(Some(|| _ = self.lose()));
-        let mut pause = interval;
-        while let Some(wait) = self.at_most(pause) {
-            if timeout(wait, self.ended()).await.is_ok() {
-                break;
-            }
-            // A node that hangs must not use up all the time that is left.
-            let Some(limit) = self.at_most(self.ttl / 3) else { break };
-            let began = now();
-            pause = match cluster.keep(self.id, limit).await {
-                Ok(()) => {
-                    self.state.lock().until = began + self.ttl;
-                    interval
-                }
-                Err(failure) if failure.code == FailureCode::LeaseNotFound => break,
-                Err(_) => self.ttl / 20, // there may be a leader again soon
-            };
-        }
-    }
-
-    /// Returns the time, or what is left of the lease if the program relies on it. `None` if it is over.
-    fn at_most(&self, time: Duration) -> Option<Duration> {
-        let mut state = self.state.lock();
-        let left = state.left();
-        match state.end {
-            Some(_) => None,
-            None if state.is_relied_on => Some(time.min(left)),
-            None => Some(time),
-        }
-    }
-}
 
 /// The leases that are kept through one node or client. Each one that is kept has a receiver, which gets true
 /// once the program is done with the node or client.
@@ -280,18 +41,18 @@ impl Leases {
         async move {
             let closing = async {
                 if closed.wait_for(|is_closed| *is_closed).await.is_ok() {
-                    lease.end_as(End::Closed);
+                    lease.close();
                 }
             };
             tokio::select! {
                 biased;
                 () = closing => {}
-                () = lease.keep(&cluster, lease.ttl / 3) => {}
+                () = lease.keep(&cluster, lease.ttl() / 3) => {}
             }
             drop(over);
             // Also if the program has just ended it: it may not reach the cluster any more.
             if *closed.borrow() {
-                let _ = cluster.revoke(lease.id, GOODBYE).await;
+                let _ = cluster.revoke(lease.id(), GOODBYE).await;
             }
         }
     }
@@ -299,16 +60,12 @@ impl Leases {
     /// Ends a lease once the cluster answers again. A new leader would let it last its full time. The last
     /// attempt begins when the program is done with the node or client.
     pub fn revoke(&self, lease: u64, cluster: impl Keep) -> impl Future<Output = ()> + Send + 'static {
-        use FailureCode::{DiskFull, NoLeader, OutcomeUnknown, Overloaded, Timeout, Unreachable};
         let mut closed = self.0.subscribe();
         async move {
             loop {
                 let is_last = *closed.borrow_and_update();
-                let code = cluster.revoke(lease, GOODBYE).await.map_err(|failure| failure.code);
-                let is_away = matches!(
-                    code,
-                    Err(DiskFull | NoLeader | OutcomeUnknown | Overloaded | Timeout | Unreachable)
-                );
+                let is_away =
+                    cluster.revoke(lease, GOODBYE).await.is_err_and(|failure| failure.code.is_outage());
                 if is_last || !is_away || matches!(timeout(AGAIN, closed.changed()).await, Ok(Err(_))) {
                     return;
                 }
@@ -357,6 +114,10 @@ impl Keeper {
         let thread = threads::spawn("raft-lease", work).map_err(failed)?;
         let thread = Some((wanted, Leases::default(), thread));
         Ok(Keeper { runtime: handle, thread, process: Process::here() })
+    }
+
+    pub(super) fn runtime(&self) -> &Handle {
+        &self.runtime
     }
 
     /// Returns a client for this thread. It reaches every member that `client` reaches. `client` itself does
@@ -408,20 +169,11 @@ impl Drop for Keeper {
     }
 }
 
-/// Calls a function when it is dropped.
-struct Finally<F: FnOnce()>(Option<F>);
-
-impl<F: FnOnce()> Drop for Finally<F> {
-    fn drop(&mut self) {
-        if let Some(call) = self.0.take() {
-            call();
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc::{Sender, channel};
+
+    use raft_fork::sync::Mutex;
 
     use super::*;
 
@@ -553,7 +305,7 @@ mod tests {
         for lease in &leases {
             let kept = Arc::clone(lease);
             let over = Arc::clone(&over);
-            let tell = move || over.lock().push((kept.id, kept.lose()));
+            let tell = move || over.lock().push((kept.id(), kept.lose()));
             keeper.keep(Arc::clone(lease), Hears(Some(revoked.clone())), tell);
         }
         drop(revoked);

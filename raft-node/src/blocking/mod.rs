@@ -1,12 +1,13 @@
 //! A blocking node and a blocking client, for programs without an async runtime and for other languages. Any
 //! number of threads can use them at the same time.
 //!
-//! [`Node`] runs in this process. [`Client`] connects to other nodes. Both implement [`Store`] and
-//! [`Cluster`].
+//! [`Node`] runs in this process. [`Client`] connects to other nodes. Both implement [`Store`],
+//! [`Locks`] and [`Cluster`].
 
 mod client;
 mod cluster;
 pub mod leases;
+mod lock;
 mod mailbox;
 mod node;
 pub mod queue;
@@ -21,11 +22,13 @@ pub use crate::api::Request;
 pub use crate::client::{NewMember, Snapshot};
 use crate::embedded::{LONGEST, Options};
 pub use crate::failure::{Failure, FailureCode};
+pub use crate::lock::{Leader, LockOptions};
 pub use crate::node::{
     Changed, Changes, Consistency, Deleted, Item, KeyValue, Keys, Leadership, Value, WatchRequest, Written,
 };
 pub use client::Client;
 pub use cluster::Cluster;
+pub use lock::{Lock, Locks};
 pub use mailbox::Mailbox;
 pub use node::{Node, STOP};
 pub use replicated::{AppClient, Replicated};

@@ -8,6 +8,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
+use super::lock::{Lock, Locker, Locks};
 use super::wait::{self, AtHome, Waiter};
 use super::watch::Source;
 use super::{
@@ -15,6 +16,7 @@ use super::{
 };
 use crate::api::error::StartError;
 use crate::embedded::{Calls, document};
+use crate::lock::{Leader, LockOptions, queue};
 use crate::machine::{Hosted, Machine};
 use crate::node::{self, Leadership};
 use crate::settings::config::Config;
@@ -29,6 +31,7 @@ pub const STOP: Duration = Duration::from_secs(10);
 pub struct Node {
     pub(super) calls: AtHome<Calls>,
     pub(super) waiter: Arc<Waiter>,
+    locker: AtHome<Locker>,
 }
 
 impl Node {
@@ -130,7 +133,7 @@ impl Node {
         let address = node.listens_on();
         threads::inside(&node.config().node_id, || tracing::info!(%address, "started"));
         let waiter = Arc::new(waiter);
-        Node { calls: AtHome::new(Calls::new(node)), waiter }
+        Node { calls: AtHome::new(Calls::new(node)), waiter, locker: AtHome::new(Locker::default()) }
     }
 
     /// Returns who leads now, as far as this node knows. It does not wait.
@@ -202,6 +205,23 @@ impl Node {
     /// Waits for one of the node's reports.
     fn report<T>(&self, call: Call<'_>, report: impl Future<Output = T>) -> Result<T, Failure> {
         self.waiter.wait(call, self.calls.read(call.options(), |_| async { Ok(report.await) }))
+    }
+}
+
+impl Locks for Node {
+    fn campaign(
+        &self,
+        name: &str,
+        value: Value,
+        options: LockOptions,
+        call: Call<'_>,
+    ) -> Result<Lock, Failure> {
+        self.locker.campaign(&self.waiter, |_| self.calls.lock_backend(), name, value, options, call)
+    }
+
+    fn election_leader(&self, name: &str, call: Call<'_>) -> Result<Option<Leader>, Failure> {
+        let backend = self.calls.lock_backend();
+        self.waiter.wait(call, queue::leader(&*backend, name, call.time(backend.request_timeout())?))
     }
 }
 

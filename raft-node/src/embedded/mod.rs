@@ -2,6 +2,7 @@
 //! type, and clusters for tests.
 
 mod calls;
+mod lock;
 pub(crate) mod replicated;
 mod session;
 pub mod testing;

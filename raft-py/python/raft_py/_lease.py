@@ -27,6 +27,7 @@ from raft_py._errors import (
     NotRunningError,
     RaftError,
 )
+from raft_py._log import LossWarning
 from raft_py._requests import Request
 from raft_py._watch import Change, Watch, call_in, path
 
@@ -130,11 +131,18 @@ def _start_thread(work: Callable[[], object]) -> None:
         start(work, ())
 
 
-def _lost(_store: Store | AsyncRaftClient, on_lost: Callable[[], object] | None) -> None:
+def _lost(
+    _store: Store | AsyncRaftClient,
+    on_lost: Callable[[], object] | None,
+    loss: LossWarning | None,
+    is_closed: bool,
+) -> None:
     """Is called when a lease is lost. Until then, its node or client stays, even if the program has no other
     reference to it."""
     if on_lost is not None:
         _start_thread(on_lost)
+    if loss is not None and not is_closed:
+        _start_thread(loss.emit)
 
 
 def _goes_on(store: Store, is_wanted: Callable[[], bool]) -> bool:
@@ -187,7 +195,7 @@ class Blocking:
 
     def keep(self, lease: _Lease, ago: float) -> _native.Kept:
         """Lets a thread of Rust keep a lease, whatever gevent and eventlet replace."""
-        lost = partial(_lost, self._store, lease._on_lost)
+        lost = partial(_lost, self._store, lease._on_lost, lease._loss)
         return self._store._calls().keep((lease.id, lease.ttl, ago), lost)
 
     async def end(self, lease: _Lease, limit: float = math.inf) -> None:
@@ -276,7 +284,7 @@ class Asynchronous:
         loop = asyncio.get_running_loop()
         call = lease._on_lost
         on_lost = None if call is None else partial(_call_in_or_here, loop, copy_context(), call)
-        lost = partial(_lost, self._client, on_lost)
+        lost = partial(_lost, self._client, on_lost, lease._loss)
         return self._client._native.keep((lease.id, lease.ttl, ago), lost, loop)
 
     async def end(self, lease: _Lease, limit: float = math.inf) -> None:
@@ -331,6 +339,7 @@ class _Lease:
         "_is_relied_on",
         "_is_revoked",
         "_kept",
+        "_loss",
         "_on_lost",
         "_process",
         "_ttl",
@@ -346,6 +355,8 @@ class _Lease:
         self._process = _native.Process()
         # What a warning calls it.
         self._what = ""
+        # Only the lease of a lock or election has this.
+        self._loss: LossWarning | None = None
 
     @property
     def id(self) -> int:
@@ -384,10 +395,12 @@ class _Lease:
         self._id = await io.send(_requests.grant(self._ttl), limit)
         self._kept = io.keep(self, now() - began)
 
-    def _rely(self) -> bool:
-        """Relies on the lease from now on: `on_lost` is called if it is lost. Returns False if it may be over
-        already."""
+    def _rely(self, key: str | None = None) -> bool:
+        """Relies on the lease from now on: `on_lost` is called if it is lost, or if `key` is deleted. Returns
+        False if it may be over already."""
         self._is_relied_on = self._kept is not None and self._kept.rely()
+        if self._is_relied_on and self._kept is not None and key is not None:
+            self._kept.require_key(key)
         return self._is_relied_on
 
     async def _start(self, io: Io) -> None:
@@ -405,6 +418,8 @@ class _Lease:
     async def _end(self, io: Io, limit: float = math.inf) -> None:
         """Ends the lease. If the cluster cannot be reached in time, it is told later."""
         was_there = self._kept is not None and self._kept.end() and self._is_relied_on
+        if self._is_relied_on and not was_there:
+            self._warn_of_loss()
         try:
             is_gone = not await self._remove(io, min(self._ttl, limit))
         except AWAY:
@@ -413,18 +428,25 @@ class _Lease:
         except RaftError:
             pass
         else:
-            if is_gone and was_there and self._on_lost is not None:
-                io.tell(self._on_lost)
+            if is_gone and was_there:
+                self._warn_of_loss()
+                if self._on_lost is not None:
+                    io.tell(self._on_lost)
+
+    def _warn_of_loss(self) -> None:
+        # Closing the node or client releases a lock, and a forked child never had it.
+        if self._loss and self._kept and not self._kept.is_closed and self._process.is_here():
+            self._loss.emit()
 
     async def _remove(self, io: Io, limit: float) -> bool:
         """Removes the lease from the cluster, which may still have one that is lost here. Returns False if it
-        had ended before."""
+        had ended before, or if its lock's key was gone."""
         if not self._id or self._is_revoked or not self._process.is_here():
             return True
         if self._kept is not None:
             self._kept.end()
         try:
-            await io.send(_requests.revoke(self._id), limit)
+            keys = await io.send(_requests.revoke(self._id), limit)
         except LeaseNotFoundError:
             self._is_revoked = True
             return False
@@ -432,7 +454,7 @@ class _Lease:
             # After an unknown outcome, too: the next answer would not tell whether it had ended before.
             self._is_relied_on = False
         self._is_revoked = True
-        return True
+        return keys > 0 or self._loss is None
 
     def __del__(self) -> None:
         # Ctrl-C may have interrupted `__init__`.

@@ -8,9 +8,11 @@ import threading
 
 _root = logging.getLogger("raft_py")
 _machine = logging.getLogger("raft_py.state_machine")
+_recipes = logging.getLogger("raft_py.recipes")
 _told: set[str] = set()
 # Without a handler, Python would print warnings even if the program has not configured logging.
-_root.addHandler(logging.NullHandler())
+_silent = logging.NullHandler()
+_root.addHandler(_silent)
 
 
 def least_level() -> int:
@@ -29,3 +31,28 @@ def tell(warning: str, *, once: str = "") -> None:
     _told.add(once)
     with contextlib.suppress(RuntimeError):  # The interpreter is about to end.
         threading.Thread(target=_machine.warning, args=("%s", warning), daemon=True).start()
+
+
+class LossWarning:
+    """Warns once that a lock was lost, whichever thread notices it first."""
+
+    def __init__(self, what: str, *, is_handled: bool) -> None:
+        self._pending = [what]
+        self._is_handled = is_handled
+
+    def emit(self) -> None:
+        """Logs the warning. Without `on_lost` and without a log handler, it goes to stderr."""
+        try:
+            what = self._pending.pop()
+        except IndexError:
+            return
+        message = (
+            f"{what} was lost before it was released, so another process may have held it: its lease was not "
+            "renewed in time, or its key was deleted. Use on_lost= to stop the work, and guard or token to "
+            "fence its writes"
+        )
+        _recipes.warning("%s", message)
+        handlers = [*_recipes.handlers, *_root.handlers, *logging.root.handlers]
+        is_unseen = handlers == [_silent] and not self._is_handled
+        if is_unseen and logging.lastResort and _recipes.isEnabledFor(logging.WARNING):
+            logging.lastResort.handle(logging.makeLogRecord({"msg": f"raft_py: {message}"}))

@@ -18,6 +18,7 @@ from raft_py._errors import (
     RaftError,
 )
 from raft_py._lease import GOODBYE, Asynchronous, AsyncLease, Blocking, Clock, Io, Lease, _Lease, now
+from raft_py._log import LossWarning
 from raft_py._requests import Condition, Key
 
 if TYPE_CHECKING:
@@ -163,6 +164,7 @@ class _Turn:
             await _turns.patiently(io, clock, lambda: self._end_earlier(io, clock))
             place.lease = lease = self._new_lease()
             lease._what = f"the {type(self).__name__} {self._name}"
+            lease._loss = LossWarning(lease._what, is_handled=self._on_lost is not None)
             try:
                 return await _turns.take_turn(io, lease, f"{self._name}/", value, clock)
             except LeaseNotFoundError:
@@ -208,7 +210,8 @@ class _BlockingTurn(_Turn):
             client: a node or client.
             name: what all who take part call it.
             ttl: how many seconds after its owner's death a turn ends.
-            on_lost: called in another thread if the turn may have ended too early.
+            on_lost: called in another thread if the turn may have ended too early. A warning is logged
+                in any case.
         """
         super().__init__(name, ttl, on_lost)
         self._client = client

@@ -481,9 +481,9 @@ def grant(ttl: float) -> Request[int]:
     return Request("POST", "/api/leases", body, lambda answer: answer["lease"])
 
 
-def revoke(lease: int) -> Request[None]:
-    """Ends a lease, and deletes its keys."""
-    return Request("DELETE", f"/api/leases/{lease}", "", lambda _: None)
+def revoke(lease: int) -> Request[int]:
+    """Ends a lease, and deletes its keys. Returns their number."""
+    return Request("DELETE", f"/api/leases/{lease}", "", _count)
 
 
 def report(path: str) -> Request[Any]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import math
+import re
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
@@ -64,14 +65,24 @@ async def _changed(io: Io, awaited: Awaited, seconds: float, lease: _Lease | Non
         return []
 
 
+def _is_contender(suffix: str, lease: int | None) -> bool:
+    """Whether the key `NAME/suffix` is in the queue. Our clients write the lease in decimal, and etcd's in
+    signed hexadecimal. Rust's `is_contender` must agree."""
+    if suffix.isascii() and suffix.isdigit():
+        return True
+    if lease is None or not re.fullmatch(r"[-+]?[0-9a-fA-F]+", suffix):
+        return False
+    return int(suffix, 16) == (lease if lease < 1 << 63 else lease - (1 << 64))
+
+
 async def _listed(io: Io, prefix: str, values: bool, limit: float = math.inf) -> tuple[list[KeyValue], int]:
-    """Lists the keys that consist of the prefix and a number. Returns their revision, too."""
+    """Lists the keys of the contenders. Returns their revision, too."""
     page = await io.send(_requests.items(prefix, values=values), limit)
     items = page.items
     while page.after is not None:
         page = await io.send(_requests.items(prefix, page, values=values), limit)
         items += page.items
-    return [item for item in items if item.key[len(prefix) :].isdigit()], page.revision
+    return [item for item in items if _is_contender(item.key[len(prefix) :], item.lease)], page.revision
 
 
 async def _line_up(io: Io, lease: _Lease, prefix: str, value: Any, clock: Clock) -> int:
@@ -114,10 +125,11 @@ async def take_turn(io: Io, lease: _Lease, prefix: str, value: Any, clock: Clock
     """Begins the lease, and waits until all who came before are gone. Returns the revision of the own place,
     or 0 if the time is up."""
     token = await _line_up(io, lease, prefix, value, clock)
+    key = f"{prefix}{lease.id}"
     while True:
         items, revision = await _places(io, lease, prefix, token, clock)
         earlier = sorted((item for item in items if item.created < token), key=_created)
-        if not earlier and lease._rely():
+        if not earlier and lease._rely(key):
             return token
         if clock.left() <= 0:
             return 0
@@ -130,7 +142,7 @@ async def take_turn(io: Io, lease: _Lease, prefix: str, value: Any, clock: Clock
         else:
             # Watch all places, because somebody may delete the own one.
             changes = await _changed(io, Awaited(revision, prefix, only_deletions=True), clock.left(), lease)
-            if [change.key for change in changes] == [earlier[0].key] and lease._rely():
+            if [change.key for change in changes] == [earlier[0].key] and lease._rely(key):
                 return token
 
 

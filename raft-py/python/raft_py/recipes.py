@@ -58,7 +58,7 @@ class Lock(_BlockingTurn):
     True
 
     A process that was paused does not know at once that its lock has ended. So guard what you write: in the
-    store with `guard`, elsewhere with `token`.
+    store with `guard`, elsewhere with `token`. A lost lock logs a warning and calls `on_lost`.
     """
 
     _advice = _LOCK_ADVICE
@@ -85,7 +85,8 @@ class Lock(_BlockingTurn):
 
     @property
     def is_held(self) -> bool:
-        """Whether this object certainly has the lock at this moment."""
+        """Whether this object has the lock. False before its lease can expire, and about a second after
+        somebody deletes its key."""
         return self._has_turn()
 
     def __enter__(self) -> Self:

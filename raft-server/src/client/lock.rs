@@ -1,66 +1,29 @@
 //! Locks and elections: whoever holds one may run a command, and stops it before anybody else can hold the
 //! lock. If the machine sleeps meanwhile, the command is stopped when it wakes up.
-//!
-//! Whoever waits has a key `NAME/LEASE` with a lease of its own. The oldest key holds the lock, so the
-//! order is fair. The revision that created the key is the fencing token.
 
-use std::hash::{BuildHasher as _, RandomState};
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
-use std::sync::Arc;
 use std::time::Duration;
 
-use raft_node::blocking::leases::{Keep, Kept, now};
-use raft_node::client::{Client, Request, WatchRequest, encoded};
-use raft_node::core::types::LogIndex;
-use raft_node::kv::Keys;
+use raft_node::FailureCode;
+use raft_node::client::{self, Client};
+use raft_node::lock::{Lock, LockOptions};
 use rustix::process::{Signal, kill_process};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
 use super::args::Hold;
 use super::call::print;
-use crate::failure::{Failure, UNAVAILABLE, say};
+use crate::failure::{Failure, INTERRUPTED, UNAVAILABLE};
 use crate::program;
 use crate::signals::Signals;
 
-/// How long to try to end the lease early.
-const GIVE_BACK: Duration = Duration::from_secs(1);
-/// How long to wait after a watch has failed.
-const PAUSE: Duration = Duration::from_millis(50);
+/// How long to try to release the lock.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The least time that a command gets to end by itself. It matters if the machine slept until the lease was
 /// over.
 const LAST_MOMENT: Duration = Duration::from_millis(500);
-
-#[derive(Deserialize)]
-struct Leased {
-    lease: u64,
-}
-
-#[derive(Deserialize)]
-struct Written {
-    created: u64,
-}
-
-#[derive(Deserialize)]
-struct Listed {
-    items: Vec<Place>,
-    revision: u64,
-}
-
-#[derive(Deserialize)]
-struct Place {
-    #[serde(default)]
-    key: String,
-    created: u64,
-}
-
-fn read<'a, T: Deserialize<'a>>(answer: &'a str) -> Result<T, Failure> {
-    serde_json::from_str(answer)
-        .map_err(|error| Failure::new(UNAVAILABLE, format!("an answer is unreadable: {error}")))
-}
 
 /// Waits for the lock, and holds it until the command ends, or a signal arrives if there is none. Others see
 /// `value` meanwhile.
@@ -69,149 +32,82 @@ fn read<'a, T: Deserialize<'a>>(answer: &'a str) -> Result<T, Failure> {
 /// The exit code of the command, or the loss of the lock.
 pub(super) async fn hold(client: &Client, name: &str, value: Value, hold: Hold) -> Result<(), Failure> {
     let mut signals = Signals::take()?;
-    let lease = tokio::select! {
-        lease = keep_lease(client, hold.ttl) => lease?,
-        () = signals.next() => return Err(interrupted()),
-    };
-    let held = async {
-        let token = tokio::select! {
-            token = wait_for_turn(client, &lease, name, &value) => token?,
-            () = signals.next() => return Err(interrupted()),
-        };
-        match hold.command.split_first() {
-            None => {
-                print(format!("held, token {token}\n").as_bytes())?;
-                tokio::select! {
-                    () = signals.next() => Ok(()),
-                    () = ends(&lease, Duration::ZERO) => Err(lost(name)),
-                }
-            }
-            Some((program, arguments)) => {
-                let child = Command::new(program)
-                    .args(arguments)
-                    .env("RAFT_TOKEN_OF_LOCK", token.to_string())
-                    .spawn();
-                let child =
-                    child.map_err(|error| Failure::usage(format!("cannot run {program}: {error}")))?;
-                let done = run(child, &lease, &mut signals).await?;
-                if done { Ok(()) } else { Err(lost(name)) }
-            }
-        }
-    };
-    let done = held.await;
-    lease.end();
-    // If this fails, the lease ends by itself.
-    let _ = Keep::revoke(client, lease.id(), GIVE_BACK).await;
+    let options =
+        LockOptions::default().ttl(hold.ttl).on_outage(|outage| warn(format!("still waiting: {outage}")));
+    let value = client::Value::Json(value.to_string().into());
+    let lock = client.campaign_until(name, value, options, signals.next()).await.map_err(failed)?;
+    let done = while_held(&lock, name, &hold, &mut signals).await;
+    // If the release fails, the lease expires.
+    if let Ok(Err(loss)) = timeout(RELEASE_TIMEOUT, lock.release()).await
+        && loss.code == FailureCode::LeaseNotFound
+        && done.as_ref().err().and_then(Failure::message).is_none()
+    {
+        // The command has run to its end, so its exit code stands.
+        warn(loss);
+    }
     done
 }
 
-fn interrupted() -> Failure {
-    Failure::silent(128 + 2)
-}
-
-fn lost(name: &str) -> Failure {
-    Failure::new(
-        UNAVAILABLE,
-        format!("{name} may be held by somebody else now: the cluster did not answer in time"),
-    )
-}
-
-/// Creates a lease, and keeps it alive in the background.
-async fn keep_lease(client: &Client, ttl: Duration) -> Result<Arc<Kept>, Failure> {
-    let began = now();
-    // The cluster would choose a log index, which a new cluster at the same address gives to another lease.
-    // Every reader of JSON can represent 53 bits.
-    let id = (RandomState::new().hash_one(()) >> 12) | (1 << 52);
-    let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-    let body = json!({ "lease": id, "ttl_ms": ttl_ms }).to_string();
-    let Leased { lease } = read(&client.request(Request::Post { path: "/api/leases", json: &body }).await?)?;
-    let lease = Arc::new(Kept::new(lease, ttl, now() - began));
-    let kept = Arc::clone(&lease);
-    let client = client.clone();
-    // More often than other leases, because the command is stopped before the lease ends.
-    tokio::spawn(async move { kept.keep(&client, ttl / 4).await });
-    Ok(lease)
-}
-
-/// Returns once no more than `margin` is left of the lease. Looks often, because timers stand still while the
-/// machine sleeps.
-async fn ends(lease: &Kept, margin: Duration) {
-    while let Some(left) = lease.left().checked_sub(margin).filter(|left| !left.is_zero()) {
-        sleep(left.min(lease.ttl() / 20)).await;
+async fn while_held(lock: &Lock, name: &str, hold: &Hold, signals: &mut Signals) -> Result<(), Failure> {
+    let token = lock.token();
+    let Some((program, arguments)) = hold.command.split_first() else {
+        print(format!("held, token {token}\n").as_bytes())?;
+        return tokio::select! {
+            () = signals.next() => Ok(()),
+            loss = lock.lost() => Err(failed(loss)),
+        };
+    };
+    let child = Command::new(program).args(arguments).env("RAFT_TOKEN_OF_LOCK", token.to_string()).spawn();
+    let child = child.map_err(|error| Failure::usage(format!("cannot run {program}: {error}")))?;
+    if run(child, hold.ttl, || lock.remaining(), signals).await? {
+        Ok(())
+    } else if lock.is_held() {
+        // The command was stopped because the lease was about to expire.
+        let message = format!("{name} may be held by somebody else now: the cluster did not answer in time");
+        Err(Failure::new(UNAVAILABLE, message))
+    } else {
+        Err(failed(lock.lost().await))
     }
 }
 
-/// Takes a place, and waits until all who came before are gone. Returns the token. Keeps the place through an
-/// outage: only a leader ends leases, and a new one starts their time anew.
-async fn wait_for_turn(client: &Client, lease: &Kept, name: &str, value: &Value) -> Result<u64, Failure> {
-    let prefix = format!("{name}/");
-    let key = format!("{prefix}{}", lease.id());
-    let place = json!({
-        "key": key,
-        "value": value,
-        "lease": lease.id(),
-        "if": { "absent": true },
-    });
-    let request = Request::Post { path: "/api/set", json: &place.to_string() };
-    let Written { created: token } = read(&client.request(request).await?)?;
-    let mut is_away = false;
-    loop {
-        let (items, revision) = match places(client, &prefix).await {
-            Err(failure) if failure.code() == UNAVAILABLE => {
-                if !std::mem::replace(&mut is_away, true) {
-                    say(&format!("raft-server: still waiting: {}", failure.message().unwrap_or_default()));
-                }
-                sleep(PAUSE).await;
-                continue;
-            }
-            found => found?,
-        };
-        is_away = false;
-        if items.iter().all(|place| place.key != key) {
-            return Err(lost(name));
-        }
-        let before =
-            items.into_iter().filter(|place| place.created < token).max_by_key(|place| place.created);
-        let Some(before) = before else {
-            if lease.rely() {
-                return Ok(token);
-            }
-            sleep(PAUSE).await; // after an outage, the lease has to be kept first
-            continue;
-        };
-        let keys = Keys::One(before.key.into());
-        let request = WatchRequest { keys, since: Some(revision), previous: false };
-        // Look again as often as the lease is kept: the node that is watched may hang.
-        let look = lease.ttl() / 3;
-        let changed = async { client.with_timeout(look).watch(request).await?.next().await };
-        if let Ok(Err(_)) = timeout(look, changed).await {
-            // If this lasts, listing the places fails, too.
-            sleep(PAUSE).await;
-        }
+fn warn(message: impl ToString) {
+    Failure::new(UNAVAILABLE, message).report();
+}
+
+fn failed(failure: raft_node::Failure) -> Failure {
+    use FailureCode::{BadRequest, Conflict, Forbidden, Interrupted, TooLarge, Unauthorized};
+    match failure.code {
+        Interrupted => Failure::silent(INTERRUPTED),
+        BadRequest | Conflict | Forbidden | TooLarge | Unauthorized => Failure::usage(failure),
+        _ => Failure::new(UNAVAILABLE, failure),
     }
 }
 
-/// Returns all places: the keys that end with a lease.
-async fn places(client: &Client, prefix: &str) -> Result<(Vec<Place>, LogIndex), Failure> {
-    let path = format!("/api/keys?values=false&prefix={}", encoded(prefix));
-    let Listed { items, revision } = read(&client.request(Request::Get { path: &path }).await?)?;
-    let is_place =
-        |place: &Place| place.key.strip_prefix(prefix).is_some_and(|lease| lease.parse::<u64>().is_ok());
-    Ok((items.into_iter().filter(is_place).collect(), LogIndex(revision)))
+/// Returns once no more than `margin` remains of the lease. Polls, because timers stop while the host is
+/// suspended.
+async fn ends(ttl: Duration, remaining: impl Fn() -> Duration, margin: Duration) {
+    while let Some(left) = remaining().checked_sub(margin).filter(|left| !left.is_zero()) {
+        sleep(left.min(ttl / 20).min(LAST_MOMENT)).await;
+    }
 }
 
 /// Waits for the command, and stops it before the lease ends. Returns whether the lease lasted.
-async fn run(mut child: Child, lease: &Kept, signals: &mut Signals) -> Result<bool, Failure> {
+async fn run(
+    mut child: Child,
+    ttl: Duration,
+    remaining: impl Fn() -> Duration,
+    signals: &mut Signals,
+) -> Result<bool, Failure> {
     // The command gets the last fifth of the time to end by itself.
     let status = loop {
         tokio::select! {
             status = child.wait() => break status?,
             () = signals.next() => tell(&child, Signal::TERM),
-            () = ends(lease, lease.ttl() / 5) => {
+            () = ends(ttl, &remaining, ttl / 5) => {
                 tell(&child, Signal::TERM);
                 // The command ends even if the lease is kept again meanwhile.
-                let over = timeout(lease.left(), ends(lease, Duration::ZERO));
-                let last_moment = sleep(LAST_MOMENT.min(lease.ttl() / 10));
+                let over = timeout(remaining(), ends(ttl, &remaining, Duration::ZERO));
+                let last_moment = sleep(LAST_MOMENT.min(ttl / 10));
                 tokio::select! {
                     status = child.wait() => drop(status?),
                     _ = async { tokio::join!(over, last_moment) } => tell(&child, Signal::KILL),
@@ -245,6 +141,7 @@ mod tests {
     use std::process::Stdio;
 
     use raft_node::blocking;
+    use raft_node::blocking::leases::{Keep, Kept};
     use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 
     use super::*;
@@ -289,7 +186,7 @@ mod tests {
                 std::future::pending().await
             };
             let lasted = tokio::select! {
-                lasted = run(child, &lease, &mut signals) => lasted.expect("no failure"),
+                lasted = run(child, ttl, || lease.left(), &mut signals) => lasted.expect("no failure"),
                 never = later => never,
             };
             text.clear();

@@ -1,0 +1,211 @@
+//! Locks and elections.
+
+use std::ffi::{CString, c_char};
+use std::time::Duration;
+
+use raft_node::blocking::{Item, Lock, LockOptions};
+use raft_node::core::types::LogIndex;
+
+use crate::both::both;
+use crate::exported::exported;
+use crate::handle::{self, Handle, Home};
+use crate::input::{self, LOCK_NAME, Named, Object, Text};
+use crate::output::Out;
+use crate::problem::{Outcome, Problem, guard};
+use crate::status::raft_status::{RAFT_NOT_FOUND, RAFT_TIMEOUT};
+use crate::store::text_value;
+use crate::value::raft_value;
+
+/// An acquired lock, or the leadership of an election. A thread of the library renews its lease. It stays
+/// held if its client is stopped or freed, and is lost if its node stops. Free it with raft_lock_free().
+#[derive(Debug)]
+pub struct raft_lock {
+    lock: Lock,
+    guard: CString,
+    home: Home,
+}
+
+impl Named for raft_lock {
+    const NAME: &'static str = "the lock";
+}
+
+impl From<Lock> for raft_lock {
+    fn from(lock: Lock) -> raft_lock {
+        let guard = CString::new(lock.guard()).expect("JSON has no NUL byte");
+        raft_lock { lock, guard, home: Home::here() }
+    }
+}
+
+fn options(ttl_ms: u32) -> LockOptions {
+    let options = LockOptions::default();
+    if ttl_ms == 0 { options } else { options.ttl(Duration::from_millis(ttl_ms.into())) }
+}
+
+both!(
+    /// Waits for a lock. Contenders get it in the order of their arrival, and keep their position through
+    /// outages. It excludes the locks and elections of this name in Rust, Python, the CLI and etcd's clients.
+    /// It is not reentrant.
+    ///
+    /// `ttl_ms`: how long the lock outlasts a holder that has crashed or is partitioned; 0 for 10 seconds.
+    /// `timeout_ms`: how long to wait; 0 for no limit, 1 to try once. Each request still gets up to a second.
+    /// `*lock` receives the lock, or NULL on failure. Returns RAFT_CONFLICT if another contender still holds
+    /// it at the timeout. Fails like a write if the cluster is unavailable at the start.
+    ///
+    /// Threads: any, at any time. raft_node_stop() ends the wait.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `name` is NULL or a NUL-terminated text;
+    /// `lock` is NULL or may be written to.
+    fn lock(
+        handle: &dyn Handle,
+        name: Text,
+        ttl_ms: u32,
+        timeout_ms: u32,
+        lock: Out<*mut raft_lock>,
+    ) -> Outcome {
+        lock.require(raft_lock::NAME)?;
+        let name = name.read(LOCK_NAME)?;
+        lock.give(handle.locks()?.lock(name, options(ttl_ms), input::call(timeout_ms))?.into());
+        Ok(())
+    }
+
+    /// Waits to become the leader of an election. As raft_node_lock(), but publishes `text`, such as an
+    /// address, which others read with raft_node_election_leader().
+    ///
+    /// Threads: any, at any time. raft_node_stop() ends the wait.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `name` and `text` are NULL or
+    /// NUL-terminated texts; `lock` is NULL or may be written to.
+    fn campaign(
+        handle: &dyn Handle,
+        name: Text,
+        text: Text,
+        ttl_ms: u32,
+        timeout_ms: u32,
+        lock: Out<*mut raft_lock>,
+    ) -> Outcome {
+        lock.require(raft_lock::NAME)?;
+        let name = name.read(LOCK_NAME)?;
+        let value = text_value(text)?;
+        lock.give(handle.locks()?.campaign(name, value, options(ttl_ms), input::call(timeout_ms))?.into());
+        Ok(())
+    }
+
+    /// Reads the value of an election's leader. Returns RAFT_NOT_FOUND if there is no leader.
+    ///
+    /// `timeout_ms`: the longest time that the call may take; 0 for the node's default. `*value` receives the
+    /// value, or NULL on failure. Its raft_value_revision() is the leader's fencing token.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `name` is NULL or a NUL-terminated text;
+    /// `value` is NULL or may be written to.
+    fn election_leader(
+        handle: &dyn Handle,
+        name: Text,
+        timeout_ms: u32,
+        value: Out<*mut raft_value>,
+    ) -> Outcome {
+        value.require("the value")?;
+        let name = name.read(LOCK_NAME)?;
+        let vacant = || Problem::new(RAFT_NOT_FOUND, format!("the election {name} has no leader"));
+        let leader = handle.locks()?.election_leader(name, input::call(timeout_ms))?.ok_or_else(vacant)?;
+        value.give(Item { value: leader.value, revision: LogIndex(leader.token) }.into());
+        Ok(())
+    }
+);
+
+/// Returns the fencing token, which is higher than that of every earlier holder; 0 for NULL. A paused process
+/// can lose its lock at any moment, so the protected resource should reject writes with an older token.
+///
+/// Threads: any, at any time.
+///
+/// # Safety
+/// `lock` is NULL, or came from this library and was not freed.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn raft_lock_token(lock: *const raft_lock) -> u64 {
+    // SAFETY: guaranteed by the caller.
+    guard(0, || unsafe { lock.as_ref() }.map_or(0, |lock| lock.lock.token()))
+}
+
+/// Returns a condition in JSON for the "if" of a transaction, which is true only while the lock is held; NULL
+/// for NULL. The text belongs to the lock.
+///
+/// Threads: any, at any time.
+///
+/// # Safety
+/// `lock` is NULL, or came from this library and was not freed.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn raft_lock_guard(lock: *const raft_lock) -> *const c_char {
+    let null = std::ptr::null();
+    // SAFETY: guaranteed by the caller.
+    guard(null, || unsafe { lock.as_ref() }.map_or(null, |lock| lock.guard.as_ptr()))
+}
+
+/// Whether the lock is neither lost nor released. It becomes false before the lease can expire, and about a
+/// second after somebody deletes the lock's key. False for NULL, and in a forked child. It does not block.
+///
+/// Threads: any, at any time.
+///
+/// # Safety
+/// `lock` is NULL, or came from this library and was not freed.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn raft_lock_is_held(lock: *const raft_lock) -> bool {
+    // SAFETY: guaranteed by the caller.
+    guard(false, || unsafe { lock.as_ref() }.is_some_and(|lock| lock.lock.is_held()))
+}
+
+exported!(
+    /// Waits until the lock is lost, and then returns RAFT_OK. Returns RAFT_TIMEOUT if it is still held after
+    /// `timeout_ms` milliseconds; 0 for no limit. Returns RAFT_INTERRUPTED after raft_lock_release().
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `lock` is NULL, or came from this library and was not freed.
+    fn raft_lock_wait_lost(lock: Object<raft_lock>, timeout_ms: u32) -> Outcome {
+        let is_lost = lock.get()?.lock.wait_lost(input::call(timeout_ms))?;
+        if is_lost { Ok(()) } else { Err(Problem::new(RAFT_TIMEOUT, "the lock is still held")) }
+    }
+
+    /// Publishes another text without a new election. Returns RAFT_LEASE_NOT_FOUND if the lock is not held.
+    ///
+    /// `timeout_ms`: the longest time that the call may take; 0 for the default of the node or client.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `lock` is NULL, or came from this library and was not freed; `text` is NULL or a NUL-terminated text.
+    fn raft_lock_proclaim(lock: Object<raft_lock>, text: Text, timeout_ms: u32) -> Outcome {
+        Ok(lock.get()?.lock.proclaim(text_value(text)?, input::call(timeout_ms))?)
+    }
+
+    /// Releases the lock, or resigns from the election. Returns RAFT_LEASE_NOT_FOUND if it was lost before,
+    /// so that another process may have held it meanwhile. If the cluster is unavailable, the call fails and
+    /// the lock expires. Further calls return the same status.
+    ///
+    /// `timeout_ms`: the longest time that the call may take; 0 for the default of the node or client.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `lock` is NULL, or came from this library and was not freed.
+    fn raft_lock_release(lock: Object<raft_lock>, timeout_ms: u32) -> Outcome {
+        Ok(lock.get()?.lock.release(input::call(timeout_ms))?)
+    }
+);
+
+/// Frees a lock. If it was not released, releases it, and waits up to 2 seconds for the cluster. Does nothing
+/// with NULL, and nothing in a forked child.
+///
+/// Threads: any, once no other thread uses the lock; raft_lock_release() ends their waits.
+///
+/// # Safety
+/// `lock` is NULL, or came from this library and was not freed; no other thread uses it.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn raft_lock_free(lock: *mut raft_lock) {
+    // SAFETY: guaranteed by the caller.
+    unsafe { handle::close(lock, |lock| lock.home) }
+}

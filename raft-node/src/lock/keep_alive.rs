@@ -1,0 +1,270 @@
+//! Renews a lease, and tracks how long it is valid.
+//!
+//! The cluster starts a lease's time when it applies a command that grants or keeps it. That is never before
+//! this process has sent the command. So the lease lasts at least its time from then on. It may last longer:
+//! only a leader ends leases, and a new leader starts their time anew. So a program that only waits can keep
+//! a lease through an outage, however long that is.
+
+use std::future::ready;
+use std::time::Duration;
+
+use raft_fork::Process;
+use raft_fork::sync::Mutex;
+use rustix::time::{ClockId, clock_gettime};
+use tokio::sync::{Semaphore, SetOnce};
+use tokio::time::{sleep, timeout};
+
+use crate::failure::{Failure, FailureCode};
+
+/// The longest interval between two reads of a required key. A watch would need a connection for each lock.
+const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const KEY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A clock that also counts the time that the machine sleeps.
+#[cfg(target_os = "linux")]
+const CLOCK: ClockId = ClockId::Boottime;
+#[cfg(not(target_os = "linux"))]
+const CLOCK: ClockId = ClockId::Monotonic;
+
+/// Returns the time since an arbitrary moment, including the time that the machine has slept.
+#[must_use]
+pub fn now() -> Duration {
+    clock_gettime(CLOCK).try_into().unwrap_or_default()
+}
+
+/// Keeps leases in the cluster.
+pub trait Keep: Send + Sync + 'static {
+    /// Lets a lease last its full time again. Waits for the cluster for `limit` at most. Fails with
+    /// `LeaseNotFound` if no later attempt can succeed.
+    fn keep(&self, lease: u64, limit: Duration) -> impl Future<Output = Result<(), Failure>> + Send;
+
+    /// Ends a lease. Waits for the cluster for `limit` at most.
+    fn revoke(&self, lease: u64, limit: Duration) -> impl Future<Output = Result<(), Failure>> + Send;
+
+    /// Whether a key is known to be no longer attached to the lease, or the lease can no longer be renewed.
+    /// Waits for the cluster for `limit` at most. The default does not check.
+    fn is_key_lost(&self, _key: &str, _lease: u64, _limit: Duration) -> impl Future<Output = bool> + Send {
+        ready(false)
+    }
+}
+
+/// A lease that a program wants to have.
+#[derive(Debug)]
+pub struct Kept {
+    id: u64,
+    ttl: Duration,
+    state: Mutex<State>,
+    /// Closed once nobody keeps the lease any more. It has no permits.
+    over: Semaphore,
+    required_key: SetOnce<String>,
+    process: Process,
+}
+
+#[derive(Debug)]
+struct State {
+    /// Until when the lease lasts at least, as in [`now`].
+    until: Duration,
+    /// Whether the program relies on the lease. Then it must not last longer here than in the cluster.
+    is_relied_on: bool,
+    end: Option<End>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum End {
+    /// The program no longer wanted it.
+    Unwanted,
+    /// It may have ended too early.
+    Lost,
+    /// The program is done with the node or client that kept it.
+    Closed,
+}
+
+impl State {
+    fn left(&mut self) -> Duration {
+        let left = self.until.saturating_sub(now());
+        if left.is_zero() && self.is_relied_on && self.end.is_none() {
+            self.end = Some(End::Lost);
+        }
+        if self.end.is_some() { Duration::ZERO } else { left }
+    }
+}
+
+impl Kept {
+    /// Describes a lease that the program began to request this long ago.
+    #[must_use]
+    pub fn new(id: u64, ttl: Duration, ago: Duration) -> Kept {
+        let until = (now() + ttl).saturating_sub(ago);
+        let state = Mutex::new(State { until, is_relied_on: false, end: None });
+        Kept {
+            id,
+            ttl,
+            state,
+            over: Semaphore::new(0),
+            required_key: SetOnce::new(),
+            process: Process::here(),
+        }
+    }
+
+    /// Returns the id by which the cluster knows the lease.
+    #[must_use]
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// Returns how long the lease lasts after it was last kept.
+    #[must_use]
+    pub fn ttl(&self) -> Duration {
+        self.ttl
+    }
+
+    /// Returns for how long the lease certainly lasts.
+    pub fn left(&self) -> Duration {
+        // In a forked child, a thread that does not exist there may hold the lock.
+        if !self.process.is_here() {
+            return Duration::ZERO;
+        }
+        let mut state = self.state.lock();
+        let left = state.left();
+        let is_over = state.end.is_some();
+        drop(state);
+        if is_over {
+            self.over.close(); // so that the program hears of it at once
+        }
+        left
+    }
+
+    /// Relies on the lease from now on: once it was not kept in time, it is lost for good. Returns false if
+    /// it may be over already.
+    pub fn rely(&self) -> bool {
+        if !self.process.is_here() {
+            return false;
+        }
+        let mut state = self.state.lock();
+        let lasts = !state.left().is_zero();
+        state.is_relied_on |= lasts;
+        lasts
+    }
+
+    /// Treats the lease as lost once this key is no longer attached to it. Only the first call counts.
+    pub fn require_key(&self, key: String) {
+        if self.process.is_here() {
+            let _ = self.required_key.set(key);
+        }
+    }
+
+    /// Whether the program relies on the lease, or did so until its end.
+    pub fn is_relied_on(&self) -> bool {
+        self.process.is_here() && self.state.lock().is_relied_on
+    }
+
+    /// Whether the lease is kept no longer.
+    pub fn is_over(&self) -> bool {
+        !self.process.is_here() || self.state.lock().end.is_some()
+    }
+
+    /// Whether the lease has ended with the node or client that kept it.
+    pub fn is_closed(&self) -> bool {
+        self.process.is_here() && self.state.lock().end == Some(End::Closed)
+    }
+
+    /// Stops keeping the lease, because the program does not want it any more. Returns whether it was in
+    /// time.
+    pub fn end(&self) -> bool {
+        if !self.process.is_here() {
+            return false;
+        }
+        let mut state = self.state.lock();
+        state.left();
+        let end = *state.end.get_or_insert(End::Unwanted);
+        drop(state);
+        self.over.close();
+        end == End::Unwanted
+    }
+
+    /// Notes that nobody keeps the lease any more. Returns whether the program has to be told, because it
+    /// relied on the lease.
+    pub fn lose(&self) -> bool {
+        self.end_as(End::Lost)
+    }
+
+    /// Notes that the node or client of the lease was closed.
+    pub(crate) fn close(&self) {
+        self.end_as(End::Closed);
+    }
+
+    fn end_as(&self, end: End) -> bool {
+        let mut state = self.state.lock();
+        let end = *state.end.get_or_insert(end);
+        let relied = state.is_relied_on;
+        drop(state);
+        self.over.close();
+        relied && end != End::Unwanted
+    }
+
+    /// Waits until nobody keeps the lease any more.
+    pub async fn ended(&self) {
+        // It has no permits, so this fails once it is closed.
+        let _ = self.over.acquire().await;
+    }
+
+    /// Keeps the lease at this interval until it is over. Dropping the future loses the lease.
+    pub async fn keep(&self, cluster: &impl Keep, interval: Duration) {
+        let _over = Finally(Some(|| _ = self.lose()));
+        tokio::select! {
+            () = self.renew(cluster, interval) => {}
+            () = self.key_lost(cluster, interval.min(KEY_CHECK_INTERVAL)) => {}
+        }
+    }
+
+    async fn key_lost(&self, cluster: &impl Keep, interval: Duration) {
+        let key = self.required_key.wait().await;
+        loop {
+            sleep(interval).await;
+            if cluster.is_key_lost(key, self.id, (self.ttl / 3).min(KEY_CHECK_TIMEOUT)).await {
+                return;
+            }
+        }
+    }
+
+    async fn renew(&self, cluster: &impl Keep, interval: Duration) {
+        let mut pause = interval;
+        while let Some(wait) = self.at_most(pause) {
+            if timeout(wait, self.ended()).await.is_ok() {
+                break;
+            }
+            // A node that hangs must not use up all the time that is left.
+            let Some(limit) = self.at_most(self.ttl / 3) else { break };
+            let began = now();
+            pause = match cluster.keep(self.id, limit).await {
+                Ok(()) => {
+                    self.state.lock().until = began + self.ttl;
+                    interval
+                }
+                Err(failure) if failure.code == FailureCode::LeaseNotFound => break,
+                Err(_) => self.ttl / 20, // there may be a leader again soon
+            };
+        }
+    }
+
+    /// Returns the time, or what is left of the lease if the program relies on it. `None` if it is over.
+    fn at_most(&self, time: Duration) -> Option<Duration> {
+        let mut state = self.state.lock();
+        let left = state.left();
+        match state.end {
+            Some(_) => None,
+            None if state.is_relied_on => Some(time.min(left)),
+            None => Some(time),
+        }
+    }
+}
+
+/// Calls a function when it is dropped.
+pub(crate) struct Finally<F: FnOnce()>(pub(crate) Option<F>);
+
+impl<F: FnOnce()> Drop for Finally<F> {
+    fn drop(&mut self) {
+        if let Some(call) = self.0.take() {
+            call();
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! Tests the async locks and the blocking ones, through clients and nodes.
+#![expect(clippy::unwrap_used, reason = "in a test a panic is the message")]
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use raft_node::blocking::{Call, Client, Lock, Locks as _, Node, Request, Requests as _, Store as _, Value};
+use raft_node::client::{self, ClientConfig};
+use raft_node::lock::{self, LockOptions};
+use raft_node::value::from_json;
+use raft_node::{Config, FailureCode, Session};
+use tokio::runtime::Runtime;
+
+const NO_VALUE: Value = Value::Json(Bytes::from_static(b"null"));
+const TIMEOUT: Duration = Duration::from_secs(30);
+const CALL: Call<'_> = Call { timeout: Some(TIMEOUT), consistency: None, interrupted: None };
+
+fn start() -> (Node, ClientConfig) {
+    let node = Node::start(Config::for_tests("solo".parse().unwrap())).unwrap();
+    node.ready(CALL).unwrap();
+    let endpoints = vec![node.inner().listens_on().to_string()];
+    (node, ClientConfig { endpoints, ..ClientConfig::default() })
+}
+
+/// No lease expires during a test.
+fn options() -> LockOptions {
+    LockOptions::default().ttl(20 * TIMEOUT).timeout(TIMEOUT)
+}
+
+fn once() -> LockOptions {
+    options().timeout(Duration::ZERO)
+}
+
+fn post(node: &Node, path: &str, json: &str) -> String {
+    node.request(Request::Post { path, json }, CALL).unwrap()
+}
+
+fn wait_for_queue(node: &Node, length: usize) {
+    let deadline = Instant::now() + TIMEOUT;
+    while node.keys("l/", CALL).unwrap().len() != length {
+        assert!(Instant::now() < deadline, "the queue never had {length} keys");
+        thread::sleep(Duration::from_millis(2));
+    }
+}
+
+#[test]
+fn all_interfaces_exclude_each_other_and_release_on_drop() {
+    let (node, config) = start();
+    let runtime = Runtime::new().unwrap();
+    let blocking = Client::new(config.clone()).unwrap();
+    let client = client::Client::new(config).unwrap();
+    let session = Session::new(node.inner().clone());
+    type Held = (u64, Box<dyn Send>);
+    let of_blocking = |lock: Lock| -> Held { (lock.token(), Box::new(lock)) };
+    let of_async = |lock: lock::Lock| -> Held { (lock.token(), Box::new(lock)) };
+    let acquire = |interface, options| match interface {
+        0 => node.lock("l", options, CALL).map(of_blocking),
+        1 => blocking.lock("l", options, CALL).map(of_blocking),
+        2 => runtime.block_on(client.lock("l", options)).map(of_async),
+        _ => runtime.block_on(session.lock("l", options)).map(of_async),
+    };
+    for (first, second) in (0..16).map(|pair| (pair / 4, pair % 4)) {
+        let (token, held) = acquire(first, options()).unwrap();
+        assert_eq!(acquire(second, once()).err().unwrap().code, FailureCode::Conflict);
+        wait_for_queue(&node, 1);
+        thread::scope(|scope| {
+            let waiter = scope.spawn(|| acquire(second, options()).unwrap().0);
+            wait_for_queue(&node, 2);
+            drop(held);
+            assert!(waiter.join().unwrap() > token);
+        });
+    }
+}
+
+#[test]
+fn a_deleted_key_is_reported_and_fences_the_holder() {
+    let (node, config) = start();
+    let client = Client::new(config).unwrap();
+    let [watched, released, proclaimed] =
+        ["a", "b", "c"].map(|name| client.lock(name, options(), CALL).unwrap());
+    let guarded = format!(r#"{{"if":[{}]}}"#, watched.guard());
+    assert!(post(&node, "/api/txn", &guarded).contains(r#""succeeded":true"#));
+    assert_eq!(watched.wait_lost(Call { timeout: Some(Duration::ZERO), ..CALL }), Ok(false));
+    for lock in [&watched, &released, &proclaimed] {
+        node.delete(lock.key(), CALL).unwrap();
+    }
+    assert_eq!(released.release(CALL).unwrap_err().code, FailureCode::LeaseNotFound);
+    assert_eq!(proclaimed.proclaim(NO_VALUE, CALL).unwrap_err().code, FailureCode::LeaseNotFound);
+    assert_eq!((watched.wait_lost(CALL), watched.is_held()), (Ok(true), false));
+    assert!(post(&node, "/api/txn", &guarded).contains(r#""succeeded":false"#));
+}
+
+#[test]
+fn a_stopped_node_ends_its_waits_and_locks() {
+    let (node, config) = start();
+    let local = node.lock("l", options(), CALL).unwrap();
+    let remote = Client::new(config).unwrap().lock("m", options().ttl(Duration::from_secs(2)), CALL).unwrap();
+    thread::scope(|scope| {
+        let waiter = scope.spawn(|| node.lock("l", options().timeout(Duration::MAX), Call::default()));
+        wait_for_queue(&node, 2);
+        node.stop(CALL).unwrap();
+        assert_eq!(waiter.join().unwrap().unwrap_err().code, FailureCode::ShuttingDown);
+    });
+    assert_eq!((local.wait_lost(CALL), remote.wait_lost(CALL)), (Ok(true), Ok(true)));
+    let released = remote.release(Call { timeout: Some(Duration::from_millis(1)), ..CALL });
+    assert_eq!(released.unwrap_err().code, FailureCode::LeaseNotFound);
+}
+
+#[test]
+fn a_stopped_client_leaves_the_queue_and_keeps_its_locks() {
+    let (node, config) = start();
+    let client = Client::new(config).unwrap();
+    let held = client.lock("l", options(), CALL).unwrap();
+    thread::scope(|scope| {
+        let waiter = scope.spawn(|| client.lock("l", options(), CALL));
+        wait_for_queue(&node, 2);
+        client.stop();
+        assert_eq!(waiter.join().unwrap().unwrap_err().code, FailureCode::Interrupted);
+    });
+    drop(client);
+    wait_for_queue(&node, 1);
+    assert_eq!((held.release(CALL), held.release(CALL)), (Ok(()), Ok(())));
+    assert_eq!(held.wait_lost(CALL).unwrap_err().code, FailureCode::Interrupted);
+}
+
+#[test]
+fn a_dropped_future_leaves_the_queue() {
+    let (node, config) = start();
+    let runtime = Runtime::new().unwrap();
+    let _held = node.lock("l", options(), CALL).unwrap();
+    let client = client::Client::new(config).unwrap();
+    let waiter = runtime.spawn(async move { client.lock("l", options()).await });
+    wait_for_queue(&node, 2);
+    waiter.abort();
+    wait_for_queue(&node, 1);
+}
+
+#[test]
+fn a_waiter_whose_key_is_deleted_queues_again() {
+    let (node, _) = start();
+    let _held = node.lock("l", options(), CALL).unwrap();
+    thread::scope(|scope| {
+        let waiter = scope.spawn(|| node.lock("l", options(), CALL));
+        wait_for_queue(&node, 2);
+        post(&node, "/api/delete", r#"{"prefix":"l/"}"#);
+        let lock = waiter.join().unwrap().unwrap();
+        assert_eq!(node.keys("l/", CALL).unwrap(), [lock.key()]);
+    });
+}
+
+#[test]
+fn a_leader_publishes_values_under_one_token() {
+    let (node, config) = start();
+    let client = Client::new(config).unwrap();
+    let value = from_json(r#"{"port":1}"#).unwrap();
+    let lock = node.campaign("l", value.clone(), options(), CALL).unwrap();
+    let leader = client.election_leader("l", CALL).unwrap().unwrap();
+    assert_eq!((leader.value, leader.token), (value, lock.token()));
+    for value in [Value::Bytes(vec![255].into()), NO_VALUE] {
+        lock.proclaim(value.clone(), CALL).unwrap();
+        let leader = node.election_leader("l", CALL).unwrap().unwrap();
+        assert_eq!((leader.value, leader.token), (value, lock.token()));
+    }
+    lock.release(CALL).unwrap();
+    assert_eq!(client.election_leader("l", CALL), Ok(None));
+}
+
+#[test]
+fn bad_arguments_leave_no_key() {
+    let (node, _) = start();
+    assert_eq!(node.lock(&"l".repeat(4096), options(), CALL).unwrap_err().code, FailureCode::TooLarge);
+    for refused in [
+        node.lock("", options(), CALL),
+        node.lock("l", options().ttl(Duration::ZERO), CALL),
+        node.lock("l", options().ttl(Duration::MAX), CALL),
+        node.campaign("l", Value::Json(r#"1,"previous":true"#.into()), options(), CALL),
+    ] {
+        assert_eq!(refused.unwrap_err().code, FailureCode::BadRequest);
+    }
+    assert!(node.keys("", CALL).unwrap().is_empty());
+}
