@@ -117,7 +117,7 @@ impl Calls {
     }
 
     pub(crate) async fn watch(&self, request: WatchRequest, options: Options) -> Result<Watcher, Failure> {
-        self.read(options, |_| self.node.watch(request)).await
+        self.read(options, |read| self.node.watch_within(request, read.timeout)).await
     }
 
     /// Answers a request of the HTTP API.

@@ -185,8 +185,17 @@ impl Node {
     /// # Errors
     /// See [`RequestError`]; `TooManyWatchers` if the node has as many as it allows.
     pub async fn watch(&self, request: WatchRequest) -> Result<Watcher, RequestError> {
+        self.watch_within(request, None).await
+    }
+
+    /// Like [`Node::watch`], but waits this long for a leader instead of the node's request timeout.
+    pub(crate) async fn watch_within(
+        &self,
+        request: WatchRequest,
+        timeout: Option<Duration>,
+    ) -> Result<Watcher, RequestError> {
         let WatchRequest { keys, since, previous } = request;
-        let revision = self.revision().await?;
+        let revision = self.revision(timeout).await?;
         let since = since.unwrap_or(revision);
         if since > revision {
             // Reads that found nothing and deletions of nothing have later revisions than the store.
@@ -226,8 +235,11 @@ impl Node {
     }
 
     /// Returns the store's revision, after every write that is acknowledged by now.
-    async fn revision(&self) -> Result<LogIndex, RequestError> {
-        match self.ask_store(&kv::Query::revision(), ReadOptions::default()).await? {
+    async fn revision(&self, timeout: Option<Duration>) -> Result<LogIndex, RequestError> {
+        match self
+            .ask_store(&kv::Query::revision(), ReadOptions { timeout, ..ReadOptions::default() })
+            .await?
+        {
             kv::QueryAnswer::Listed(kv::Listed::Page { revision, .. }) => Ok(revision),
             other => Err(misfit(other)),
         }
