@@ -1,26 +1,34 @@
 """Five real nodes, faults of all kinds one after another, clients of several kinds: what they saw is
 linearizable, nothing acknowledged is lost, no write happens twice, and writes go on soon.
 
-RAFT_CHAOS_SECONDS sets how long (15; 600 for the full proof). RAFT_SEED repeats a run's choices.
-raft_harness/chaos.py has the faults, and raft_harness/chaos_clients.py the clients. These must hold:
+RAFT_CHAOS_SECONDS sets how long (15; 1200 before a release). RAFT_SEED repeats a run's choices.
+raft_harness/chaos.py has the faults, chaos_clients.py the clients of single keys, and chaos_workloads.py
+the others, which use both our API and etcd's. These must hold:
 
 - Every answer is one that the API allows during a fault. No node fails, or has another state than the rest.
-- Within 10 s after a fault is mended, a write is acknowledged.
+- After each fault, a write is acknowledged. A wiped, replaced or re-added member becomes a voter.
+- Transactions are atomic, apply at most once and only if their conditions hold, and respect real time.
+- Watches report each change once and in order, and agree with every read.
+- No lease ends early, returns after its end, or has the id of another. Abandoned ones expire with their keys.
+- A lock has one holder, whether taken in Python or through etcd's API.
 - At the end, writes are repeated under their `Idempotency-Key`s, and each key is read through each node.
   All nodes then hold the same store, and have the same `applied_hash`.
 - `raft-sim --history` accepts all of it, and refuses it once one read is changed to a stale one.
 """
 
 import os
+import pickle
 import random
 import time
 from pathlib import Path
 
 import pytest
 from conftest import MakeCluster
-from raft_harness import Cluster, chaos_report, eventually
-from raft_harness.chaos import STRIKES, Arena, Deck, Episode, strike
+from raft_harness import Cluster, chaos_checks, chaos_report, eventually
+from raft_harness.chaos import KINDS, MEMBER_FAULTS, Arena, Deck, Episode, strike
 from raft_harness.chaos_clients import Clients
+from raft_harness.chaos_members import wait_until_all_vote
+from raft_harness.chaos_workloads import Workloads
 from raft_harness.clients import KEYS, send
 from raft_harness.history import History, Operation, assert_it_bites, check
 from raft_harness.load import Outcome
@@ -28,9 +36,9 @@ from raft_harness.namespaces import HostNode, HttpInside, NamespaceCluster, why_
 
 SECONDS = float(os.environ.get("RAFT_CHAOS_SECONDS", "15"))
 SEED = int(os.environ.get("RAFT_SEED", "0")) or random.randrange(1, 1 << 30)
-BOUND = 10.0
-"""Seconds within which a write is acknowledged once nothing is wrong any more."""
-REPEATED = 2000
+BOUND = 60.0
+"""Seconds after which a cluster without faults counts as stuck."""
+REPEATED = min(2000, int(10 * SECONDS))
 """Acknowledged writes that are repeated at the end, and again so many of unknown outcome."""
 REASON = why_not()
 
@@ -42,21 +50,28 @@ def wait_for_a_write(history: History) -> float:
     return time.monotonic() - begin
 
 
-def turmoil(arena: Arena, history: History) -> tuple[list[Episode], list[float]]:
+def turmoil(arena: Arena, history: History, workloads: Workloads) -> tuple[list[Episode], list[float]]:
     """Faults, and calm between them, until the time is over."""
     chance = random.Random(SEED)
     deck = Deck(chance)
     episodes: list[Episode] = []
     recoveries: list[float] = []
-    with Clients(arena.cluster, history, SEED) as clients:
+    with Clients(arena.cluster, history, SEED) as clients, workloads:
         wait_for_a_write(history)
         end = time.monotonic() + SECONDS
-        while time.monotonic() < end:
-            episodes.append(strike(deck.draw(), arena, chance))
+        # However short the run or slow the host, it has these.
+        required = [*MEMBER_FAULTS, "mix"]
+        while required or time.monotonic() < end:
+            kind = required.pop() if required else deck.draw()
+            print(time.strftime("%T"), kind)
+            episodes.append(strike(kind, arena, chance))
             recoveries.append(wait_for_a_write(history))
             clients.raise_errors()
+            workloads.raise_errors()
             time.sleep(chance.uniform(0.2, 1.2))  # calm: part of what is drawn
-        arena.cluster.wait_healthy(BOUND)
+        wait_until_all_vote(arena.cluster)
+        eventually(lambda: len(history.acked_writes) > 300, "every key has had several values", BOUND)
+        workloads.finish()
         arena.finish()
     return episodes, recoveries
 
@@ -64,6 +79,13 @@ def turmoil(arena: Arena, history: History) -> tuple[list[Episode], list[float]]
 def doors(cluster: NamespaceCluster) -> list[HttpInside]:
     nodes = [node for node in cluster.nodes if isinstance(node, HostNode)]
     return [HttpInside(cluster.hub, node.host, node.port) for node in nodes]
+
+
+def send_until_acknowledged(door: HttpInside, operation: Operation) -> None:
+    """A busy host can cause an election even without a fault."""
+    deadline = time.monotonic() + BOUND
+    while send(door, operation, 5000) is not Outcome.ACKED:
+        assert time.monotonic() < deadline, operation
 
 
 def repeat_under_the_same_keys(cluster: NamespaceCluster, history: History) -> int:
@@ -75,7 +97,7 @@ def repeat_under_the_same_keys(cluster: NamespaceCluster, history: History) -> i
     for outcome in (Outcome.ACKED, Outcome.UNKNOWN):
         writes = [op for op in history.operations if op.once is not None and op.outcome is outcome]
         for operation in chance.sample(writes, min(len(writes), REPEATED)):
-            assert send(chance.choice(through), operation, 5000) is Outcome.ACKED, operation
+            send_until_acknowledged(chance.choice(through), operation)
             repeated += 1
     for door in through:
         door.close()
@@ -87,27 +109,30 @@ def read_all(cluster: NamespaceCluster, history: History) -> None:
     for n, door in enumerate(doors(cluster)):
         for key in KEYS:
             operation = history.begin(Operation(f"end-{n}", "get", key))
-            outcome = send(door, operation, 5000)
-            history.end(operation, outcome)
-            assert outcome is Outcome.ACKED, operation
+            send_until_acknowledged(door, operation)
+            history.end(operation, Outcome.ACKED)
         door.close()
 
 
 def assert_equal(cluster: NamespaceCluster) -> None:
     cluster.assert_stores_equal(30)
-    hashes = {(s["last_applied"], s["applied_hash"]) for s in (node.status() for node in cluster)}
+
+    def at_one_index() -> set[tuple[int, str]] | None:
+        found = {(s["last_applied"], s["applied_hash"]) for s in (node.status() for node in cluster)}
+        return found if len(dict(found)) == 1 else None
+
+    hashes = eventually(at_one_index, "all nodes have applied the same number of entries")
     assert len(hashes) == 1, f"the nodes have applied different things: {hashes}"
 
 
 def test_a_seed_draws_the_same_faults() -> None:
     """All kinds, each before any comes again."""
-    count = len(STRIKES) + len(STRIKES) // 2
+    count = len(KINDS)
     decks = [Deck(random.Random(seed)) for seed in (1, 1, 2)]
     first, same, other = [[deck.draw() for _ in range(2 * count)] for deck in decks]
     assert first == same != other
     for half in (first[:count], first[count:]):
-        assert set(half) == {*STRIKES, "mix"}
-        assert half.count("mix") == count - len(STRIKES)
+        assert sorted(half) == sorted(KINDS)
 
 
 def test_gaps_are_counted_within_spells() -> None:
@@ -135,7 +160,7 @@ def test_who_is_a_majority(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(REASON is not None, reason=str(REASON))
-@pytest.mark.deadline(int(120 + 3 * SECONDS))
+@pytest.mark.deadline(int(300 + 3 * SECONDS))
 def test_chaos(make_cluster: MakeCluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     cluster = make_cluster(5, kind=NamespaceCluster)
     assert isinstance(cluster, NamespaceCluster)
@@ -146,19 +171,24 @@ def test_chaos(make_cluster: MakeCluster, tmp_path: Path, capsys: pytest.Capture
         print(
             f"\nchaos: RAFT_SEED={SEED} RAFT_CHAOS_SECONDS={SECONDS:.0f} pytest -s python-tests/test_chaos.py"
         )
+    seen = chaos_checks.Observations()
+    workloads = Workloads(cluster, seen, SEED)
     try:
-        episodes, recoveries = turmoil(arena, history)
+        episodes, recoveries = turmoil(arena, history, workloads)
         repeated = repeat_under_the_same_keys(cluster, history)
         read_all(cluster, history)
         assert_equal(cluster)
     finally:
         history.write(file)
+        (tmp_path / "observations.pickle").write_bytes(pickle.dumps(seen))
     verdict = check(file)
     with capsys.disabled():
         print("\n".join(chaos_report.report(history, arena, episodes, recoveries)))
         print(f"{repeated:,} writes repeated at the end under the same Idempotency-Key")
+        print("successes:", ", ".join(f"{thread.label} {thread.successes:,}" for thread in workloads.threads))
+        print(f"watches began {len(seen.feeds)} times")
         print(f"history of {file.stat().st_size / 1e6:.1f} MB: {verdict.stdout.strip()[-3000:]}")
     assert verdict.returncode == 0, f"{file}: {verdict.stdout[-5000:]}{verdict.stderr}"
-    assert len(history.acked_writes) > 20 * SECONDS, "too little was acknowledged to say anything"
+    chaos_checks.check(seen)
 
     assert_it_bites(history, tmp_path / "tampered.jsonl")

@@ -5,8 +5,10 @@ import random
 import signal
 import time
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
+from raft_harness import chaos_members
 from raft_harness.cluster import Node
 from raft_harness.http import Unreachable
 from raft_harness.namespaces import NamespaceCluster
@@ -251,8 +253,46 @@ def mix(arena: Arena, chance: random.Random) -> None:
         time.sleep(chance.uniform(0.05, 0.6))  # how long it is so: part of what is drawn
 
 
+def wipe(arena: Arena, node: Node) -> None:
+    arena.kill([node])
+    node.wipe()
+
+
+def replace(arena: Arena, node: Node) -> None:
+    chaos_members.remove(arena.cluster, node)
+    arena.kill([node])
+    chaos_members.reinstall(node)
+
+
+def remove_and_add(arena: Arena, node: Node) -> None:
+    chaos_members.remove(arena.cluster, node)
+    time.sleep(1)  # Clients meet a removed member.
+    chaos_members.add(arena.cluster, node)
+
+
+MEMBER_FAULTS = {"wipe": wipe, "replace": replace, "remove and add": remove_and_add}
+
+
+def member_fault(kind: str, arena: Arena, chance: random.Random) -> None:
+    """A member loses its data or its vote. Half the time, another fault interrupts its recovery."""
+    chaos_members.wait_until_all_vote(arena.cluster)
+    (node,) = chance.choice([one, the_leader])(arena, chance)
+    if chance.random() < 0.5:
+        # So that members also catch up from snapshots, and watches meet compactions.
+        with suppress(Unreachable):
+            node.http.post("/api/snapshot", {})
+    MEMBER_FAULTS[kind](arena, node)
+    arena.mend_processes()
+    if chance.random() < 0.5:
+        time.sleep(chance.uniform(0, 0.5))
+        STRIKES[chance.choice(sorted(STRIKES))](arena, chance)
+
+
+KINDS = [*STRIKES, *[MIX] * (len(STRIKES) // 2), *MEMBER_FAULTS, *MEMBER_FAULTS]
+
+
 class Deck:
-    """All kinds in random order, then again in another; every third is a mix."""
+    """All of `KINDS` in random order, then again in another."""
 
     def __init__(self, chance: random.Random) -> None:
         self._chance = chance
@@ -260,15 +300,17 @@ class Deck:
 
     def draw(self) -> str:
         if not self._cards:
-            kinds = [*STRIKES, *[MIX] * (len(STRIKES) // 2)]
-            self._cards = self._chance.sample(kinds, len(kinds))
+            self._cards = self._chance.sample(KINDS, len(KINDS))
         return self._cards.pop()
 
 
 def strike(kind: str, arena: Arena, chance: random.Random) -> Episode:
     """One fault, held for a while, and all of it mended."""
     begin = time.monotonic_ns()
-    (mix if kind == MIX else STRIKES[kind])(arena, chance)
+    if kind in MEMBER_FAULTS:
+        member_fault(kind, arena, chance)
+    else:
+        (mix if kind == MIX else STRIKES[kind])(arena, chance)
     time.sleep(chance.uniform(0.2, 2.0))  # how long it lasts: part of what is drawn
     arena.mend()
     return Episode(kind, begin, time.monotonic_ns())

@@ -157,13 +157,18 @@ class Grpc:
         self.until(lambda: len(self.streams[stream].messages) >= count)
         return self.streams[stream].messages
 
+    def _read(self, length: int) -> bytes:
+        data = self._file.read(length)
+        if len(data) < length:
+            raise ConnectionError("the node has closed the connection")
+        return data
+
     def until(self, is_done: Callable[[], object]) -> None:
         """Reads frames until the condition holds."""
         while not is_done():
-            head = self._file.read(9)
-            assert head, "the node has closed the connection"
+            head = self._read(9)
             length, kind, flags, number = struct.unpack(">IBBI", b"\0" + head)
-            payload = self._file.read(length)
+            payload = self._read(length)
             stream = self.streams[number]
             stream.has_ended |= kind == RST_STREAM or (kind == HEADERS and bool(flags & END_STREAM))
             if kind == HEADERS:

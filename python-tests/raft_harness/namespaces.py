@@ -83,10 +83,14 @@ class HostNode(Node):
         self.host = f"10.77.0.{n + 1}"
         self.namespace = f"{cluster.prefix}n{n}"
         self.http = HttpInside(cluster.hub, self.host, PORT)
+        self.joins = False
 
     def command(self) -> list[str | Path]:
         where = ["ip", "netns", "exec", self.namespace]
-        return [*where, *super().command(), "--host", self.host, "--insecure"]
+        command = super().command()
+        if self.joins:
+            command[3:5] = ["--join", ",".join(node.address for node in self.cluster.others(self))]
+        return [*where, *command, "--host", self.host, "--insecure"]
 
 
 class NamespaceCluster(Cluster):
