@@ -1,10 +1,6 @@
-"""Fixtures of every test: clusters that are cleaned up, logs where a test fails, a deadline for each.
-
-And what several processes need (`--numprocesses`): an order, and that some tests have no other beside them.
-"""
+"""Fixtures of every test: clusters that are cleaned up, logs where a test fails, a deadline for each."""
 
 import faulthandler
-import fcntl
 import os
 import signal
 import sys
@@ -15,7 +11,6 @@ from typing import Any
 
 import pytest
 from raft_harness import Cluster
-from raft_harness.process import REPOSITORY
 
 pytest_plugins = ["raft_harness.left_out", "raft_harness.browser_fixtures"]
 
@@ -43,30 +38,17 @@ def _one_of_several(config: pytest.Config) -> bool:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """What may take longest comes first, so that the processes end together; files with lonely tests last."""
+    """What may take longest comes first, so that the processes end together."""
     longest: dict[Path, int] = {}
-    lonely: set[Path] = set()
     for item in items:
         longest[item.path] = max(longest.get(item.path, 0), _seconds(item))
-        if item.get_closest_marker("alone"):
-            lonely.add(item.path)
-    items.sort(key=lambda item: (item.path in lonely, -longest[item.path]))
-
-
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
-    """A test that is to run alone waits for those of the other processes, and they wait for it."""
-    if not _one_of_several(item.config):
-        return (yield)
-    with (REPOSITORY / "target/pytest-alone").open("a") as place:
-        fcntl.flock(place, fcntl.LOCK_EX if item.get_closest_marker("alone") else fcntl.LOCK_SH)
-        return (yield)
+    items.sort(key=lambda item: -longest[item.path])
 
 
 def _seconds(item: pytest.Item) -> int:
     """How long the test may take."""
     marker = item.get_closest_marker("deadline")
-    return int(marker.args[0]) if marker else 120
+    return int(marker.args[0]) if marker else 180
 
 
 @pytest.fixture(autouse=True)
@@ -93,6 +75,12 @@ def pytest_runtest_makereport(item: pytest.Item) -> Any:
         for cluster in item.stash.get(_clusters, []):
             report.sections.append(("logs of the nodes", cluster.logs()))
     return report
+
+
+@pytest.fixture(params=["untimed", pytest.param("timed", marks=pytest.mark.long)])
+def timed(request: pytest.FixtureRequest) -> bool:
+    """Whether to assert durations. The test runs once more in the long suite, which needs an idle host."""
+    return request.param == "timed"
 
 
 @pytest.fixture

@@ -71,6 +71,7 @@ def _is_ready(http: Http) -> bool:
 
 @needs_prometheus
 @pytest.mark.deadline(int(120 + 1.2 * SECONDS))
+@pytest.mark.long
 def test_a_healthy_cluster_raises_no_alert(
     make_cluster: MakeCluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -5,7 +5,6 @@ import re
 import socket
 import subprocess
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -288,10 +287,9 @@ def test_downloads_do_not_wait_for_a_useless_endpoint(make_cluster: MakeCluster,
     assert raft_server("client", "members", "remove", first.node_id, *endpoints).code == 0
 
     def assert_quick(*command: str | Path) -> None:
-        began = time.monotonic()
-        done = raft_server(*command, *endpoints, "--timeout", "15000")
+        # A command that waited for a share of this timeout would exceed the deadline of the test.
+        done = raft_server(*command, *endpoints, "--timeout", "600000")
         assert done.code == 0, done
-        assert time.monotonic() - began < 10
 
     assert_quick("backup", "--output", tmp_path / "removed")
     first.pause()

@@ -64,6 +64,7 @@ def test_the_quick_start(dialect: tuple[str, str], tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("compiler", ["gcc", "clang++"])
+@pytest.mark.long
 def test_the_quick_start_linked_statically(compiler: str, tmp_path: Path) -> None:
     """Where there is only libraft.a, `pkg-config --static` names all it takes."""
     installed = install(tmp_path / "prefix")
@@ -103,10 +104,12 @@ def build_with_cmake(top: Path, directory: Path) -> None:
     run_quick_start(build / "with_static", directory)
 
 
+@pytest.mark.long
 def test_cmake_finds_the_installed_library(tmp_path: Path) -> None:
     build_with_cmake(prefix().directory, tmp_path)
 
 
+@pytest.mark.long
 def test_ldconfig_takes_the_version_that_was_installed_last(tmp_path: Path) -> None:
     need("ldconfig")
     installed = install(tmp_path / "prefix")

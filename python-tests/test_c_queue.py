@@ -24,7 +24,9 @@ pytestmark = pytest.mark.deadline(600)
 BASE = 1_000_000
 
 
-@pytest.mark.parametrize("under", [[], VALGRIND], ids=["plain", "valgrind"])
+@pytest.mark.parametrize(
+    "under", [[], pytest.param(VALGRIND, marks=pytest.mark.long)], ids=["plain", "valgrind"]
+)
 def test_every_use(under: list[str], tmp_path: Path) -> None:
     need(*under[:1])
     source = REPOSITORY / "raft-ffi/tests/queue.c"

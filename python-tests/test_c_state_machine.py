@@ -135,6 +135,7 @@ def test_state_on_disk(tmp_path: Path) -> None:
     assert run(executable, str(port), tmp_path / "data") == "on disk\n"
 
 
+@pytest.mark.long
 def test_most_uses_under_valgrind(tmp_path: Path) -> None:
     need("valgrind")
     (port,) = free_ports(1)

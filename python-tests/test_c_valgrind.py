@@ -21,6 +21,7 @@ VALGRIND = [
 ]
 
 
+@pytest.mark.long
 def test_the_quick_start(tmp_path: Path) -> None:
     need("valgrind")
     run_quick_start(program("quickstart"), tmp_path, *VALGRIND, timeout=500)

@@ -50,9 +50,8 @@ RECORD_SENTENCES = """() => {
 }"""
 
 
-@pytest.mark.alone
-def test_it_tells_within_500_ms_that_the_leader_was_killed(
-    cluster: Cluster, served_by: str, make_alone: MakeAlone, open_dashboard: OpenDashboard
+def test_it_tells_that_the_leader_was_killed(
+    cluster: Cluster, served_by: str, make_alone: MakeAlone, open_dashboard: OpenDashboard, timed: bool
 ) -> None:
     leader = cluster.wait_for_leader()
     other = cluster.others(leader)[0]
@@ -66,8 +65,9 @@ def test_it_tells_within_500_ms_that_the_leader_was_killed(
     led = shown_after(
         dashboard, killed, "another one leads", lambda now: now.leader not in ("none", leader.node_id)
     )
-    assert down < SOON
-    assert led < 2 * SOON
+    if timed:
+        assert down < SOON
+        assert led < 2 * SOON
     sentences = dashboard.page.evaluate("sentences")
     assert not any("election timeout" in said for said in sentences), "nobody waits for one after a kill"
     new = cluster.wait_for_leader()
@@ -99,10 +99,9 @@ def test_it_tells_within_500_ms_that_the_leader_was_killed(
     assert f"{leader.node_id} is back" in dashboard.text("#history")
 
 
-@pytest.mark.alone
 @pytest.mark.parametrize("role", ["follower", "leader"])
-def test_it_goes_on_with_another_node_within_500_ms(
-    cluster: Cluster, open_dashboard: OpenDashboard, role: str
+def test_it_goes_on_with_another_node(
+    cluster: Cluster, open_dashboard: OpenDashboard, role: str, timed: bool
 ) -> None:
     leader = cluster.wait_for_leader()
     node = leader if role == "leader" else cluster.others(leader)[0]
@@ -121,8 +120,9 @@ def test_it_goes_on_with_another_node_within_500_ms(
         "live from another",
         lambda now: now.link == "live" and node.node_id not in now.link_text,
     )
-    assert down < SOON
-    assert live < SOON
+    if timed:
+        assert down < SOON
+        assert live < SOON
     assert not any(moment.link == "old" for moment in dashboard.timeline())
     dashboard.wait_level("degraded")
     assert dashboard.operate("set", "after", "the kill") == "Set “after”"

@@ -107,3 +107,16 @@ def test_what_was_left_out_is_named_with_what_to_install(tmp_path: Path) -> None
     assert "3 tests did not run:" in told, done
     assert "test_x.py::test_header" in told
     assert "apt-get install g++ no-browser sh\n" in told
+    assert done.returncode == 0
+
+    with (tmp_path / "test_x.py").open("a") as file:
+        file.write(
+            "import pytest\n"
+            "@pytest.mark.skipif(True, reason='not installed: ip')\n"
+            "def test_marked(): pass\n"
+            "def test_privileged(): pytest.skip('needs root')\n"
+        )
+    env["CI"] = "true"
+    done = subprocess.run(command, env=env, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert done.returncode == 1
+    assert "3 failed, 1 skipped, 1 error" in done.stdout

@@ -126,9 +126,10 @@ def test_it_says_what_is_forgotten_and_that_files_are_gone(make_cluster: MakeClu
 def test_since_gives_only_what_is_new(shared_cluster: Cluster) -> None:
     leader = shared_cluster.wait_for_leader()
     leader.http.set_key("x", 9).ok()
+    asked = time.time()
     whole = leader.http.get("/api/history").ok()
     assert whole["events"][0]["kind"] == "started"
-    assert abs((whole["origin_us"] + whole["now_us"]) / 1e6 - time.time()) < 5
+    assert asked - 1 < (whole["origin_us"] + whole["now_us"]) / 1e6 < time.time() + 1
     assert [(entry["text"], entry["committed"]) for entry in whole["log"]][-1] == ("x=9", True)
     leader.http.post("/api/snapshot", {}).ok()
     later = leader.http.get(f"/api/history?since={whole['seq']}").ok()

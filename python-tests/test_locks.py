@@ -160,17 +160,15 @@ def _longest_wait(events: list[Event], faults: list[tuple[str, float]]) -> float
     got = [event.at for event in events if event.what == "got"]
     leads = [event.at for event in events if event.what == "leads"]
     longest = 0.0
-    for name, at in faults:
+    for _, at in faults:
         following = next(moment for moment in got if moment > at)
         since = max([at, *(moment for moment in leads if moment < following)])
-        assert following - since <= TTL + LATEST, f"{name}: {following - since:.2f} s until the next holder"
         longest = max(longest, following - since)
     return longest
 
 
-@pytest.mark.alone
 @pytest.mark.deadline(int(SECONDS * 1.2) + 90)
-def test_a_lock_has_one_holder_whatever_fails(make_cluster: MakeCluster, tmp_path: Path) -> None:
+def test_a_lock_has_one_holder_whatever_fails(make_cluster: MakeCluster, tmp_path: Path, timed: bool) -> None:
     can_cut = why_not() is None
     cluster = make_cluster(3, kind=NamespaceCluster if can_cut else Cluster).start()
     names = [name for name in FAULTS if can_cut or "cut" not in name]
@@ -191,6 +189,8 @@ def test_a_lock_has_one_holder_whatever_fails(make_cluster: MakeCluster, tmp_pat
         workers.close()
     _check_order(events)
     longest = _longest_wait(events, struck)
+    if timed:
+        assert longest <= TTL + LATEST
     told = Counter(event.what for event in events)
     assert told["wrote"] > 0
     print(f"\nseed {SEED}, faults {dict(Counter(name for name, _ in struck))}, {dict(told)},")

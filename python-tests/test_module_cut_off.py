@@ -50,7 +50,7 @@ def test_a_client_that_only_watches_learns_the_members(shared_cluster: Cluster) 
         assert change.value == 1
 
 
-def test_a_watch_reports_that_all_nodes_hang(make_cluster: MakeCluster) -> None:
+def test_a_watch_reports_that_all_nodes_hang(make_cluster: MakeCluster, timed: bool) -> None:
     cluster = make_cluster().start()
     with RaftClient(cluster.endpoints.split(","), timeout=2) as client:
         watch = client.watch("k")
@@ -59,7 +59,8 @@ def test_a_watch_reports_that_all_nodes_hang(make_cluster: MakeCluster) -> None:
         began = time.monotonic()
         with pytest.raises((RaftTimeoutError, UnreachableError)):
             watch.next()
-        assert 2 < time.monotonic() - began < 7, "the time limit, and the 3 s between two events"
+        if timed:
+            assert 2 < time.monotonic() - began < 7, "the time limit, and the 3 s between two events"
         for node in cluster:
             node.resume()
         eventually(cluster.leader, "the cluster is back")

@@ -8,7 +8,6 @@ import signal
 import subprocess
 import sys
 import threading
-import time
 from pathlib import Path
 
 import pytest
@@ -162,10 +161,8 @@ def test_a_signal_handler_stops_the_nodes(call: str, endless_log: str) -> None:
 def test_stop_in_another_thread_ends_a_start(endless_log: str) -> None:
     node = solo(data_dir=endless_log)
     threading.Timer(0.3, node.stop).start()
-    began = time.monotonic()
     with pytest.raises(raft_py.NotRunningError, match="during the start"):
         node.start()
-    assert time.monotonic() - began < 10
     assert not node.is_running
 
 

@@ -81,9 +81,7 @@ PROGRAM = """
 
     threading.Thread(target=waits, daemon=True).start()
     for call in lone.status, lone.explain, lone.members:
-        began = time.monotonic()
-        call()
-        assert time.monotonic() - began < 5, call
+        call(timeout=600)
 
     def ring(rung):
         rung.append(time.monotonic())
@@ -91,7 +89,7 @@ PROGRAM = """
 
     for name, call in {{{calls}}}.items():
         took = []
-        while len(took) < {tries} and min(took, default=9) >= {limit}:
+        while len(took) < {tries} and min(took, default={limit}) >= {limit}:
             rung = []
             # Between two looks of the call, of which there are twenty a second.
             threading.Timer(0.11 + 0.01 * len(took), ring, [rung]).start()
@@ -150,13 +148,15 @@ def endless_logs(tmp_path: Path) -> list[str]:
     return list(map(str, copies))
 
 
-def test_ctrl_c_ends_each(endless_logs: list[str]) -> None:
+def test_ctrl_c_ends_each(endless_logs: list[str], timed: bool) -> None:
     calls = ", ".join(f"{name!r}: lambda: {call}" for name, call in CALLS.items())
-    program = PROGRAM.format(directories=endless_logs, calls=calls, tries=TRIES, limit=LIMIT)
+    # Python raises KeyboardInterrupt also after a call that has waited for its whole timeout of 60 s.
+    limit = LIMIT if timed else 30
+    program = PROGRAM.format(directories=endless_logs, calls=calls, tries=TRIES, limit=limit)
     done = run(program, timeout=100)
     assert done.returncode == 0, done.stderr
     took = dict(json.loads(line) for line in done.stdout.splitlines())
     assert took.keys() == CALLS.keys()
     print("seconds after Ctrl-C:", {name: round(min(times), 3) for name, times in took.items()})
-    late = {name: times for name, times in took.items() if min(times) >= LIMIT}
+    late = {name: times for name, times in took.items() if min(times) >= limit}
     assert not late, f"of {TRIES} times, seconds after Ctrl-C: {late}"

@@ -3,8 +3,6 @@
 import os
 import re
 import signal
-import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -12,7 +10,8 @@ from pathlib import Path
 import pytest
 import raft_py
 from raft_harness import eventually
-from raft_harness.module import lonely, run, running, solo
+from raft_harness.module import run, running, solo
+from raft_harness.ports import free_ports
 
 # An election of one takes no longer than it has to.
 QUICK = {"election_timeout_min": 20, "election_timeout_max": 30, "heartbeat_interval": 10}
@@ -51,24 +50,17 @@ def test_200_rounds_leave_no_thread_and_no_descriptor(tmp_path: Path) -> None:
 
 
 def test_a_call_waits_without_the_gil() -> None:
-    with lonely() as node:
-        errors: list[BaseException] = []
-
-        def wait() -> None:
-            try:
-                node.get("k", timeout=1)
-            except raft_py.RaftError as error:
-                errors.append(error)
-
-        waiting = [threading.Thread(target=wait) for _ in range(8)]
-        began = time.monotonic()
-        for thread in waiting:
-            thread.start()
-        assert time.monotonic() - began < 1, "starting them waits for none"
-        for thread in waiting:
-            thread.join()
-        assert [type(error) for error in errors] == [raft_py.NoLeaderError] * 8
-        assert time.monotonic() - began < 6, "they waited side by side"
+    """The calls can only succeed if this thread runs meanwhile, and starts the second node."""
+    ports = dict(zip("ab", free_ports(2), strict=True))
+    peers = {name: f"127.0.0.1:{port}" for name, port in ports.items()}
+    first, second = (
+        raft_py.RaftNode(name, port, peers=peers, ephemeral=True) for name, port in ports.items()
+    )
+    with first, ThreadPoolExecutor(8) as pool:
+        waiting = [pool.submit(first.get, "k", timeout=60) for _ in range(8)]
+        eventually(lambda: all(call.running() for call in waiting), "all threads call")
+        with second:
+            assert [call.result() for call in waiting] == [None] * 8
 
 
 def test_a_signal_handler_runs_during_a_call_and_its_error_ends_it() -> None:

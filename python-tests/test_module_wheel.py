@@ -85,10 +85,12 @@ def _the_readme_runs_with(python: Path) -> None:
 
 
 OTHERS = _others()
+OLDEST = min(OTHERS, key=lambda other: int(other[2:]), default=None)
+VERSIONS = [pytest.param(other, marks=() if other == OLDEST else pytest.mark.long) for other in OTHERS]
 NONE = [pytest.param("", marks=pytest.mark.skip("there is no other CPython from 3.9 on here"))]
 
 
-@pytest.mark.parametrize("version", OTHERS or NONE)
+@pytest.mark.parametrize("version", VERSIONS or NONE)
 def test_the_wheel_on_another_version_without_rust(version: str, tmp_path: Path) -> None:
     wheels = list((REPOSITORY / "target/wheels").glob("raft_py-*-abi3-*.whl"))
     assert len(wheels) == 1, "run .ci/build first"
@@ -98,7 +100,7 @@ def test_the_wheel_on_another_version_without_rust(version: str, tmp_path: Path)
     said = _run(python, "-c", PROGRAM, directory=tmp_path)
     assert said == f"(3, {version.split('.')[1]}) ['name'] leader\n"
     assert (tmp_path / "raft-data/solo").is_dir()
-    if version == min(OTHERS, key=lambda other: int(other[2:])):
+    if version == OLDEST:
         _the_readme_runs_with(python)
     for command in ([tmp_path / "venv/bin/raft-server"], [python, "-m", "raft_py"]):
         assert _run(*command, "--version", directory=tmp_path).startswith("raft-server ")

@@ -47,6 +47,7 @@ def _system() -> Path:
 
 
 @pytest.mark.deadline(5000)
+@pytest.mark.long
 @pytest.mark.skipif(not SYSTEM, reason="builds and fetches for minutes: set RAFT_OLD_SYSTEM=bullseye")
 @pytest.mark.skipif(not all(map(shutil.which, TOOLS)), reason=not_installed(TOOLS))
 def test_the_quick_start_with_packages_that_were_built_here(tmp_path: Path) -> None:

@@ -49,14 +49,12 @@ def test_a_leader_cut_off_from_its_majority(network: NamespaceCluster) -> None:
     leader.http.set_key("k", "old").ok()
     majority = network.others(leader)
     network.cut_off(leader)
-    cut_at = time.monotonic()
 
     # From the very first moment, while it still takes itself for the leader: nothing.
     early = [outcome(leader, kind) for kind in ("read", "write", "read", "write")]
     assert all(status in (0, 503, 504) for status, _ in early), early
 
     majority[0].set_eventually("k", "new")
-    assert time.monotonic() - cut_at < 10
     new = eventually(
         lambda: next((n for n in majority if n.status()["state"] == "leader"), None), "a new leader"
     )

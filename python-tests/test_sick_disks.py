@@ -40,14 +40,14 @@ def _until_another_leads(cluster: Cluster, leader: Node) -> float:
         for node in others:
             status = node.status()
             if status["state"] == "leader":
-                return node.http.set_key("after", "the leader's disk", timeout=1).status == 200
+                return node.http.set_key("after", "the leader's disk").status == 200
         return False
 
     eventually(acknowledged, "another leader acknowledges a write", interval=0.002)
     return time.monotonic() - begun
 
 
-def test_a_hung_disk_hands_over(make_cluster: MakeCluster) -> None:
+def test_a_hung_disk_hands_over(make_cluster: MakeCluster, timed: bool) -> None:
     """The leader's fsync is held back for ten seconds."""
     cluster, leader = _start(make_cluster)
     with Load(cluster.nodes, timeout=5.0) as load:
@@ -56,7 +56,8 @@ def test_a_hung_disk_hands_over(make_cluster: MakeCluster) -> None:
         took = _until_another_leads(cluster, leader)
         hung_since = time.monotonic()
         print(f"another leader acknowledged a write {took * 1000:.0f} ms after the disk hung")
-        assert took < 1.0
+        if timed:
+            assert took < 1.0
         why = eventually(
             lambda: [reason for reason in leader.why()["reasons"] if reason["code"] == "disk_hung"],
             "the node says what is the matter",
@@ -94,7 +95,7 @@ def test_a_follower_with_a_hung_disk_does_not_stand(make_cluster: MakeCluster) -
     assert cluster.assert_stores_equal()["k"] == 3
 
 
-def test_a_failing_disk_makes_way(make_cluster: MakeCluster) -> None:
+def test_a_failing_disk_makes_way(make_cluster: MakeCluster, timed: bool) -> None:
     """A flush fails: the leader stops for good, and the others know at once."""
     cluster, leader = _start(make_cluster)
     # A node that has failed says so (503 `failed`), and what became of a write to it nobody knows.
@@ -103,7 +104,8 @@ def test_a_failing_disk_makes_way(make_cluster: MakeCluster) -> None:
         leader.disk("eio")
         took = _until_another_leads(cluster, leader)
         print(f"another leader acknowledged a write {took * 1000:.0f} ms after the disk failed")
-        assert took < 1.0
+        if timed:
+            assert took < 1.0
         process = leader.process
         assert process is not None
         assert process.wait(10) == 1
@@ -115,7 +117,7 @@ def test_a_failing_disk_makes_way(make_cluster: MakeCluster) -> None:
 
 
 def _outlives_want_of_room(
-    cluster: Cluster, leader: Node, take_room: Callable[[], None], make_room: Callable[[], None]
+    cluster: Cluster, leader: Node, take_room: Callable[[], None], make_room: Callable[[], None], timed: bool
 ) -> None:
     """The leader hands over while the segment in use takes nothing, and is back by itself."""
     process = leader.process
@@ -124,7 +126,8 @@ def _outlives_want_of_room(
         take_room()
         took = _until_another_leads(cluster, leader)
         print(f"another leader acknowledged a write {took * 1000:.0f} ms after there was no room")
-        assert took < 1.0
+        if timed:
+            assert took < 1.0
         eventually(lambda: "disk_full" in _codes(leader), "it says that there is no room")
         load.wait_for_progress(50)
         make_room()
@@ -140,13 +143,13 @@ def _outlives_want_of_room(
 
 
 @pytest.mark.parametrize("sickness", ["cow", "thin"])
-def test_a_prepared_segment_may_have_no_room(make_cluster: MakeCluster, sickness: str) -> None:
+def test_a_prepared_segment_may_have_no_room(make_cluster: MakeCluster, sickness: str, timed: bool) -> None:
     """File systems that copy on write need room to overwrite: the write or the flush says so."""
     cluster, leader = _start(make_cluster)
-    _outlives_want_of_room(cluster, leader, lambda: leader.disk(sickness), leader.disk_recovers)
+    _outlives_want_of_room(cluster, leader, lambda: leader.disk(sickness), leader.disk_recovers, timed)
 
 
-def test_a_limit_on_the_size_of_files_is_a_full_disk(make_cluster: MakeCluster) -> None:
+def test_a_limit_on_the_size_of_files_is_a_full_disk(make_cluster: MakeCluster, timed: bool) -> None:
     """`ulimit -f`, which ends a process that does not expect SIGXFSZ."""
     cluster = make_cluster(arguments=RECORD_LITTLE).start()
     leader = cluster.wait_for_leader()
@@ -157,7 +160,9 @@ def test_a_limit_on_the_size_of_files_is_a_full_disk(make_cluster: MakeCluster) 
     def limit(size: int) -> None:
         resource.prlimit(pid, resource.RLIMIT_FSIZE, (size, resource.RLIM_INFINITY))
 
-    _outlives_want_of_room(cluster, leader, lambda: limit(1 << 20), lambda: limit(resource.RLIM_INFINITY))
+    _outlives_want_of_room(
+        cluster, leader, lambda: limit(1 << 20), lambda: limit(resource.RLIM_INFINITY), timed
+    )
     said = leader.log.read_text()
     assert "ulimit -f" in said
     assert "deleted the reserve" not in said, "it would not help"
@@ -194,7 +199,7 @@ def _start_small(make_cluster: MakeCluster, size: int) -> tuple[SmallDiskCluster
 
 
 @pytest.mark.deadline(300)
-def test_a_full_disk_hands_over_and_comes_back(make_cluster: MakeCluster) -> None:
+def test_a_full_disk_hands_over_and_comes_back(make_cluster: MakeCluster, timed: bool) -> None:
     cluster, leader = _start_small(make_cluster, 3)
     with Load(cluster.nodes, timeout=8.0) as load:
         load.wait_for_progress(50)
@@ -204,7 +209,8 @@ def test_a_full_disk_hands_over_and_comes_back(make_cluster: MakeCluster) -> Non
         eventually(lambda: "disk_full" in leader.codes(), "it says that there is no room")
         took = _until_another_leads(cluster, leader)
         print(f"another leader acknowledged a write {took * 1000:.0f} ms after the full disk was told")
-        assert took < 1.0
+        if timed:
+            assert took < 1.0
         assert "Writes go on only if another node can lead" in leader.said()
         leader.http.set_key("by the node with the full disk", 1).ok()
         # It follows: in what is left of its segment, then in what the reserve had taken.

@@ -65,9 +65,9 @@ def memory(node: Node) -> dict[str, int]:
     return {name: int(found[name]) // 1024 for name in ("VmRSS", "VmHWM", "VmPeak")}
 
 
-@pytest.mark.alone
 @pytest.mark.deadline(180)
 @pytest.mark.usefixtures("many_files")
+@pytest.mark.long
 def test_hundreds_of_slow_readers(make_cluster: MakeCluster) -> None:
     node = make_cluster(1, kind=ConfinedCluster).start()[0]
     headers = {"content-type": "application/json"}

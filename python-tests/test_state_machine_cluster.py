@@ -70,7 +70,7 @@ class Echo:
 def three(make: Callable[[], object], **settings: Any) -> Iterator[list[RaftNode]]:
     """Three nodes in this process, each with an object of its own."""
     peers = {f"n{n}": f"127.0.0.1:{port}" for n, port in enumerate(free_ports(3))}
-    settings = {"election_timeout_min": 500, "election_timeout_max": 1000, "ephemeral": True, **settings}
+    settings = {"election_timeout_min": 1000, "election_timeout_max": 1500, "ephemeral": True, **settings}
     with ExitStack() as stack:
         yield [
             stack.enter_context(
@@ -164,20 +164,16 @@ def test_another_exception_stops_a_majority_and_status_says_why() -> None:
             assert 'raise RuntimeError("as planned")' in reason
 
 
-@pytest.mark.alone
 def test_a_node_goes_on_while_the_program_holds_the_gil() -> None:
     with three(Echo) as nodes:
         nodes[0].propose(1)
         before = nodes[0].status()
-        began = time.monotonic()
-        ctypes.PyDLL(None).usleep(2_000_000)
-        assert time.monotonic() - began >= 2
+        assert ctypes.PyDLL(None).usleep(3_000_000) == 0
         after = nodes[0].status()
         assert (after["term"], after["leader_id"]) == (before["term"], before["leader_id"])
         assert nodes[0].propose(2) == 2
 
 
-@pytest.mark.alone
 def test_a_slow_state_machine_does_not_keep_its_node_from_leading() -> None:
     class Slow(Echo):
         def apply(self, command: Any) -> Any:

@@ -120,6 +120,7 @@ def test_a_wiped_member_does_not_vote_without_the_others_and_says_why(cluster: C
 
 
 @pytest.mark.deadline(90 + 20 * WIPES)
+@pytest.mark.long
 def test_wiped_at_many_moments_under_load(
     make_cluster: MakeCluster, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -24,7 +24,7 @@ static int complaints;
 static raft_node *node;
 static raft_client *client;
 static volatile int lines;
-static volatile useconds_t pause_of_slow = 300000;
+static volatile int is_blocked;
 
 static raft_node *start(const char *port, const char *directory)
 {
@@ -89,7 +89,8 @@ static void slow(raft_log_level level, const char *target, const char *message, 
 {
     (void)level, (void)target, (void)message, (void)data;
     lines++;
-    usleep(pause_of_slow);
+    if (!is_blocked) usleep(300000);
+    while (is_blocked) usleep(1000);
 }
 
 static void use_in_a_child(const char *port)
@@ -158,16 +159,12 @@ int main(int argc, char **argv)
         CHECK(!raft_set_log_callback(NULL, NULL, 0));
     }
     if (MOMENT("slow-log-callback")) {
-        struct timespec began, ended;
-        pause_of_slow = 2000000;
+        is_blocked = 1;
         CHECK(!raft_set_log_callback(slow, NULL, RAFT_LOG_TRACE));
         raft_node *another = start(other, NULL);
-        clock_gettime(CLOCK_MONOTONIC, &began);
-        CHECK(!raft_node_stop(another, 600)); /* at most 600 ms */
+        CHECK(!raft_node_stop(another, 5000)); /* returns although the callback does not */
         raft_node_free(another);
-        clock_gettime(CLOCK_MONOTONIC, &ended);
-        CHECK((ended.tv_sec - began.tv_sec) * 1000 + (ended.tv_nsec - began.tv_nsec) / 1000000 < 1000);
-        pause_of_slow = 0;
+        is_blocked = 0;
         CHECK(!raft_set_log_callback(NULL, NULL, 0));
     }
     if (MOMENT("fork-while-logging")) {

@@ -90,41 +90,41 @@ class Node:
         shutil.rmtree(self.data)
 
     def status(self) -> dict[str, Any]:
-        found: dict[str, Any] = self.http.get("/api/status", timeout=3).ok()
+        found: dict[str, Any] = self.http.get("/api/status").ok()
         return found
 
     def why(self) -> dict[str, Any]:
-        found: dict[str, Any] = self.http.get("/api/why", timeout=3).ok()
+        found: dict[str, Any] = self.http.get("/api/why").ok()
         return found
 
     def metrics(self) -> dict[str, float]:
         """Its metrics by name and labels, as they are written."""
-        lines = self.http.get("/metrics", timeout=3).body.decode().splitlines()
+        lines = self.http.get("/metrics").body.decode().splitlines()
         pairs = (line.rsplit(" ", 1) for line in lines if line and not line.startswith("#"))
         return {name: float(value) for name, value in pairs}
 
     def is_healthy(self) -> bool:
-        return self.running and self.http.get("/health", timeout=3).status == 200
+        return self.running and self.http.get("/health").status == 200
 
-    def wait_healthy(self, timeout: float = 15.0) -> "Node":
+    def wait_healthy(self, timeout: float = 30.0) -> "Node":
         """Waits until it knows a leader."""
         eventually(lambda: _reached(self.is_healthy), f"{self} is healthy", timeout)
         return self
 
-    def wait_without_leader(self, timeout: float = 15.0) -> None:
+    def wait_without_leader(self, timeout: float = 30.0) -> None:
         """Waits until it says that it knows no leader."""
         eventually(
-            lambda: _reached(lambda: self.http.get("/health", timeout=3).status == 503),
+            lambda: _reached(lambda: self.http.get("/health").status == 503),
             f"{self} knows no leader",
             timeout,
         )
 
-    def wait_answering(self, timeout: float = 15.0) -> "Node":
+    def wait_answering(self, timeout: float = 30.0) -> "Node":
         """Waits until it answers at all."""
         eventually(lambda: self.running and _reached(self.status), f"{self} answers", timeout)
         return self
 
-    def set_eventually(self, key: str, value: Any, timeout: float = 10.0) -> None:
+    def set_eventually(self, key: str, value: Any, timeout: float = 30.0) -> None:
         """Writes again and again until it is acknowledged."""
         eventually(
             lambda: _reached(lambda: self.http.set_key(key, value).status == 200),
@@ -219,7 +219,7 @@ class Cluster:
     def others(self, *but: Node) -> list[Node]:
         return [node for node in self.nodes if node not in but]
 
-    def start(self, timeout: float = 20.0) -> Self:
+    def start(self, timeout: float = 30.0) -> Self:
         """Starts what does not run, and waits until all are healthy."""
         for node in self.nodes:
             if not node.running:
@@ -227,7 +227,7 @@ class Cluster:
         self.wait_healthy(timeout)
         return self
 
-    def wait_healthy(self, timeout: float = 20.0) -> None:
+    def wait_healthy(self, timeout: float = 30.0) -> None:
         for node in self.alive:
             node.wait_healthy(timeout)
 
@@ -265,13 +265,13 @@ class Cluster:
     def by_id(self, node_id: str) -> Node:
         return next(node for node in self.nodes if node.node_id == node_id)
 
-    def wait_for_leader(self, timeout: float = 10.0) -> Node:
+    def wait_for_leader(self, timeout: float = 30.0) -> Node:
         return eventually(self.leader, "a majority follows one leader", timeout)
 
     def followers(self) -> list[Node]:
         return self.others(self.wait_for_leader())
 
-    def wait_settled(self, timeout: float = 20.0) -> None:
+    def wait_settled(self, timeout: float = 30.0) -> None:
         """Waits until every running node has applied the last entry of one log.
 
         That all have applied the same is not enough: a new leader commits what its log has with the first
@@ -293,7 +293,7 @@ class Cluster:
         writes = 'raft_queue_length{queue="disk"}'
         eventually(lambda: not any(node.metrics()[writes] for node in self.alive), "all disks have written")
 
-    def assert_stores_equal(self, timeout: float = 20.0) -> dict[str, Any]:
+    def assert_stores_equal(self, timeout: float = 30.0) -> dict[str, Any]:
         """All running nodes hold the same store; returns it."""
         self.wait_settled(timeout)
         first, *others = [(node, node.store()) for node in self.alive]

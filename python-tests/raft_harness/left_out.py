@@ -1,5 +1,9 @@
-"""Tests that did not run: which, why, and what to install so that they do."""
+"""Tests that did not run: which, why, and what to install so that they do.
 
+CI installs every program, so there a test that is skipped for a missing one fails.
+"""
+
+import os
 from collections.abc import Iterable, Iterator
 
 import pytest
@@ -44,6 +48,24 @@ def told(left_out: dict[str, list[str]]) -> Iterator[str]:
         yield from (f"       {test}" for test in sorted(tests))
     if wanted := set[str]().union(*map(packages, left_out)):
         yield f"To run more of them: apt-get install {' '.join(sorted(wanted))}"
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport():
+    return _fail_in_ci((yield))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report():
+    return _fail_in_ci((yield))
+
+
+def _fail_in_ci(report):
+    if os.environ.get("CI") == "true" and report.skipped and isinstance(report.longrepr, tuple):
+        reason = report.longrepr[2].removeprefix("Skipped: ")
+        if reason.startswith((NOT_INSTALLED, "could not import")):
+            report.outcome, report.longrepr = "failed", f"{reason}. Install it in .ci/run."
+    return report
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

@@ -12,7 +12,7 @@ class Missed(AssertionError):
 
 
 def eventually(
-    attempt: Callable[[], T | None], what: str, timeout: float = 10.0, interval: float = 0.02
+    attempt: Callable[[], T | None], what: str, timeout: float = 30.0, interval: float = 0.02
 ) -> T:
     """Repeats `attempt` until it returns something true; an AssertionError counts as not yet."""
     deadline = time.monotonic() + timeout

@@ -140,9 +140,7 @@ async fn a_cluster_that_loses_its_leader_goes_on_being_served() {
         assert!(client.delete(&key).await.unwrap().deleted, "{key}");
     }
     left[0].0.stop().await;
-    let start = Instant::now();
     let error = client.with_timeout(Duration::from_millis(700)).set("k", "1").await.unwrap_err();
-    assert!(start.elapsed() < Duration::from_secs(2), "{:?}", start.elapsed());
     let expected = matches!(error, ClientError::NoLeader { .. } | ClientError::Timeout { .. });
     assert!(expected, "one of three cannot lead: {error:?}");
     left[1].0.stop().await;

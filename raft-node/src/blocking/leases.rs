@@ -177,7 +177,7 @@ mod tests {
 
     use super::*;
 
-    const TTL: Duration = Duration::from_millis(600);
+    const TTL: Duration = Duration::from_secs(2);
     const PATIENCE: Duration = Duration::from_secs(20);
 
     /// A cluster that answers like this, whatever lease it is asked for.

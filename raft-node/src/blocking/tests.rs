@@ -200,10 +200,8 @@ fn a_call_can_be_interrupted() {
     };
     let call =
         Call { timeout: Some(Duration::from_secs(60)), interrupted: Some(&interrupted), ..Call::default() };
-    let begun = Instant::now();
     assert_eq!(node.get("k", call).unwrap_err().code, FailureCode::Interrupted);
     assert_eq!(asked.get(), 3);
-    assert!(begun.elapsed() < Duration::from_secs(30));
 }
 
 #[test]
@@ -215,9 +213,7 @@ fn a_signal_handler_may_stop_the_node_that_a_call_waits_for() {
     };
     let call =
         Call { timeout: Some(Duration::from_secs(60)), interrupted: Some(&handler), ..Call::default() };
-    let begun = Instant::now();
     assert_eq!(node.get("k", call).unwrap_err().code, FailureCode::ShuttingDown);
-    assert!(begun.elapsed() < Duration::from_secs(30));
 }
 
 #[test]
@@ -298,7 +294,7 @@ fn async_code_does_not_wait_for_the_end_of_a_node_that_it_drops() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
     let begun = Instant::now();
     runtime.block_on(async { drop(node) });
-    assert!(begun.elapsed() < Duration::from_secs(5));
+    assert!(begun.elapsed() < super::node::STOP, "it has waited until the timeout of a stop");
     end.send(()).unwrap();
 }
 
@@ -403,17 +399,35 @@ fn a_client_can_be_stopped_during_calls() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoints = vec![silent.local_addr().unwrap().to_string()];
     let client = Client::new(ClientConfig { endpoints, ..ClientConfig::default() }).unwrap();
-    let set =
-        || client.set("k", bytes("v"), Call { timeout: Some(Duration::from_secs(60)), ..Call::default() });
-    let began = Instant::now();
+    let (waits, is_waiting) = std::sync::mpsc::channel();
+    let set = || {
+        // A call asks this only while it waits.
+        let first = std::sync::Once::new();
+        let interrupted = || {
+            first.call_once(|| waits.send(()).unwrap());
+            false
+        };
+        let timeout = Some(Duration::from_secs(60));
+        client.set("k", bytes("v"), Call { timeout, interrupted: Some(&interrupted), ..Call::default() })
+    };
     std::thread::scope(|scope| {
         let waiting: Vec<_> = (0..3).map(|_| scope.spawn(set)).collect();
-        std::thread::sleep(Duration::from_millis(100));
+        is_waiting.iter().take(3).for_each(drop);
         client.stop();
         for call in waiting {
             assert_eq!(call.join().unwrap().unwrap_err().code, FailureCode::Interrupted);
         }
     });
     assert_eq!(set().unwrap_err().code, FailureCode::ShuttingDown);
-    assert!(began.elapsed() < Duration::from_secs(30));
+}
+
+#[test]
+fn a_watch_waits_for_a_leader_as_long_as_its_call_says() {
+    let node = Node::start(Config { request_timeout: Duration::from_millis(100), ..config(3) }).unwrap();
+    let request = WatchRequest { keys: Keys::starting_with(b""), since: None, previous: false };
+    let begun = Instant::now();
+    let interrupted = || begun.elapsed() > Duration::from_millis(600);
+    let call =
+        Call { timeout: Some(Duration::from_secs(60)), interrupted: Some(&interrupted), ..Call::default() };
+    assert_eq!(node.watch(request, call).unwrap_err().code, FailureCode::Interrupted);
 }

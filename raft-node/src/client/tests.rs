@@ -7,6 +7,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
 use crate::blocking::{self, Store as _};
+use crate::system::test_clock::count_only_idle_time;
 
 /// A request that a scripted server has received.
 #[derive(Clone, Debug)]
@@ -245,6 +246,7 @@ async fn a_write_that_may_have_happened_is_repeated_elsewhere_under_its_number()
 
 #[tokio::test]
 async fn a_slow_endpoint_gets_half_the_time_and_one_that_hangs_is_left_earlier() {
+    count_only_idle_time();
     let answers_health = |_, seen: &Seen| match seen.line.starts_with("GET /health") {
         true => React::Answer(503, "", NO_LEADER),
         false => React::Hang,
@@ -265,6 +267,7 @@ async fn a_slow_endpoint_gets_half_the_time_and_one_that_hangs_is_left_earlier()
 
 #[tokio::test]
 async fn callers_who_cancel_early_leave_an_endpoint_that_hangs() {
+    count_only_idle_time();
     let hung = Scripted::start(|_, _| React::Hang).await;
     let good = Scripted::start(|_, _| done()).await;
     let client = client(&[&hung.address, &hung.address, &good.address], 4000);
@@ -321,6 +324,7 @@ async fn a_failed_condition_after_a_lost_attempt_is_the_outcome() {
 
 #[tokio::test]
 async fn a_write_does_not_wait_longer_because_another_one_opens_the_session() {
+    count_only_idle_time();
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = client(&[&silent.local_addr().unwrap().to_string()], 60_000);
     let patient = client.clone();
@@ -341,6 +345,7 @@ async fn a_session_that_never_lasts_is_given_up() {
 
 #[tokio::test]
 async fn all_endpoints_down_lists_each_and_keeps_the_deadline() {
+    count_only_idle_time();
     let one = nobody().await;
     let two = nobody().await;
     let start = Instant::now();
@@ -355,6 +360,7 @@ async fn all_endpoints_down_lists_each_and_keeps_the_deadline() {
 
 #[tokio::test]
 async fn the_deadline_covers_everything_and_says_what_is_open() {
+    count_only_idle_time();
     let hung = Scripted::start(|_, _| React::Hang).await;
     let client = client(&[&hung.address], 300);
     for (error, expected) in [
@@ -381,6 +387,7 @@ fn config(millis: u64) -> ClientConfig {
 
 #[tokio::test]
 async fn without_a_leader_the_nodes_reason_is_passed_on() {
+    count_only_idle_time();
     let server = Scripted::start(|_, _| React::Answer(503, "Retry-After: 1\r\n", NO_LEADER)).await;
     let down = nobody().await;
     let error = client(&[&server.address, &down], 300).get("k").await.unwrap_err();
@@ -410,6 +417,7 @@ const PAGE: &str = "<html><h1>No healthy upstream</h1></html>";
 
 #[tokio::test]
 async fn an_error_of_a_load_balancer_leaves_a_write_open_and_another_endpoint_is_asked() {
+    count_only_idle_time();
     for status in [502, 503, 504] {
         let balancer = Scripted::start(move |_, _| React::Answer(status, "", PAGE)).await;
         let node = Scripted::start(|_, _| done()).await;
@@ -485,6 +493,7 @@ async fn reads_find_values_and_their_absence() {
 
 #[tokio::test]
 async fn each_endpoints_status_is_its_own() {
+    count_only_idle_time();
     let good = Scripted::start(|_, _| React::Hang).await;
     let down = nobody().await;
     let all = client(&[&down, &good.address], 1000).status_of_all().await;

@@ -125,16 +125,16 @@ pub(crate) async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use std::time::Instant;
-
-    use tokio::time::timeout;
+    use tokio::time::{Instant, timeout};
 
     use super::*;
+    use crate::system::test_clock::count_only_idle_time;
 
     const WITHIN: Duration = Duration::from_millis(500);
 
     #[tokio::test]
     async fn a_port_is_free_though_another_process_has_a_copy_of_the_socket() {
+        count_only_idle_time();
         let first = listen("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = first.local_addr().unwrap();
         let copy = first.try_clone().unwrap();
@@ -170,6 +170,7 @@ pub(crate) mod tests {
 
     #[tokio::test]
     async fn a_silent_address_delays_the_next_one_only_briefly() {
+        count_only_idle_time();
         let (first, _waiting) = silent("127.0.0.1:0").await;
         let (second, _waiting_too) = silent("127.0.0.1:0").await;
         let works = listen("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -188,6 +189,7 @@ pub(crate) mod tests {
 
     #[tokio::test]
     async fn a_refused_address_is_followed_by_the_next_at_once() {
+        count_only_idle_time();
         let free = || listen("127.0.0.1:0".parse().unwrap()).unwrap().local_addr().unwrap();
         let works = listen("127.0.0.1:0".parse().unwrap()).unwrap();
         let began = Instant::now();

@@ -2,6 +2,8 @@
 
 pub(crate) mod log_targets;
 pub(crate) mod platform;
+#[cfg(test)]
+pub(crate) mod test_clock;
 pub mod text;
 pub mod threads;
 pub(crate) mod under_way;

@@ -36,12 +36,14 @@ async fn succeeds_in_the_end(mut write: impl AsyncFnMut() -> bool) {
 
 #[tokio::test]
 async fn writes_with_little_time_get_a_session_in_the_end() {
+    count_only_idle_time();
     let client = client(&[&opens_slowly().await], 100);
     succeeds_in_the_end(async || client.set("k", "1").await.is_ok()).await;
 }
 
 #[tokio::test]
 async fn writes_that_are_cancelled_early_get_a_session_in_the_end() {
+    count_only_idle_time();
     let client = client(&[&opens_slowly().await], 5000);
     let write = async || {
         let cancelled = tokio::time::timeout(Duration::from_millis(100), client.set("k", "1"));

@@ -5,6 +5,7 @@ use crate::network::sockets::tests::silent;
 
 #[tokio::test]
 async fn a_silent_name_server_is_named() {
+    count_only_idle_time();
     let error = client(&["unanswered:1"], 300).get("k").await.unwrap_err();
     let ClientError::Unreachable { failures } = error else { panic!("{error:?}") };
     assert_eq!(failures[0].error, "cannot connect: no name server has answered yet for the name unanswered");
@@ -12,6 +13,7 @@ async fn a_silent_name_server_is_named() {
 
 #[tokio::test]
 async fn a_service_that_speaks_no_http_is_named_at_once() {
+    count_only_idle_time();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let service = tokio::spawn(async move {
@@ -31,6 +33,7 @@ async fn a_service_that_speaks_no_http_is_named_at_once() {
 
 #[tokio::test]
 async fn a_watch_begins_soon_though_endpoints_are_silent() {
+    count_only_idle_time();
     let (off, _waiting) = silent("127.0.0.1:0").await;
     let off = off.local_addr().unwrap().as_socket().unwrap().to_string();
     let begins = "event: progress\ndata: {\"revision\":3}\n\n";
@@ -58,6 +61,7 @@ async fn frozen() -> (TcpListener, String) {
 
 #[tokio::test]
 async fn the_next_endpoint_is_asked_before_a_short_limit_ends() {
+    count_only_idle_time();
     let (off, _waiting) = silent("127.0.0.1:0").await;
     let off = off.local_addr().unwrap().as_socket().unwrap().to_string();
     let (_listener, frozen) = frozen().await;
@@ -80,6 +84,7 @@ async fn the_next_endpoint_is_asked_before_a_short_limit_ends() {
 
 #[tokio::test]
 async fn a_slow_cluster_does_not_get_everything_twice() {
+    count_only_idle_time();
     let slow = || Scripted::start(|_, _| React::Late(Duration::from_millis(350), (200, "", DONE)));
     let one = slow().await;
     let two = slow().await;
@@ -93,6 +98,7 @@ async fn a_slow_cluster_does_not_get_everything_twice() {
 
 #[tokio::test]
 async fn what_must_not_be_repeated_is_sent_once() {
+    count_only_idle_time();
     let (off, _waiting) = silent("127.0.0.1:0").await;
     let off = off.local_addr().unwrap().as_socket().unwrap().to_string();
     let frozen = Scripted::start(|_, _| React::Hang).await;
@@ -106,6 +112,7 @@ async fn what_must_not_be_repeated_is_sent_once() {
 
 #[tokio::test]
 async fn a_silent_address_of_a_name_is_left_for_the_next_one() {
+    count_only_idle_time();
     let (_listener, frozen) = frozen().await;
     let port = frozen.rsplit_once(':').unwrap().1;
     let _good =

@@ -68,6 +68,7 @@ async fn a_watch_goes_on_elsewhere_and_misses_and_repeats_nothing() {
 
 #[tokio::test]
 async fn the_time_limit_of_a_watch_is_for_its_beginning() {
+    count_only_idle_time();
     let began = Instant::now();
     let server = Scripted::start(move |n, _| match n {
         0 => React::Answer(200, "", change!(5)),

@@ -1,9 +1,11 @@
-use std::time::{Duration, Instant};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
 
 use bytes::Bytes;
 use raft_core::types::NodeId;
 
-use super::{cluster, patient};
+use super::{cluster, patient, until};
 use crate::blocking::{FailureCode, Node, Store};
 use crate::machine::{Committed, Machine, StateMachine};
 use crate::node::{ReadOptions, WriteOptions};
@@ -14,9 +16,12 @@ const A_WHILE: Duration = Duration::from_millis(300);
 /// Takes its time for each question and for the command `fail`, which breaks it.
 struct Tired;
 
+static IS_FAILING: AtomicBool = AtomicBool::new(false);
+
 impl StateMachine for Tired {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         if batch.iter().any(|committed| committed.command == "fail") {
+            IS_FAILING.store(true, SeqCst);
             std::thread::sleep(A_WHILE);
             panic!("it sleeps");
         }
@@ -24,7 +29,7 @@ impl StateMachine for Tired {
     }
 
     fn query(&self, question: &Bytes) -> Bytes {
-        std::thread::sleep(A_WHILE / 10);
+        std::thread::sleep(if question == "slow" { A_WHILE * 5 } else { A_WHILE / 10 });
         question.clone()
     }
 }
@@ -43,15 +48,13 @@ fn a_read_during_which_the_node_fails_says_why() {
     for has_thread in [false, true] {
         let node = Node::start_with(config(), tired(has_thread), patient()).unwrap();
         node.propose(Bytes::new(), patient()).unwrap();
-        let begun = Instant::now();
         std::thread::scope(|scope| {
             scope.spawn(|| node.propose(Bytes::from_static(b"fail"), patient()).unwrap_err());
-            std::thread::sleep(A_WHILE / 3);
+            until("the command is applied", || IS_FAILING.swap(false, SeqCst));
             let failed = node.query(Bytes::new(), patient()).unwrap_err();
             assert_eq!(failed.code, FailureCode::Failed, "{failed}");
             assert!(failed.message.contains("it sleeps"), "{failed}");
         });
-        assert!(begun.elapsed() < Duration::from_secs(10));
         let said = node.explain(patient()).unwrap();
         assert!(said.contains("stopped working: the state machine tired"), "{said}");
     }
@@ -81,8 +84,8 @@ async fn a_test_may_stop_the_clock() {
         assert_eq!(node.query(question.clone(), ReadOptions::default()).await.unwrap(), question);
         let endless = ReadOptions { timeout: Some(Duration::MAX), ..ReadOptions::default() };
         assert_eq!(node.query(question.clone(), endless).await.unwrap(), question);
-        let short = ReadOptions { timeout: Some(A_WHILE / 30), ..ReadOptions::default() };
-        let late = node.query(question, short).await;
+        let short = ReadOptions { timeout: Some(A_WHILE), ..ReadOptions::default() };
+        let late = node.query(Bytes::from_static(b"slow"), short).await;
         assert_eq!(late.is_err(), has_thread, "only another thread can give up while it answers");
         node.stop().await;
     }

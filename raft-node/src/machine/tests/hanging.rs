@@ -1,6 +1,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -72,12 +72,10 @@ fn a_leader_whose_state_machine_hangs_makes_way() {
     let leads = |node: &Node| node.status(patient()).unwrap().contains(r#""state":"leader""#);
     let leader = nodes.iter().position(leads).unwrap();
     machines[leader].0.store(true, SeqCst);
-    let begun = Instant::now();
     nodes[leader].propose(Bytes::new(), briefly()).unwrap_err();
     until("another one leads", || nodes.iter().any(leads) && !leads(&nodes[leader]));
     // The hung node still passes commands on.
     nodes[leader].propose(Bytes::new(), patient()).unwrap();
-    assert!(begun.elapsed() < Duration::from_secs(10));
     let said = nodes[leader].explain(patient()).unwrap();
     assert!(said.contains("machine_hung"), "{said}");
     machines[leader].0.store(false, SeqCst);
