@@ -207,6 +207,7 @@ def test_one_bad_argument_at_a_time() -> None:
     assert re.search(r"^1[1-6]\d\d cases, 1[2-5]\d functions$", said, re.MULTILINE), said[-200:]
 
 
+@pytest.mark.long
 def test_from_eight_threads() -> None:
     assert "8 threads, " in abuse("eight-threads")
 

@@ -104,7 +104,6 @@ def build_with_cmake(top: Path, directory: Path) -> None:
     run_quick_start(build / "with_static", directory)
 
 
-@pytest.mark.long
 def test_cmake_finds_the_installed_library(tmp_path: Path) -> None:
     build_with_cmake(prefix().directory, tmp_path)
 

@@ -13,7 +13,7 @@ from raft_harness.cluster import Node
 from raft_harness.process import REPOSITORY
 
 CLUSTER_ARGUMENTS = ("--election-timeout-min", "1000", "--election-timeout-max", "2000")
-SERVERS = ["node", "alone"]
+SERVERS = ["node", pytest.param("alone", marks=pytest.mark.long)]
 
 HOSTILE = [
     "<script>raftTest.run(1)</script>",

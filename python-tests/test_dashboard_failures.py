@@ -13,7 +13,7 @@ from raft_harness.cluster import Node
 from raft_harness.ports import free_ports
 
 SOON = 0.5
-SERVERS = ["node", "alone"]
+SERVERS = ["node", pytest.param("alone", marks=pytest.mark.long)]
 
 
 @pytest.fixture(params=SERVERS)
@@ -277,6 +277,7 @@ def test_a_paused_node_is_said_to_be_silent_and_left(
     eventually(lambda: card.locator(".lag").inner_text() == "In step with the leader", "it has caught up")
 
 
+@pytest.mark.long
 def test_the_others_wait_for_a_paused_leader(
     make_cluster: MakeCluster, served_by: str, make_alone: MakeAlone, open_dashboard: OpenDashboard
 ) -> None:

@@ -215,6 +215,7 @@ def test_it_works_below_a_path_of_a_proxy(calm_cluster: Cluster, browser: Browse
         proxy.shutdown()
 
 
+@pytest.mark.long
 def test_hidden_tabs_leave_room_for_others(calm_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
     """A browser has six connections to a server, for all its tabs."""
     calm_cluster.wait_for_leader()

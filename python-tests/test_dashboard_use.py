@@ -31,7 +31,10 @@ def value_of(cluster: Cluster, key: str) -> object:
     return reply["value"] if reply["found"] else "none"
 
 
-@pytest.mark.parametrize("size", [WIDE, (1280, 500), NARROW])
+@pytest.mark.parametrize(
+    "size",
+    [pytest.param(WIDE, marks=pytest.mark.long), pytest.param((1280, 500), marks=pytest.mark.long), NARROW],
+)
 def test_clicks_on_next_turn_pages_and_nothing_else(
     well: Cluster, open_dashboard: OpenDashboard, size: tuple[int, int]
 ) -> None:

@@ -75,7 +75,7 @@ class Running:
         return last
 
 
-@pytest.mark.parametrize("size", [3, 5])
+@pytest.mark.parametrize("size", [3, pytest.param(5, marks=pytest.mark.long)])
 def test_failover(scratch: Path, size: int) -> None:
     done = demo(scratch, "failover", "--rounds", "2", "--nodes", str(size))
     assert (done.code, done.err) == (0, ""), done
@@ -90,6 +90,7 @@ def test_failover(scratch: Path, size: int) -> None:
     assert "\x1b" not in done.out, "colour is for terminals"
 
 
+@pytest.mark.long
 def test_terms_go_up_and_leaders_change(scratch: Path) -> None:
     done = demo(scratch, "failover", "--rounds", "3")
     rounds = re.findall(r"^   (node_\d), term (\d+) .* (node_\d), term (\d+) ", done.out, re.MULTILINE)
@@ -136,6 +137,7 @@ def test_a_server_that_somebody_else_kills_spoils_it(scratch: Path) -> None:
     assert "was killed by signal 9, but not because of this demo" in running.ends_badly()
 
 
+@pytest.mark.long
 def test_a_killed_server_spoils_a_failover_too(scratch: Path) -> None:
     running = Running(scratch, "failover", "--rounds", "100").says("1. The leader")
 
@@ -149,7 +151,7 @@ def test_a_killed_server_spoils_a_failover_too(scratch: Path) -> None:
     assert "not because of this demo" in running.ends_badly()
 
 
-@pytest.mark.parametrize("name", ["failover", "consistency"])
+@pytest.mark.parametrize("name", ["failover", pytest.param("consistency", marks=pytest.mark.long)])
 def test_without_a_majority_nothing_is_claimed(scratch: Path, name: str) -> None:
     running = Running(scratch, name).says("1. ")
     for victim in running.servers()[:2]:
@@ -158,7 +160,7 @@ def test_without_a_majority_nothing_is_claimed(scratch: Path, name: str) -> None
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-@pytest.mark.parametrize("name", ["failover", "consistency"])
+@pytest.mark.parametrize("name", ["failover", pytest.param("consistency", marks=pytest.mark.long)])
 def test_an_interrupt_clears_up(scratch: Path, name: str, number: signal.Signals) -> None:
     running = Running(scratch, name).says("1. ")
     assert len(running.servers()) >= 2

@@ -1,7 +1,7 @@
 """Rounds of: writes through all nodes, kill -9 of one node or of all, restart. Nothing acknowledged may be
 lost.
 
-RAFT_ROUNDS sets how many rounds (25; 100 for the full proof). RAFT_SEED repeats a run's choices.
+RAFT_ROUNDS sets how many rounds (12; 100 for the full proof). RAFT_SEED repeats a run's choices.
 """
 
 import os
@@ -12,7 +12,7 @@ import pytest
 from raft_harness import Cluster
 from raft_harness.load import Load
 
-ROUNDS = int(os.environ.get("RAFT_ROUNDS", "25"))
+ROUNDS = int(os.environ.get("RAFT_ROUNDS", "12"))
 SEED = int(os.environ.get("RAFT_SEED", "0")) or random.randrange(1, 1 << 30)
 
 

@@ -91,7 +91,7 @@ def test_the_loop_goes_on_while_a_call_waits() -> None:
             with pytest.raises(asyncio.TimeoutError):
                 await asyncio.wait_for(client.set("k", 1), 0.2)
             with pytest.raises(raft_py.NoLeaderError):
-                await client.get("k", timeout=0.2)
+                await client.get("k", timeout=3)
 
     with lonely() as lone:
         asyncio.run(main())

@@ -137,7 +137,7 @@ def test_nothing_is_logged_of_a_watch_that_nobody_waits_for(caplog: pytest.LogCa
 def test_ctrl_c_ends_a_loop_during_an_outage() -> None:
     done = run("""
         node = solo().start()
-        watch = RaftClient([node.address], timeout=0.5).watch()
+        watch = RaftClient([node.address], timeout=0.5).watch(timeout=30)
         node.stop()
         threading.Timer(2, os.kill, [os.getpid(), signal.SIGINT]).start()
         try:

@@ -86,6 +86,8 @@ def test_the_archive_has_the_command_and_its_checksum(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(not shutil.which("cc"), reason=not_installed(["cc"]))
+@pytest.mark.long
+@pytest.mark.deadline(600)
 def test_a_program_finds_the_packed_library(tmp_path: Path) -> None:
     subprocess.run(["tar", "-C", tmp_path, "-xzf", _build("library")], check=True)
     top = tmp_path / "usr/local"

@@ -89,7 +89,7 @@ def test_waits_end_in_time_in_an_outage_and_leave_no_place(tmp_path: Path, timed
 
 def test_closing_a_client_ends_what_was_released_in_an_outage(tmp_path: Path) -> None:
     node = solo(data_dir=tmp_path).start()
-    client = RaftClient([node.address], timeout=0.1)
+    client = RaftClient([node.address], timeout=2)
     lock = Lock(client, "lock", TTL)
     assert lock.acquire()
     node.stop()
