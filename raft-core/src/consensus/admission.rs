@@ -243,6 +243,11 @@ impl Admission {
         if self.unanswered.is_empty() { None } else { self.unanswered.values().min().copied() }
     }
 
+    #[cfg(feature = "model")]
+    pub(super) fn repeat_introductions_at(&mut self, at: Time) {
+        self.unanswered.values_mut().for_each(|due| *due = at);
+    }
+
     pub(super) fn connected(&mut self, peer: &NodeId, now: Time) {
         self.unanswered.insert(peer.clone(), now);
     }

@@ -26,11 +26,21 @@ impl Consensus {
         self.election_deadline = now + self.timing.election_timeout_max;
         self.leader_heard = None;
         self.eager_until = None;
+        self.admission.repeat_introductions_at(now + self.timing.heartbeat_interval);
         if let RoleState::Leader(leadership) = &mut self.role {
+            leadership.quorum_check_at = now + self.timing.heartbeat_interval;
             for progress in leadership.progress.values_mut() {
                 progress.last_contact = now;
                 progress.heartbeat_due = now + self.timing.heartbeat_interval;
             }
+        }
+    }
+
+    pub(crate) fn expire_contact(&mut self, peer: &NodeId) {
+        if let RoleState::Leader(leadership) = &mut self.role
+            && let Some(progress) = leadership.progress.get_mut(peer)
+        {
+            progress.last_contact = Time::ZERO;
         }
     }
 
@@ -42,7 +52,7 @@ impl Consensus {
     /// - what [`Consensus::forget_time`] makes equal
     /// - what the replica has applied, because the replica hashes that
     /// - what only an operator reads
-    /// - what only later levels use, because the model runs at the first
+    /// - what only later levels use, because their models use `Replica::hash_state`
     pub(crate) fn project(&self, names: Names<'_>, mut out: &mut dyn Hasher) {
         let Consensus {
             id: _,

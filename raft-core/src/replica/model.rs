@@ -76,6 +76,26 @@ impl Replica {
         }
     }
 
+    /// Makes a leader believe that it has not heard from a peer for an election timeout, until the next
+    /// [`Replica::forget_time`].
+    pub fn expire_contact(&mut self, peer: &NodeId) {
+        self.consensus.expire_contact(peer);
+    }
+
+    /// Hashes everything but the state machine and what follows from the log. Unlike [`Replica::project`],
+    /// this holds at every level, and covers new fields as soon as checkpoints do. Call it after
+    /// [`Replica::drain`].
+    pub fn hash_state(&self, mut out: &mut dyn Hasher) {
+        crate::encoding::append(&self.state(), alloc::vec::Vec::new()).hash(&mut out);
+        let log = self.consensus.log();
+        (log.base(), self.handed_out).hash(&mut out);
+        log.range(log.first_index()..=log.last_index()).for_each(|entry| entry.hash(&mut out));
+        if self.snapshots.is_under_way() {
+            // Checkpoints leave out snapshots in progress.
+            alloc::format!("{:?}", self.snapshots).hash(&mut out);
+        }
+    }
+
     /// Hashes the state that later steps depend on, with the servers renamed by `names`. The following is
     /// left out:
     ///
@@ -163,8 +183,8 @@ fn project_aside(aside: &Aside, mut out: &mut dyn Hasher) {
 }
 
 /// Hashes the state of snapshots. The content of a snapshot that is being received is left out, because it
-/// matters only once it is installed, and so is the leader that sends it. State machines in models take no
-/// snapshots.
+/// matters only once it is installed, and so is the leader that sends it. Models with snapshots use
+/// [`Replica::hash_state`].
 fn project_snapshots(snapshots: &Snapshots, mut out: &mut dyn Hasher) {
     let Snapshots {
         marks: _,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use raft_core::entry::{Entry, Payload};
 use raft_core::message::{AppendResult, Message};
 use raft_core::replica::Role;
+use raft_core::task::Task;
 
 use crate::names::Place;
 use crate::packet::Packet;
@@ -23,7 +24,7 @@ pub struct Action {
 }
 
 /// The kinds of step.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum Kind {
     /// A server hears from no leader for an election timeout. A leader hears from no majority.
     Timeout,
@@ -42,6 +43,25 @@ pub enum Kind {
         /// Whether the writes survive that the disk has not answered.
         kept: bool,
     },
+    /// A heartbeat interval passes on all servers. This and the following steps exist only in scenarios.
+    Tick,
+    /// A message is lost.
+    Lose(Arc<Packet>),
+    /// A message and all later ones on its link wait until the network heals.
+    Delay(Arc<Packet>),
+    /// All messages from and to the server are lost until the network heals.
+    Partition,
+    /// The partition and all delays end.
+    Heal,
+    /// The server restarts with an empty disk.
+    Wipe,
+    /// The server restarts from an earlier image of its disk.
+    Rollback {
+        /// The number of the image; 0 is the oldest.
+        image: usize,
+    },
+    /// An operator gives the leader a task.
+    Administer(Task),
 }
 
 /// The order in which a message arrives.
@@ -61,19 +81,8 @@ impl Kind {
         match self {
             Kind::Timeout => server.role == Role::Leader,
             Kind::Deliver(_, way) => *way != Way::InOrder,
-            Kind::Crash { .. } => true,
-            Kind::Heartbeat | Kind::Propose(_) | Kind::Read(_) | Kind::Persist => false,
-        }
-    }
-}
-
-impl PartialEq for Kind {
-    fn eq(&self, other: &Kind) -> bool {
-        match (self, other) {
-            (Kind::Deliver(a, way), Kind::Deliver(b, other)) => a.is_like(b) && way == other,
-            (Kind::Propose(a), Kind::Propose(b)) | (Kind::Read(a), Kind::Read(b)) => a == b,
-            (Kind::Crash { kept }, Kind::Crash { kept: other }) => kept == other,
-            (a, b) => std::mem::discriminant(a) == std::mem::discriminant(b),
+            Kind::Crash { .. } | Kind::Partition => true,
+            _ => false,
         }
     }
 }
@@ -85,7 +94,7 @@ impl fmt::Display for Action {
             Kind::Timeout => write!(f, "{server} hears nobody for an election timeout")?,
             Kind::Heartbeat => write!(f, "{server} sends heartbeats")?,
             Kind::Deliver(packet, way) => {
-                write!(f, "{server} receives from {}: {}", packet.from, Description(&packet.message))?;
+                write!(f, "{server} receives from {}: {}", packet.from, Description(&packet.plain()))?;
                 match way {
                     Way::InOrder => {}
                     Way::Overtaking => write!(f, " (out of order)")?,
@@ -94,6 +103,14 @@ impl fmt::Display for Action {
             }
             Kind::Propose(number) => write!(f, "a client proposes command {number} to {server}")?,
             Kind::Read(number) => write!(f, "a client asks {server} its question {number}")?,
+            Kind::Tick => write!(f, "a heartbeat interval passes")?,
+            Kind::Lose(packet) => write!(f, "the next message from {} to {server} is lost", packet.from)?,
+            Kind::Delay(packet) => write!(f, "messages from {} to {server} are delayed", packet.from)?,
+            Kind::Partition => write!(f, "{server} is partitioned from the others")?,
+            Kind::Heal => write!(f, "the network heals")?,
+            Kind::Wipe => write!(f, "{server} restarts with an empty disk")?,
+            Kind::Rollback { image } => write!(f, "{server} restarts from image {image} of its disk")?,
+            Kind::Administer(task) => write!(f, "an operator asks {server}: {task}")?,
             Kind::Persist => write!(f, "the disk of {server} answers")?,
             Kind::Crash { kept: false } => write!(f, "{server} crashes and restarts from what is durable")?,
             Kind::Crash { kept: true } => {
@@ -142,6 +159,12 @@ impl fmt::Display for Description<'_> {
                 AppendResult::StaleTerm => write!(f, "your term is over, term {}", r.term),
             },
             Message::Forward { command, .. } => write!(f, "a client's command {:?}", &command.data[..]),
+            Message::Disks { level, disks } => {
+                write!(f, "level {level}, durable frames:")?;
+                disks
+                    .iter()
+                    .try_for_each(|(id, disk)| write!(f, " {id} {}..{}", disk.run.began, disk.run.durable))
+            }
             other => write!(f, "{other:?}"),
         }
     }

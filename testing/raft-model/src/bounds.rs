@@ -1,23 +1,49 @@
 //! The limits of the search.
 
+/// A configuration at the latest level. All but `Admission` begin with a leader and one committed command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Scenario {
+    /// New servers admit each other, elect a leader and raise the level. One may be wiped meanwhile.
+    Admission,
+    /// Only elections, commands, reads and faults.
+    Replication,
+    /// Any one server restarts with an empty disk.
+    Wipe,
+    /// Any one server restarts from an image of its disk, taken before the first election or after the setup.
+    Rollback,
+    /// The last server is no member yet. The leader adds it, replaces a voter with it, or removes a voter.
+    Membership,
+    /// The servers take a snapshot and compact their logs.
+    Snapshot,
+}
+
 /// The limits on what may happen, and how often. Loss and reordering need none, because a message in flight
 /// may be delivered at any later time, or never.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::Args)]
 pub struct Bounds {
-    /// Number of servers, all of them voters.
+    /// Check this configuration at the latest level. Without one, try all orders at the first level.
+    #[arg(long)]
+    pub scenario: Option<Scenario>,
+    /// In a scenario: steps that deviate from the default order of messages, such as a loss or a delay.
+    #[arg(long, default_value_t = 0, requires = "scenario")]
+    pub deviations: u8,
+    /// In a scenario: election timeouts of servers that do not lead.
+    #[arg(long, default_value_t = 1, requires = "scenario")]
+    pub elections: u8,
+    /// Number of servers.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=5))]
     pub servers: u8,
     /// Highest term of an election.
-    #[arg(long, default_value_t = 2)]
+    #[arg(long, default_value_t = 2, conflicts_with = "scenario")]
     pub terms: u64,
     /// Commands that clients propose, besides the no-op that begins each term.
     #[arg(long, default_value_t = 2)]
     pub entries: u8,
     /// Messages in flight from one server to another; one more pushes the oldest out.
-    #[arg(long, default_value_t = 2)]
+    #[arg(long, default_value_t = 2, conflicts_with = "scenario")]
     pub in_flight: u8,
     /// Heartbeats that a leader sends without other news.
-    #[arg(long, default_value_t = 0)]
+    #[arg(long, default_value_t = 0, conflicts_with = "scenario")]
     pub heartbeats: u8,
     /// Total number of faults of the kinds below.
     #[arg(long, default_value_t = 1)]
@@ -37,6 +63,9 @@ pub struct Bounds {
     /// Leaders that step down because they hear from no majority.
     #[arg(long, default_value_t = 1)]
     pub step_downs: u8,
+    /// In a scenario: partitions of one server from all others.
+    #[arg(long, default_value_t = 1, requires = "scenario")]
+    pub partitions: u8,
     /// Linearizable reads.
     #[arg(long, default_value_t = 0)]
     pub reads: u8,
@@ -50,10 +79,27 @@ pub struct Bounds {
     pub keep_dead: bool,
 }
 
+impl Bounds {
+    /// A scenario with only its own event: no election, command, fault or deviation.
+    #[must_use]
+    pub fn of(scenario: Scenario) -> Bounds {
+        let servers = if scenario == Scenario::Membership { 4 } else { 3 };
+        Bounds { scenario: Some(scenario), servers, elections: 0, entries: 0, faults: 0, ..Bounds::default() }
+    }
+
+    /// The most messages in flight on one link. The handshakes of a scenario need several at once.
+    pub(crate) fn link_capacity(&self) -> usize {
+        if self.scenario.is_some() { 6 } else { usize::from(self.in_flight) }
+    }
+}
+
 impl Default for Bounds {
     /// The bounds that continuous integration uses.
     fn default() -> Bounds {
         Bounds {
+            scenario: None,
+            deviations: 0,
+            elections: 1,
             servers: 3,
             terms: 2,
             entries: 2,
@@ -65,6 +111,7 @@ impl Default for Bounds {
             crashes: 1,
             slow_disks: 1,
             step_downs: 1,
+            partitions: 1,
             reads: 0,
             pre_votes: false,
             keep_dead: false,

@@ -11,12 +11,14 @@ use raft_core::types::{LogIndex, Term};
 use crate::action::{Action, Kind, Way};
 use crate::bounds::Bounds;
 use crate::fingerprint::mix;
+use crate::loss::Loss;
 use crate::names::{Place, Renaming};
 use crate::packet::Packet;
 use crate::past::Past;
 use crate::properties;
 use crate::rules::{Broken, Rule};
-use crate::server::{Input, Output, Server, Step, fresh_servers};
+use crate::schedule::Schedule;
+use crate::server::{Input, Output, Server, Step, first_step};
 use crate::steps::Steps;
 use crate::view::View;
 
@@ -31,13 +33,14 @@ pub(crate) struct Remaining {
     pub(crate) crashes: u8,
     pub(crate) slow_disks: u8,
     pub(crate) step_downs: u8,
+    pub(crate) partitions: u8,
     pub(crate) reads: u8,
 }
 
 impl Remaining {
     fn of(bounds: &Bounds) -> Remaining {
         let Bounds { faults, entries, heartbeats, overtakes, duplicates, .. } = *bounds;
-        let Bounds { crashes, slow_disks, step_downs, reads, .. } = *bounds;
+        let Bounds { crashes, slow_disks, step_downs, partitions, reads, .. } = *bounds;
         let remaining = Remaining {
             faults,
             entries,
@@ -47,6 +50,7 @@ impl Remaining {
             crashes,
             slow_disks,
             step_downs,
+            partitions,
             reads,
         };
         if faults > 0 { remaining } else { Remaining { entries, heartbeats, reads, ..Remaining::default() } }
@@ -70,6 +74,10 @@ pub struct Cluster {
     pub(crate) servers: Vec<Arc<Server>>,
     pub(crate) packets: Vec<Arc<Packet>>,
     pub(crate) remaining: Remaining,
+    pub(crate) schedule: Schedule,
+    /// Earlier states of all servers, to which a disk can be rolled back. The same in all states of a search.
+    pub(crate) images: Arc<[Vec<Arc<Server>>]>,
+    pub(crate) loss: Option<Loss>,
     past: Arc<Past>,
     /// The fingerprints of `past` after each renaming of the servers.
     past_fingerprints: Arc<[u64]>,
@@ -100,22 +108,54 @@ impl fmt::Debug for Cluster {
 }
 
 impl Cluster {
-    /// The initial state: connected servers that know each other, with empty logs.
-    pub(crate) fn fresh(steps: &Steps) -> Cluster {
+    /// Servers with empty logs that have just opened their connections.
+    pub(crate) fn connecting(steps: &Steps) -> Cluster {
         let bounds = steps.bounds();
-        let renamings = steps.renamings();
+        let started: Vec<Step> =
+            Place::all(bounds.servers).map(|place| first_step(place, *bounds, steps.renamings())).collect();
+        let packets = started.iter().flat_map(|step| &step.outputs).filter_map(|output| match output {
+            Output::Send(packet) => Some(Arc::clone(packet)),
+            Output::Done { .. } | Output::Found { .. } => None,
+        });
         let mut cluster = Cluster {
-            servers: fresh_servers(bounds.servers),
-            packets: Vec::new(),
+            servers: started.iter().map(|step| Arc::clone(&step.server)).collect(),
+            packets: packets.collect(),
             remaining: Remaining::of(bounds),
+            schedule: Schedule::new(bounds),
+            images: Arc::from([]),
+            loss: None,
             past: Arc::default(),
             past_fingerprints: Arc::from([]),
             broken: None,
             fingerprint: 0,
         };
-        cluster.note_past(renamings);
-        cluster.fingerprint = cluster.smallest_fingerprint(renamings);
+        cluster.note_past(steps.renamings());
+        cluster.reset_bounds(steps);
         cluster
+    }
+
+    /// Makes this the initial state: earlier steps do not count towards the bounds.
+    pub(crate) fn reset_bounds(&mut self, steps: &Steps) {
+        self.remaining = Remaining::of(steps.bounds());
+        self.schedule = Schedule::new(steps.bounds());
+        self.fingerprint = self.smallest_fingerprint(steps.renamings());
+    }
+
+    pub(crate) fn places(&self) -> impl Iterator<Item = Place> + use<> {
+        Place::all(u8::try_from(self.servers.len()).expect("a handful"))
+    }
+
+    /// The message that arrives next in a scenario's default order.
+    pub(crate) fn due_packet(&self) -> Option<&Arc<Packet>> {
+        let due = self.packets.iter().filter(|packet| !self.schedule.delays(packet));
+        due.min_by_key(|packet| (packet.from, packet.to))
+    }
+
+    /// The delivery of that message.
+    pub(crate) fn default_action(&self) -> Option<Action> {
+        let packet = self.due_packet()?;
+        let kind = Kind::Deliver(Arc::clone(packet), Way::InOrder);
+        Some(Action { server: packet.to, kind, slow: self.server(packet.to).waits_for_disk() })
     }
 
     pub(crate) fn fingerprint(&self) -> u64 {
@@ -176,7 +216,8 @@ impl Cluster {
     fn smallest_fingerprint(&self, renamings: &[Renaming]) -> u64 {
         let remaining = {
             let mut hasher = std::hash::DefaultHasher::new();
-            (self.remaining, self.broken.as_ref().map(|broken| broken.rule)).hash(&mut hasher);
+            (self.remaining, self.schedule, self.loss, self.broken.as_ref().map(|broken| broken.rule))
+                .hash(&mut hasher);
             hasher.finish()
         };
         let fingerprint = |(nth, renaming): (usize, &Renaming)| {
@@ -191,35 +232,88 @@ impl Cluster {
         renamings.iter().enumerate().map(fingerprint).min().unwrap_or_default()
     }
 
-    /// Returns the state after an action. Returns `None` if the action changes nothing, or if another action
-    /// has the same effect.
+    /// Returns the state after an action. Returns `None` if the action changes nothing, if another action has
+    /// the same effect, or if it breaks a rule that [`Loss::excuses`].
     pub(crate) fn next(&self, steps: &Steps, action: &Action) -> Option<Cluster> {
-        let server = action.server;
-        let before = self.server(server);
-        let input = input(steps.bounds(), action);
-        let step = steps.run(before, &input, !action.slow);
-        let quiet = step.server.key == before.key && step.outputs.is_empty() && step.failed.is_none();
-        // A message that changes nothing can stay in flight. A disk with nothing to write cannot be slow.
-        if quiet || (action.slow && !step.server.waits_for_disk()) {
-            return None;
+        let is_scenario = steps.bounds().scenario.is_some();
+        let before = self.server(action.server);
+        let taken =
+            self.input(steps.bounds(), action).map(|input| (steps.run(before, &input, !action.slow), input));
+        if let Some((step, _)) = &taken {
+            let quiet = step.server.key == before.key && step.outputs.is_empty() && step.failed.is_none();
+            // A message that changes nothing can stay in flight, unless it would block the default order. A
+            // disk with nothing to write cannot be slow.
+            if (quiet && !is_scenario) || (action.slow && !step.server.waits_for_disk()) {
+                return None;
+            }
         }
         let mut next = self.clone();
         next.spend(action, before);
-        if let Kind::Deliver(packet, way) = &action.kind {
-            next.take(packet, *way);
+        if is_scenario {
+            let deviates = self.default_action().is_some_and(|default| default != *action);
+            next.schedule.deviations = self.schedule.deviations.saturating_sub(u8::from(deviates));
+            next.schedule.note(action.server, &action.kind, before.view.role == Role::Leader);
         }
-        let verdict = next.absorb(steps, server, &step, before, &input);
-        let verdict = verdict.and_then(|()| match action.kind {
-            Kind::Crash { .. } => next.tell_peers(steps, server),
-            _ => Ok(()),
-        });
-        next.broken = verdict.err();
-        next.forget_what_is_durable();
+        let mut verdict = next.change_network(steps, &action.kind);
+        if let Some((step, input)) = &taken {
+            verdict = next.absorb(steps, action.server, step, before, input);
+            if input.restarts() {
+                verdict = verdict.and_then(|()| next.tell_peers(steps, action.server));
+            }
+        }
+        next.broken = next.broken.or(verdict.err());
+        if next.loss.zip(next.broken.as_ref()).is_some_and(|(loss, broken)| loss.excuses(broken.rule)) {
+            return None;
+        }
+        // In a scenario, a disk may lose its votes.
+        if !is_scenario {
+            next.forget_what_is_durable();
+        }
         if *next.past != *self.past {
             next.note_past(steps.renamings());
         }
         next.fingerprint = next.smallest_fingerprint(steps.renamings());
         Some(next)
+    }
+
+    /// The input of the server that takes a step; `None` for a step of the whole network.
+    fn input(&self, bounds: &Bounds, action: &Action) -> Option<Input> {
+        Some(match &action.kind {
+            Kind::Timeout => Input::Timeout { pre_votes: bounds.pre_votes || bounds.scenario.is_some() },
+            Kind::Heartbeat => Input::Heartbeat { silent: None },
+            Kind::Deliver(packet, _) => Input::Receive(Arc::clone(packet)),
+            Kind::Propose(number) => Input::Propose(u64::from(*number)),
+            Kind::Read(number) => Input::Read(u64::from(*number)),
+            Kind::Persist => Input::Persist,
+            Kind::Crash { kept } => Input::Restart { kept: *kept },
+            Kind::Wipe => Input::Wipe,
+            Kind::Rollback { image } => Input::Rollback(Arc::clone(&self.images[*image][action.server.at()])),
+            Kind::Administer(task) => Input::Administer(task.clone()),
+            Kind::Tick | Kind::Lose(_) | Kind::Delay(_) | Kind::Partition | Kind::Heal => return None,
+        })
+    }
+
+    /// Carries out the part of a step that concerns no single server.
+    fn change_network(&mut self, steps: &Steps, kind: &Kind) -> Result<(), Broken> {
+        match kind {
+            Kind::Deliver(packet, way) => self.take(packet, *way),
+            Kind::Lose(packet) => self.take(packet, Way::InOrder),
+            Kind::Partition => self.packets.retain(|packet| !self.schedule.drops(packet)),
+            Kind::Tick => {
+                // A leader readmits a server only after its old incarnation has fallen silent.
+                let silent = self.loss.map(|loss| loss.server).filter(|lost| !self.view(*lost).is_admitted);
+                self.places().try_for_each(|place| self.run(steps, place, &Input::Heartbeat { silent }))?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Lets a server take a step, with its disk as fast or slow as it is.
+    fn run(&mut self, steps: &Steps, server: Place, input: &Input) -> Result<(), Broken> {
+        let before = Arc::clone(self.server(server));
+        let step = steps.run(&before, input, !before.waits_for_disk());
+        self.absorb(steps, server, &step, &before, input)
     }
 
     /// Subtracts an action from the bounds.
@@ -231,16 +325,17 @@ impl Cluster {
             Kind::Deliver(_, Way::Twice) => Some(&mut remaining.duplicates),
             Kind::Deliver(_, Way::Overtaking) => Some(&mut remaining.overtakes),
             Kind::Crash { .. } => Some(&mut remaining.crashes),
+            Kind::Partition => Some(&mut remaining.partitions),
             _ => None,
         };
         let mut faults = u8::from(slow) + u8::from(count.is_some());
         remaining.slow_disks -= u8::from(slow);
         if let Some(count) = count {
-            *count -= 1;
+            *count = count.saturating_sub(1);
         }
         match &action.kind {
             Kind::Heartbeat => remaining.heartbeats -= 1,
-            Kind::Propose(_) => remaining.entries -= 1,
+            Kind::Propose(_) => remaining.entries = remaining.entries.saturating_sub(1),
             Kind::Read(_) => {
                 remaining.reads -= 1;
                 let acknowledged = self.past.acknowledged;
@@ -275,15 +370,8 @@ impl Cluster {
         let ended =
             |packet: &Packet| packet.is_client_traffic() && (packet.from == crashed || packet.to == crashed);
         self.packets.retain(|packet| !ended(packet));
-        for peer in Place::all(u8::try_from(self.servers.len()).expect("a handful")) {
-            if peer != crashed {
-                let before = Arc::clone(self.server(peer));
-                let input = Input::Restarted(crashed);
-                let step = steps.run(&before, &input, !before.waits_for_disk());
-                self.absorb(steps, peer, &step, &before, &input)?;
-            }
-        }
-        Ok(())
+        let mut peers = self.places().filter(|peer| *peer != crashed);
+        peers.try_for_each(|peer| self.run(steps, peer, &Input::Restarted(crashed)))
     }
 
     /// Applies the result of a server's step to the cluster, and checks the rules.
@@ -301,6 +389,19 @@ impl Cluster {
         }
         self.servers[server.at()] = Arc::clone(&step.server);
         let view = &step.server.view;
+        if matches!(input, Input::Wipe | Input::Rollback(_)) {
+            self.loss = Some(Loss::new(server, before, &step.server));
+        }
+        if let Some(loss) = self.loss.as_mut().filter(|loss| loss.server == server) {
+            loss.check(input, step)?;
+        }
+        properties::compaction(server, &before.view, view, &mut self.past)?;
+        if view.base != before.view.base
+            && let Input::Receive(packet) = input
+            && matches!(packet.message, Message::InstallSnapshot(_))
+        {
+            self.past_mut().installed = true;
+        }
         let bounds = steps.bounds();
         let servers = &self.servers;
         self.packets.retain(|packet| {
@@ -312,7 +413,7 @@ impl Cluster {
             match output {
                 Output::Send(packet) => self.send(packet, before, steps.bounds())?,
                 Output::Done { .. } | Output::Found { .. } if answers.is_err() => {}
-                Output::Done { index } => answers = self.acknowledge(*index),
+                Output::Done { index } => answers = self.acknowledge(*index, &before.view, view),
                 Output::Found { seen } => answers = self.answer_read(*seen),
             }
         }
@@ -320,19 +421,14 @@ impl Cluster {
             return Err(broken(Rule::DurableFirst, how));
         }
         harmless_pre_vote(server, &before.view, view, input)?;
-        properties::step(server, &before.view, view, matches!(input, Input::Restart { .. }))?;
+        properties::step(server, &before.view, view, input.restarts())?;
         let views: Vec<&View> = self.servers.iter().map(|server| &server.view).collect();
         properties::cluster(&views, &mut self.past, server)?;
         answers
     }
 
     fn send(&mut self, packet: &Arc<Packet>, before: &Server, bounds: &Bounds) -> Result<(), Broken> {
-        let vote = match &packet.message {
-            Message::RequestVote(r) if !r.pre_vote => Some((r.term, packet.from)),
-            Message::VoteReply(r) if !r.pre_vote && r.refusal.is_none() => Some((r.term, packet.to)),
-            _ => None,
-        };
-        if let Some((term, candidate)) = vote {
+        if let Some((term, candidate)) = packet.vote() {
             let voter = packet.from;
             let durable = before.view.durable_vote.filter(|_| before.view.durable_term == term);
             let first = self.past.votes.get(&(voter, term)).copied().or(durable);
@@ -344,7 +440,8 @@ impl Cluster {
                 self.past_mut().votes.insert((voter, term), candidate);
             }
         }
-        if packet.is_dead(self.view(packet.from), self.view(packet.to), bounds) {
+        if self.schedule.drops(packet) || packet.is_dead(self.view(packet.from), self.view(packet.to), bounds)
+        {
             return Ok(());
         }
         let mut link = self.packets.iter().enumerate().filter(|(_, other)| other.same_link(packet));
@@ -355,19 +452,33 @@ impl Cluster {
         if newest.is_some_and(|at| self.packets[at].is_like(packet)) {
             return Ok(());
         }
-        if let Some(oldest) = oldest.filter(|_| count >= usize::from(bounds.in_flight)) {
+        if let Some(oldest) = oldest.filter(|_| count >= bounds.link_capacity()) {
             self.packets.remove(oldest);
         }
         self.packets.push(Arc::clone(packet));
         Ok(())
     }
 
-    /// Records that a client's command is acknowledged.
-    fn acknowledge(&mut self, index: LogIndex) -> Result<(), Broken> {
-        let known = self.views().find(|(_, view)| view.commit_index >= index);
-        let entry = known.and_then(|(_, view)| view.log.get(properties::at(index)).cloned());
-        let copies = entry.map_or(0, |entry| self.servers.iter().filter(|s| s.has_durable(&entry)).count());
-        if copies < self.servers.len() / 2 + 1 {
+    /// Records that a server has acknowledged a client's command. It may have changed its configuration in
+    /// the same step.
+    fn acknowledge(&mut self, index: LogIndex, before: &View, after: &View) -> Result<(), Broken> {
+        let committed = self.past.committed.get(properties::at(index)).map(|(entry, _)| entry);
+        let entry = committed
+            .or_else(|| after.log.iter().find(|entry| entry.index == index && index <= after.commit_index));
+        // An acknowledgement may be older than the loss of its sender's disk.
+        let was_lost = |place: Place| self.loss.is_some_and(|loss| loss.server == place);
+        let holds = |place: &Place| {
+            was_lost(*place) || entry.is_some_and(|entry| self.server(*place).has_durable(entry))
+        };
+        let is_majority = |voters: Vec<Place>| {
+            voters.is_empty() || 2 * voters.iter().copied().filter(holds).count() > voters.len()
+        };
+        let has_quorum = |View { configuration, .. }: &View| {
+            is_majority(configuration.voters().map(Place::of).collect())
+                && is_majority(configuration.outgoing().map(Place::of).collect())
+        };
+        if !has_quorum(before) && !has_quorum(after) {
+            let copies = self.places().filter(holds).count();
             let how = format!("entry {index} was acknowledged with {copies} durable copies");
             return Err(Broken { rule: Rule::MajorityFirst, how });
         }
@@ -391,22 +502,10 @@ impl Cluster {
 
 fn harmless_pre_vote(server: Place, before: &View, after: &View, input: &Input) -> Result<(), Broken> {
     let Input::Receive(packet) = input else { return Ok(()) };
-    let asked = matches!(&packet.message, Message::RequestVote(request) if request.pre_vote);
+    let asked = matches!(&*packet.plain(), Message::RequestVote(request) if request.pre_vote);
     if asked && (before.term, before.voted_for) != (after.term, after.voted_for) {
         let how = format!("a pre-vote took {server} from term {} to {}", before.term, after.term);
         return Err(Broken { rule: Rule::HarmlessPreVote, how });
     }
     Ok(())
-}
-
-fn input(bounds: &Bounds, action: &Action) -> Input {
-    match &action.kind {
-        Kind::Timeout => Input::Timeout { pre_votes: bounds.pre_votes },
-        Kind::Heartbeat => Input::Heartbeat,
-        Kind::Deliver(packet, _) => Input::Receive(Arc::clone(packet)),
-        Kind::Propose(number) => Input::Propose(u64::from(*number)),
-        Kind::Read(number) => Input::Read(u64::from(*number)),
-        Kind::Persist => Input::Persist,
-        Kind::Crash { kept } => Input::Restart { kept: *kept },
-    }
 }

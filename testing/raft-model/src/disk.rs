@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use raft_core::disk::{AsideOp, AsideOutcome, DiskBatch, DiskOp, FileName, WriteSeq};
 use raft_core::log::{LogOptions, Recovered, Recovery, recover};
 use raft_core::replica::model::project_entry;
 use raft_core::types::NodeId;
+
+use crate::fingerprint::Transcript;
 
 /// Segments are small, because each state of the model has its own files.
 pub(crate) const LOG: LogOptions = LogOptions { segment_size: 4096 };
@@ -16,15 +18,20 @@ pub(crate) const LOG: LogOptions = LogOptions { segment_size: 4096 };
 pub(crate) struct Image {
     files: BTreeMap<FileName, Vec<u8>>,
     pub(crate) found: Recovered,
+    digest: OnceLock<u64>,
 }
 
 impl Image {
     fn new(files: BTreeMap<FileName, Vec<u8>>, id: &NodeId) -> Image {
         match recover(&files, id, LOG) {
-            Ok(Recovery::Found(found)) => Image { files, found: *found },
+            Ok(Recovery::Found(found)) => Image { files, found: *found, digest: OnceLock::new() },
             Ok(Recovery::Empty) => panic!("{id} finds its disk empty"),
             Err(error) => panic!("{id} refuses its disk: {error}"),
         }
+    }
+
+    fn digest(&self) -> u64 {
+        *self.digest.get_or_init(|| Transcript::of(&self.files).finish())
     }
 
     /// Hashes what a later restart depends on: the recovered state, but not its position in the files.
@@ -120,6 +127,13 @@ impl Disk {
         let found = self.durable.found.clone();
         self.durable = self.with(&self.durable, &found.repairs);
         found
+    }
+
+    /// Hashes every byte, durable or not.
+    pub(crate) fn hash_state(&self, mut out: &mut dyn Hasher) {
+        let waiting =
+            self.waiting.as_ref().map(|waiting| (waiting.image.digest(), waiting.last.0, waiting.sync));
+        (self.durable.digest(), waiting).hash(&mut out);
     }
 
     pub(crate) fn project(&self, names: &dyn Fn(&NodeId) -> u8, mut out: &mut dyn Hasher) {

@@ -3,17 +3,16 @@
 
 use raft_core::entry::Entry;
 use raft_core::log::Recovered;
-use raft_core::message::{AppendResult, Message};
+use raft_core::message::{AppendResult, KnownBy, Message};
 use raft_core::replica::Replica;
 use raft_core::types::{LogIndex, Term};
 
 use crate::disk::Disk;
 use crate::names::Place;
 
-/// Whether recovery would find this entry.
+/// Whether recovery would find this entry, or a snapshot that covers it.
 pub(crate) fn has(found: &Recovered, entry: &Entry) -> bool {
-    let at = usize::try_from(entry.index.0).expect("fits") - 1;
-    found.entries.get(at) == Some(entry)
+    found.snapshot.is_some_and(|snapshot| snapshot.index >= entry.index) || found.entries.contains(entry)
 }
 
 /// Returns which claim of a message would be false after a crash at this moment, if any.
@@ -30,6 +29,9 @@ pub(crate) fn said_too_soon(
         Message::RequestVote(request) => vote(found, request.term, from),
         Message::VoteReply(reply) if reply.refusal.is_none() && reply.pre_vote => None,
         Message::VoteReply(reply) if reply.refusal.is_none() => vote(found, reply.term, to),
+        Message::Welcome { known, by: KnownBy::Record } if found.peers.get(&to.id()) != Some(known) => {
+            Some(format!("its record of {to} is not on its disk"))
+        }
         _ => term(found, message.term().unwrap_or_default()),
     };
     let reported = match message {
@@ -39,8 +41,9 @@ pub(crate) fn said_too_soon(
         },
         _ => LogIndex::ZERO,
     };
-    let mut log = replica.consensus().log().range(LogIndex(1)..=reported);
-    let missing = log.find(|entry| !has(found, entry));
+    let log = replica.consensus().log();
+    let missing =
+        log.range(log.first_index()..=reported.max(log.base().index)).find(|entry| !has(found, entry));
     let missing = missing.map(|entry| format!("entry {}/{} is not on its disk", entry.index, entry.term));
     too_soon.or(missing).map(|what| format!("{from} spoke too soon to {to}: {what}"))
 }

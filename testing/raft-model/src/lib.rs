@@ -11,10 +11,17 @@
 //! | `packet` | which messages are in flight? |
 //! | `cluster` | which state comes next? |
 //! | `rules`, `properties`, `past` | which rules must hold, do they, and which history do they need? |
+//! | `scenario`, `schedule` | where does a search at the latest level begin, and which orders does it try? |
+//! | `loss` | what must hold after a wipe or a rollback? |
 //! | `view` | what do the rules see of a server? |
 //! | `names`, `fingerprint` | which states are equal? |
 //! | `model`, `report` | what does the checker explore, and what did it find? |
 //!
+//! A [`Scenario`] runs at the latest level, with all messages of the shipped protocol. Its fingerprints cover
+//! the replica's whole checkpoint and every byte on its disk. Of the reductions below, it uses only those of
+//! time and of 64-bit fingerprints.
+//!
+//! Without a scenario, admitted servers run at the first level, where all orders of messages can be tried.
 //! At any moment, any server may reach an election timeout, send a heartbeat, get a command or a read if it
 //! leads, or receive a message. Any message may be lost. A crash keeps or loses whole batches that were not
 //! synced. Servers introduce themselves at once when a stream opens, and an idle disk is never due to note
@@ -44,6 +51,7 @@ mod cluster;
 mod disk;
 mod durable;
 mod fingerprint;
+mod loss;
 mod machine;
 mod model;
 mod names;
@@ -52,12 +60,14 @@ mod past;
 mod properties;
 mod report;
 mod rules;
+mod scenario;
+mod schedule;
 mod server;
 mod steps;
 mod view;
 
 pub use action::{Action, Kind, Way};
-pub use bounds::Bounds;
+pub use bounds::{Bounds, Scenario};
 pub use cluster::Cluster;
 pub use model::Checked;
 pub use names::{Place, Renaming};

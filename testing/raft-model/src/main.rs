@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Parser;
 use raft_model::{Bounds, Effort, run};
@@ -18,6 +19,9 @@ struct Arguments {
     /// Stop after this many states, including repeated ones. Ten million take about 1.2 GiB of memory.
     #[arg(long, default_value_t = 40_000_000)]
     max_states: usize,
+    /// Stop after this many seconds.
+    #[arg(long, default_value_t = 1800)]
+    seconds: u32,
     /// Plant this bug first, and stop at the first counterexample.
     #[cfg(feature = "planted-bugs")]
     #[arg(long)]
@@ -27,8 +31,12 @@ struct Arguments {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     #[allow(unused_mut)]
-    let mut effort =
-        Effort { threads: arguments.threads, max_states: arguments.max_states, until_broken: true };
+    let mut effort = Effort {
+        threads: arguments.threads,
+        max_states: arguments.max_states,
+        timeout: Duration::from_secs(arguments.seconds.into()),
+        until_broken: true,
+    };
     #[cfg(feature = "planted-bugs")]
     if let Some(name) = &arguments.bug {
         use planted::{Bug, plant};
@@ -42,7 +50,12 @@ fn main() -> ExitCode {
         effort.threads = 1;
     }
     // Failed assertions of the replica are results, so do not print them.
-    std::panic::set_hook(Box::new(|_| {}));
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if panic.location().is_some_and(|at| !at.file().contains("raft-core")) {
+            print(panic);
+        }
+    }));
     let report = run(arguments.bounds, effort);
     print!("{report}");
     if let Some(peak) = peak_memory() {

@@ -1,13 +1,14 @@
 //! The model that the checker explores.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use dashmap::DashMap;
 use raft_core::replica::Role;
 use stateright::{Model, Property};
 
 use crate::action::{Action, Kind, Way};
-use crate::bounds::Bounds;
+use crate::bounds::{Bounds, Scenario};
 use crate::cluster::Cluster;
 use crate::names::Place;
 use crate::rules::Rule;
@@ -16,15 +17,17 @@ use crate::steps::Steps;
 /// A cluster within bounds.
 pub struct Checked {
     steps: Steps,
+    /// The checker's own timeout does not stop a single thread.
+    deadline: Instant,
     /// The first state that broke each rule. The checker alone would report the last one.
     first: DashMap<Rule, u64>,
 }
 
 impl Checked {
-    /// Creates the model in its initial state.
+    /// Creates the model in its initial state. After the deadline, the checker visits no further states.
     #[must_use]
-    pub fn new(bounds: Bounds) -> Checked {
-        Checked { steps: Steps::new(bounds), first: DashMap::new() }
+    pub fn new(bounds: Bounds, deadline: Instant) -> Checked {
+        Checked { steps: Steps::new(bounds), deadline, first: DashMap::new() }
     }
 
     /// The limits of the search.
@@ -53,7 +56,11 @@ impl Checked {
         let leads = view.role == Role::Leader;
         let stands_later = matches!(view.role, Role::Follower | Role::Candidate);
         // If a pre-candidate asked again, it would send the same messages as before.
-        if (leads && remaining.step_downs > 0) || (stands_later && view.term.0 < self.bounds().terms) {
+        let stands = match self.bounds().scenario {
+            None => stands_later && view.term.0 < self.bounds().terms,
+            Some(_) => !leads && view.is_admitted && cluster.schedule.elections > 0,
+        };
+        if (leads && remaining.step_downs > 0) || stands {
             kinds.push(Kind::Timeout);
         }
         if leads && remaining.heartbeats > 0 {
@@ -64,6 +71,10 @@ impl Checked {
         }
         if leads && remaining.reads > 0 && cluster.past().reads.is_empty() {
             kinds.push(Kind::Read(self.bounds().reads - remaining.reads + 1));
+        }
+        if let Some(scenario) = self.bounds().scenario {
+            kinds.extend(kinds_of_scenario(scenario, cluster, place));
+            return kinds;
         }
         for (at, packet) in cluster.packets.iter().enumerate().filter(|(_, packet)| packet.to == place) {
             let mut deliver = |way| kinds.push(Kind::Deliver(Arc::clone(packet), way));
@@ -82,22 +93,70 @@ impl Checked {
     }
 }
 
+/// Lists a server's deliveries and events in a scenario.
+fn kinds_of_scenario(scenario: Scenario, cluster: &Cluster, place: Place) -> Vec<Kind> {
+    let mut kinds = if cluster.schedule.has_event { scenario.events(cluster, place) } else { Vec::new() };
+    let Some(due) = cluster.due_packet().filter(|due| due.to == place) else { return kinds };
+    kinds.push(Kind::Deliver(Arc::clone(due), Way::InOrder));
+    if cluster.remaining.duplicates > 0 && !due.is_client_traffic() {
+        kinds.push(Kind::Deliver(Arc::clone(due), Way::Twice));
+    }
+    if cluster.remaining.overtakes > 0 {
+        let later =
+            cluster.packets.iter().filter(|it| it.same_link(due) && *it != due && !it.is_client_traffic());
+        kinds.extend(later.map(|packet| Kind::Deliver(Arc::clone(packet), Way::Overtaking)));
+    }
+    kinds
+}
+
+/// Lists the steps of the whole network in a scenario.
+fn network_actions(cluster: &Cluster, actions: &mut Vec<Action>) {
+    let mut add = |server, kind| actions.push(Action { server, kind, slow: false });
+    if let Some(due) = cluster.due_packet() {
+        add(due.to, Kind::Lose(Arc::clone(due)));
+        add(due.to, Kind::Delay(Arc::clone(due)));
+    }
+    if cluster.remaining.partitions > 0 {
+        cluster.places().for_each(|place| add(place, Kind::Partition));
+    }
+    if !cluster.schedule.is_healthy() {
+        add(Place(0), Kind::Heal);
+    }
+    // Ticks have no bound, so the messages that they cause must not pile up behind a disk or a delay.
+    if cluster.in_flight() == 0 && !cluster.servers.iter().any(|server| server.waits_for_disk()) {
+        add(Place(0), Kind::Tick);
+    }
+}
+
 impl Model for Checked {
     type State = Cluster;
     type Action = Action;
 
     fn init_states(&self) -> Vec<Cluster> {
-        vec![Cluster::fresh(&self.steps)]
+        vec![match self.bounds().scenario {
+            Some(scenario) => scenario.initial_state(&self.steps),
+            None => Cluster::connecting(&self.steps),
+        }]
     }
 
     fn actions(&self, cluster: &Cluster, actions: &mut Vec<Action>) {
         if cluster.broken.is_some() {
             return;
         }
+        if self.bounds().scenario.is_some() {
+            if let Some(default) = cluster.default_action().filter(|_| cluster.schedule.deviations == 0) {
+                return actions.push(default);
+            }
+            network_actions(cluster, actions);
+        }
         for place in Place::all(self.bounds().servers) {
             let server = cluster.server(place);
             let waits = server.waits_for_disk();
             for kind in self.kinds(cluster, place) {
+                if matches!(kind, Kind::Wipe | Kind::Rollback { .. }) {
+                    actions.push(Action { server: place, kind, slow: false });
+                    continue;
+                }
                 // A server that waits for its disk continues with `Kind::Persist`.
                 if !waits {
                     actions.push(Action { server: place, kind: kind.clone(), slow: false });
@@ -125,8 +184,21 @@ impl Model for Checked {
         cluster.next(&self.steps, &action)
     }
 
+    fn within_boundary(&self, _: &Cluster) -> bool {
+        Instant::now() < self.deadline
+    }
+
     fn properties(&self) -> Vec<Property<Checked>> {
         let mut properties = rules();
+        if self.bounds().reads > 0 {
+            properties.push(Property::sometimes("a read is answered", |_, c: &Cluster| c.past().answered));
+        }
+        if let Some(scenario) = self.bounds().scenario {
+            properties.push(Property::sometimes(scenario.goal(), |model: &Checked, c: &Cluster| {
+                model.bounds().scenario.is_some_and(|scenario| scenario.is_goal(c))
+            }));
+            return properties;
+        }
         properties.extend([
             Property::sometimes("a leader is elected", |_, c: &Cluster| !c.past().leaders.is_empty()),
             Property::sometimes("every term has a leader", |model: &Checked, c: &Cluster| {
@@ -140,9 +212,6 @@ impl Model for Checked {
             }),
             Property::sometimes("a command is acknowledged", |_, c: &Cluster| c.past().acknowledged.0 > 0),
         ]);
-        if self.bounds().reads > 0 {
-            properties.push(Property::sometimes("a read is answered", |_, c: &Cluster| c.past().answered));
-        }
         properties
     }
 }
@@ -168,6 +237,7 @@ fn rules() -> Vec<Property<Checked>> {
         MajorityFirst,
         FreshRead,
         HarmlessPreVote,
+        RollbackRemembered,
         Assertions
     );
     assert_eq!(properties.len(), Rule::ALL.len(), "every rule is a property");

@@ -1,8 +1,12 @@
 //! Messages in flight.
 
+use std::borrow::Cow;
+use std::hash::Hash;
+
 use raft_core::message::{AppendResult, Message};
 use raft_core::replica::Role;
 use raft_core::replica::model::project_message;
+use raft_core::types::{Incarnation, Term};
 
 use crate::bounds::Bounds;
 use crate::fingerprint::{Transcript, mix};
@@ -18,16 +22,57 @@ pub struct Packet {
     pub to: Place,
     /// The message.
     pub message: Message,
+    /// The sender's incarnation when it sent the message.
+    pub(crate) incarnation: Incarnation,
     /// The fingerprint of the message without sender and receiver.
     content: u64,
 }
 
+impl PartialEq for Packet {
+    fn eq(&self, other: &Packet) -> bool {
+        self.is_like(other)
+    }
+}
+
 impl Packet {
-    pub(crate) fn new(from: Place, to: Place, message: Message) -> Packet {
+    pub(crate) fn new(
+        (from, incarnation): (Place, Incarnation),
+        to: Place,
+        message: Message,
+        bounds: &Bounds,
+    ) -> Packet {
         let mut transcript = Transcript::default();
-        project_message(&message, &mut transcript);
+        match bounds.scenario {
+            Some(_) => (incarnation, &message).hash(&mut transcript),
+            None => project_message(&message, &mut transcript),
+        }
         let content = std::hash::Hasher::finish(&transcript);
-        Packet { from, to, message, content }
+        Packet { from, to, message, incarnation, content }
+    }
+
+    /// The message without its report of the sender's disk.
+    pub(crate) fn plain(&self) -> Cow<'_, Message> {
+        match &self.message {
+            Message::Backed { message, .. } => Cow::Owned(message.clone().into()),
+            message => Cow::Borrowed(message),
+        }
+    }
+
+    /// The term and the candidate, if the sender votes with this message.
+    pub(crate) fn vote(&self) -> Option<(Term, Place)> {
+        match &*self.plain() {
+            Message::RequestVote(r) if !r.pre_vote => Some((r.term, self.from)),
+            Message::VoteReply(r) if !r.pre_vote && r.refusal.is_none() => Some((r.term, self.to)),
+            _ => None,
+        }
+    }
+
+    /// Whether the message is a vote or an acknowledgement.
+    pub(crate) fn counts_for_quorum(&self) -> bool {
+        match &*self.plain() {
+            Message::AppendReply(reply) => reply.result != AppendResult::StaleTerm,
+            _ => self.vote().is_some(),
+        }
     }
 
     pub(crate) fn content(&self) -> u64 {
@@ -72,7 +117,7 @@ impl Packet {
         // Within the bounds, the sender cannot learn of a later term.
         let knows_last_term = sender.durable_term.0 >= bounds.terms;
         match &self.message {
-            _ if bounds.keep_dead => false,
+            _ if bounds.keep_dead || bounds.scenario.is_some() => false,
             Message::VoteReply(reply) if reply.refusal.is_some() => reply.term <= receiver.durable_term,
             // A granted pre-vote names the term of the future election: the receiver's next one.
             Message::VoteReply(reply) if reply.pre_vote => reply.term <= receiver.durable_term,

@@ -29,11 +29,13 @@ pub(crate) struct Past {
     pub(crate) reads: Vec<LogIndex>,
     /// Whether any read was answered.
     pub(crate) answered: bool,
+    /// Whether any follower installed a snapshot.
+    pub(crate) installed: bool,
 }
 
 impl Past {
     pub(crate) fn fingerprint(&self, renaming: &Renaming) -> u64 {
-        let Past { leaders, votes, committed, executed, acknowledged, reads, answered } = self;
+        let Past { leaders, votes, committed, executed, acknowledged, reads, answered, installed } = self;
         let mut out = Transcript::default();
         for (term, leader) in leaders {
             (0u8, term, renaming.of(*leader)).hash(&mut out);
@@ -49,7 +51,7 @@ impl Past {
             since.hash(&mut out);
         }
         // The executed commands are a prefix of the committed ones, so their number is enough.
-        (executed.len(), reads, answered).hash(&mut out);
+        (executed.len(), reads, answered, installed).hash(&mut out);
         // The rules compare only reads with this index.
         acknowledged.hash(&mut out);
         out.finish()

@@ -1,5 +1,6 @@
 //! Whether the rules hold after a step.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use raft_core::entry::Entry;
@@ -25,13 +26,43 @@ pub(crate) fn step(server: Place, before: &View, after: &View, restarted: bool) 
         format!("the commit index of {server} went back from {was} to {is}")
     })?;
     let leads_on = before.role == Role::Leader && after.role == Role::Leader && before.term == after.term;
-    let kept = after.log.starts_with(&before.log);
+    let compacted = before.log.partition_point(|entry| entry.index <= after.base.index);
+    let kept = after.log.starts_with(&before.log[compacted..]);
     ensure(!leads_on || kept, Rule::LeaderAppendOnly, || format!("{server} changed its log while it leads"))
+}
+
+/// Checks that a server's snapshot ends with a committed entry. A leader may commit entries and compact them
+/// in one step.
+pub(crate) fn compaction(server: Place, before: &View, after: &View, past: &mut Arc<Past>) -> Verdict {
+    let base = after.base;
+    if base.index <= before.base.index {
+        return Ok(());
+    }
+    for entry in before.log.iter().filter(|entry| entry.index <= base.index.min(after.commit_index)) {
+        if after.role == Role::Leader && at(entry.index) == past.committed.len() {
+            Arc::make_mut(past).committed.push((entry.clone(), after.term));
+        }
+    }
+    let is_committed = past.committed.get(at(base.index)).is_some_and(|(entry, _)| entry.term == base.term);
+    ensure(is_committed, Rule::StateMachineSafety, || {
+        format!("{server} has a snapshot at {}/{}, which is not committed", base.index, base.term)
+    })
+}
+
+/// The view with a log from index 1 on: the committed entries stand for those that a snapshot has replaced.
+fn uncompacted<'a>(view: &'a View, past: &Past) -> Cow<'a, View> {
+    if view.base.index == LogIndex::ZERO {
+        return Cow::Borrowed(view);
+    }
+    let replaced = past.committed[..=at(view.base.index)].iter().map(|(entry, _)| entry);
+    Cow::Owned(View { log: replaced.chain(&view.log).cloned().collect(), ..view.clone() })
 }
 
 /// Checks all servers after the step of one, and records its news in the history. The history is copied only
 /// if there are any.
 pub(crate) fn cluster(views: &[&View], past: &mut Arc<Past>, server: Place) -> Verdict {
+    let whole: Vec<Cow<'_, View>> = views.iter().map(|view| uncompacted(view, past)).collect();
+    let views: &[&View] = &whole.iter().map(Cow::as_ref).collect::<Vec<_>>();
     election_safety(views, past, server)?;
     log_matching(views, server)?;
     note_committed(views, past, server)?;

@@ -51,6 +51,8 @@ pub struct Effort {
     /// The maximum number of states to generate. If the run reaches it, the report says that the search is
     /// incomplete.
     pub max_states: usize,
+    /// The longest time to search. After it, the search is incomplete too.
+    pub timeout: Duration,
     /// Whether to stop at the first broken rule.
     pub until_broken: bool,
 }
@@ -59,8 +61,10 @@ pub struct Effort {
 #[must_use]
 pub fn run(bounds: Bounds, effort: Effort) -> Report {
     let began = Instant::now();
-    let mut builder =
-        Checked::new(bounds).checker().threads(effort.threads).target_state_count(effort.max_states);
+    let mut builder = Checked::new(bounds, began + effort.timeout)
+        .checker()
+        .threads(effort.threads)
+        .target_state_count(effort.max_states);
     if effort.until_broken {
         builder = builder.finish_when(HasDiscoveries::AnyFailures);
     }
@@ -82,7 +86,7 @@ pub fn run(bounds: Bounds, effort: Effort) -> Report {
         depth: checker.max_depth(),
         steps: checker.model().steps_run(),
         took,
-        complete: broken.is_empty() && checker.state_count() < effort.max_states,
+        complete: broken.is_empty() && checker.state_count() < effort.max_states && took < effort.timeout,
         never_seen: names.filter(|name| !is_rule(name) && !discoveries.contains_key(name)).collect(),
         broken,
     }
@@ -118,11 +122,23 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Bounds { servers, terms, entries, in_flight, heartbeats, overtakes, .. } = &self.bounds;
         let Bounds { faults, duplicates, crashes, slow_disks, step_downs, reads, .. } = &self.bounds;
+        let Bounds { scenario, elections, deviations, partitions, .. } = &self.bounds;
+        write!(f, "bounds: {servers} servers, {entries} entries, {reads} reads, ")?;
+        match scenario {
+            Some(scenario) => write!(
+                f,
+                "{elections} elections, {deviations} deviations; scenario {scenario:?}; {faults} of: \
+                 {partitions} partitions, "
+            )?,
+            None => write!(
+                f,
+                "{terms} terms, {heartbeats} heartbeats, {in_flight} messages in flight a link; loss without \
+                 bound; {faults} of: "
+            )?,
+        }
         writeln!(
             f,
-            "bounds: {servers} servers, {terms} terms, {entries} entries, {heartbeats} heartbeats, \
-             {reads} reads, {in_flight} messages in flight a link; loss without bound; {faults} of: \
-             {crashes} crashes, {overtakes} overtakes, {duplicates} duplicates, {slow_disks} slow disks, \
+            "{crashes} crashes, {overtakes} overtakes, {duplicates} duplicates, {slow_disks} slow disks, \
              {step_downs} step-downs"
         )?;
         let generated = self.generated;

@@ -25,13 +25,15 @@ pub enum Rule {
     FreshRead,
     /// A request for a pre-vote changes neither the receiver's term nor its vote (dissertation §9.6).
     HarmlessPreVote,
+    /// A server that was told of its rollback never takes part with that incarnation again.
+    RollbackRemembered,
     /// The replica's own assertions hold.
     Assertions,
 }
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Rule; 12] = [
+    pub const ALL: [Rule; 13] = [
         Rule::ElectionSafety,
         Rule::LeaderAppendOnly,
         Rule::LogMatching,
@@ -43,6 +45,7 @@ impl Rule {
         Rule::MajorityFirst,
         Rule::FreshRead,
         Rule::HarmlessPreVote,
+        Rule::RollbackRemembered,
         Rule::Assertions,
     ];
 
@@ -61,6 +64,7 @@ impl Rule {
             Rule::MajorityFirst => "on a majority's disks before acknowledged",
             Rule::FreshRead => "reads see what was acknowledged",
             Rule::HarmlessPreVote => "a pre-vote changes nothing",
+            Rule::RollbackRemembered => "a rollback is remembered",
             Rule::Assertions => "the replica's own assertions",
         }
     }

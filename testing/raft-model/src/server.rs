@@ -13,8 +13,10 @@ use raft_core::message::{Hello, KnownBy, Message, VoteReply};
 use raft_core::replica::{
     Action, Consistency, Event, Options, Replica, Reply, Role, SnapshotEvery, Stored, Token,
 };
-use raft_core::types::{Incarnation, LogIndex, NodeId, Time};
+use raft_core::task::Task;
+use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Time};
 
+use crate::bounds::{Bounds, Scenario};
 use crate::disk::{Disk, LOG};
 use crate::durable;
 use crate::fingerprint::Transcript;
@@ -29,8 +31,17 @@ const NOW: Time = Time::from_micros(3_600_000_000);
 /// The tokens of reads begin here, those of writes at 1.
 pub(crate) const READS: u64 = 1000;
 
+/// The token of an operator's task.
+const TASK: Token = Token(2000);
+
+/// The incarnation of a disk after a wipe.
+const WIPED: Incarnation = Incarnation(100);
+
+/// How many turns without any action a step gives a replica that has work left, such as a snapshot.
+const IDLE_TURNS: u32 = 4;
+
 /// The input of a server's step.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) enum Input {
     /// An election timeout has passed without a message from a leader, or for a leader without one from a
     /// majority.
@@ -39,7 +50,10 @@ pub(crate) enum Input {
         pre_votes: bool,
     },
     /// A heartbeat is due.
-    Heartbeat,
+    Heartbeat {
+        /// A peer that has not responded for an election timeout.
+        silent: Option<Place>,
+    },
     Receive(Arc<Packet>),
     Propose(u64),
     Read(u64),
@@ -52,6 +66,11 @@ pub(crate) enum Input {
     },
     /// A peer's process died, and a new one has introduced itself.
     Restarted(Place),
+    /// The process dies, and another starts with an empty disk.
+    Wipe,
+    /// The process dies, and another starts with the disk of this earlier state.
+    Rollback(Arc<Server>),
+    Administer(Task),
 }
 
 /// An output of a server's step.
@@ -71,6 +90,10 @@ pub(crate) enum Output {
 /// A server in one state. It never changes: a step creates a new one.
 pub(crate) struct Server {
     place: Place,
+    bounds: Bounds,
+    /// Gives each process of a scenario another run id.
+    seed: u64,
+    history: History,
     replica: Mutex<Replica>,
     disk: Disk,
     pub(crate) view: View,
@@ -90,21 +113,16 @@ pub(crate) struct Step {
     pub(crate) failed: Option<String>,
 }
 
-/// Creates servers that know each other and may vote, with empty logs.
-pub(crate) fn fresh_servers(servers: u8) -> Vec<Arc<Server>> {
-    let renamings = Renaming::all(servers);
-    let build = |place: Place| {
-        let (mut writer, mut ops) = create(&Identity::new(place.id(), incarnation(place)), LOG);
-        let others = Place::all(servers).filter(|other| *other != place);
+/// Starts a server with an empty log. Without a scenario, it knows the others and may vote.
+pub(crate) fn first_step(place: Place, bounds: Bounds, renamings: &[Renaming]) -> Step {
+    let (mut writer, mut ops) = create(&Identity::new(place.id(), incarnation(place)), LOG);
+    if bounds.scenario.is_none() {
+        let others = Place::all(bounds.servers).filter(|other| *other != place);
         let met = |other: Place| Record::Peer { node_id: other.id(), incarnation: incarnation(other) };
         let records: Vec<Record> = others.map(met).chain([Record::Admitted]).collect();
         ops.extend(writer.append(&records).1);
-        let mut work = Work::start(place, servers, Disk::holding(&place.id(), &ops));
-        work.meet_all(servers);
-        work.drain(true);
-        Arc::new(work.finish(&renamings))
-    };
-    Place::all(servers).map(build).collect()
+    }
+    Work::start(place, bounds, 0, Disk::holding(&place.id(), &ops)).complete(true, renamings)
 }
 
 fn incarnation(place: Place) -> Incarnation {
@@ -133,15 +151,10 @@ impl Server {
 
     /// Takes one step. If `disk_answers`, all writes of the step are durable at its end.
     pub(crate) fn step(&self, input: &Input, disk_answers: bool, renamings: &[Renaming]) -> Step {
-        let servers = u8::try_from(self.servers()).expect("a handful");
         let run = || {
             let mut work = self.work();
-            work.input(input, servers);
-            work.drain(disk_answers);
-            let outputs = std::mem::take(&mut work.outputs);
-            let spoke_too_soon = work.spoke_too_soon.take();
-            let failed = work.replica.failed().map(str::to_owned);
-            Step { server: Arc::new(work.finish(renamings)), outputs, spoke_too_soon, failed }
+            work.input(input);
+            work.complete(disk_answers, renamings)
         };
         catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
             let said = panic.downcast_ref::<String>().map(String::as_str);
@@ -156,15 +169,14 @@ impl Server {
         })
     }
 
-    fn servers(&self) -> usize {
-        self.replica.lock().unwrap_or_else(PoisonError::into_inner).consensus().configuration().voter_count()
-    }
-
     fn work(&self) -> Work {
-        let history = History::fork(&self.view.applied);
+        let history = self.history.fork();
         let replica = self.replica.lock().unwrap_or_else(PoisonError::into_inner);
         Work {
             place: self.place,
+            bounds: self.bounds,
+            seed: self.seed,
+            incarnation: self.view.incarnation,
             replica: replica.fork(Box::new(history.clone())),
             disk: self.disk.clone(),
             history,
@@ -178,6 +190,10 @@ impl Server {
 /// A server during a step.
 struct Work {
     place: Place,
+    bounds: Bounds,
+    seed: u64,
+    /// The incarnation that the open connections show.
+    incarnation: Incarnation,
     replica: Replica,
     disk: Disk,
     history: History,
@@ -188,34 +204,70 @@ struct Work {
 }
 
 impl Work {
-    fn start(place: Place, servers: u8, mut disk: Disk) -> Work {
+    fn start(place: Place, bounds: Bounds, seed: u64, mut disk: Disk) -> Work {
         let history = History::default();
         let stored = Stored::from(disk.restart());
-        let configuration = Configuration::new(members(servers));
+        let voters = bounds.servers - u8::from(bounds.scenario == Some(Scenario::Membership));
+        let configuration = if place.0 < voters {
+            Configuration::new(members(voters))
+        } else {
+            Configuration::waiting(place.id(), String::new())
+        };
         let options = Options {
-            level: raft_core::types::Level::FIRST,
+            level: if bounds.scenario.is_some() { Level::LATEST } else { Level::FIRST },
             configuration,
             timing: Timing::default(),
-            seed: 0,
+            seed,
             snapshot_every: SnapshotEvery::default(),
             now: NOW,
         };
         let replica = Replica::new(stored, Box::new(history.clone()), options);
         let outputs = Vec::new();
-        Work { place, replica, disk, history, outputs, spoke_too_soon: None, asks_pre_votes: true }
+        let mut work = Work {
+            place,
+            bounds,
+            seed,
+            incarnation: replica.consensus().incarnation(),
+            replica,
+            disk,
+            history,
+            outputs,
+            spoke_too_soon: None,
+            asks_pre_votes: true,
+        };
+        work.peers().for_each(|peer| work.meet(peer));
+        work
+    }
+
+    fn restart(&mut self, disk: Disk) {
+        let seed = self.seed + u64::from(self.bounds.scenario.is_some());
+        *self = Work::start(self.place, self.bounds, seed, disk);
+    }
+
+    fn complete(mut self, disk_answers: bool, renamings: &[Renaming]) -> Step {
+        self.drain(disk_answers);
+        let outputs = std::mem::take(&mut self.outputs);
+        let spoke_too_soon = self.spoke_too_soon.take();
+        let failed = self.replica.failed().map(str::to_owned);
+        Step { server: Arc::new(self.finish(renamings)), outputs, spoke_too_soon, failed }
     }
 
     fn finish(mut self, renamings: &[Renaming]) -> Server {
         self.replica.forget_time(NOW);
-        let applied = self.history.applied();
         let transcript = |renaming: &Renaming| {
             let names = |id: &NodeId| renaming.of(Place::of(id));
             let mut transcript = Transcript::of(renaming.of(self.place));
-            self.replica.project(&names, &mut transcript);
-            self.disk.project(&names, &mut transcript);
-            applied.hash(&mut transcript);
+            if self.bounds.scenario.is_some() {
+                self.replica.hash_state(&mut transcript);
+                self.disk.hash_state(&mut transcript);
+            } else {
+                self.replica.project(&names, &mut transcript);
+                self.disk.project(&names, &mut transcript);
+            }
+            (self.seed, &*self.history.state()).hash(&mut transcript);
             transcript
         };
+        let transcripts: Vec<Transcript> = renamings.iter().map(transcript).collect();
         let consensus = self.replica.consensus();
         let log = consensus.log();
         let view = View {
@@ -227,32 +279,47 @@ impl Work {
             log: log.range(log.first_index()..=log.last_index()).cloned().collect(),
             commit_index: consensus.commit_index(),
             last_applied: self.replica.last_applied(),
-            applied: applied.clone(),
+            applied: self.history.state().applied.clone(),
+            base: log.base(),
+            configuration: consensus.configuration().clone(),
+            is_admitted: consensus.admission().is_admitted(),
+            incarnation: consensus.incarnation(),
+            run: *consensus.run(),
+            level: consensus.level(),
         };
         Server {
             place: self.place,
             view,
-            key: transcript(&renamings[0]).wide(),
-            fingerprints: renamings
-                .iter()
-                .map(|renaming| std::hash::Hasher::finish(&transcript(renaming)))
-                .collect(),
+            bounds: self.bounds,
+            seed: self.seed,
+            history: self.history,
+            key: transcripts[0].wide(),
+            fingerprints: transcripts.iter().map(std::hash::Hasher::finish).collect(),
             replica: Mutex::new(self.replica),
             disk: self.disk,
         }
     }
 
-    fn input(&mut self, input: &Input, servers: u8) {
+    fn input(&mut self, input: &Input) {
         let timing = Timing::default();
         match input {
             Input::Timeout { pre_votes } => {
                 self.replica.step(NOW + timing.election_timeout_max, Event::Tick);
                 if !pre_votes {
-                    self.grant_pre_votes(servers);
+                    self.grant_pre_votes();
                 }
             }
-            Input::Heartbeat => self.replica.step(NOW + timing.heartbeat_interval, Event::Tick),
-            Input::Receive(packet) => self.receive(packet.from, packet.message.clone()),
+            Input::Heartbeat { silent } => {
+                if let Some(peer) = silent {
+                    self.replica.expire_contact(&peer.id());
+                }
+                self.replica.step(NOW + timing.heartbeat_interval, Event::Tick);
+            }
+            Input::Receive(packet) => self.at_once(Event::Received {
+                from: packet.from.id(),
+                incarnation: packet.incarnation,
+                message: packet.message.clone(),
+            }),
             Input::Propose(number) => {
                 let data = Bytes::copy_from_slice(&number.to_le_bytes()[..1]);
                 let command = Command { session: None, data };
@@ -267,13 +334,19 @@ impl Work {
             Input::Persist => self.disk_answers(),
             Input::Restart { kept } => {
                 self.disk.crash(*kept);
-                let fresh = Work::start(self.place, servers, self.disk.clone());
-                (self.replica, self.disk, self.history) = (fresh.replica, fresh.disk, fresh.history);
-                self.meet_all(servers);
+                self.restart(self.disk.clone());
+            }
+            Input::Wipe => {
+                let (_, ops) = create(&Identity::new(self.place.id(), WIPED), LOG);
+                self.restart(Disk::holding(&self.place.id(), &ops));
+            }
+            Input::Rollback(earlier) => self.restart(earlier.disk.clone()),
+            Input::Administer(task) => {
+                self.at_once(Event::Administer { token: TASK, deadline: patience(), task: task.clone() });
             }
             Input::Restarted(peer) => {
                 self.at_once(Event::Disconnected { peer: peer.id(), process_died: true });
-                self.meet(*peer, servers);
+                self.meet(*peer);
             }
         }
     }
@@ -287,10 +360,10 @@ impl Work {
     }
 
     /// Grants a pre-candidate all pre-votes.
-    fn grant_pre_votes(&mut self, servers: u8) {
-        for peer in Place::all(servers) {
+    fn grant_pre_votes(&mut self) {
+        for peer in self.peers() {
             let consensus = self.replica.consensus();
-            if consensus.role() == Role::PreCandidate && peer != self.place {
+            if consensus.role() == Role::PreCandidate {
                 let reply = VoteReply { term: consensus.term().next(), pre_vote: true, refusal: None };
                 self.receive(peer, Message::VoteReply(reply));
                 self.asks_pre_votes = false;
@@ -298,17 +371,21 @@ impl Work {
         }
     }
 
-    fn meet_all(&mut self, servers: u8) {
+    fn peers(&self) -> impl Iterator<Item = Place> + use<> {
         let place = self.place;
-        for peer in Place::all(servers).filter(|peer| *peer != place) {
-            self.meet(peer, servers);
-        }
+        Place::all(self.bounds.servers).filter(move |peer| *peer != place)
     }
 
-    /// Opens a connection, on which both servers introduce themselves.
-    fn meet(&mut self, peer: Place, servers: u8) {
+    /// Opens a connection. Without a scenario, both servers introduce themselves at once.
+    fn meet(&mut self, peer: Place) {
         self.at_once(Event::Connected { peer: peer.id() });
-        self.receive(peer, Message::Hello(Hello { members: members(servers), ..Hello::default() }));
+        if self.bounds.scenario.is_some() {
+            return self.at_once(Event::PeerLevel { peer: peer.id(), level: Level::LATEST });
+        }
+        self.receive(
+            peer,
+            Message::Hello(Hello { members: members(self.bounds.servers), ..Hello::default() }),
+        );
         self.receive(peer, Message::Welcome { known: incarnation(self.place), by: KnownBy::Record });
     }
 
@@ -320,13 +397,15 @@ impl Work {
 
     /// Carries out the replica's actions.
     fn drain(&mut self, disk_answers: bool) {
+        let is_scenario = self.bounds.scenario.is_some();
+        let mut idle_turns = 0..IDLE_TURNS;
         loop {
-            let mut went_aside = false;
+            let mut has_more = false;
             for action in self.replica.drain() {
-                went_aside |= matches!(action, Action::Aside { .. });
+                has_more |= is_scenario || matches!(action, Action::Aside { .. });
                 self.carry_out(action);
             }
-            if went_aside {
+            if has_more || (is_scenario && self.replica.deadline() <= NOW && idle_turns.next().is_some()) {
                 continue;
             }
             if !disk_answers || !self.disk.is_busy() {
@@ -339,14 +418,17 @@ impl Work {
     fn carry_out(&mut self, action: Action) {
         match action {
             // `meet` already exchanges the introductions.
-            Action::Send { message: Message::Hello(_) | Message::Welcome { .. }, .. } => {}
+            Action::Send { message: Message::Hello(_) | Message::Welcome { .. }, .. }
+                if self.bounds.scenario.is_none() => {}
             Action::Send { message: Message::RequestVote(request), .. }
                 if request.pre_vote && !self.asks_pre_votes => {}
             Action::Send { to, message } => {
                 let to = Place::of(&to);
-                let too_soon = durable::said_too_soon(self.place, to, &message, &self.replica, &self.disk);
+                let packet = Packet::new((self.place, self.incarnation), to, message, &self.bounds);
+                let too_soon =
+                    durable::said_too_soon(self.place, to, &packet.plain(), &self.replica, &self.disk);
                 self.spoke_too_soon = self.spoke_too_soon.take().or(too_soon);
-                self.outputs.push(Output::Send(Arc::new(Packet::new(self.place, to, message))));
+                self.outputs.push(Output::Send(Arc::new(packet)));
             }
             Action::Disk(batch) => self.disk.submit(&batch),
             Action::Aside { seq, op } => {
@@ -359,7 +441,13 @@ impl Work {
             Action::Answer { reply: Reply::Found(answer), .. } => {
                 self.outputs.push(Output::Found { seen: last_seen(&answer) });
             }
-            Action::Renewed { .. } => unreachable!("all disks keep what they have"),
+            Action::Renewed { incarnation } => {
+                self.incarnation = incarnation;
+                for peer in self.peers() {
+                    self.at_once(Event::Disconnected { peer: peer.id(), process_died: false });
+                    self.meet(peer);
+                }
+            }
             Action::Answer { .. } | Action::CallReply { .. } | Action::Notice(_) | Action::Stopped => {}
         }
     }
@@ -371,17 +459,25 @@ fn patience() -> Time {
 }
 
 impl Input {
+    /// Whether a new process starts.
+    pub(crate) fn restarts(&self) -> bool {
+        matches!(self, Input::Restart { .. } | Input::Wipe | Input::Rollback(_))
+    }
+
     /// Hashes the input. Inputs with the same hash have the same effect on a server.
     pub(crate) fn fingerprint(&self) -> u64 {
         let transcript = match self {
             Input::Timeout { pre_votes } => Transcript::of((0u8, pre_votes)),
-            Input::Heartbeat => Transcript::of(1u8),
+            Input::Heartbeat { silent } => Transcript::of((1u8, silent)),
             Input::Receive(packet) => Transcript::of((2u8, packet.from, packet.content())),
             Input::Propose(number) => Transcript::of((3u8, number)),
             Input::Read(number) => Transcript::of((4u8, number)),
             Input::Persist => Transcript::of(5u8),
             Input::Restart { kept } => Transcript::of((6u8, kept)),
             Input::Restarted(peer) => Transcript::of((7u8, peer)),
+            Input::Wipe => Transcript::of(8u8),
+            Input::Rollback(earlier) => Transcript::of((9u8, earlier.key)),
+            Input::Administer(task) => Transcript::of((10u8, task)),
         };
         std::hash::Hasher::finish(&transcript)
     }

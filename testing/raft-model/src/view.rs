@@ -1,8 +1,10 @@
 //! What the rules see of a server.
 
+use raft_core::consensus::Configuration;
 use raft_core::entry::Entry;
 use raft_core::replica::Role;
-use raft_core::types::{LogIndex, Term};
+use raft_core::run::Run;
+use raft_core::types::{EntryId, Incarnation, Level, LogIndex, Term};
 
 use crate::machine::Applied;
 use crate::names::Place;
@@ -20,11 +22,18 @@ pub struct View {
     pub durable_term: Term,
     /// The vote that recovery would find for `durable_term`.
     pub durable_vote: Option<Place>,
-    /// The log's entries.
+    /// The last entry that a snapshot has replaced.
+    pub base: EntryId,
+    /// The log's entries after the base.
     pub log: Vec<Entry>,
     /// The commit index.
     pub commit_index: LogIndex,
     /// The last log index that the server has applied.
     pub last_applied: LogIndex,
     pub(crate) applied: Vec<Applied>,
+    pub(crate) configuration: Configuration,
+    pub(crate) is_admitted: bool,
+    pub(crate) incarnation: Incarnation,
+    pub(crate) run: Run,
+    pub(crate) level: Level,
 }

@@ -4,21 +4,29 @@
 //! The simulator catches them.
 
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use planted::{Bug, plant};
-use raft_model::{Bounds, Counterexample, Effort, Rule, run};
+use raft_model::{Bounds, Counterexample, Effort, Report, Rule, Scenario, run};
 
 /// All tests of a process share the planted bug, so only one may run at a time.
 static PLANTED: Mutex<()> = Mutex::new(());
 
-fn counterexample(bug: Bug, bounds: Bounds) -> Counterexample {
+fn explore(bug: Bug, bounds: Bounds) -> Report {
     let _alone = PLANTED.lock().unwrap_or_else(PoisonError::into_inner);
     plant(Some(bug));
     // A single thread finds a shortest counterexample first.
-    let report = run(bounds, Effort { threads: 1, max_states: 6_000_000, until_broken: true });
+    let report = run(
+        bounds,
+        Effort { threads: 1, max_states: 6_000_000, timeout: Duration::from_secs(900), until_broken: true },
+    );
     plant(None);
     println!("{}\n{report}", bug.name());
-    report.broken.into_iter().next().unwrap_or_else(|| panic!("{} was not found", bug.name()))
+    report
+}
+
+fn counterexample(bug: Bug, bounds: Bounds) -> Counterexample {
+    explore(bug, bounds).broken.into_iter().next().unwrap_or_else(|| panic!("{} was not found", bug.name()))
 }
 
 fn caught(bug: Bug, bounds: Bounds, by: &[Rule]) {
@@ -73,5 +81,23 @@ fn reads() {
         [Bug::ReadWithoutRound, Bug::StaleLeaderServes, Bug::ReadBeforeTermStart, Bug::ReadBeforeApplied]
     {
         caught(bug, reads, &[Rule::FreshRead]);
+    }
+}
+
+#[test]
+fn rollbacks() {
+    let base = Bounds::of(Scenario::Rollback);
+    // With this bug no peer warns the server, so the scenario misses its goal.
+    let missed = explore(Bug::DiskWentBackUnnoticed, base).never_seen;
+    assert_eq!(missed, ["the server is a voter again, with a new incarnation"]);
+    caught(Bug::ToldAndVotes, base, &[Rule::RollbackRemembered]);
+    let restarts = Bounds { faults: 3, crashes: 2, slow_disks: 0, step_downs: 0, ..base };
+    caught(Bug::AppliedLevelReported, restarts, &[Rule::RollbackRemembered]);
+}
+
+#[test]
+fn wipes() {
+    for scenario in [Scenario::Admission, Scenario::Wipe] {
+        caught(Bug::WipedMemberVotes, Bounds::of(scenario), &[Rule::DurableFirst]);
     }
 }

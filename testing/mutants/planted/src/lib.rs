@@ -68,6 +68,9 @@ bugs! {
     DiskWentBackUnnoticed,
     /// A server keeps voting after another member told it that its disk went back in time.
     ToldAndVotes,
+    /// A restarted server reports the level that it has applied, not the stored one. A peer that was rolled
+    /// back to the first level then cannot store a new incarnation, and forgets its rollback at a restart.
+    AppliedLevelReported,
     /// A server uses a new incarnation before it has stored it.
     RenewedBeforeStored,
     /// Servers do not store how far the members' disks have come, and forget it when they restart.
@@ -335,12 +338,13 @@ impl Bug {
         &[Bug::DiskWentBackUnnoticed, Bug::ToldAndVotes, Bug::DisksNotPassedOn, Bug::RunNotStored];
 
     /// The bugs that the simulator must catch. For the others, the situation is too rare there, and only
-    /// `raft-core/tests/planted.rs` catches them.
+    /// `raft-core/tests/planted.rs` or the model checker catches them.
     pub fn simulated() -> impl Iterator<Item = Bug> {
         let is_rare = |bug: &Bug| {
             matches!(
                 bug,
                 Bug::RunNotStored
+                    | Bug::AppliedLevelReported
                     | Bug::LaterMemberWitnesses
                     | Bug::SecondClusterFounded
                     | Bug::SnapshotKeepsConflict

@@ -1,0 +1,86 @@
+//! What the rules demand of a server whose disk was wiped or rolled back.
+
+use raft_core::message::Message;
+use raft_core::types::{FrameSeq, Incarnation};
+
+use crate::names::Place;
+use crate::rules::{Broken, Rule};
+use crate::server::{Input, Output, Server, Step};
+
+/// The loss of a server's disk, or of its latest writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Loss {
+    pub(crate) server: Place,
+    /// The server's incarnation and run before the loss.
+    pub(crate) incarnation: Incarnation,
+    run: u64,
+    /// The last frame that survived.
+    kept: FrameSeq,
+    warning: Warning,
+    /// Whether the server voted or acknowledged entries before any peer had told it of the rollback.
+    took_part_unwarned: bool,
+}
+
+/// Whether a peer has told the server of its rollback.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Warning {
+    None,
+    /// A crash may still undo it, because the disk is slow.
+    Received,
+    Durable,
+}
+
+impl Loss {
+    pub(crate) fn new(server: Place, before: &Server, after: &Server) -> Loss {
+        Loss {
+            server,
+            incarnation: before.view.incarnation,
+            run: before.view.run.id,
+            kept: after.view.run.began,
+            warning: Warning::None,
+            took_part_unwarned: false,
+        }
+    }
+
+    /// Follows a step of the server, and checks [`Rule::RollbackRemembered`].
+    pub(crate) fn check(&mut self, input: &Input, step: &Step) -> Result<(), Broken> {
+        let view = &step.server.view;
+        if view.incarnation != self.incarnation {
+            return Ok(());
+        }
+        self.warning = match (self.warning, input) {
+            (Warning::None, Input::Receive(packet)) if self.is_shown_by(&packet.message) => Warning::Received,
+            (Warning::Received, Input::Restart { .. }) => Warning::None,
+            (warning, _) => warning,
+        };
+        if self.warning == Warning::Received && !step.server.waits_for_disk() {
+            self.warning = Warning::Durable;
+        }
+        if self.warning == Warning::None {
+            let takes_part =
+                |output: &Output| matches!(output, Output::Send(packet) if packet.counts_for_quorum());
+            self.took_part_unwarned |= step.outputs.iter().any(takes_part);
+        } else if view.is_admitted {
+            let how =
+                format!("{} was told of its rollback, and may vote with its old incarnation", self.server);
+            return Err(Broken { rule: Rule::RollbackRemembered, how });
+        }
+        Ok(())
+    }
+
+    fn is_shown_by(&self, message: &Message) -> bool {
+        let Message::Disks { disks, .. } = message else { return false };
+        let record = disks.of(&self.server.id()).filter(|record| record.incarnation == self.incarnation);
+        record.is_some_and(|it| it.went_back || (it.run.id == self.run && it.run.durable > self.kept))
+    }
+
+    /// Whether the protocol does not promise this rule any more. Before a server can know of its rollback,
+    /// it may vote twice, elect a leader that lacks committed entries, or let a deposed leader commit.
+    pub(crate) fn excuses(&self, rule: Rule) -> bool {
+        self.took_part_unwarned
+            && matches!(
+                rule,
+                Rule::OneVote | Rule::LeaderCompleteness | Rule::StateMachineSafety | Rule::FreshRead
+            )
+    }
+}
