@@ -60,6 +60,9 @@ pub struct Kept {
     process: Process,
 }
 
+// `SetOnce` lacks the marker, but a panic cannot leave it half set.
+impl std::panic::RefUnwindSafe for Kept {}
+
 #[derive(Debug)]
 struct State {
     /// Until when the lease lasts at least, as in [`now`].
