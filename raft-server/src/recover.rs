@@ -15,14 +15,15 @@ use serde_json::{Value, json};
 use crate::client::args::Output;
 use crate::failure::Failure;
 use crate::paths;
-use crate::program::{growth_advice, peer_list, start_advice, start_command};
+use crate::program::{self, growth_advice, peer_list, start_advice, start_command};
 use crate::table::aligned;
 
 /// `raft-server recover`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Use this if a cluster has lost a majority of its members for good. While you can
-start a majority, start it instead: then nothing is lost. The new cluster begins
+Use this if a cluster has lost a majority of its members for good, or their disks
+were rolled back, for example to machine images. While a majority has its current
+data, start it instead: then nothing is lost. The new cluster begins
 with the most up-to-date log that is left, which may lack writes that the old
 cluster acknowledged. The command first compares the data directories, whose nodes
 must be stopped. It changes nothing without --yes.
@@ -76,14 +77,13 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<(), Failure> {
     }
     let directories: BTreeMap<NodeId, PathBuf> =
         survey.survivors().iter().map(|left| (left.node_id.clone(), left.path.clone())).collect();
+    let next_step = next_step(args, &survey);
     let founded = match &peers {
         Some(peers) if args.yes => Some((survey.refound(peers, args.force).map_err(Failure::usage)?, peers)),
         _ => None,
     };
     match (args.output, founded) {
-        (Output::Text, None) => {
-            print("\nNothing was changed. To make the new cluster, give --peers and --yes.\n")
-        }
+        (Output::Text, None) => print(&format!("\nNothing was changed. {next_step}\n")),
         (Output::Text, Some((founded, peers))) => print(&done(&founded, peers, &directories)),
         (Output::Json, founded) => {
             account["founded"] = founded.map_or(Value::Null, |(founded, peers)| {
@@ -105,7 +105,6 @@ const COLUMNS: [&str; 6] = ["NODE", "LAST ENTRY", "OF TERM", "COMMITTED", "LAST 
 fn compared(survey: &Survey) -> String {
     let mut rows = vec![COLUMNS.map(str::to_owned)];
     rows.extend(survey.survivors().iter().map(row));
-    let missing: Vec<&str> = survey.missing().map(NodeId::as_str).collect();
     let mut text = String::new();
     for path in survey.completed() {
         let _ = writeln!(text, "Completed an interrupted recovery of {}.\n", path.display());
@@ -117,12 +116,47 @@ fn compared(survey: &Survey) -> String {
         survey.members().len(),
         aligned(&rows)
     );
-    if survey.is_majority() {
-        text += "These are a majority: start them instead, and nothing is lost.\n";
-    } else {
-        let _ = writeln!(text, "These are no majority. Missing: {}.", missing.join(", "));
+    text + &verdict(survey) + &losses(survey)
+}
+
+fn names<'a>(members: impl Iterator<Item = &'a NodeId>) -> String {
+    members.map(NodeId::as_str).collect::<Vec<_>>().join(", ")
+}
+
+/// Says whether the old cluster can continue.
+fn verdict(survey: &Survey) -> String {
+    let rolled_back = names(survey.rolled_back());
+    let missing = names(survey.missing());
+    let missing = if missing.is_empty() { missing } else { format!(" Missing: {missing}.") };
+    let rollback = format!("Rolled back to an earlier state, and unable to vote: {rolled_back}.");
+    match (survey.is_majority(), rolled_back.is_empty()) {
+        (true, true) => "These are a majority: start them instead, and nothing is lost.\n".to_owned(),
+        (true, false) => format!(
+            "{rollback}\nThe others are a majority: start {} first, then the rest. No recovery is needed.\n",
+            names(survey.intact())
+        ),
+        (false, true) => format!("These are no majority.{missing}\n"),
+        (false, false) => format!("{rollback}\nThe others are no majority.{missing}\n"),
     }
-    text + &losses(survey)
+}
+
+/// Says how to make the new cluster, after a comparison.
+fn next_step(args: &RecoverArgs, survey: &Survey) -> String {
+    if survey.is_majority() {
+        return "To make a new cluster all the same, give --peers, --force and --yes.".to_owned();
+    }
+    let here = survey.survivors().iter().map(|survivor| &survivor.node_id);
+    let known: BTreeMap<_, _> = here.filter_map(|id| Some((id, survey.address_of(id)?))).collect();
+    let peers = args.peers.clone().unwrap_or_else(|| peer_list(known));
+    let advice = "To make the new cluster, give --peers and --yes.";
+    if peers.is_empty() {
+        return advice.to_owned();
+    }
+    let mut words = program::name();
+    words.push("recover".to_owned());
+    words.extend(args.directories.iter().flat_map(|path| ["--data-dir".to_owned(), paths::write(path)]));
+    words.extend(["--peers".to_owned(), peers, "--yes".to_owned()]);
+    format!("{advice}\nIf these addresses are right, run:\n  {}", program::shell(words))
 }
 
 fn row(survivor: &Survivor) -> [String; 6] {
@@ -163,12 +197,11 @@ fn losses(survey: &Survey) -> String {
         );
     }
     if !survey.is_majority() {
+        let who = if survey.rolled_back().next().is_some() { "old cluster" } else { "missing members" };
         let since =
             best.written.map_or(String::new(), |at| format!(", which was written at {} or before", date(at)));
-        let _ = writeln!(
-            text,
-            "MAY BE LOST: all writes that the missing members acknowledged after entry {last}{since}."
-        );
+        let _ =
+            writeln!(text, "MAY BE LOST: all writes that the {who} acknowledged after entry {last}{since}.");
     }
     text
 }
@@ -192,6 +225,8 @@ fn done(
     text += start_advice(peers.values());
     if let [(id, address)] = peers.iter().collect::<Vec<_>>()[..] {
         text += &growth_advice(id, address);
+    } else if let Some(address) = peers.values().next() {
+        let _ = writeln!(text, "Start any other members on empty directories with --join {address}.");
     }
     text
 }
@@ -210,6 +245,7 @@ fn account(survey: &Survey) -> Value {
         "cluster_id": survey.cluster_id().to_string(),
         "members": survey.members().collect::<Vec<_>>(),
         "missing": survey.missing().collect::<Vec<_>>(),
+        "rolled_back": survey.rolled_back().collect::<Vec<_>>(),
         "majority": survey.is_majority(),
         "survivors": survivors.collect::<Vec<_>>(),
         "chosen": survey.survivors().first().map(|best| &best.node_id),

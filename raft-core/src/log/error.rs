@@ -239,7 +239,8 @@ pub enum RecoveryError {
 }
 
 const ADVICE: &str = "Do not delete or edit single files: restore this server's whole data directory from \
-    its original disk, or move the directory away and let the cluster replace the member";
+    its original disk, or move the directory away and let the cluster replace the member. If it is the \
+    only member, move the directory away and run raft-server restore with a backup";
 
 fn advice_for_identity(error: &IdentityError) -> &'static str {
     match error {

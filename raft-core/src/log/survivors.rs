@@ -6,6 +6,7 @@ use core::cmp::Ordering;
 use super::Recovered;
 use crate::entry::{Entry, Genesis, Payload};
 use crate::members::Configuration;
+use crate::run::Run;
 use crate::types::{LogIndex, NodeId};
 
 /// How the log of one server compares with the most up-to-date one.
@@ -103,6 +104,18 @@ impl Recovered {
             return Err(Contradiction::CommittedIsMissing { knows, best, index: other.known_committed() });
         }
         Ok(Overlap { common, discarded: other.last().index.0.saturating_sub(common.0) })
+    }
+
+    /// Whether this directory lacks writes that `other` knows it to have stored.
+    #[must_use]
+    pub fn is_rolled_back_according_to(&self, other: &Recovered) -> bool {
+        let known = other.disks.of(&self.identity.node_id);
+        known.filter(|known| known.incarnation == self.incarnation).is_some_and(|known| {
+            let last = self.writer.last_frame();
+            // The run that a start would begin. Any id but the known one will do.
+            let next = Run { id: !known.run.id, began: last, durable: last, writers: self.writers };
+            known.went_back || next.lacks(&known.run)
+        })
     }
 
     fn entry_at(&self, index: LogIndex) -> Option<&Entry> {

@@ -9,10 +9,27 @@ use super::Reason;
 pub(super) const RECOVER: &str = "stop the nodes, and make a new cluster from the data that is left with \
     raft-server recover: it says what may be lost";
 
-/// Whether a peer's log contains a configuration, so that the peer takes part with its present disk.
-pub(super) fn has_a_log(consensus: &Consensus, peer: &NodeId) -> bool {
+/// Whether a peer's log contains a configuration.
+fn has_a_log(consensus: &Consensus, peer: &NodeId) -> bool {
     let said = consensus.admission().introduced().get(peer);
     said.is_some_and(|said| said.configuration_index > LogIndex::ZERO)
+}
+
+/// Whether a peer with an unknown disk has a later configuration than this node, which may name that disk.
+pub(super) fn is_in_later_cluster(consensus: &Consensus, peer: &NodeId) -> bool {
+    let said = consensus.admission().introduced().get(peer);
+    said.is_some_and(|said| said.configuration_index > consensus.configuration_index())
+}
+
+/// Whether a voter came back with an earlier state of its disk, as far as this node knows. Such a voter keeps
+/// its log, and draws a new incarnation.
+fn was_rolled_back(consensus: &Consensus, voter: &NodeId) -> bool {
+    if voter == consensus.id() {
+        return !consensus.admission().is_admitted() && consensus.configuration_index() > LogIndex::ZERO;
+    }
+    let said = consensus.admission().introduced().get(voter);
+    let is_renewed = said.is_some_and(|said| said.is_another_disk) && has_a_log(consensus, voter);
+    consensus.is_gone_back(voter) || (is_renewed && !is_in_later_cluster(consensus, voter))
 }
 
 /// Whether a voter came back with an empty disk, as far as this node knows.
@@ -31,7 +48,7 @@ pub(super) fn majority(consensus: &Consensus) -> Option<Reason> {
         return None;
     }
     let configuration = consensus.configuration();
-    let is_lost = |id: &NodeId| has_lost_its_disk(consensus, id);
+    let is_lost = |id: &NodeId| has_lost_its_disk(consensus, id) || was_rolled_back(consensus, id);
     let is_there = |id: &NodeId| id == consensus.id() || consensus.connected().contains(id);
     let names = |wanted: &dyn Fn(&NodeId) -> bool| {
         let found: Vec<&str> = configuration.voters().filter(|id| wanted(id)).map(NodeId::as_str).collect();
@@ -43,9 +60,11 @@ pub(super) fn majority(consensus: &Consensus) -> Option<Reason> {
     if consensus.leader().is_some() || lost.is_empty() || can_go_on {
         return None;
     }
+    let is_rollback = configuration.voters().any(|id| was_rolled_back(consensus, id));
+    let data = if is_rollback { "acknowledged writes" } else { "all data" };
     let (detail, advice) = if configuration.has_majority(|id| !is_lost(id)) {
         (
-            format!("{lost} lost all data, and without {away} there is no majority"),
+            format!("{lost} lost {data}, and without {away} there is no majority"),
             format!(
                 "Start {away}: with a majority the cluster continues, and {lost} will get the data from it. \
                  If too many data directories are gone for good, {RECOVER}."
@@ -53,7 +72,7 @@ pub(super) fn majority(consensus: &Consensus) -> Option<Reason> {
         )
     } else {
         (
-            format!("{lost} lost all data, and the other voters are no majority"),
+            format!("{lost} lost {data}, and the other voters are no majority"),
             format!(
                 "Put their original data directories back if they still exist. If they are gone for good, \
                  {RECOVER}."

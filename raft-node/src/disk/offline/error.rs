@@ -14,7 +14,9 @@ use crate::disk::{DataDirError, DiskFailure};
 #[derive(Debug, thiserror::Error)]
 pub enum OfflineError {
     /// The directory is not a data directory.
-    #[error("{path} is not a data directory: there is no identity file in it")]
+    #[error(
+        "{path} is not a data directory: there is no identity file in it. Correct the path, or leave it out"
+    )]
     NoDataDirectory {
         /// The directory.
         path: PathBuf,
@@ -69,7 +71,9 @@ pub enum OfflineError {
         path: PathBuf,
     },
     /// The logs cannot belong to the same cluster.
-    #[error(transparent)]
+    #[error(
+        "{0}. Their histories cannot be merged: choose the one to keep, and give only that member's directory"
+    )]
     Contradiction(#[from] Contradiction),
     /// The log lacks the information that a new cluster needs.
     #[error("{path}: {error}", path = path.display())]

@@ -137,14 +137,42 @@ impl Survey {
         &self.completed
     }
 
-    /// Whether the remaining members are a majority, so that the old cluster can continue.
+    /// Whether the intact members are a majority, so that the old cluster can continue.
     #[must_use]
     pub fn is_majority(&self) -> bool {
-        self.configuration.has_majority(|id| self.is_here(id))
+        self.configuration.has_majority(|id| self.intact().any(|intact| intact == id))
+    }
+
+    /// Returns the remaining members that still have everything that they acknowledged, as far as the other
+    /// directories tell.
+    pub fn intact(&self) -> impl Iterator<Item = &NodeId> {
+        self.members().filter(|id| self.log_of(id).is_some_and(|log| self.is_intact(log)))
+    }
+
+    /// Returns the remaining members whose disks were rolled back or replaced. They cannot vote until a
+    /// majority of intact members admits them again.
+    pub fn rolled_back(&self) -> impl Iterator<Item = &NodeId> {
+        self.members().filter(|id| self.log_of(id).is_some_and(|log| !self.is_intact(log)))
+    }
+
+    /// Returns the address that a member had in the old cluster, if the most up-to-date log has it.
+    #[must_use]
+    pub fn address_of(&self, id: &NodeId) -> Option<&str> {
+        self.configuration.member(id).map(|member| member.address.as_str()).filter(|found| !found.is_empty())
+    }
+
+    fn log_of(&self, id: &NodeId) -> Option<&Recovered> {
+        self.opened.iter().map(|one| &*one.log).find(|log| log.identity.node_id == *id)
+    }
+
+    fn is_intact(&self, log: &Recovered) -> bool {
+        let named = self.configuration.member(&log.identity.node_id).and_then(|member| member.incarnation);
+        named.map_or(log.admitted, |named| named == log.incarnation)
+            && !self.opened.iter().any(|other| log.is_rolled_back_according_to(&other.log))
     }
 
     fn is_here(&self, id: &NodeId) -> bool {
-        self.survivors.iter().any(|survivor| survivor.node_id == *id)
+        self.log_of(id).is_some()
     }
 
     /// Checks whether a cluster with these members can be created. Refuses if the old cluster can continue,
@@ -154,7 +182,7 @@ impl Survey {
     /// The reason.
     pub fn check(&self, members: &BTreeMap<NodeId, String>, force: bool) -> Result<(), OfflineError> {
         if self.is_majority() && !force {
-            let here = self.members().len() - self.missing().count();
+            let here = self.intact().count();
             let members = self.members().len();
             return Err(OfflineError::Majority { here, members });
         }

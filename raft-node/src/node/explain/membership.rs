@@ -29,6 +29,10 @@ pub(super) fn removed(config: &Config, replica: &Replica) -> Option<Reason> {
         Removed::ToldBy(peer, index) if consensus.configuration_index() == LogIndex::ZERO => {
             return Some(never_added(config, replica, &peer, index));
         }
+        // A joining node replays configurations from before it was added.
+        Removed::ByLog(_) if consensus.leader().is_some() && !consensus.admission().is_admitted() => {
+            return None;
+        }
         Removed::ByLog(index) => {
             format!("This node was removed from the cluster, by the configuration at log index {index}")
         }
@@ -36,8 +40,12 @@ pub(super) fn removed(config: &Config, replica: &Replica) -> Option<Reason> {
             "This node was removed from the cluster: {peer} has a configuration without it, at log index {index}"
         ),
     };
-    let advice = "Stop this node: the others continue without it. To use it again, add it to the cluster \
-                  with `raft-server client members add`.";
+    let advice = format!(
+        "Stop this node: the others continue without it. To use it again, leave it running, and add it with \
+         `raft-server client members add {} {}`.",
+        config.node_id,
+        config.advertised()
+    );
     Some(Reason::about(&config.node_id, "removed", detail, advice))
 }
 

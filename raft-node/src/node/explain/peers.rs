@@ -30,7 +30,7 @@ pub(super) fn unwelcome(
 ) -> Option<Reason> {
     let address = members::address_of(config, consensus.configuration(), peer);
     let advice = match refusal {
-        Refusal::Here { .. } if lost_majority::has_a_log(consensus, peer) => format!(
+        Refusal::Here { .. } if lost_majority::is_in_later_cluster(consensus, peer) => format!(
             "{peer} belongs to a cluster with its new data directory, perhaps a recovered one. To add this \
              node to that cluster, start it with --join {address}."
         ),
