@@ -71,6 +71,45 @@ def test_the_others_go_on(make_cluster: MakeCluster, harm: Callable[[Path], None
     assert cluster.assert_stores_equal() == {"after": 1}
 
 
+def test_a_follower_acknowledges_nothing_until_its_directory_is_back(calm_cluster: Cluster) -> None:
+    leader = calm_cluster.wait_for_leader()
+    victim, other = calm_cluster.others(leader)
+    leader.set_eventually("k", 0)
+    calm_cluster.wait_stored()
+    other.kill()
+    moved = victim.data.rename(victim.data.with_name("moved"))
+    assert leader.http.post("/api/set?timeout_ms=1000", {"key": "k", "value": 1}).status == 504
+    assert leader.store() == {"k": 0}
+    moved.rename(victim.data)
+    leader.set_eventually("k", 2)
+    assert calm_cluster.assert_stores_equal() == {"k": 2}
+
+
+def test_a_leader_acknowledges_nothing_until_its_directory_is_back(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1).start()[0]
+    node.set_eventually("k", 0)
+    moved = node.data.rename(node.data.with_name("moved"))
+    assert node.http.post("/api/set?timeout_ms=500", {"key": "k", "value": 1}).status in (503, 504)
+    moved.rename(node.data)
+    node.set_eventually("k", 2)
+
+
+def test_the_last_copy_can_be_saved_without_a_quorum(cluster: Cluster, tmp_path: Path) -> None:
+    last, *others = cluster
+    last.set_eventually("before", 1)
+    cluster.wait_stored()
+    for node in others:
+        node.kill()
+    shutil.rmtree(last.data)
+    eventually(lambda: "add --stale" in str(last.why()), "it advises a stale backup")
+    last.data.mkdir()
+    done = raft_server("backup", "--stale", "--output", tmp_path / "backup", "--endpoints", last.address)
+    assert done.code == 0, done
+    with Cluster(tmp_path / "new", 1) as new:
+        raft_server("restore", tmp_path / "backup", "node_0", new[0].address, "--data-dir", new[0].data)
+        assert new.start()[0].store() == {"before": 1}
+
+
 def test_a_directory_can_be_moved_back(make_cluster: MakeCluster) -> None:
     node = make_cluster(1).start()[0]
     node.set_eventually("after", 0)

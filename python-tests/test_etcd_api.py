@@ -375,6 +375,7 @@ def test_streams_outlast_a_lost_majority_and_end_when_their_node_stops(make_clus
         with ThreadPoolExecutor(1) as pool:
             stopping = pool.submit(node.stop)
             assert grpc.status(patient) == grpc.status(keeping) == (14, "etcdserver: server stopped")
+            grpc.until(lambda: grpc.goaway is not None)
             assert (grpc.goaway, stopping.result()) == (0, 0)
     # Clients watch from the revision of their last read, which is now that of a snapshot.
     with closing(watch(node.start().wait_healthy(), "k", start_revision=revision)) as chunks:

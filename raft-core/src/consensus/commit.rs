@@ -1,6 +1,7 @@
 //! Decides which entries are committed (paper §5.3, §5.4.2).
 
 use super::{Consensus, RoleState};
+use crate::entry::Payload;
 use crate::types::{LogIndex, NodeId};
 
 impl Consensus {
@@ -17,7 +18,7 @@ impl Consensus {
         let match_index = |id: &NodeId| {
             if *id == self.id {
                 // The leader's own copy counts once it is durable (dissertation §10.2.1).
-                self.log.durable()
+                self.acknowledgeable(self.log.durable())
             } else {
                 leadership.progress.get(id).map_or(LogIndex::ZERO, |progress| progress.match_index)
             }
@@ -27,6 +28,26 @@ impl Consensus {
             self.commit_index = n;
             self.tell_commit_soon();
         }
+    }
+
+    /// Returns how far this server's log, synced up to `durable`, may count towards a quorum. If its data
+    /// directory is gone, it must not help to commit any change. No-ops and snapshot marks change nothing,
+    /// and a new leader needs its no-op to confirm reads and backups.
+    #[inline]
+    pub(super) fn acknowledgeable(&self, durable: LogIndex) -> LogIndex {
+        if !self.disk.is_gone() {
+            return durable;
+        }
+        let changes_nothing = |index: LogIndex| {
+            self.log
+                .get(index)
+                .is_some_and(|entry| matches!(entry.payload, Payload::Noop | Payload::Snapshot))
+        };
+        let mut last = self.commit_index.min(durable);
+        while last < durable && changes_nothing(last.next()) {
+            last = last.next();
+        }
+        last
     }
 
     /// Commits what this leader's disk has just stored, if it can. Usually no follower has those entries yet.

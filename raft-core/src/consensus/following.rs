@@ -127,6 +127,7 @@ impl Consensus {
         let term = self.term();
         let durable = self.log.durable();
         let applied = self.applied;
+        let durable = self.acknowledgeable(durable);
         let RoleState::Follower(following) = &mut self.role else { return };
         if !core::mem::take(&mut following.reply_due) {
             return;

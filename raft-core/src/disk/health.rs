@@ -21,6 +21,15 @@ pub struct DiskHealth {
 }
 
 impl DiskHealth {
+    /// The text by which the reason of a full disk says that the log is no longer at its path.
+    pub const GONE: &str = "it was deleted, moved or replaced while the node ran";
+
+    /// Whether the log is no longer at its path. Writes to it still succeed, but a restart would lose them.
+    #[must_use]
+    pub fn is_gone(&self) -> bool {
+        self.full.as_ref().is_some_and(|reason| reason.contains(DiskHealth::GONE))
+    }
+
     /// Whether the disk is not answering, so that a new write may wait for an unknown time.
     #[must_use]
     pub fn is_hung(&self) -> bool {

@@ -79,7 +79,13 @@ impl Administration {
 impl Replica {
     /// Handles a task from an operator at this server.
     pub(super) fn administer(&mut self, token: Token, deadline: Time, task: Task) {
-        if self.accepts_request(token, deadline, Part::STORE) {
+        if !self.accepts_request(token, deadline, Part::STORE) {
+            return;
+        }
+        if matches!(task, Task::Snapshot) && self.consensus.disk.is_gone() {
+            self.clients.set_kind(token, Kind::Routed);
+            self.take_local_snapshot(Origin::Client(token));
+        } else {
             self.route_task(token, task);
         }
     }

@@ -71,6 +71,9 @@ impl Replica {
         if !self.consensus.admission.is_admitted() {
             return Some("this node's data directory is new and it takes no part yet".to_string());
         }
+        if self.consensus.disk.is_gone() {
+            return Some("this node's data directory is gone, so it can store nothing".to_string());
+        }
         None
     }
 

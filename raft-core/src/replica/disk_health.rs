@@ -17,6 +17,10 @@
 //! leading, answers reads and refuses commands. It stands for election only after all other servers had time
 //! to, and does not accept a leadership transfer. If the last snapshot failed, the server takes another as
 //! soon as there is room again.
+//!
+//! **Gone.** If the log is no longer at its path, the disk counts as full. In addition, the server's copy of
+//! a write does not count towards a quorum (`consensus/commit.rs`). Its memory may hold the last copy of the
+//! data, so it takes a requested snapshot by itself, without a leader.
 
 use alloc::string::String;
 use core::time::Duration;
@@ -109,9 +113,13 @@ impl Replica {
 
     /// Notes that the disk has room again.
     pub(super) fn disk_has_room(&mut self) {
+        let was_gone = self.consensus.disk.is_gone();
         if self.consensus.disk.full.take().is_some() {
             self.consensus.notify(Notice::DiskHasRoom);
             self.snapshots.marks.replace_now(self.now);
+        }
+        if was_gone {
+            self.consensus.entries_durable(self.consensus.log.durable());
         }
     }
 

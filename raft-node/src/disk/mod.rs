@@ -95,7 +95,7 @@ const OVER_LIMIT: &str = "the file would be larger than this process may make fi
 /// Replaces "Too many open files".
 const NO_DESCRIPTORS: &str = "this process may not open more files (ulimit -n)";
 /// The error of a directory or segment that is open, but no longer at its path.
-const GONE: &str = "it was deleted, moved or replaced while the node ran";
+const GONE: &str = raft_core::replica::DiskHealth::GONE;
 
 /// Whether this message about a full disk really says that the log is no longer at its path.
 pub(crate) fn is_gone(message: &str) -> bool {

@@ -186,6 +186,8 @@ impl Writer {
                     self.find_room(failure, queue, completions)?;
                 }
                 self.figures.synced(started.elapsed());
+                // A sync of a deleted file succeeds. The replica must know before it acknowledges the batch.
+                self.look_for_log(completions);
             }
             completions(Completion::Persisted(last));
         }

@@ -1,13 +1,18 @@
 //! Tasks of an operator: leadership transfers, membership changes and snapshots. Any node accepts them.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use raft_core::replica::{Administered, Refused, Reply, Task};
+use raft_core::consensus::ChangeRefused;
+use raft_core::replica::{Administered, Refused, Reply, Task, TaskRefused};
 use raft_core::types::{LogIndex, NodeId};
 
 use super::asking::refusal;
-use super::{Answer, Change, Input, Node, Snapshot, Transferred, misfit};
+use super::availability::Unavailable;
+use super::{Answer, Change, Consistency, Input, Node, ReadOptions, Snapshot, Transferred, misfit, sleep};
 use crate::api::error::RequestError;
+
+/// How soon a local snapshot is requested again while the replica is busy with another.
+const SNAPSHOT_RETRY: Duration = Duration::from_millis(50);
 
 impl Node {
     /// Transfers leadership (dissertation §3.10) to the voter `to`, or without one to the voter with the most
@@ -39,9 +44,20 @@ impl Node {
         change: Change,
         timeout: Option<Duration>,
     ) -> Result<LogIndex, RequestError> {
-        match self.administer(Task::Change(change), timeout).await? {
-            Administered::Changed { index } => Ok(index),
-            other => Err(misfit(other)),
+        let is_member = |id: &NodeId| self.members().members.iter().any(|member| member.node_id == *id);
+        let removes_member = matches!(&change, Change::Remove { id, .. } if is_member(id));
+        let term = self.leader().term;
+        match self.administer(Task::Change(change), timeout).await {
+            Ok(Administered::Changed { index }) => Ok(index),
+            Ok(other) => Err(misfit(other)),
+            // The response of a leader that removes itself can be lost. The replica then retries with the
+            // next leader, which no longer has that member.
+            Err(RequestError::Declined(TaskRefused::Change(ChangeRefused::NoSuchMember { .. })))
+                if removes_member && self.leader().term > term =>
+            {
+                Ok(self.members().configuration_index)
+            }
+            Err(error) => Err(error),
         }
     }
 
@@ -52,25 +68,39 @@ impl Node {
     /// See [`RequestError`]. `Declined` means that the leader cannot write a snapshot, or that the state
     /// machine does not support them. After `TaskUnknown`, the outcome is unknown.
     pub async fn snapshot(&self, timeout: Option<Duration>) -> Result<Snapshot, RequestError> {
+        if self.unavailable() == Some(Unavailable::DirectoryGone) {
+            return self.local_snapshot(Consistency::Linearizable, timeout).await;
+        }
+        self.request_snapshot(timeout).await
+    }
+
+    /// Takes a snapshot on a node whose data directory is gone. The replica then does not involve the leader.
+    pub(super) async fn local_snapshot(
+        &self,
+        consistency: Consistency,
+        timeout: Option<Duration>,
+    ) -> Result<Snapshot, RequestError> {
+        let begun = Instant::now();
+        let left = || timeout.unwrap_or(self.config().request_timeout).saturating_sub(begun.elapsed());
+        self.catch_up(ReadOptions { consistency, timeout }).await?;
+        loop {
+            match self.request_snapshot(Some(left())).await {
+                Err(RequestError::Overloaded) if left() > SNAPSHOT_RETRY => sleep(SNAPSHOT_RETRY).await,
+                result => return result,
+            }
+        }
+    }
+
+    async fn request_snapshot(&self, timeout: Option<Duration>) -> Result<Snapshot, RequestError> {
         match self.administer(Task::Snapshot, timeout).await? {
             Administered::SnapshotTaken { index, bytes, took } => Ok(Snapshot { index, bytes, took }),
             other => Err(misfit(other)),
         }
     }
 
-    async fn is_removed(&self) -> bool {
-        let is_listed = self.members().members.iter().any(|member| member.node_id == self.config().node_id);
-        let seems_member = is_listed && self.leader().leader_id.is_some();
-        !seems_member && self.explain().await.reasons.iter().any(|reason| reason.code == "removed")
-    }
-
     async fn administer(&self, task: Task, timeout: Option<Duration>) -> Result<Administered, RequestError> {
         let deadline = self.deadline(timeout);
-        // A former member would wait in vain for a leader, and tasks have long time limits.
-        if self.is_removed().await {
-            let reason = format!("{} was removed from the cluster: ask a member", self.config().node_id);
-            return Err(RequestError::NoLeader { reason });
-        }
+        self.check_can_forward()?;
         let asked = self.send(|respond| Input::Administer { task, deadline, respond: respond.into() })?;
         match asked.await.or(Err(RequestError::TaskUnknown))? {
             Answer { reply: Reply::Administered(done), .. } => Ok(done),

@@ -24,6 +24,7 @@ impl Node {
 
     /// Passes a command to the replica.
     pub(super) fn send_command(&self, data: Bytes, options: &WriteOptions) -> Result<Asked, RequestError> {
+        self.check_can_forward()?;
         let command = Command { session: options.session.clone().map(Box::new), data };
         let deadline = self.deadline(options.timeout);
         self.send(|to| Input::Propose { command, deadline, respond: to.into() })

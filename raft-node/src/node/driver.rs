@@ -3,6 +3,7 @@
 
 mod intake;
 mod polling;
+mod publish;
 mod waiters;
 
 use std::collections::VecDeque;
@@ -27,7 +28,7 @@ use super::notices::{complain, tell_of_a_snapshot, tell_of_the_disk};
 use super::turn_budget::{Cost, TurnBudget};
 use super::vote_times::VoteTimes;
 use super::watching::Herald;
-use super::{Answer, Explanation, Input, Leadership, Life, Node, contact, ending, explain, members, status};
+use super::{Answer, Explanation, Input, Life, Node, contact, ending, explain, members, status};
 use crate::api::error::RequestError;
 use crate::disk::recorder::Recorder;
 use crate::disk::{Completion, Disk};
@@ -382,6 +383,7 @@ impl Driver {
             self.step(now, Event::Persisted(seq));
         }
         self.node.figures().open_requests.set(self.waiters.len() as u64);
+        self.follow_availability();
         self.follow_members();
         self.follow_leadership();
         self.follow_snapshots();
@@ -466,32 +468,6 @@ impl Driver {
         self.node.shared.apart.awaits_vote.send_replace(self.replica.consensus().awaits_its_vote());
         let now = members::of_replica(config, &self.replica);
         self.node.shared.members.send_if_modified(|seen| {
-            let is_news = *seen != now;
-            *seen = now;
-            is_news
-        });
-    }
-
-    /// Publishes who leads.
-    fn follow_leadership(&mut self) {
-        let consensus = self.replica.consensus();
-        let term = consensus.term();
-        let leader = consensus.leader();
-        let is_leader = consensus.role() == Role::Leader;
-        self.node.shared.leadership.send_if_modified(|seen| {
-            let is_news =
-                seen.term != term || seen.leader_id.as_ref() != leader || seen.is_leader != is_leader;
-            if is_news {
-                *seen = Leadership { term, leader_id: leader.cloned(), is_leader };
-            }
-            is_news
-        });
-    }
-
-    /// Publishes the progress of snapshots to the tasks that wait for them.
-    fn follow_snapshots(&mut self) {
-        let now = self.replica.snapshots();
-        self.node.shared.snapshots.progress.send_if_modified(|seen| {
             let is_news = *seen != now;
             *seen = now;
             is_news

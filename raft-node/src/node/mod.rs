@@ -4,6 +4,7 @@ pub(crate) mod access;
 mod administration;
 mod apart;
 mod asking;
+mod availability;
 mod clock;
 mod contact;
 mod courier;
@@ -109,6 +110,8 @@ struct Shared {
     /// The members, as last published by the driver.
     members: watch::Sender<Members>,
     apart: apart::Apart,
+    /// Why the node serves no data, as last published by the driver.
+    unavailable: watch::Sender<Option<availability::Unavailable>>,
     /// Who leads, as last published by the driver.
     leadership: watch::Sender<Leadership>,
     /// Where questions to the leader go, once the node runs.

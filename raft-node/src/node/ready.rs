@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use super::availability::Unavailable;
 use super::clock::within;
 use super::{Node, ReadOptions};
 use crate::api::error::RequestError;
@@ -45,7 +46,7 @@ impl Node {
         if self.objects().founding().is_some_and(|object| object.calls.hung().is_some()) {
             return Err(Unready::Stuck(self.explain().await.summary));
         }
-        if self.shared.figures.disk_full.get() > 0
+        if self.unavailable() == Some(Unavailable::DirectoryGone)
             && let Some(gone) = self.explain().await.reasons.iter().find(|reason| reason.code == "data_gone")
         {
             return Err(Unready::DataGone(format!("{}. {}", gone.detail, gone.advice)));
@@ -59,6 +60,9 @@ impl Node {
         let mut awaits_vote = self.shared.apart.awaits_vote.subscribe();
         let rest = timeout.saturating_sub(began.elapsed());
         let votes = matches!(within(rest, awaits_vote.wait_for(|awaits| !awaits)).await, Some(Ok(_)));
-        if votes { Ok(()) } else { Err(Unready::WithoutVote(self.explain().await.summary)) }
+        let mut unavailable = self.shared.unavailable.subscribe();
+        let rest = timeout.saturating_sub(began.elapsed());
+        let serves = matches!(within(rest, unavailable.wait_for(Option::is_none)).await, Some(Ok(_)));
+        if votes && serves { Ok(()) } else { Err(Unready::WithoutVote(self.explain().await.summary)) }
     }
 }

@@ -13,6 +13,7 @@ use raft_core::types::{EntryId, LogIndex};
 use raft_fork::File;
 use tokio::sync::watch;
 
+use super::availability::Unavailable;
 use super::clock::within;
 use super::{Consistency, Input, Life, Node};
 use crate::api::error::RequestError;
@@ -127,6 +128,10 @@ impl Node {
         timeout: Option<Duration>,
     ) -> Result<Backup, RequestError> {
         if consistency == Consistency::Stale {
+            // The snapshot files went with the directory.
+            if self.unavailable() == Some(Unavailable::DirectoryGone) {
+                self.local_snapshot(consistency, timeout).await?;
+            }
             return self.open_kept(LogIndex(1)).ok_or(RequestError::NoSnapshot);
         }
         let begun = Instant::now();

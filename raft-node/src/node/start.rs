@@ -124,6 +124,7 @@ fn start_here(
         questions: Default::default(),
         apart: apart::Apart::default(),
         members: watch::Sender::new(members::of_replica(&config, &replica)),
+        unavailable: watch::Sender::new(super::availability::Unavailable::of(&replica)),
         watchers: Watchers::new(config.limits.watchers),
         config,
         objects,

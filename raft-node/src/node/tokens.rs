@@ -86,6 +86,7 @@ impl Node {
         options: ReadOptions,
     ) -> Result<Bytes, RequestError> {
         let called = self.called(query);
+        let options = self.check_can_read(options)?;
         let answer = self.pass_query(called.clone(), options).await?;
         if !is_refusal(&answer) {
             return Ok(answer);
@@ -207,6 +208,7 @@ impl Node {
     /// # Errors
     /// As [`Node::get`].
     pub(crate) async fn catch_up(&self, options: ReadOptions) -> Result<(), RequestError> {
+        self.check_can_forward()?;
         self.pass_query(access::nothing(), options).await.map(drop)
     }
 

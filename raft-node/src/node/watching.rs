@@ -230,6 +230,8 @@ impl Node {
         let watched = Watched::new(keys, previous, since, self.caller.clone(), bell);
         self.shared.watchers.add(&watched)?;
         let watcher = Watcher { node: self.clone(), watched };
+        // Checked after the watcher is added, so that a change of the node's state cannot miss it.
+        self.check_can_read(ReadOptions::default())?;
         watcher.ask().await?;
         Ok(watcher)
     }

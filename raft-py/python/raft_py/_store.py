@@ -206,8 +206,13 @@ class Store(BlockingCalls):
         def begin(since: int | None, timeout: float | None) -> _native.Watcher:
             return calls.watch(path(prefix, key, since, previous), timeout)
 
-        is_of_node = isinstance(calls, _native.Node)
-        return Watch(begin(since, timeout), begin if is_of_node else None)
+        def check_node() -> None:
+            # A stale read needs no leader, so it fails only if the node itself cannot have current data.
+            self.get("any", consistency="stale")
+
+        if isinstance(calls, _native.Node):
+            return Watch(begin(since, timeout), begin, check_node)
+        return Watch(begin(since, timeout))
 
     def lease(self, ttl: float, *, on_lost: Callable[[], object] | None = None) -> Lease:
         """Makes a lease for use in a `with` block. Keys that are set with it are deleted when it ends.

@@ -13,7 +13,14 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import quote
 
 from raft_py import _native
-from raft_py._errors import PASSING, PAUSE, BadRequestError, NotRunningError
+from raft_py._errors import (
+    PASSING,
+    PAUSE,
+    BadRequestError,
+    NotRunningError,
+    OverloadedError,
+    RaftTimeoutError,
+)
 from raft_py._requests import KeyValue, key_value, parameter, text
 
 if TYPE_CHECKING:
@@ -93,17 +100,20 @@ class Watch(_Watch):
     """The changes of keys, each once and in order. `RaftNode.watch` and `RaftClient.watch` make watches.
 
     A loop over a watch goes on however long the cluster is away. It ends with an exception: NotRunningError
-    once the watch or its client is closed or the node has stopped, or CompactedError.
+    once the watch or its client is closed or the node has stopped, or CompactedError. A loop over a node's
+    watch ends with NoLeaderError if the node was removed from the cluster, or has lost its data.
     """
 
-    __slots__ = ("_again", "_has_ended", "_native")
+    __slots__ = ("_again", "_check_node", "_has_ended", "_native")
 
     def __init__(
         self,
         native: _native.Watcher,
         again: Callable[[int, float | None], _native.Watcher] | None = None,
+        check_node: Callable[[], None] = lambda: None,
     ) -> None:
         super().__init__()
+        self._check_node = check_node
         self._native, self._has_ended = native, False
         # An error ends the watch of a node, and this begins the next one. That of a client goes on by itself.
         self._again = again
@@ -163,6 +173,8 @@ class Watch(_Watch):
             with contextlib.suppress(*PASSING):
                 if (change := self.next()) is not None:
                     return change
+            with contextlib.suppress(OverloadedError, RaftTimeoutError):
+                self._check_node()
             time.sleep(PAUSE)
 
 

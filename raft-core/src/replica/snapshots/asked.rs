@@ -53,6 +53,18 @@ impl Replica {
         self.administration.snapshots.push(AwaitedSnapshot { origin, stage: Stage::Unmarked });
     }
 
+    /// Takes a snapshot of what this server has applied. That needs no mark, and so no quorum.
+    pub(in super::super) fn take_local_snapshot(&mut self, origin: Origin) {
+        if !self.machine.takes_snapshots() {
+            return self.task_ends(origin, TaskOutcome::Refused(TaskRefused::NoSnapshots));
+        }
+        let Some(at) = self.may_replace().then(|| self.snapshot_applied_state()).flatten() else {
+            return self.task_ends(origin, TaskOutcome::Overloaded);
+        };
+        let stage = Stage::Marked { at, since: self.now };
+        self.administration.snapshots.push(AwaitedSnapshot { origin, stage });
+    }
+
     /// Whether a request waits for a mark.
     pub(super) fn is_snapshot_asked_for(&self) -> bool {
         self.administration.snapshots.iter().any(|awaited| awaited.stage == Stage::Unmarked)

@@ -57,7 +57,7 @@ impl Replica {
         self.snapshots.marks.replace_at.filter(|_| self.may_replace())
     }
 
-    fn may_replace(&self) -> bool {
+    pub(super) fn may_replace(&self) -> bool {
         let awaits_answers =
             self.submitted.is_some() || !(self.backlog.is_empty() || self.machine.run_apart());
         let is_busy = self.snapshots.is_under_way() || awaits_answers;
@@ -70,12 +70,18 @@ impl Replica {
             return;
         }
         self.snapshots.marks.replace_at = None;
-        let Some(term) = self.consensus.log.term_at(self.handed_out) else { return };
+        self.snapshot_applied_state();
+    }
+
+    /// Begins a snapshot of what is applied, and returns its last entry.
+    pub(super) fn snapshot_applied_state(&mut self) -> Option<EntryId> {
+        let term = self.consensus.log.term_at(self.handed_out)?;
         self.machine.freeze(self.handed_out);
         self.sessions.freeze();
         let at = EntryId { index: self.handed_out, term };
         self.snapshots.frozen = Some(Frozen { at, level: self.consensus.level() });
         self.begin_taking();
+        Some(at)
     }
 
     /// Notes that the file of a snapshot is complete which this server has taken.

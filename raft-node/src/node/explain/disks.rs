@@ -16,8 +16,9 @@ pub(in crate::node) const HUNG_ADVICE: &str = "\
 pub(in crate::node) const GONE_ADVICE: &str = "\
     If it was moved, move it back: the node notices within a second. Otherwise do not stop the node yet, \
     because its memory may have the last copy of the data. Create the missing data directories again, empty, \
-    and run raft-server backup. If most members still have their data, then stop this node, move its \
-    directory away, and start it. If not, restore the backup";
+    and run raft-server backup --output FILE with this node in --endpoints. If that fails, add --stale, \
+    repeat it for each such node, and keep the backup with the highest index. If most members still have \
+    their data, then stop this node, move its directory away, and start it. If not, restore the backup";
 
 /// Returns what has happened to the log, if it is no longer at its path.
 pub(super) fn gone(health: &DiskHealth) -> Option<&String> {

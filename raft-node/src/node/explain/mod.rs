@@ -20,6 +20,7 @@ use raft_core::consensus::Consensus;
 use raft_core::replica::Replica;
 use raft_core::types::{NodeId, Time};
 
+use super::availability::Unavailable;
 use super::vote_times::{self, VoteTimes};
 use super::{Explanation, Reason, contact, lost_majority};
 use crate::api::figures::Figures;
@@ -114,7 +115,7 @@ pub(super) fn of(seen: Seen<'_>) -> Explanation {
     reasons.extend(releases::mixed_levels(consensus));
     reasons.extend(machines::unused(seen));
     let takes_part = consensus.leader().is_some() && !consensus.awaits_its_vote();
-    let ok = replica.failed().is_none() && takes_part && answers && has_data;
+    let ok = replica.failed().is_none() && takes_part && answers && Unavailable::of(replica).is_none();
     Explanation { ok, summary: summary(config, consensus, &reasons), reasons }
 }
 

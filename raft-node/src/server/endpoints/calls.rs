@@ -65,7 +65,7 @@ pub(super) async fn readyz(call: &Call<'_>) -> Result<Response, Problem> {
 /// `GET /health`.
 pub(super) async fn health(call: &Call<'_>) -> Result<Response, Problem> {
     let status = call.node.status().await;
-    let (Some(leader_id), None) = (&status.leader_id, &status.failed) else {
+    let (Some(leader_id), None, None) = (&status.leader_id, &status.failed, call.node.unavailable()) else {
         let code = if status.failed.is_some() { Code::Failed } else { Code::NoLeader };
         return Err(Problem::new(code, call.node.explain().await.summary));
     };

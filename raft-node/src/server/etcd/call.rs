@@ -136,6 +136,11 @@ impl Call {
         self.has_written.load(Ordering::Relaxed)
     }
 
+    /// Whether a watch of this call stays open while the node has no leader.
+    pub(super) fn waits_for_leader(&self) -> bool {
+        !self.metadata.needs_leader && self.node.unavailable().is_none()
+    }
+
     /// Waits until the node has had no leader for as long as its watchers put up with.
     pub(super) async fn until_leaderless(&self) -> Error {
         let mut changes = self.node.leadership();
@@ -271,7 +276,7 @@ impl Backend for Call {
             loop {
                 let mut watcher = self.node.watch_since(keys.clone(), after, false, None).await?;
                 match watcher.next().await {
-                    Err(RequestError::NoLeader { .. }) if !self.metadata.needs_leader => {}
+                    Err(RequestError::NoLeader { .. }) if self.waits_for_leader() => {}
                     next => return next,
                 }
             }

@@ -182,6 +182,6 @@ pub(super) async fn health(call: &Call, request: HealthCheckRequest) -> Result<H
     if !request.service.is_empty() {
         return Err(Error::new(Code::NotFound, "unknown service"));
     }
-    let status = if call.node.is_running() { ServingStatus::SERVING } else { ServingStatus::NOT_SERVING };
+    let status = if call.node.is_serving() { ServingStatus::SERVING } else { ServingStatus::NOT_SERVING };
     Ok(HealthCheckResponse { status })
 }

@@ -198,7 +198,7 @@ impl Found {
         }
     }
 
-    /// Begins a stream. It ends when the node begins to stop, so that its client goes to another node.
+    /// Begins a stream. It ends when the node stops serving, so that its client goes to another node.
     /// A stream that needs a leader also ends when the node has lost it.
     pub(super) fn begin(
         self,
@@ -212,7 +212,7 @@ impl Found {
                 let node = call.node.clone();
                 tokio::select! {
                     biased;
-                    () = node.until_stopping() => Err(Error::STOPPED),
+                    () = node.until_not_serving() => Err(Error::STOPPED),
                     error = call.until_leaderless(), if call.metadata.needs_leader => Err(error),
                     done = within(call.metadata.timeout, serve(call.detached(), stream)) => done,
                 }

@@ -180,7 +180,7 @@ impl Watches {
                 self.open(id, keys, oldest, previous).await
             }
             // As in etcd, the watch waits for the next leader. Many clients would not open it again.
-            RequestError::NoLeader { .. } if !self.call.metadata.needs_leader => {
+            RequestError::NoLeader { .. } if self.call.waits_for_leader() => {
                 self.open(id, keys, since, previous).await
             }
             // The node has one error for all callers that it does not admit any more.

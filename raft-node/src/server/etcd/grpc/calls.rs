@@ -285,11 +285,15 @@ impl Calls {
                 }
             }
             // The call had no effect. gRPC sends it to another node by itself, even if it is a write.
-            Err(error) if is_unary && error == Error::STOPPED => {
+            Err(error) if is_unary && self.is_for_another_node(&error) => {
                 self.connection.reset(stream, Reason::RefusedStream);
             }
             Err(error) => self.send_status(stream, Some(&error)),
         }
+    }
+
+    fn is_for_another_node(&self, error: &Error) -> bool {
+        *error == Error::STOPPED || (*error == Error::NO_LEADER && !self.service.node.is_serving())
     }
 
     /// Sends responses, and reserves memory for them while they wait. Returns the stream if it is still open.

@@ -58,10 +58,10 @@ impl Http2 for Arc<Service> {
         };
         Box::pin(async move {
             // A client that gets no settings takes the node for unreachable, and sends it no calls.
-            if !self.node.is_running() {
+            if !self.node.is_serving() {
                 return;
             }
-            let mut stopping = pin!(self.node.until_stopping());
+            let mut stopping = pin!(self.node.until_not_serving());
             // The runtime would interrupt a round after 128 answers. The rounds limit themselves instead.
             let served = unconstrained(poll_fn(|cx| {
                 if !link.is_leaving && stopping.as_mut().poll(cx).is_ready() {
@@ -113,7 +113,7 @@ impl Link {
     /// Sends the client elsewhere. The calls under way still get their answers.
     fn leave(&mut self) {
         self.is_leaving = true;
-        self.calls.connection.go_away(Reason::NoError, "this node is shutting down");
+        self.calls.connection.go_away(Reason::NoError, "this node has stopped serving");
     }
 
     /// Does a limited amount of work, and then lets the node's other tasks run.

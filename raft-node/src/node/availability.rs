@@ -1,0 +1,110 @@
+//! Decides whether this node may serve data. Reads, writes, watches and health checks of all protocols use
+//! this rule.
+//!
+//! A member that only lacks a leader is available: its data is a past state of the cluster, and the next
+//! leader updates it. A failed node refuses everything with the reason of its failure (`ending.rs`).
+
+use std::time::Duration;
+
+use raft_core::consensus::{Removed, Standing};
+use raft_core::replica::Replica;
+use raft_core::types::LogIndex;
+
+use super::{Consistency, Node, ReadOptions, RequestError};
+
+/// How long a stale read waits for a node that is not admitted.
+const STALE_READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Why clients must not rely on a running node's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Unavailable {
+    /// It is no longer a member, so no leader sends it anything.
+    Removed,
+    /// It is joining, or its disk was wiped or rolled back. This usually ends by itself within moments, so
+    /// requests wait.
+    NotAdmitted,
+    /// Its data directory was deleted, moved or replaced. It still forwards writes, and provides backups.
+    DirectoryGone,
+}
+
+impl Unavailable {
+    pub(super) fn of(replica: &Replica) -> Option<Unavailable> {
+        let consensus = replica.consensus();
+        let admission = consensus.admission();
+        if replica.disk_health().is_gone() {
+            return Some(Unavailable::DirectoryGone);
+        }
+        if !admission.is_admitted() {
+            // The empty store is the correct state of a cluster that is being bootstrapped.
+            let is_bootstrapping = matches!(admission.standing(), Standing::Waiting { .. })
+                && consensus.log().last_index() == LogIndex::ZERO
+                && admission.awaited_by().is_none()
+                && !consensus.is_waiting_to_be_added()
+                && consensus.removed().is_none();
+            return (!is_bootstrapping).then_some(Unavailable::NotAdmitted);
+        }
+        match consensus.removed()? {
+            // The entry that adds this node is not known to be committed yet.
+            Removed::ByLog(_) if consensus.configuration().contains(consensus.id()) => None,
+            Removed::ByLog(_) | Removed::ToldBy(..) => Some(Unavailable::Removed),
+        }
+    }
+
+    /// Returns the error for a refused request. Clients of all releases know that `NoLeader` had no effect,
+    /// and fail over.
+    pub(super) fn error(self, node: &Node) -> RequestError {
+        let state = match self {
+            Unavailable::Removed => "was removed from the cluster: ask a member",
+            Unavailable::NotAdmitted => "has yet to receive the cluster's data: ask another member",
+            Unavailable::DirectoryGone => "has lost its data directory: ask another member",
+        };
+        RequestError::NoLeader { reason: format!("{} {state}", node.config().node_id) }
+    }
+}
+
+impl Node {
+    /// Returns why this node is unavailable. `None` also after a failure or a stop, whose errors take
+    /// precedence.
+    pub(crate) fn unavailable(&self) -> Option<Unavailable> {
+        let state = *self.shared.unavailable.borrow();
+        state.filter(|_| !self.is_over())
+    }
+
+    /// Whether clients should use this node.
+    #[cfg(feature = "etcd")]
+    pub(crate) fn is_serving(&self) -> bool {
+        self.unavailable().is_none() && self.is_running()
+    }
+
+    /// Returns once [`Node::is_serving`] is false.
+    #[cfg(feature = "etcd")]
+    pub(crate) async fn until_not_serving(&self) {
+        let mut unavailable = self.shared.unavailable.subscribe();
+        tokio::select! {
+            biased;
+            () = self.until_stopping() => {}
+            _ = unavailable.wait_for(Option::is_some) => {}
+        }
+    }
+
+    /// Refuses a request for the leader if no leader will accept it from this node.
+    pub(super) fn check_can_forward(&self) -> Result<(), RequestError> {
+        match self.unavailable() {
+            Some(state @ Unavailable::Removed) => Err(state.error(self)),
+            Some(Unavailable::NotAdmitted | Unavailable::DirectoryGone) | None => Ok(()),
+        }
+    }
+
+    /// Refuses a read of this node's data, or returns the options with which it is safe.
+    pub(super) fn check_can_read(&self, options: ReadOptions) -> Result<ReadOptions, RequestError> {
+        match self.unavailable() {
+            Some(state @ (Unavailable::Removed | Unavailable::DirectoryGone)) => Err(state.error(self)),
+            Some(Unavailable::NotAdmitted) if options.consistency == Consistency::Stale => {
+                let timeout =
+                    options.timeout.unwrap_or(self.config().request_timeout).min(STALE_READ_TIMEOUT);
+                Ok(ReadOptions { consistency: Consistency::Linearizable, timeout: Some(timeout) })
+            }
+            Some(Unavailable::NotAdmitted) | None => Ok(options),
+        }
+    }
+}

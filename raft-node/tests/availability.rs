@@ -1,0 +1,131 @@
+//! Tests the calls of a Rust program on a node that cannot have current data. `test_node_states.py` has the
+//! same table for the other interfaces.
+
+#![expect(clippy::unwrap_used, reason = "in a test a panic is the message")]
+
+use std::net::TcpListener;
+use std::time::Duration;
+
+use raft_node::config::Storage;
+use raft_node::core::kv::{Keys, LeaseId};
+use raft_node::node::{Change, Consistency, Key, ReadOptions, WatchRequest, WriteOptions};
+use raft_node::{App, Config, Node, RequestError};
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+
+const PATIENCE: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Responds with its value, so that copies with different values diverge at the first command.
+#[derive(Serialize, Deserialize)]
+struct Constant(bool);
+
+impl App for Constant {
+    const NAME: &'static str = "constant";
+    type Command = ();
+    type Answer = bool;
+    type Question = ();
+    type Reply = ();
+
+    fn apply(&mut self, (): ()) -> bool {
+        self.0
+    }
+
+    fn query(&self, (): ()) {}
+}
+
+async fn until(mut holds: impl AsyncFnMut() -> bool) {
+    let polling = async {
+        while !holds().await {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(PATIENCE, polling).await.unwrap();
+}
+
+fn outcome<T>(result: Result<T, RequestError>) -> String {
+    match result {
+        Ok(_) => "ok".to_owned(),
+        Err(RequestError::NoLeader { .. }) => "no_leader".to_owned(),
+        Err(RequestError::Failed { .. }) => "failed".to_owned(),
+        Err(other) => other.to_string(),
+    }
+}
+
+fn all_keys() -> WatchRequest {
+    WatchRequest { keys: Keys::Range { from: "".into(), to: None }, since: None, previous: false }
+}
+
+fn configs(directory: &std::path::Path) -> [Config; 3] {
+    let ports = ["a", "b", "c"].map(|id| (id, TcpListener::bind("127.0.0.1:0").unwrap()));
+    let members = ports.map(|(id, port)| (id, port.local_addr().unwrap()));
+    members.map(|(id, address)| Config {
+        peers: members.map(|(id, address)| (id.parse().unwrap(), address.to_string())).into(),
+        storage: Storage::Directory(directory.join(id)),
+        request_timeout: REQUEST_TIMEOUT,
+        ..Config::new(id.parse().unwrap(), address.port())
+    })
+}
+
+/// Brings a node into the state for which it gives this reason, and checks the outcome of each call.
+async fn check(reason: &str, error: &str, keep_alive: &str) {
+    let directory = tempfile::tempdir().unwrap();
+    let [a, b, mut node] = configs(directory.path()).map(|config| {
+        let differs = reason == "diverged" && config.node_id.as_str() == "c";
+        Node::start_with(config, Constant(differs)).unwrap()
+    });
+    let write = || WriteOptions { timeout: Some(PATIENCE), ..WriteOptions::default() };
+    until(async || a.transfer(Some(a.config().node_id.clone()), None).await.is_ok()).await;
+    let lease: LeaseId = a.grant_lease(None, PATIENCE * 10, write()).await.unwrap();
+    node.ready(PATIENCE).await.unwrap();
+    let mut open = Some(node.watch(all_keys()).await.unwrap());
+    match reason {
+        "removed" => {
+            let change = Change::Remove { id: node.config().node_id.clone(), force: true };
+            a.change_members(change, Some(PATIENCE)).await.unwrap();
+        }
+        "diverged" => drop(a.propose("null".into(), write()).await.unwrap()),
+        "data_gone" => std::fs::rename(directory.path().join("c"), directory.path().join("moved")).unwrap(),
+        _ => {
+            open = None;
+            b.stop().await;
+            node.stop().await;
+            until(async || a.leader().leader_id.is_none()).await;
+            let mut config = Config { storage: Storage::Ephemeral, ..node.config().clone() };
+            if reason == "not_added" {
+                config.node_id = "d".parse().unwrap();
+                (config.peers, config.join) = ([].into(), vec![a.config().advertised()]);
+            }
+            node = Node::start_with(config, Constant(false)).unwrap();
+        }
+    }
+    until(async || node.explain().await.reasons.iter().any(|found| found.code == reason)).await;
+    if let Some(mut open) = open {
+        assert_eq!(outcome(timeout(PATIENCE, open.next()).await.unwrap()), error, "{reason}: open watch");
+    }
+    let read = |consistency| node.get(Key::new("k").unwrap(), ReadOptions { consistency, timeout: None });
+    let (read, stale, watch, kept, ready) = tokio::join!(
+        read(Consistency::Linearizable),
+        read(Consistency::Stale),
+        node.watch(all_keys()),
+        node.keep_lease(lease, WriteOptions::default()),
+        node.ready(REQUEST_TIMEOUT),
+    );
+    let found = [outcome(read), outcome(stale), outcome(watch), outcome(kept)];
+    assert_eq!(found, [error, error, error, keep_alive], "{reason}");
+    assert!(ready.is_err() && !node.explain().await.ok, "{reason}");
+    tokio::join!(a.stop(), b.stop(), node.stop());
+}
+
+#[tokio::test]
+async fn each_call_in_each_state() {
+    for (reason, error, keep_alive) in [
+        ("removed", "no_leader", "no_leader"),
+        ("wiped", "no_leader", "no_leader"),
+        ("not_added", "no_leader", "no_leader"),
+        ("diverged", "failed", "failed"),
+        ("data_gone", "no_leader", "ok"),
+    ] {
+        check(reason, error, keep_alive).await;
+    }
+}
