@@ -14,6 +14,9 @@ from raft_harness import Cluster
 
 pytest_plugins = ["raft_harness.left_out", "raft_harness.browser_fixtures"]
 
+# Tests also import the benchmarks, which would otherwise choose their own profile.
+os.environ.setdefault("RAFT_PROFILE", "quick")
+
 MakeCluster = Callable[..., Cluster]
 
 # For tests that say "there was no election": a busy machine must not hold one.

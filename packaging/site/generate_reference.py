@@ -24,7 +24,7 @@ def main() -> None:
     parser.add_argument("--check", action="store_true", help="write nothing, and fail if a page is stale")
     parser.add_argument("--output", type=Path, default=REPOSITORY / "docs/reference", help="the directory")
     arguments = parser.parse_args()
-    server = Path(os.environ.get("RAFT_SERVER_BIN", REPOSITORY / "target/release/raft-server"))
+    server = Path(os.environ.get("RAFT_SERVER_BIN", REPOSITORY / "target/quick/raft-server"))
     if not server.is_file():
         parser.error(f"{server} does not exist: run cargo build --release, or set RAFT_SERVER_BIN")
     root = cli_reference.read_command(server.resolve())

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from raft_harness.left_out import not_installed
-from raft_harness.process import REPOSITORY
+from raft_harness.process import REPOSITORY, build_directory
 
 EXAMPLES = REPOSITORY / "examples/c"
 STRICT = ["-Wall", "-Wextra", "-Wpedantic", "-Werror"]
@@ -57,8 +57,8 @@ class Prefix:
 
 
 def install(directory: Path, *arguments: str, destdir: Path | None = None) -> Prefix:
-    """Installs what was built; RAFT_C_PROFILE=debug takes the debug build."""
-    env = {**os.environ, "PROFILE": os.environ.get("RAFT_C_PROFILE", "release"), "LIBDIR": ""}
+    """Installs what was built."""
+    env = {**os.environ, "PROFILE": build_directory().name, "LIBDIR": ""}
     if destdir:
         env["DESTDIR"] = str(destdir)
     run(

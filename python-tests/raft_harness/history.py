@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from raft_harness.load import Outcome
-from raft_harness.process import REPOSITORY
+from raft_harness.process import build_directory
 
 _WORDS = {Outcome.ACKED: "ok", Outcome.REFUSED: "failed", Outcome.UNKNOWN: "unknown"}
 
@@ -77,9 +77,9 @@ class History:
 
 
 def sim_binary() -> Path:
-    """The simulator, whose checker this is: RAFT_SIM_BIN, or what `cargo build --release` left."""
-    path = Path(os.environ.get("RAFT_SIM_BIN", REPOSITORY / "target/release/raft-sim")).resolve()
-    assert path.exists(), f"{path} is not there: cargo build --release -p raft-sim, or set RAFT_SIM_BIN"
+    """The simulator, whose checker this is: RAFT_SIM_BIN, or what `.ci/build` left."""
+    path = Path(os.environ.get("RAFT_SIM_BIN", build_directory() / "raft-sim")).resolve()
+    assert path.exists(), f"{path} is not there: run .ci/build, or set RAFT_SIM_BIN"
     return path
 
 

@@ -26,14 +26,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from raft_harness.process import REPOSITORY, Process, server_binary
+from raft_harness.process import REPOSITORY, Process, build_directory, server_binary
 
 PAGES = sorted((REPOSITORY / "docs").rglob("*.md"))
 SESSIONS = sorted((REPOSITORY / "python-tests/sessions").glob("*.md"))
 # What a session finds of the repository.
 LINKED = ["Cargo.toml", "LICENSE", "check", "examples", "include", "raft-ffi"]
-# ./test compiles them with the Rust tests; .ci/run builds those like the release.
-EXAMPLES = REPOSITORY / "target" / ("release" if "BUILT_ALIKE" in os.environ else "debug") / "examples"
+# ./test compiles them with the Rust tests.
+EXAMPLES = build_directory() / "examples"
 CARGO = """#!/bin/bash
 case "$1 $2 $3 $4" in
 "run --release -- "*) shift 3; exec raft-server "$@";;
@@ -250,7 +250,7 @@ def _script(session: Session, directory: Path) -> str:
         f"export HOME={shlex.quote(str(directory / 'home'))} PATH={shlex.quote(':'.join(map(str, path)))}",
         f"export CARGO_TARGET_DIR={shlex.quote(str(REPOSITORY / 'target'))}",
         f"export EXAMPLES={shlex.quote(str(EXAMPLES))}",
-        f"export PROFILE={shlex.quote(os.environ.get('RAFT_C_PROFILE', 'release'))}",
+        f"export PROFILE={shlex.quote(build_directory().name)}",
         f"export CURL_HOME={shlex.quote(str(directory))}",
         "ip link set lo up",
         HELPERS,

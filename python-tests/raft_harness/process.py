@@ -12,10 +12,17 @@ from pathlib import Path
 REPOSITORY = Path(__file__).resolve().parents[2]
 
 
+def build_directory() -> Path:
+    """Where cargo puts the profile RAFT_PROFILE. The default is that of `.ci/build`."""
+    return REPOSITORY / "target" / os.environ.get("RAFT_PROFILE", "quick")
+
+
 def server_binary() -> Path:
-    """The shipped command: RAFT_SERVER_BIN, or what `cargo build --release` left."""
-    path = Path(os.environ.get("RAFT_SERVER_BIN", REPOSITORY / "target/release/raft-server")).resolve()
-    assert path.exists(), f"{path} is not there: cargo build --release, or set RAFT_SERVER_BIN"
+    """The shipped command: RAFT_SERVER_BIN, or the one in the build directory."""
+    path = Path(os.environ.get("RAFT_SERVER_BIN", build_directory() / "raft-server")).resolve()
+    assert path.exists(), (
+        f"{path} is not there: RAFT_PROFILE={build_directory().name} .ci/build, or set RAFT_SERVER_BIN"
+    )
     return path
 
 

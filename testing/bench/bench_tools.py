@@ -17,9 +17,11 @@ from typing import Any, Self
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(REPOSITORY / "python-tests"))
+os.environ.setdefault("RAFT_PROFILE", "dist")
 
 from raft_harness import Cluster, Http, Node, Process, Unreachable, eventually
 from raft_harness.ports import free_ports
+from raft_harness.process import build_directory
 
 
 @contextmanager
@@ -94,13 +96,13 @@ def etcd_binary() -> Path:
     return Path(done.stdout.strip())
 
 
-_APART = "cargo build --release --target-dir target --manifest-path"
+_APART = "cargo build --profile dist --target-dir target --manifest-path"
 
 GENERATORS = {
-    "raft-bench": "cargo build --release -p raft-bench",
-    "raft-bench-bare": "cargo build --release -p raft-bench",
-    "raft-bench-embedded": "cargo build --release -p raft-bench",
-    "raft-bench-grpc": "cargo build --release -p raft-bench",
+    "raft-bench": "cargo build --profile dist -p raft-bench",
+    "raft-bench-bare": "cargo build --profile dist -p raft-bench",
+    "raft-bench-embedded": "cargo build --profile dist -p raft-bench",
+    "raft-bench-grpc": "cargo build --profile dist -p raft-bench",
     "raft-bench-openraft": f"{_APART} testing/bench/openraft/Cargo.toml",
 }
 """The load generators, and how to build them."""
@@ -109,7 +111,7 @@ GENERATORS = {
 def load_generator(name: str = "raft-bench") -> Path:
     """Returns the binary. RAFT_BENCH_BIN, RAFT_BENCH_GRPC_BIN and so on name others."""
     variable = f"{name.upper().replace('-', '_')}_BIN"
-    path = Path(os.environ.get(variable, REPOSITORY / "target/release" / name))
+    path = Path(os.environ.get(variable, build_directory() / name))
     if not path.exists():
         raise SystemExit(f"{path} is not there: {GENERATORS[name]}")
     return path
