@@ -35,7 +35,7 @@ pub fn message(message: &Message) -> String {
             append.prev_log_term,
             append.entries.len(),
             append.leader_commit,
-            append.round.0
+            append.round.number()
         ),
         Message::AppendReply(reply) => {
             let result = match &reply.result {
@@ -45,7 +45,7 @@ pub fn message(message: &Message) -> String {
                 }
                 AppendResult::StaleTerm => "refused, not the leader of this term".to_owned(),
             };
-            format!("AppendReply term={} round={} {result}", reply.term, reply.round.0)
+            format!("AppendReply term={} round={} {result}", reply.term, reply.round.number())
         }
         Message::InstallSnapshot(install) => {
             let chunk = install.chunk.as_ref().map_or("no chunk".to_owned(), |chunk| {

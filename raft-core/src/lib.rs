@@ -116,6 +116,7 @@ pub mod encoding;
 pub mod entry;
 mod hash;
 pub mod kv;
+mod lineage;
 pub mod log;
 pub mod members;
 pub mod message;

@@ -86,7 +86,7 @@ pub enum Message {
         outcome: TaskOutcome,
     },
     /// The leader tells a follower that its state differs and is taken to be the wrong one
-    /// (`replica/divergence.rs`).
+    /// (`replica/divergence.rs`). A server of another history tells a leader the same (`consensus/forks.rs`).
     Diverged {
         /// The leader's term.
         term: Term,
@@ -346,7 +346,8 @@ pub struct AppendEntries {
 }
 
 /// The number of a round of heartbeats, counted within the leader's term. Reads use rounds to confirm
-/// leadership (dissertation §6.4).
+/// leadership (dissertation §6.4). In a message, the high bits identify the term's leader: see
+/// [`Round::number`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Round(pub u64);
 

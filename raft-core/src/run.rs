@@ -11,10 +11,14 @@
 //!
 //! `consensus/rollback.rs` spreads this knowledge and acts on it.
 
+mod encoding;
+
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::lineage::Lineage;
 use crate::types::{FrameSeq, Incarnation, NodeId};
 
 /// A process that uses a data directory, and how far it has come. `began <= durable`.
@@ -126,35 +130,53 @@ pub struct DiskRecord {
 }
 
 /// What a server knows about the disks of the cluster's members.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct DiskRecords(BTreeMap<NodeId, DiskRecord>);
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
+pub struct DiskRecords {
+    members: BTreeMap<NodeId, DiskRecord>,
+    /// The history of the log on the server's own disk. It changes rarely, so most messages and log records
+    /// leave it out.
+    pub(crate) lineage: Option<Box<Lineage>>,
+}
 
 impl DiskRecords {
     /// No records.
-    pub(crate) const NONE: &DiskRecords = &DiskRecords(BTreeMap::new());
+    pub(crate) const NONE: &DiskRecords = &DiskRecords { members: BTreeMap::new(), lineage: None };
+
+    pub(crate) fn with_lineage(self, lineage: Option<Lineage>) -> DiskRecords {
+        DiskRecords { lineage: lineage.map(Box::new), ..self }
+    }
+
+    /// Applies a later log record.
+    pub(crate) fn update(&mut self, later: &DiskRecords) {
+        self.members.clone_from(&later.members);
+        if later.lineage.is_some() {
+            self.lineage.clone_from(&later.lineage);
+        }
+    }
 
     /// The record of one server's disk.
     #[must_use]
     pub fn of(&self, id: &NodeId) -> Option<&DiskRecord> {
-        self.0.get(id)
+        self.members.get(id)
     }
 
     /// All records.
     pub fn iter(&self) -> impl Iterator<Item = (&NodeId, &DiskRecord)> {
-        self.0.iter()
+        self.members.iter()
     }
 
     /// Whether there are no records.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.members.is_empty() && self.lineage.is_none()
     }
 
     /// Updates a server's record with a report, from that server or from another. Returns whether anything
     /// changed.
     pub fn note(&mut self, id: &NodeId, said: DiskRecord) -> bool {
-        let Some(known) = self.0.get_mut(id).filter(|known| known.incarnation == said.incarnation) else {
-            self.0.insert(id.clone(), said);
+        let Some(known) = self.members.get_mut(id).filter(|known| known.incarnation == said.incarnation)
+        else {
+            self.members.insert(id.clone(), said);
             return true;
         };
         let before = *known;
@@ -170,7 +192,7 @@ impl DiskRecords {
 
     /// Removes the records of all servers for which `keeps` returns false.
     pub fn retain(&mut self, keeps: impl Fn(&NodeId) -> bool) {
-        self.0.retain(|id, _| keeps(id));
+        self.members.retain(|id, _| keeps(id));
     }
 }
 

@@ -166,6 +166,11 @@ impl Faults {
         Faults { one_in, dice, fired: vec![0; Fault::ALL.len()], healed: false }
     }
 
+    /// Switches a fault on, at the greatest strength that a seed can draw.
+    pub(crate) fn force(&mut self, fault: Fault) {
+        self.one_in[fault as usize] = fault.rarity().div_ceil(4).max(2);
+    }
+
     /// Whether the fault can strike at all.
     pub fn may_strike(&self, fault: Fault) -> bool {
         !self.healed && self.one_in[fault as usize] > 0
@@ -177,6 +182,11 @@ impl Faults {
         let strikes = !self.healed && self.dice[at].one_in(self.one_in[at]);
         self.fired[at] += u64::from(strikes);
         strikes
+    }
+
+    /// Counts a fault that strikes by its caller's decision.
+    pub(crate) fn count(&mut self, fault: Fault) {
+        self.fired[fault as usize] += 1;
     }
 
     /// The fault's own random numbers, which decide how hard and where it strikes.

@@ -19,8 +19,8 @@
 //!
 //! [`own`] runs a state machine of the user on such a cluster. [`playground`] shows runs in a browser.
 //!
-//! The simulator leaves out one case: a disk goes back in time, and no other server remembers how far it had
-//! come.
+//! Some seeds then run a second cluster, whose disks are rolled back and wiped without restriction. It may
+//! lose writes, but must not serve two histories.
 #![forbid(unsafe_code)]
 
 #[cfg(feature = "planted-bugs")]
@@ -97,8 +97,26 @@ pub struct Run {
 /// Runs a seed.
 #[must_use]
 pub fn run(seed: u64, options: &Options) -> Run {
-    let mut world = World::of_seed(seed, options);
-    let result = catch_unwind(AssertUnwindSafe(|| world.run()));
+    run_forcing(seed, options, &[])
+}
+
+/// Runs a seed with these faults at full strength, whether or not the seed draws them.
+#[must_use]
+pub fn run_forcing(seed: u64, options: &Options, forced: &[Fault]) -> Run {
+    let mut first = run_world(seed, World::of_seed(seed, options).forcing(forced), World::run);
+    if first.failure.is_none()
+        && let Some(world) = World::for_disaster(seed, options, forced)
+    {
+        let second = run_world(seed, world, World::run_disaster);
+        first.counts.add(&Counts { seeds: 0, ..second.counts });
+        first.story.extend(second.story);
+        first.failure = second.failure;
+    }
+    first
+}
+
+fn run_world(seed: u64, mut world: World, run: fn(&mut World)) -> Run {
+    let result = catch_unwind(AssertUnwindSafe(|| run(&mut world)));
     let failure = result.err().map(|panic| Failure::from_panic(panic.as_ref()));
     Run { seed, counts: world.counts(), failure, story: world.take_story() }
 }

@@ -14,7 +14,7 @@ use clap::Parser;
 #[cfg(feature = "planted-bugs")]
 use planted::Bug;
 use raft_sim::recorded::{Recorded, Verdict};
-use raft_sim::{Counts, Fault, Options, Run, minimise, playground, run};
+use raft_sim::{Counts, Fault, Options, Run, minimise, playground, run_forcing};
 
 /// Simulates whole clusters of the shipped replica, one from each seed, with everything going wrong.
 #[derive(Debug, Parser)]
@@ -39,8 +39,11 @@ struct Args {
     #[arg(long)]
     minimise: bool,
     /// Leave these faults out.
-    #[arg(long, value_delimiter = ',', value_name = "FAULT,…")]
-    without: Vec<String>,
+    #[arg(long, value_delimiter = ',', value_name = "FAULT,…", value_parser = fault_named)]
+    without: Vec<Fault>,
+    /// Switch these faults on in every seed, at full strength. For example: disk.gone-back,node.wipe
+    #[arg(long, value_delimiter = ',', value_name = "FAULT,…", value_parser = fault_named)]
+    force: Vec<Fault>,
     /// Let clients ask for so many operations only.
     #[arg(long, value_name = "N")]
     operations: Option<u64>,
@@ -79,6 +82,10 @@ impl Args {
     }
 }
 
+fn fault_named(name: &str) -> Result<Fault, String> {
+    Fault::named(name).ok_or_else(|| format!("there is no fault {name:?}; --faults shows all of them"))
+}
+
 fn main() -> ExitCode {
     let args = Args::parse();
     if let Some(path) = &args.history {
@@ -87,13 +94,9 @@ fn main() -> ExitCode {
     if args.elections {
         return figure::print(jobs(&args), args.csv.as_deref());
     }
-    let mut without = Vec::new();
-    for name in &args.without {
-        let Some(fault) = Fault::named(name) else {
-            eprintln!("raft-sim: there is no fault {name:?}; --faults shows all of them");
-            return ExitCode::from(2);
-        };
-        without.push(fault);
+    if let Some(fault) = args.force.iter().find(|fault| args.without.contains(fault)) {
+        eprintln!("raft-sim: {} is in both --force and --without; remove it from one", fault.name());
+        return ExitCode::from(2);
     }
     #[cfg(feature = "planted-bugs")]
     if let Some(name) = &args.bug {
@@ -112,7 +115,8 @@ fn main() -> ExitCode {
     if args.bugs {
         return bugs(&args);
     }
-    let options = Options { without, operations: args.operations, wants_story: args.story };
+    let options =
+        Options { without: args.without.clone(), operations: args.operations, wants_story: args.story };
     match args.seed {
         Some(seed) => one(seed, &options, &args),
         None => many(&options, &args),
@@ -166,7 +170,7 @@ fn bugs(args: &Args) -> ExitCode {
 
 fn one(seed: u64, options: &Options, args: &Args) -> ExitCode {
     let began = Instant::now();
-    let found = run(seed, options);
+    let found = run_forcing(seed, options, &args.force);
     found.story.iter().for_each(|line| println!("{line}"));
     println!("{}", found.counts.to_text(began.elapsed().as_secs_f64()));
     if args.faults {
@@ -179,13 +183,19 @@ fn report(found: &Run, options: &Options, args: &Args) -> ExitCode {
     let Some(failure) = &found.failure else { return ExitCode::SUCCESS };
     println!("seed {} fails: {}", found.seed, failure.message);
     println!("  replay: {}", replay(found.seed, options, args));
-    println!("  watch: {}", watch(found.seed, options, args));
+    // The playground shows neither forced faults nor the second cluster of a seed.
+    let print_link = |options: &Options| {
+        if args.force.is_empty() && failure.check != "One History" {
+            println!("  watch: {}", watch(found.seed, options, args));
+        }
+    };
+    print_link(options);
     if args.minimise
-        && let Some((smallest, found)) = minimise::minimise(found.seed, options)
+        && let Some((smallest, found)) = minimise::minimise_forcing(found.seed, options, &args.force)
     {
         let kinds = found.counts.fired.iter().filter(|fired| **fired > 0).count();
         println!("  smallest: {} ({kinds} kinds of faults)", replay(found.seed, &smallest, args));
-        println!("  watch: {}", watch(found.seed, &smallest, args));
+        print_link(&smallest);
     }
     ExitCode::FAILURE
 }
@@ -211,9 +221,11 @@ fn replay(seed: u64, options: &Options, args: &Args) -> String {
         Some(bug) => format!("testing/mutants/plant.py run -p raft-sim -- --bug {bug} --seed {seed} --story"),
         None => format!("cargo run --release -p raft-sim -- --seed {seed} --story"),
     };
-    if !options.without.is_empty() {
-        let names: Vec<&str> = options.without.iter().map(|fault| fault.name()).collect();
-        line += &format!(" --without {}", names.join(","));
+    for (flag, faults) in [("--force", &args.force), ("--without", &options.without)] {
+        if !faults.is_empty() {
+            let names: Vec<&str> = faults.iter().map(|fault| fault.name()).collect();
+            line += &format!(" {flag} {}", names.join(","));
+        }
     }
     if let Some(operations) = options.operations {
         line += &format!(" --operations {operations}");
@@ -239,7 +251,7 @@ fn many(options: &Options, args: &Args) -> ExitCode {
                     if seed >= end {
                         break;
                     }
-                    let found = run(seed, options);
+                    let found = run_forcing(seed, options, &args.force);
                     counts.add(&found.counts);
                     if shows_progress && seed.is_multiple_of(20) {
                         eprint!("{} of {} seeds\r", seed - args.from, args.seeds);

@@ -1,17 +1,23 @@
 //! Reduces a failing run: finds fewer faults and operations that still cause the same failure.
 
 use crate::fault::Fault;
-use crate::{Options, Run, run};
+use crate::{Options, Run, run_forcing};
 
 /// Leaves out everything that the failure does not need. Returns the smallest options found and their run,
 /// or `None` if the seed does not fail.
 #[must_use]
 pub fn minimise(seed: u64, options: &Options) -> Option<(Options, Run)> {
+    minimise_forcing(seed, options, &[])
+}
+
+/// As [`minimise`], for a run with forced faults. These stay.
+#[must_use]
+pub fn minimise_forcing(seed: u64, options: &Options, forced: &[Fault]) -> Option<(Options, Run)> {
     let mut smallest = options.clone();
-    let mut failing = run(seed, &smallest);
+    let mut failing = run_forcing(seed, &smallest, forced);
     let check = failing.failure.as_ref()?.check.clone();
     let tries = |candidate: &Options| {
-        let found = run(seed, candidate);
+        let found = run_forcing(seed, candidate, forced);
         found.failure.as_ref().is_some_and(|failure| failure.check == check).then_some(found)
     };
     // Try to leave out many of the faults that struck at once, then smaller groups, then single faults.
@@ -20,6 +26,7 @@ pub fn minimise(seed: u64, options: &Options) -> Option<(Options, Run)> {
         let struck: Vec<Fault> = Fault::ALL
             .iter()
             .copied()
+            .filter(|fault| !forced.contains(fault))
             .filter(|&fault| failing.counts.fired[fault as usize] > 0 && !smallest.without.contains(&fault))
             .collect();
         let mut has_shrunk = false;

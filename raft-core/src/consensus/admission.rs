@@ -29,6 +29,7 @@
 
 mod founding;
 mod refusal;
+mod sole_voter;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -70,6 +71,8 @@ pub struct Admission {
     awaited_by: Option<NodeId>,
     /// The only member of a new cluster is not admitted before.
     alone_until: Time,
+    /// Whether this server was started to join other servers (`admission/sole_voter.rs`).
+    expects_others: bool,
     /// Why this process was suspended last, if it was.
     suspended: Option<Suspension>,
     /// The peer that says this server was removed, and the log index of the configuration that removed it.
@@ -148,6 +151,7 @@ impl Admission {
             listed_by: BTreeSet::new(),
             awaited_by: None,
             alone_until: Time::ZERO,
+            expects_others: false,
             suspended: None,
             removed_by: None,
         }

@@ -71,7 +71,7 @@ impl Consensus {
     }
 
     /// Forgets the leader. A server that may not stand for election waits for the next leader.
-    fn forget_leader(&mut self) {
+    pub(super) fn forget_leader(&mut self) {
         self.leader_heard = None;
         match &mut self.role {
             RoleState::Follower(following) => following.leader = None,
@@ -111,6 +111,9 @@ impl Consensus {
         let voters: Vec<NodeId> =
             self.others().into_iter().filter(|id| self.configuration().votes(id)).collect();
         for peer in voters {
+            if request.pre_vote {
+                self.share_lineage_with(&peer);
+            }
             self.send(&peer, Message::RequestVote(request.clone()));
         }
         self.count_votes();

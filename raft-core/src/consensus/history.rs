@@ -61,6 +61,11 @@ impl History {
         }
     }
 
+    /// All configurations, the oldest first.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Configuration> {
+        [&self.base].into_iter().chain(&self.in_log).map(|(_, configuration)| configuration)
+    }
+
     /// The configuration in force.
     pub(crate) fn current(&self) -> &Configuration {
         &self.in_log.last().unwrap_or(&self.base).1

@@ -104,7 +104,11 @@ impl Consensus {
         } else {
             Payload::Noop
         };
+        self.start_term();
         self.append_own(payload);
+        for peer in self.others() {
+            self.share_lineage_with(&peer);
+        }
     }
 
     /// Appends an entry of this leader's term to its log. The next flush sends it.
@@ -246,6 +250,10 @@ impl Consensus {
             _ => LogIndex::ZERO,
         };
         if is_stale {
+            // The follower may be waiting to compare histories (`forks.rs`).
+            if self.leads() {
+                self.share_lineage_with(from);
+            }
             return;
         }
         let Some(progress) = self.hear_follower(from, reply.term, reply.round) else { return };

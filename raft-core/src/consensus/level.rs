@@ -73,6 +73,7 @@ impl Levels {
     #[inline]
     pub(crate) fn can_read(&self, peer: &NodeId, message: &Message) -> bool {
         match message {
+            Message::Disks { disks, .. } if disks.lineage.is_some() => self.may_send(peer, Level::UNIQUE_IDS),
             Message::Disks { .. } => self.may_send(peer, Level::RUNS),
             Message::ForwardReply { outcome: ForwardOutcome::LevelTooLow(_), .. } => {
                 self.may_send(peer, Level::TRANSACTIONS)
@@ -125,9 +126,6 @@ impl Consensus {
         if self.levels.current == level {
             return;
         }
-        if level > self.levels.known() {
-            self.notify(Notice::LevelRaised { level });
-        }
         self.levels.current = level;
         self.level_known(level);
         self.disks_are_news();
@@ -139,6 +137,7 @@ impl Consensus {
         if level > self.levels.recorded && level <= self.levels.supported {
             self.levels.recorded = level;
             self.record(Record::Level(level));
+            self.notify(Notice::LevelRaised { level });
         }
     }
 

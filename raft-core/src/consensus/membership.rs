@@ -441,6 +441,7 @@ impl Consensus {
         self.admission.is_admitted()
             && self.knows_configuration()
             && self.may_found()
+            && !self.is_waiting_for_its_cluster()
             && !told
             && (self.configuration().votes(&self.id) || committed.votes(&self.id))
     }

@@ -9,6 +9,7 @@
 //! | [`entry_log`] | what does the log hold, and how much of it is durable? | paper §5.3 |
 //! | `admission` | may a server with a new disk vote? | paper §5.2 (votes are durable) |
 //! | `rollback` | what happens when a disk went back in time? | paper §5.2 (votes are durable) |
+//! | `forks` | what if a rollback has split the history? | paper Figure 3 (log matching) |
 //! | `level` | which messages and entries do all members understand? | |
 //! | `election` | when does an election start, and who wins it? | paper §5.2, dissertation §9.6 |
 //! | `voting` | who gets a vote? | paper §5.2, §5.4.1, dissertation §4.2.3 |
@@ -36,6 +37,7 @@ mod commit;
 mod election;
 pub mod entry_log;
 mod following;
+mod forks;
 pub(crate) mod history;
 mod invariants;
 mod leading;
@@ -62,6 +64,8 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 
 pub use admission::{Admission, Introduced, Refusal, Standing, Suspension};
 pub use entry_log::EntryLog;
+pub use forks::Fork;
+use forks::Lineages;
 use history::History;
 pub use leading::Leadership;
 use level::Levels;
@@ -191,6 +195,7 @@ pub struct Consensus {
     pub(crate) connected: BTreeSet<NodeId>,
     pub(crate) levels: Levels,
     pub(crate) disks: Disks,
+    lineages: Lineages,
     /// A new incarnation that is not stored yet.
     renewal: Option<Incarnation>,
     /// `HOST:PORT` at which others reach this server, as given at its start; empty if none was given.
@@ -211,7 +216,7 @@ impl Consensus {
     /// # Panics
     /// When the configuration lacks this server, or the commit index lies beyond the log.
     #[must_use]
-    pub fn new(start: Start) -> Consensus {
+    pub fn new(mut start: Start) -> Consensus {
         assert!(start.configuration.contains(&start.id), "a server is one of its configuration");
         assert!(start.commit_index <= start.log.last_index(), "the commit hint is clamped to the log");
         let own = start.configuration.member(&start.id);
@@ -244,6 +249,7 @@ impl Consensus {
             last_refusals: BTreeMap::new(),
             connected: BTreeSet::new(),
             levels: Levels::new(start.supported, start.level),
+            lineages: Lineages::new(start.disks.lineage.take().map(|stored| *stored)),
             disks: Disks::new(start.seed, start.last_frame, start.writers, start.disks),
             renewal: None,
             address,
@@ -529,6 +535,7 @@ impl Consensus {
     pub(super) fn append_to_log(&mut self, entry: Entry) {
         if let Some(next) = history::brought_by(&entry) {
             self.renew_if_taken_back(next);
+            self.record_if_left_alone(next);
             self.admission.forget_added(self.configurations.current(), next);
             self.configurations.note(&entry);
         }

@@ -78,6 +78,7 @@ impl Consensus {
             connected,
             levels: _,
             disks: _,
+            lineages: _,
             renewal: _,
             address: _,
             disk,

@@ -21,6 +21,10 @@ impl Consensus {
         if commit_index < leadership.term_start {
             return None;
         }
+        if leadership.round == Round::LAST {
+            self.step_down("its term has used up the numbers of heartbeat rounds");
+            return None;
+        }
         leadership.round = Round(leadership.round.0 + 1);
         for progress in leadership.progress.values_mut() {
             progress.heartbeat_due = now;

@@ -9,11 +9,13 @@
 //!
 //! A server does not wait for the others when it restarts. So a loss is noticed only if a server that knows
 //! of it is running. Until the next heartbeat, only the receiver of the vote or acknowledgement knows.
+//! `forks.rs` handles a rollback that is noticed too late.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Configuration, Consensus, Member, MemberRole, RoleState, Standing, Suspension};
 use crate::hash;
+use crate::lineage::Lineage;
 use crate::log::Record;
 use crate::message::{BackedMessage, Message};
 use crate::notice::Notice;
@@ -98,10 +100,16 @@ impl Consensus {
         }
     }
 
-    /// Tells a peer how far the members' disks have come, if it understands that.
+    /// Sends a peer the positions of the members' disks and this server's lineage, as far as it understands
+    /// them.
     pub(super) fn share_disks_with(&mut self, peer: &NodeId) {
+        let lineage = self.levels.may_send(peer, Level::UNIQUE_IDS).then(|| self.lineage());
+        self.send_disks(peer, lineage);
+    }
+
+    fn send_disks(&mut self, peer: &NodeId, lineage: Option<Lineage>) {
         if self.levels.may_send(peer, Level::RUNS) {
-            let disks = self.all_disks();
+            let disks = self.all_disks().with_lineage(lineage);
             // A peer whose disk went back to a low level needs ours to store its new incarnation.
             self.send(peer, Message::Disks { level: self.levels.known(), disks });
         }
@@ -124,8 +132,15 @@ impl Consensus {
         self.disks.is_unstored |= is_news;
         let configuration = self.configurations.current();
         self.disks.known.retain(|id| configuration.contains(id));
+        let timeout = self.timing.election_timeout_max;
         for peer in self.others() {
-            self.share_disks_with(&peer);
+            let progress = self.leadership().and_then(|leadership| leadership.progress.get(&peer));
+            if repeats && progress.is_some_and(|it| self.now.since(it.last_contact) >= timeout) {
+                // A silent member may be of another history, and need a later commit index to tell.
+                self.share_disks_with(&peer);
+            } else {
+                self.send_disks(&peer, None);
+            }
         }
     }
 
@@ -146,12 +161,12 @@ impl Consensus {
     pub(crate) fn take_disk_record(&mut self) -> Option<Record> {
         let is_due = self.has_disk_record();
         self.disks.is_unstored &= !is_due;
-        is_due.then(|| Record::Disks(self.disks.known.clone()))
+        is_due.then(|| Record::Disks(self.disks.known.clone().with_lineage(self.take_lineage_to_store())))
     }
 
     /// Whether this record must be stored.
     pub(crate) fn has_disk_record(&self) -> bool {
-        self.disks.is_unstored && self.levels.may_store(Level::RUNS)
+        (self.disks.is_unstored && self.levels.may_store(Level::RUNS)) || self.has_lineage_to_store()
     }
 
     /// Handles a member's report of how far its disk and the others' have come. Returns whether to accept
@@ -187,6 +202,12 @@ impl Consensus {
         disks: &DiskRecords,
     ) {
         let is_member = self.may_be_the_disk_of(from, shown);
+        if let Some(lineage) = &disks.lineage {
+            self.note_lineage(from, lineage, level);
+            if is_member && lineage.has_forked_from(&self.lineage()) {
+                return;
+            }
+        }
         for (id, said) in disks.iter() {
             if *id == self.id {
                 let is_own = said.incarnation == self.incarnation;

@@ -65,7 +65,9 @@ impl Consensus {
         {
             return Some(VoteRefusal::VotedFor { candidate: candidate.clone() });
         }
-        if !self.log.is_up_to_date(request.last_log_term, request.last_log_index) {
+        if !self.log.is_up_to_date(request.last_log_term, request.last_log_index)
+            || !self.could_follow(from, request.last_log_term)
+        {
             let last_log_index = self.log.last_index();
             let last_log_term = self.log.last_term();
             return Some(VoteRefusal::LogBehind { last_log_index, last_log_term });

@@ -44,7 +44,7 @@ impl Preamble {
             Record::Renewed(incarnation) => {
                 (self.incarnation, self.admitted) = (Some(*incarnation), false);
             }
-            Record::Disks(disks) => self.disks = disks.clone(),
+            Record::Disks(disks) => self.disks.update(disks),
             Record::Run(run) => self.writers.add(*run),
             Record::Entry(_) => {}
         }

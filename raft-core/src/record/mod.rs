@@ -37,7 +37,7 @@ pub use replay::{Observer, ReplayError, Summary, Told, replay, replay_observed};
 
 /// The version of the recording's format. A replay must also handle each event as the recording program did,
 /// so recordings name the program's version too.
-pub const FORMAT_VERSION: u8 = 6;
+pub const FORMAT_VERSION: u8 = 7;
 
 /// Which server made a recording, and when.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -82,6 +82,9 @@ impl Replica {
         if !self.accepts_request(token, deadline, Part::STORE) {
             return;
         }
+        if matches!(&task, Task::Transfer { to: Some(to) } if *to == self.consensus.id) {
+            self.consensus.expect_other_voters(false);
+        }
         if matches!(task, Task::Snapshot) && self.consensus.disk.is_gone() {
             self.clients.set_kind(token, Kind::Routed);
             self.take_local_snapshot(Origin::Client(token));

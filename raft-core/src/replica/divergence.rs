@@ -83,6 +83,10 @@ impl Replica {
         if !self.consensus.leads() || term != self.consensus.term() {
             return;
         }
+        if theirs.index > self.consensus.log.last_index() {
+            // Only a rollback explains this, for example of a virtual machine together with its memory.
+            return self.consensus.step_down("a follower has committed entries that it lacks");
+        }
         // If one of the two is too far ahead, a later report will do.
         let Some(ours) = self.hash_at(theirs.index) else { return };
         if self.comparison.term != term {

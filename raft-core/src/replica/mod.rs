@@ -33,7 +33,7 @@ mod timers;
 mod writes;
 
 use alloc::boxed::Box;
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hint::cold_path;
@@ -211,6 +211,13 @@ impl Replica {
     /// [`Replica::wait_for_others`] if no other server can know this one's address.
     pub fn wait_for_nobody(&mut self) {
         self.consensus.wait_for_nobody();
+    }
+
+    /// Says that this server was started to join others. If its log has never had another voter, its disk may
+    /// be from before they joined. It then does not lead, until it gets a [`Task::Transfer`] to itself. Call
+    /// this before the first [`Replica::step`].
+    pub fn expect_other_voters(&mut self) {
+        self.consensus.expect_other_voters(true);
     }
 
     /// Handles an event. [`Replica::drain`] returns the actions that follow from it.
@@ -394,7 +401,7 @@ impl Replica {
     fn accept(
         &mut self,
         (from, incarnation): (&NodeId, Incarnation),
-        message: Message,
+        mut message: Message,
         backing: Option<(&Run, &DiskRecords)>,
     ) {
         let counts = self.consensus.check_sender(from, incarnation)
@@ -405,8 +412,8 @@ impl Replica {
                 // no such members. But somebody may have restored an old image of a whole machine.
                 None => !message.relies_on_disk() || self.consensus.level() < Level::RUNS,
             };
-        if !counts {
-            return;
+        if !counts || !self.consensus.check_term_id(from, &mut message) {
+            return self.reject(from, message);
         }
         match message {
             Message::ReadIndex { request } => self.read_for_peer(from, request),
@@ -416,6 +423,7 @@ impl Replica {
             Message::Administer { request, task } => self.administer_for_peer(from, request, &task),
             Message::AdministerReply { request, outcome } => self.task_answered(from, request, outcome),
             Message::TimeoutNow { .. } if self.is_restoring() || self.stopping.is_some() => {}
+            Message::Diverged { .. } if self.consensus.leads() => self.reject(from, message),
             Message::Diverged { term, at } => self.told_of_divergence(from, term, at),
             Message::InstallSnapshot(install) => self.receive_snapshot(from, install),
             Message::AppendEntries(append) => self.consensus.handle_append_entries(from, append),
@@ -432,6 +440,16 @@ impl Replica {
                 }
             }
             message => self.consensus.receive(from, message),
+        }
+    }
+
+    #[cold]
+    fn reject(&mut self, from: &NodeId, message: Message) {
+        // The sender's read index may belong to another history. Its heartbeat precedes that index.
+        self.retry_reads_asked_of(from);
+        self.consensus.detect_fork(from, message);
+        if let Some(fork) = self.consensus.fork() {
+            self.fail(fork.to_string());
         }
     }
 

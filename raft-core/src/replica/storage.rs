@@ -189,7 +189,7 @@ impl Replica {
 
     /// Sends a message, unless the peer has restarted with an older release that cannot read it.
     #[inline(always)]
-    fn release(&mut self, to: NodeId, message: Message) {
+    fn release(&mut self, to: NodeId, mut message: Message) {
         let is_readable = match &message {
             Message::Forward { command, .. } => {
                 let level = self.consensus.level_of(&to).unwrap_or_default();
@@ -200,6 +200,7 @@ impl Replica {
         if !is_readable {
             return;
         }
+        self.consensus.add_term_id(&to, &mut message);
         if self.consensus.must_back(&to, &message) {
             self.actions.push(Action::Send { to, message: self.consensus.backed(message) });
         } else {

@@ -398,7 +398,7 @@ pub struct Reason {
     /// `peer_diverged`, `unwelcome`, `lagging`, `majority_lost`, `went_back`, `peer_went_back`, `duplicate`,
     /// `mixed_releases`, `catching_up`, `disk_slow`, `writes_slow`, `snapshot_failed`, `near_limit`,
     /// `separate_cluster`, `certificate`, `certificate_expires`, `copies_differ`, `machine_hung`,
-    /// `store_waits`, `object_unused`, `data_gone` …
+    /// `store_waits`, `object_unused`, `data_gone`, `forked`, `peer_forked`, `alone_with_join` …
     pub code: &'static str,
     /// What is wrong.
     pub detail: String,

@@ -25,6 +25,8 @@ pub(crate) enum Unavailable {
     NotAdmitted,
     /// Its data directory was deleted, moved or replaced. It still forwards writes, and provides backups.
     DirectoryGone,
+    /// Its history has forked from that of so many voters that it can have no quorum.
+    Forked,
 }
 
 impl Unavailable {
@@ -33,6 +35,15 @@ impl Unavailable {
         let admission = consensus.admission();
         if replica.disk_health().is_gone() {
             return Some(Unavailable::DirectoryGone);
+        }
+        if consensus.leader().is_none() {
+            let members = consensus.configuration();
+            if members.voter_count() > 0 && !members.has_majority(|id| !consensus.has_forked_from(id)) {
+                return Some(Unavailable::Forked);
+            }
+            if consensus.is_waiting_for_its_cluster() {
+                return Some(Unavailable::NotAdmitted);
+            }
         }
         if !admission.is_admitted() {
             // The empty store is the correct state of a cluster that is being bootstrapped.
@@ -55,6 +66,7 @@ impl Unavailable {
     pub(super) fn error(self, node: &Node) -> RequestError {
         let state = match self {
             Unavailable::Removed => "was removed from the cluster: ask a member",
+            Unavailable::Forked => "has a log that has forked from the cluster's: ask another member",
             Unavailable::NotAdmitted => "has yet to receive the cluster's data: ask another member",
             Unavailable::DirectoryGone => "has lost its data directory: ask another member",
         };
@@ -90,7 +102,7 @@ impl Node {
     /// Refuses a request for the leader if no leader will accept it from this node.
     pub(super) fn check_can_forward(&self) -> Result<(), RequestError> {
         match self.unavailable() {
-            Some(state @ Unavailable::Removed) => Err(state.error(self)),
+            Some(state @ (Unavailable::Removed | Unavailable::Forked)) => Err(state.error(self)),
             Some(Unavailable::NotAdmitted | Unavailable::DirectoryGone) | None => Ok(()),
         }
     }
@@ -98,7 +110,9 @@ impl Node {
     /// Refuses a read of this node's data, or returns the options with which it is safe.
     pub(super) fn check_can_read(&self, options: ReadOptions) -> Result<ReadOptions, RequestError> {
         match self.unavailable() {
-            Some(state @ (Unavailable::Removed | Unavailable::DirectoryGone)) => Err(state.error(self)),
+            Some(state @ (Unavailable::Removed | Unavailable::Forked | Unavailable::DirectoryGone)) => {
+                Err(state.error(self))
+            }
             Some(Unavailable::NotAdmitted) if options.consistency == Consistency::Stale => {
                 let timeout =
                     options.timeout.unwrap_or(self.config().request_timeout).min(STALE_READ_TIMEOUT);

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use raft_core::types::{ClusterId, NodeId};
 
 use super::{Input, Node};
-use crate::client::{Client, ClientConfig, ClientError, Member, NewMember};
-use crate::settings::config::Storage;
+use crate::client::{Client, ClientConfig, ClientError, Member, NewMember, Status};
+use crate::settings::config::{Config, Storage};
 
 /// The time limit for one request. The answer comes once this node has caught up and can vote.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -23,6 +23,7 @@ const LEADERLESS: u32 = 10;
 
 /// Makes this node a member of the cluster that `--join` names.
 pub(super) async fn join(node: Node) {
+    tokio::spawn(lead_if_alone(node.clone()));
     match node.status().await.cluster_id {
         None => ask(node).await,
         Some(own) => {
@@ -39,14 +40,45 @@ pub(super) fn client(node: &Node, config: ClientConfig) -> Result<Client, Client
     Client::over(config, node.connector().clone(), node.gate().own_tokens())
 }
 
+/// The addresses in `--join`, without this node's own.
+pub(super) fn other_addresses(config: &Config) -> Vec<String> {
+    let itself = config.advertised();
+    config.join.iter().filter(|other| **other != itself).cloned().collect()
+}
+
+/// Returns a client for the status of the nodes at these addresses, if there are any.
+fn status_client(node: &Node) -> Option<Client> {
+    let endpoints = other_addresses(node.config());
+    client(node, ClientConfig { endpoints, timeout: GLANCE, ..ClientConfig::default() }).ok()
+}
+
+/// Lets the only voter of a cluster lead, once all nodes in `--join` have shown that they have no later log
+/// of that cluster. Until then, its disk may have been restored from before they joined.
+async fn lead_if_alone(node: Node) {
+    let Some(client) = status_client(&node) else { return };
+    while node.is_running() && node.status().await.leader_id.is_none() {
+        if node.explain().await.reasons.iter().any(|reason| reason.code == "alone_with_join") {
+            let own = node.status().await;
+            let is_later = |theirs: &Status| {
+                own.cluster_id.is_none_or(|id| theirs.cluster_id == Some(id.to_string()))
+                    && (theirs.last_log_term, theirs.last_log_index)
+                        > (own.last_log_term.0, own.last_log_index.0)
+            };
+            let views = client.status_of_all().await;
+            if views.iter().all(|view| view.status.as_ref().is_ok_and(|status| !is_later(status))) {
+                // Ignore the error: the loop retries until there is a leader.
+                let _ = node.transfer(Some(node.config().node_id.clone()), None).await;
+            }
+        }
+        tokio::time::sleep(AGAIN).await;
+    }
+}
+
 /// Returns the reason to stop a node whose cluster has no leader while `--join` leads to another cluster.
 /// Returns `None` once its own cluster has a leader: then the node stays in it, whatever `--join` says.
 async fn elsewhere(node: &Node, own: ClusterId) -> Option<String> {
     let config = node.config();
-    let itself = config.advertised();
-    let endpoints: Vec<String> = config.join.iter().filter(|other| **other != itself).cloned().collect();
-    let asked = ClientConfig { endpoints, timeout: GLANCE, ..ClientConfig::default() };
-    let client = client(node, asked).ok()?;
+    let client = status_client(node)?;
     let patience = config.timing.election_timeout_max * LEADERLESS;
     let began = Instant::now();
     let mut members = node.members_seen();
@@ -159,7 +191,6 @@ mod tests {
     use super::*;
     use crate::node::tests::alone;
     use crate::settings::access::{Access, AccessMode};
-    use crate::settings::config::Config;
 
     #[tokio::test]
     async fn a_refused_token_is_followed_by_the_next_at_once() {

@@ -171,6 +171,9 @@ fn replica_of(
     } else {
         replica.wait_for_others(reach::time_to_be_found(config));
     }
+    if !join::other_addresses(config).is_empty() {
+        replica.expect_other_voters();
+    }
     if let Storage::Directory(_) = config.storage {
         replica.limit_log_memory(LOG_MEMORY);
     }

@@ -20,6 +20,7 @@
 //! | a leader's disk answers | – | `hung_disk` |
 //! | recovery notices damage to the log and to snapshots | – | `damage`, `snapshot_damage` |
 //! | running ahead of an object gives the hashes and snapshots of strict order | – | `strict_order` |
+//! | after any rollbacks and wipes, no server mixes two histories | – | `one_history` |
 //! | the first release can read what it receives | – | `first_release` |
 //!
 //! A failed check panics. The message begins with the name of the property and a colon. "Assertion" means
@@ -63,6 +64,7 @@ mod leader_append_only;
 mod leader_completeness;
 mod log_matching;
 mod match_index;
+pub(crate) mod one_history;
 mod one_vote;
 pub(crate) mod quorum;
 pub(crate) mod snapshot_damage;
@@ -98,6 +100,7 @@ pub(crate) struct Server<'a> {
 }
 
 pub(crate) struct Checks {
+    is_off: bool,
     election_safety: election_safety::ElectionSafety,
     leader_append_only: leader_append_only::LeaderAppendOnly,
     log_matching: log_matching::LogMatching,
@@ -134,6 +137,7 @@ impl Checks {
     pub(crate) fn new(servers: &[NodeId]) -> Checks {
         let count = servers.len();
         Checks {
+            is_off: false,
             election_safety: election_safety::ElectionSafety::default(),
             leader_append_only: leader_append_only::LeaderAppendOnly::new(count),
             log_matching: log_matching::LogMatching::new(count),
@@ -152,8 +156,16 @@ impl Checks {
         }
     }
 
+    /// Switches these checks off, for a run in which committed entries may be lost (`world/disaster.rs`).
+    pub(crate) fn switch_off(&mut self) {
+        self.is_off = true;
+    }
+
     /// Records that a server's process starts, with the state that recovery found on its disk.
     pub(crate) fn starts(&mut self, at: usize, found: Option<&Recovered>) {
+        if self.is_off {
+            return;
+        }
         self.commit_grows.starts(at);
         self.commit_rule.starts(at);
         self.state_machine_safety.starts(at);
@@ -166,6 +178,9 @@ impl Checks {
 
     /// Records that a server's disk was replaced by an empty one.
     pub(crate) fn wiped(&mut self, at: usize) {
+        if self.is_off {
+            return;
+        }
         self.durable_first.wiped(at, &self.log_matching);
     }
 
@@ -193,6 +208,9 @@ impl Checks {
 
     /// Records that a server uses a new incarnation.
     pub(crate) fn renewed(&mut self, server: &Server<'_>) {
+        if self.is_off {
+            return;
+        }
         self.durable_first.renewed(server);
         self.one_vote.is_found_out(server.id);
     }
@@ -211,6 +229,9 @@ impl Checks {
     /// Checks a server that has become leader. This runs after each event, because the server may lead only
     /// until the next one.
     pub(crate) fn leads(&mut self, server: &Server<'_>) {
+        if self.is_off {
+            return;
+        }
         let consensus = server.replica.consensus();
         let is_durable = self.durable_first.safe(server.at).hard_state.term >= consensus.term();
         if self.election_safety.check((server.at, server.id), consensus, &self.one_vote, is_durable) {
@@ -221,6 +242,9 @@ impl Checks {
     /// Checks a server after a step, before its actions are carried out. Returns the new level if this
     /// server has just raised it as leader.
     pub(crate) fn after_step(&mut self, server: &Server<'_>) -> Option<Level> {
+        if self.is_off {
+            return None;
+        }
         let consensus = server.replica.consensus();
         let kept = self.log_matching.check(server, consensus.log(), &self.leader_completeness);
         let base = consensus.log().base().index;
@@ -240,21 +264,33 @@ impl Checks {
 
     /// Checks a batch that a server sends to its disk.
     pub(crate) fn submits(&mut self, server: &Server<'_>, ops: &[DiskOp]) {
+        if self.is_off {
+            return;
+        }
         self.first_release.writes(server, ops);
         self.durable_first.submits(server, ops, &self.servers);
     }
 
     /// Records that the disk has finished the oldest batch.
     pub(crate) fn finished(&mut self, at: usize, flushed: bool) {
+        if self.is_off {
+            return;
+        }
         self.durable_first.finished(at, flushed);
     }
 
     pub(crate) fn sends(&mut self, server: &Server<'_>, to: &NodeId, message: &Message) {
+        if self.is_off {
+            return;
+        }
         self.one_vote.sends(server, to, message);
         self.durable_first.sends(server, to, message);
     }
 
     pub(crate) fn answers_call(&mut self, server: &Server<'_>, reply: &CallReply) {
+        if self.is_off {
+            return;
+        }
         self.durable_first.answers_call(server, reply);
     }
 
@@ -289,6 +325,9 @@ impl Checks {
 
     /// Checks a complete snapshot file on a server's disk.
     pub(crate) fn has_snapshot(&mut self, at: usize, index: LogIndex, file: &[u8]) {
+        if self.is_off {
+            return;
+        }
         let configuration = self.leader_completeness.configuration_at(index);
         let is = snapshots::Expected { state_hash: self.state_hash.at(index), configuration };
         self.snapshots.is_whole(at, &self.servers[at], file, index, &is);
@@ -296,6 +335,9 @@ impl Checks {
 
     /// Records that a snapshot file was removed from a server's disk.
     pub(crate) fn has_no_snapshot(&mut self, at: usize, index: LogIndex) {
+        if self.is_off {
+            return;
+        }
         self.snapshots.is_gone(at, index);
     }
 

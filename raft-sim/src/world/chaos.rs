@@ -27,7 +27,9 @@ impl World {
                 self.strike(fault);
             }
         }
-        self.copy_a_disk();
+        if self.disaster.is_none() {
+            self.copy_a_disk();
+        }
         self.queue.put(self.now + Duration::from_micros(self.plan.chaos_every), Coming::Chaos);
     }
 
@@ -137,14 +139,13 @@ impl World {
         }
     }
 
-    /// Sometimes replaces the disk of a stopped server by an empty one, at most once in a run. The members
-    /// must already know each other, and be able to work without the server.
+    /// Sometimes replaces the disk of a stopped server by an empty one. The members must already know each
+    /// other, and be able to work without the server. `disaster.rs` has all other wipes.
     pub(super) fn may_wipe(&mut self, at: usize) {
         let is_possible = self.faults.may_strike(Fault::Wipe)
-            && self.plan.acquainted
-            && self.plan.servers > 2
+            && self.all_others_have_met(at)
             && self.all_are_sound()
-            && !self.operators.has_changed_members()
+            && !self.may_become_needed(&self.nodes[at].id)
             && self.works_without(at);
         if is_possible && self.faults.strikes(Fault::Wipe) {
             self.wipe(at);
@@ -156,11 +157,12 @@ impl World {
         self.trace.tell(self.now, || format!("n{} loses its disk", at + 1));
         self.checks.wiped(at);
         let node = &mut self.nodes[at];
+        // As the manual says: the first members alone could found another cluster.
+        node.joins |= self.operators.has_changed_members();
         node.disk.wipe();
         node.restored = None;
         node.missing = Some(node.incarnation);
-        node.incarnation = Incarnation(node.incarnation.0.wrapping_add(0x100));
-        node.was_wiped = true;
+        node.incarnation = Incarnation(self.faults.dice(Fault::Wipe).next());
     }
 
     fn pair(&mut self, fault: Fault) -> (usize, usize) {

@@ -59,7 +59,7 @@ impl World {
         }
     }
 
-    fn heal(&mut self) {
+    pub(super) fn heal(&mut self) {
         self.healed_at = Some(self.now);
         self.faults.heal();
         self.clients.retire();
@@ -83,7 +83,7 @@ impl World {
     }
 
     pub(super) fn pass_until(&mut self, what: &str, holds: impl Fn(&World) -> bool) {
-        let patience = PATIENCE + self.plan.timing.election_timeout_max * 20;
+        let patience = PATIENCE + self.longest_election_timeout() * 20;
         let deadline = self.now + patience;
         let mut look_at = self.now;
         while self.now < deadline {

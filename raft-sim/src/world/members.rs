@@ -40,7 +40,7 @@ impl World {
     /// added.
     pub(super) fn first_configuration(&self, at: usize) -> Configuration {
         let node = &self.nodes[at];
-        if !node.is_original {
+        if node.joins {
             return Configuration::waiting(node.id.clone(), address_of(&node.id));
         }
         let originals = self.nodes.iter().filter(|node| node.is_original);
@@ -52,7 +52,7 @@ impl World {
     pub(super) fn speaks_to(&self, from: usize, to: usize) -> bool {
         let (Some(replica), peer) = (&self.nodes[from].replica, &self.nodes[to]) else { return false };
         let consensus = replica.consensus();
-        let waits = consensus.configuration().voter_count() == 0;
+        let waits = consensus.configuration().voter_count() == 0 || consensus.is_waiting_for_its_cluster();
         let knows = consensus.configuration().contains(&peer.id)
             || consensus.admission().unlisted().any(|(id, _)| *id == peer.id);
         peer.is_in_use && (waits || knows || self.nodes[from].former.contains(&to))
@@ -162,7 +162,7 @@ impl World {
     /// Whether a member may be removed. No member is removed while another one may be lost for good with its
     /// disk.
     fn may_be_fewer(&self) -> bool {
-        self.nodes.iter().all(|node| !node.was_wiped && !self.is_missing(node))
+        self.disaster.is_some() || self.nodes.iter().all(|node| !self.is_missing(node))
     }
 
     /// Returns a server that is not a member: one that was removed, or a new machine, which is switched on
@@ -223,7 +223,7 @@ impl World {
                 && admission.is_some_and(|admission| !admission.is_admitted())
         };
         let removed = self.removed_in_touch();
-        let until = self.now + self.plan.timing.election_timeout_max * QUIET;
+        let until = self.now + self.longest_election_timeout() * QUIET;
         let hangs = |node: &Node| {
             let disk = node.replica.as_ref().map(|replica| replica.disk_health());
             disk.is_some_and(|disk| disk.is_hung() || disk.is_full())
@@ -249,7 +249,7 @@ impl World {
         while self.queue.next_at().is_some() {
             let is_asked = self.operators.is_in_doubt() || self.is_told_to_stand();
             if self.now < self.stops_until || self.now < latest && is_asked {
-                until = self.now + self.plan.timing.election_timeout_max * HANDOVER;
+                until = self.now + self.longest_election_timeout() * HANDOVER;
             } else if self.now >= until {
                 return;
             }

@@ -25,8 +25,8 @@ const LATEST: Duration = Duration::from_secs(10);
 impl World {
     /// Whether no server has lost or damaged data that others may have to replace.
     pub(super) fn all_are_sound(&self) -> bool {
-        let has_lost = |node: &Node| node.was_wiped || self.is_missing(node);
-        let is_sound = |node: &Node| !has_lost(node) && node.spoiled.is_none() && !node.memory.is_damaged();
+        let is_sound =
+            |node: &Node| !self.is_missing(node) && node.spoiled.is_none() && !node.memory.is_damaged();
         self.nodes.iter().all(is_sound)
     }
 

@@ -5,6 +5,7 @@ mod chaos;
 mod clients;
 mod clock;
 mod coming;
+mod disaster;
 mod election;
 mod ending;
 mod etcd;
@@ -22,6 +23,7 @@ mod queue;
 mod recording;
 mod releases;
 mod rollback;
+mod settings;
 mod traffic;
 mod transactions;
 
@@ -32,7 +34,7 @@ use crate::Options;
 use crate::checks::Checks;
 use crate::dice::Dice;
 use crate::disk::Death;
-use crate::fault::Faults;
+use crate::fault::{Fault, Faults};
 use crate::film::Camera;
 use crate::history::History;
 use crate::leases::Times;
@@ -43,6 +45,7 @@ use crate::tested::Tested;
 use crate::trace::Trace;
 use clients::Clients;
 use coming::Coming;
+use disaster::Disaster;
 use etcd::EtcdClients;
 use network::Network;
 use node::Node;
@@ -80,6 +83,10 @@ pub(crate) struct World {
     recording_dice: Dice,
     /// Random numbers for releases.
     release_dice: Dice,
+    /// Random numbers for the settings of processes. `None` if all have the same.
+    settings_dice: Option<Dice>,
+    /// Present if disks may be replaced at any time.
+    disaster: Option<Disaster>,
     /// Whether this world makes recordings. They do not contain the answers of a state machine on another
     /// thread.
     is_recorded: bool,
@@ -123,6 +130,8 @@ impl World {
             is_recorded: tested.is_none() && recording_dice.one_in(4) && plan.answers_late == 0,
             recording_dice,
             release_dice: Dice::stream(seed, "releases"),
+            settings_dice: None,
+            disaster: None,
             times: Times::default(),
             leases_since: Time::ZERO,
             healed_at: None,
@@ -140,7 +149,12 @@ impl World {
     pub(crate) fn of_seed(seed: u64, options: &Options) -> World {
         let mut plan = Plan::draw(seed);
         let objects = Objects::draw(seed, &mut plan);
-        World::new(seed, plan, options, None).with(objects)
+        World { settings_dice: settings::draw(seed), ..World::new(seed, plan, options, None).with(objects) }
+    }
+
+    pub(crate) fn forcing(mut self, faults: &[Fault]) -> World {
+        faults.iter().for_each(|fault| self.faults.force(*fault));
+        self
     }
 
     /// Puts objects beside the store. Recordings do not contain their answers.

@@ -29,6 +29,8 @@ pub(crate) struct Node {
     pub(crate) is_in_use: bool,
     /// Whether the server is one of the first members. The others wait until they are added.
     pub(crate) is_original: bool,
+    /// Whether the server is started to join the others, instead of with the first members.
+    pub(crate) joins: bool,
     /// For which state the server last opened connections: the log index of its configuration, and the
     /// number of peers that it knew besides the members.
     pub(crate) dialled: (LogIndex, usize),
@@ -42,7 +44,6 @@ pub(crate) struct Node {
     pub(crate) wakes_at: Option<Time>,
     /// The process is paused until then.
     pub(crate) paused_until: Time,
-    pub(crate) was_wiped: bool,
     /// An earlier copy of the server's disk.
     pub(crate) copy: Option<DiskCopy>,
     /// Whether the server's disk ever went back in time.
@@ -118,13 +119,13 @@ impl Node {
             memory: Memory::default(),
             is_in_use: is_original,
             is_original,
+            joins: !is_original,
             dialled: (LogIndex::ZERO, 0),
             former: BTreeSet::new(),
             life: 0,
             inbox: Vec::new(),
             wakes_at: None,
             paused_until: Time::ZERO,
-            was_wiped: false,
             copy: None,
             ever_went_back: false,
             restored: None,

@@ -8,7 +8,7 @@ use raft_core::disk::{DiskBatch, DiskOp, WriteSeq};
 use raft_core::log::{Identity, Record as LogRecord, create};
 use raft_core::message::Message;
 use raft_core::parts::Parts;
-use raft_core::replica::{Action, Event, Notice, Options, Replica, Role, SnapshotEvery, Stored};
+use raft_core::replica::{Action, Event, Notice, Options, Replica, Role, Stored};
 use raft_core::types::{Incarnation, NodeId, Time};
 
 use super::World;
@@ -17,6 +17,7 @@ use super::coming::Coming;
 use super::etcd::EtcdClients;
 use super::objects::UNHEARD;
 use super::operators::Operators;
+use crate::checks::one_history::WriteList;
 use crate::checks::{damage, hung_disk, snapshot_damage, unchanged::Unchanged};
 use crate::disk::Death;
 use crate::fault::Fault;
@@ -56,6 +57,7 @@ impl World {
         let rate = self.clock_rate();
         let configuration = self.first_configuration(at);
         let seed = self.process_dice.next();
+        let (timing, snapshot_every) = self.draw_settings();
         let has_short_log = seed.is_multiple_of(2) && !self.keeps_whole_logs() && !self.is_played;
         let node = &mut self.nodes[at];
         node.life = life;
@@ -72,17 +74,15 @@ impl World {
         let options = Options {
             level: node.release,
             configuration,
-            timing: self.plan.timing,
+            timing,
             seed,
-            snapshot_every: SnapshotEvery {
-                bytes: u64::MAX,
-                entries: self.plan.snapshot_every.unwrap_or(u64::MAX),
-            },
+            snapshot_every,
             now: node.clock.read(self.now),
         };
         let store = Box::new(RecordedStore::new(&node.memory));
         let mut replica = match &self.tested {
             Some(tested) => Replica::new(stored, tested.machine(at, life), options),
+            None if self.disaster.is_some() => Replica::new(stored, Box::<WriteList>::default(), options),
             None if !self.objects.is_empty() => self.replica_with_objects(at, stored, options),
             None if self.plan.answers_late > 0 => Replica::new(stored, store, options),
             None => Replica::with_parts(stored, Parts::new(store), options),
@@ -91,6 +91,9 @@ impl World {
             replica.limit_log_memory(SHORT_LOG);
         }
         let node = &mut self.nodes[at];
+        if node.joins {
+            replica.expect_other_voters();
+        }
         node.replica = Some(replica);
         let server = node.server().expect("just started");
         self.checks.after_step(&server);
@@ -237,6 +240,7 @@ impl World {
             self.check_raise(at, level);
         }
         self.times.have_run(self.checks.executed().len(), self.now);
+        self.check_one_history(at);
         self.check_told(at);
         self.check_progress(at);
         self.note_return(at);
@@ -260,6 +264,7 @@ impl World {
         if dies {
             return self.crash(at, Death::Process);
         }
+        self.wipe_if_forked(at);
         self.follow_members(at);
         let Some(replica) = &self.nodes[at].replica else { return };
         let answers_at = self.object_wakes_at(at).filter(|_| replica.failed().is_none());
@@ -300,6 +305,9 @@ impl World {
                 if self.nodes[at].disk.submit(batch) {
                     self.disk_begins(at);
                 }
+            }
+            Action::Answer { reply, .. } if let Some(disaster) = &mut self.disaster => {
+                disaster.note_response(at, &reply);
             }
             Action::Answer { token, .. } if self.is_played || UNHEARD.contains(&token) => {}
             Action::Answer { token, reply } if Operators::own(token) => {
@@ -449,8 +457,10 @@ impl World {
         };
         let life = self.nodes[at].life;
         self.queue.put(self.now + Duration::from_millis(pause), Coming::Start { at, life });
-        self.restarts_untold(at);
-        self.may_wipe(at);
-        self.may_go_back(at);
+        if self.disaster.is_none() {
+            self.restarts_untold(at);
+            self.may_wipe(at);
+            self.may_go_back(at);
+        }
     }
 }

@@ -4,7 +4,7 @@
 //!
 //! If all servers that knew of the lost writes are gone, nobody can notice the loss. So a disk goes back
 //! only in two cases: nothing is lost on which others rely, or every majority with this server has a member
-//! whose own disk records how far the server's disk had come.
+//! whose own disk records how far the server's disk had come. `disaster.rs` has all other rollbacks.
 
 use std::time::Duration;
 
@@ -63,7 +63,9 @@ impl World {
         if !self.faults.may_strike(Fault::GoneBack) || !self.faults.dice(Fault::GoneBack).one_in(COPIES) {
             return;
         }
-        let at = self.faults.dice(Fault::GoneBack).index(self.nodes.len());
+        // The only first member matters most: its early copies know of no other voter.
+        let is_first = self.plan.servers == 1 && !self.faults.dice(Fault::GoneBack).one_in(4);
+        let at = if is_first { 0 } else { self.faults.dice(Fault::GoneBack).index(self.nodes.len()) };
         if self.nodes[at].copy.is_some() && self.faults.dice(Fault::GoneBack).one_in(RESTORED) {
             return self.crash(at, Death::Power);
         }
@@ -89,7 +91,7 @@ impl World {
     /// Whether all first members but this one may vote, and count for everybody. Once the members have
     /// changed, only a leader can admit the rest of them, so the cluster may need every other one until then.
     /// A server that joined later cannot tell a first member without a log from one that has lost its disk.
-    fn all_others_have_met(&self, at: usize) -> bool {
+    pub(super) fn all_others_have_met(&self, at: usize) -> bool {
         let have_joined = self.nodes.iter().any(|node| !node.is_original && node.is_in_use);
         let others = self.nodes.iter().filter(|node| node.is_original && node.at != at);
         let mut consensus = others.map(|node| node.replica.as_ref().map(Replica::consensus));
@@ -125,6 +127,8 @@ impl World {
         let known = self.named_disk(&self.nodes[at].id);
         let node = &mut self.nodes[at];
         node.ever_went_back = true;
+        // As the manual says for the first member of a cluster that has grown.
+        node.joins |= self.plan.servers == 1 && loss != Loss::Nothing;
         node.missing = Some(known.unwrap_or(node.incarnation)).filter(|_| is_noticed);
         node.disk = copy.disk.copy(true);
         // Only of the first release does the simulator know what it cannot read.
@@ -132,6 +136,10 @@ impl World {
             node.release = copy.release;
         }
         node.restored = Some(Restored { copy, restarts: 0 }).filter(|_| loss == Loss::Remembered);
+        if self.faults.dice(Fault::GoneBack).one_in(2) {
+            // Nobody can tell it of the rollback for a while.
+            self.isolate(Fault::GoneBack, at, 2500);
+        }
     }
 
     /// Counts the restarts of a server that does not know yet that its disk went back in time. A log names
@@ -175,7 +183,8 @@ impl World {
         // If a member notices the loss, the cluster must work without the server until it has admitted it
         // again.
         let is_noticed = self.plan.releases != Releases::First;
-        if is_noticed && (!can_do_without(&configurations, id) || self.may_become_needed(id)) {
+        let is_needed = !can_do_without(&configurations, id) || self.may_become_needed(id);
+        if is_noticed && is_needed {
             return None;
         }
         if self.checks.is_up_to_date(at, &copy.known) {
@@ -185,15 +194,20 @@ impl World {
             return Some(Loss::OfNoVoter);
         }
         let at_copy = self.at_rest(&self.nodes[at], &copy.disk);
-        // It may have been alone when the copy was made, and would then ask nobody.
-        configurations.extend(at_copy.configurations().filter(|members| members.votes(id)).cloned());
+        // The copy's own configurations count too, unless the server has never had another voter: it then
+        // waits for the others.
+        let never_had_peers = at_copy.found.as_ref().is_some_and(|found| found.peers.is_empty())
+            && at_copy.all_configurations().all(|members| members.voters().eq([id]));
+        if !never_had_peers {
+            configurations.extend(at_copy.configurations().filter(|members| members.votes(id)).cloned());
+        }
         let image = at_copy.found?;
         let named = self.named_disk(id);
         let remembers = |other: &NodeId| {
             other != id && at_rest.iter().any(|disk| disk.id == *other && disk.remembers(id, &image, named))
         };
         let is_noticed = |members: &Configuration| !quorum::decides(members, |other| !remembers(other));
-        configurations.iter().all(is_noticed).then_some(Loss::Remembered)
+        (!is_needed && configurations.iter().all(is_noticed)).then_some(Loss::Remembered)
     }
 
     /// Whether the others are a majority without this server, in every configuration that may be in force.
@@ -222,11 +236,16 @@ impl World {
 
     /// Whether the cluster may come to need a server before anybody can notice that its disk went back in
     /// time.
-    fn may_become_needed(&self, id: &NodeId) -> bool {
+    pub(super) fn may_become_needed(&self, id: &NodeId) -> bool {
         let may_leave = |voter: &NodeId| {
             self.operators.changes().any(|change| matches!(change, Change::Remove { id, .. } if id == voter))
         };
-        self.in_force().any(|members| may_need(members, id, may_leave))
+        // A server that is down may find a later configuration in its operating system's cache.
+        let down = self.nodes.iter().filter(|node| !node.is_up());
+        let at_rest: Vec<AtRest> = down.map(|node| self.at_rest(node, &node.disk.copy(true))).collect();
+        let stored = at_rest.iter().filter_map(|disk| disk.configurations().last());
+        let mut all = self.in_force().chain(stored).chain(self.checks.latest_configuration());
+        all.any(|members| may_need(members, id, may_leave))
     }
 
     /// The disk that the latest committed configuration names for a server.
@@ -281,7 +300,7 @@ impl World {
     pub(super) fn hears_of_its_disk(&mut self, at: usize, event: &Event) {
         let Event::Received { message: Message::Disks { disks, .. }, .. } = event else { return };
         let node = &mut self.nodes[at];
-        let Some(replica) = &node.replica else { return };
+        let Some(replica) = node.replica.as_ref().filter(|_| self.disaster.is_none()) else { return };
         let said = disks.of(&node.id).filter(|said| said.incarnation == node.incarnation);
         node.is_told |= said.is_some_and(|said| said.went_back || replica.consensus().run().lacks(&said.run));
         node.restored.take_if(|_| node.is_told);
@@ -364,7 +383,15 @@ fn may_need(members: &Configuration, id: &NodeId, may_leave: impl Fn(&NodeId) ->
 }
 
 impl AtRest {
+    /// The configurations that may be in force: the last one that is known to be committed, and later ones.
     fn configurations(&self) -> impl Iterator<Item = &Configuration> {
+        let committed = self.found.iter().flat_map(|found| {
+            found.entries.iter().filter(|entry| entry.index <= found.commit_hint).filter_map(brought_by)
+        });
+        self.all_configurations().skip(committed.count().saturating_sub(1))
+    }
+
+    fn all_configurations(&self) -> impl Iterator<Item = &Configuration> {
         let entries = self.found.iter().flat_map(|found| &found.entries);
         entries.filter_map(brought_by)
     }

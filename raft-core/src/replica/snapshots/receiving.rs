@@ -258,14 +258,17 @@ impl Replica {
     }
 
     /// Drops the transfer if this server does not need the snapshot any more, because it has caught up
-    /// through the log or leads. This has to happen before entries are applied: this server may then take its
-    /// own snapshot at the same index, which uses the same file.
+    /// through the log, leads, or follows another history. This has to happen before entries are applied:
+    /// this server may then take its own snapshot at the same index, which uses the same file.
     pub(in super::super) fn give_up_superfluous(&mut self) {
         let commit_index = self.consensus.commit_index;
         // A leader has all committed entries (paper §5.4), and advances its commit index only by counting
         // replicas.
         let leads = self.consensus.leads();
-        if self.snapshots.receiving.as_ref().is_some_and(|r| leads || r.snapshot.index <= commit_index) {
+        let is_superfluous = |r: &Receiving| {
+            leads || r.snapshot.index <= commit_index || self.consensus.is_of_another_history(r.snapshot)
+        };
+        if self.snapshots.receiving.as_ref().is_some_and(is_superfluous) {
             self.abandon_receiving();
         }
     }

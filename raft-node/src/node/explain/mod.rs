@@ -5,6 +5,7 @@ mod catching_up;
 mod certificates;
 mod disks;
 mod failures;
+mod forks;
 mod limits;
 mod lost_data;
 mod machines;
@@ -51,14 +52,9 @@ pub(super) struct Seen<'a> {
 pub(super) fn of(seen: Seen<'_>) -> Explanation {
     let Seen { config, replica, states, votes, now, door, .. } = seen;
     let consensus = replica.consensus();
-    let names = seen.objects.names();
     let mut reasons = Vec::new();
-    reasons.extend(replica.failed().map(|reason| match replica.diverged() {
-        Some(found) => {
-            failures::diverged(&config.node_id, reason, &diverged_advice(names.as_deref(), replica, found))
-        }
-        None => failures::failed(&config.node_id, reason),
-    }));
+    reasons.extend(failure(seen));
+    reasons.extend(others(consensus).filter_map(|peer| forks::peer_forked(consensus, peer)));
     let hung = machines::hung(&config.node_id, seen.objects);
     let answers = hung.is_empty();
     reasons.extend(hung);
@@ -74,6 +70,7 @@ pub(super) fn of(seen: Seen<'_>) -> Explanation {
     reasons.extend(membership::removed(config, replica).or_else(|| lost_data::standing(config, replica)));
     reasons.extend(lost_majority::majority(consensus));
     reasons.extend(membership::waiting(config, consensus));
+    reasons.extend(forks::alone_with_join(config, consensus));
     reasons.extend(peers::duplicate(&config.node_id, states));
     for peer in others(consensus) {
         reasons.extend(lost_data::went_back(consensus, peer));
@@ -117,6 +114,18 @@ pub(super) fn of(seen: Seen<'_>) -> Explanation {
     let takes_part = consensus.leader().is_some() && !consensus.awaits_its_vote();
     let ok = replica.failed().is_none() && takes_part && answers && Unavailable::of(replica).is_none();
     Explanation { ok, summary: summary(config, consensus, &reasons), reasons }
+}
+
+fn failure(Seen { config, replica, objects, .. }: Seen<'_>) -> Option<Reason> {
+    let reason = replica.failed()?;
+    Some(match replica.diverged() {
+        Some(found) => {
+            let advice = diverged_advice(objects.names().as_deref(), replica, found);
+            failures::diverged(&config.node_id, reason, &advice)
+        }
+        None if replica.consensus().fork().is_some() => forks::forked(&config.node_id, reason),
+        None => failures::failed(&config.node_id, reason),
+    })
 }
 
 fn summary(config: &Config, consensus: &Consensus, reasons: &[Reason]) -> String {

@@ -80,6 +80,12 @@ bugs! {
     RunNotStored,
     /// A leader does not tell the others how far the members' disks have come.
     DisksNotPassedOn,
+    /// A server follows a leader without comparing their histories.
+    HistoriesNotCompared,
+    /// Two leaders of one term count as the same.
+    TermIdIgnored,
+    /// A server that was started to join others leads alone, from a disk that is older than they are.
+    RestoredFirstMemberLeads,
 
     // Access.
     /// A server that has not heard of it yet lets in the owner of a revoked token.

@@ -1,0 +1,42 @@
+//! Keeps the first member of a cluster from leading alone after a disk rollback.
+//!
+//! If its disk is restored from before the others joined, its log names it as the only voter, and it needs
+//! nobody's vote. Only its settings show that there are others: it was started to join them. So it does not
+//! stand for election until it is told that no later cluster exists.
+//!
+//! The last voter of a cluster that has shrunk may have the same settings, and nobody left to ask. It knows
+//! that it has had other voters, and leads.
+
+use super::super::{Configuration, Consensus};
+use crate::log::Record;
+
+impl Consensus {
+    /// Whether this server is the only voter in its log, and does not stand for election because its cluster
+    /// may have grown since.
+    #[must_use]
+    pub fn is_waiting_for_its_cluster(&self) -> bool {
+        self.admission.expects_others
+            && self.configuration().votes(&self.id)
+            && self.admission.peers.is_empty()
+            && !self.configurations.all().any(|configuration| self.has_other_voters(configuration))
+    }
+
+    pub(crate) fn expect_other_voters(&mut self, expects: bool) {
+        self.admission.expects_others = expects;
+    }
+
+    /// Records that this server has had other voters, if the next configuration leaves it as the only one.
+    /// Any peer record shows that, and outlives compaction. The server may know no other disk, so it records
+    /// its own.
+    pub(in super::super) fn record_if_left_alone(&mut self, next: &Configuration) {
+        let had_others = !self.knows_configuration() || self.has_other_voters(self.configuration());
+        if had_others && !self.has_other_voters(next) && self.admission.peers.is_empty() {
+            self.admission.peers.insert(self.id.clone(), self.incarnation);
+            self.record(Record::Peer { node_id: self.id.clone(), incarnation: self.incarnation });
+        }
+    }
+
+    fn has_other_voters(&self, configuration: &Configuration) -> bool {
+        configuration.members().any(|(id, _)| *id != self.id && configuration.votes(id))
+    }
+}

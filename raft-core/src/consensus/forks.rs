@@ -1,0 +1,274 @@
+//! Keeps servers apart whose histories have forked after a disk rollback (`lineage.rs`).
+//!
+//! Servers send their lineage when they connect, stand for election or become leader. A leader's messages and
+//! the responses to them carry the id of its term. Four rules follow:
+//!
+//! - A server follows a leader only after comparing their lineages. So it never appends to another history,
+//!   counts towards its quorum, or serves reads under its leader.
+//! - A server does not vote for a candidate that it could not follow.
+//! - If such a leader stays in office, it has a quorum without this server (check-quorum). This server then
+//!   fails and keeps its log, which may have the only copy of acknowledged writes. If membership changes
+//!   have left this server a quorum too, that leader fails instead.
+//! - A member of another history cannot report a rollback. That would suspend a voter of the history that
+//!   still has a quorum, and it is too late to prevent the fork.
+
+use alloc::collections::BTreeMap;
+use core::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Configuration, Consensus};
+use crate::hash;
+use crate::lineage::{Lineage, TermId, TermStart, Terms};
+use crate::message::{AppendReply, AppendResult, Message, Round};
+use crate::types::{EntryId, Level, LogIndex, NodeId, Term, Time};
+
+/// A leader that stays in office for this many maximum election timeouts has a quorum.
+const QUORUM_TIMEOUTS: u32 = 4;
+
+/// What this server knows of its own history and of its peers'.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Lineages {
+    /// The terms in the logs of all leaders that this server has followed, and its own.
+    pub(super) terms: Terms,
+    /// Whether `terms` has changed since it was last stored.
+    pub(super) is_unstored: bool,
+    /// What each peer sent last, with the cluster's level as that peer knew it.
+    pub(super) peers: BTreeMap<NodeId, (Lineage, Level)>,
+    /// The leaders that this server cannot follow, each with its term's id and when it was first heard.
+    pub(super) rejected: BTreeMap<NodeId, (TermId, Time)>,
+    pub(super) fork: Option<Fork>,
+}
+
+impl Lineages {
+    pub(super) fn new(stored: Option<Lineage>) -> Lineages {
+        Lineages { terms: stored.unwrap_or_default().terms, ..Lineages::default() }
+    }
+}
+
+/// A quorum has continued with a history that conflicts with this server's.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Fork {
+    /// A server of that quorum.
+    pub peer: NodeId,
+    /// This server's commit index.
+    pub committed: LogIndex,
+}
+
+impl fmt::Display for Fork {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Fork { peer, committed } = self;
+        write!(
+            f,
+            "its log, committed up to index {committed}, has forked from that of {peer} after a \
+             disk rollback, and may have acknowledged writes that the cluster has lost. Move its data \
+             directory aside, and start it again with --join: it gets the cluster's data. To read the lost \
+             writes, run raft-server recover on the old directory alone"
+        )
+    }
+}
+
+impl Consensus {
+    /// The fork because of which this server has failed, if any.
+    #[must_use]
+    pub fn fork(&self) -> Option<&Fork> {
+        self.lineages.fork.as_ref()
+    }
+
+    /// Whether a peer's history conflicts with this server's, so that neither can follow the other. It stays
+    /// true while the peer is down.
+    #[must_use]
+    pub fn has_forked_from(&self, peer: &NodeId) -> bool {
+        let Some((theirs, _)) = self.lineages.peers.get(peer) else { return false };
+        self.may_be_of_this_cluster(theirs)
+            && (theirs.terms.contradict(&self.lineages.terms) || theirs.has_forked_from(&self.lineage()))
+    }
+
+    /// Whether a lineage can be a branch of this cluster's history. Admission keeps other clusters out.
+    fn may_be_of_this_cluster(&self, lineage: &Lineage) -> bool {
+        self.cluster_id.is_none() || self.cluster_id == lineage.cluster_id
+    }
+
+    fn last_committed(&self) -> EntryId {
+        EntryId { index: self.commit_index, term: self.log.term_at(self.commit_index).unwrap_or_default() }
+    }
+
+    /// The history of this server's log.
+    pub(super) fn lineage(&self) -> Lineage {
+        let terms = self.lineages.terms.leading_to(self.log.last_term());
+        Lineage { cluster_id: self.cluster_id, terms, committed: self.last_committed() }
+    }
+
+    pub(super) fn has_lineage_to_store(&self) -> bool {
+        self.lineages.is_unstored && self.levels.may_store(Level::UNIQUE_IDS)
+    }
+
+    /// Returns all known terms if they must be stored. They precede their entries in the log.
+    pub(super) fn take_lineage_to_store(&mut self) -> Option<Lineage> {
+        self.has_lineage_to_store().then(|| {
+            self.lineages.is_unstored = false;
+            Lineage { terms: self.lineages.terms.clone(), ..Lineage::default() }
+        })
+    }
+
+    /// Draws the id of the term that this server has won. Its first entry comes next.
+    pub(super) fn start_term(&mut self) {
+        if self.supported_level() >= Level::UNIQUE_IDS {
+            let id = TermId::from_random(hash::of_words([self.run().id, self.term().0]));
+            let after = EntryId { index: self.log.last_index(), term: self.log.last_term() };
+            self.lineages.terms.insert(self.term(), TermStart { id, after });
+            self.lineages.is_unstored = true;
+        }
+    }
+
+    /// Sends this server's lineage to a peer that understands it.
+    pub(super) fn share_lineage_with(&mut self, peer: &NodeId) {
+        if self.levels.may_send(peer, Level::UNIQUE_IDS) {
+            self.share_disks_with(peer);
+        }
+    }
+
+    /// Remembers a peer's lineage. A server that joins does not know yet whether the peer is a member.
+    pub(super) fn note_lineage(&mut self, peer: &NodeId, lineage: &Lineage, level: Level) {
+        if self.lineages.peers.len() >= 2 * Configuration::MAX_MEMBERS {
+            self.lineages.peers.retain(|id, _| self.configurations.current().contains(id));
+            self.lineages.rejected.clear();
+        }
+        self.lineages.peers.insert(peer.clone(), (lineage.clone(), level));
+    }
+
+    /// Whether a leader whose log has these terms would continue this server's history.
+    fn can_follow(&self, terms: &Terms) -> bool {
+        !terms.contradict(&self.lineages.terms) && !terms.exclude(self.last_committed())
+    }
+
+    /// Whether this server could follow a candidate whose log ends in `last`, as far as it knows.
+    pub(super) fn could_follow(&self, candidate: &NodeId, last: Term) -> bool {
+        let known = self.lineages.peers.get(candidate);
+        known.is_none_or(|(lineage, _)| self.can_follow(&lineage.terms.leading_to(last)))
+    }
+
+    /// Whether the latest leader's log rules out a snapshot that an earlier leader began to send.
+    pub(crate) fn is_of_another_history(&self, snapshot: EntryId) -> bool {
+        let terms = &self.lineages.terms;
+        terms.latest().is_some_and(|latest| terms.leading_to(latest).exclude(snapshot))
+    }
+
+    /// Adds the id of its term to an outgoing message that has a round.
+    #[inline]
+    pub(crate) fn add_term_id(&self, to: &NodeId, message: &mut Message) {
+        // The peer's level is unknown for a moment after it has connected, but it is at least the cluster's.
+        if let Some((term, round)) = message.round_mut()
+            && let Some(id) = self.lineages.terms.id_of(term)
+            && (self.levels.known() >= Level::UNIQUE_IDS || self.levels.may_send(to, Level::UNIQUE_IDS))
+        {
+            round.add_term_id(id);
+        }
+    }
+
+    /// Returns whether an incoming message is of this server's history. If so, removes the id of its term.
+    #[inline]
+    pub(crate) fn check_term_id(&mut self, from: &NodeId, message: &mut Message) -> bool {
+        let is_from_leader = message.is_from_leader();
+        let is_refusal = matches!(message, Message::AppendReply(it) if it.result == AppendResult::StaleTerm);
+        let Some((term, round)) = message.round_mut() else { return true };
+        let Some(id) = round.term_id() else { return true };
+        let is_known = self.lineages.terms.id_of(term) == Some(id);
+        let is_accepted = if is_known || self.supported_level() < Level::UNIQUE_IDS {
+            true
+        } else if is_from_leader {
+            self.check_new_leader(from, term, id)
+        } else {
+            // The response is meant for another leader of its term, so it must not count for this one.
+            is_refusal || term != self.term()
+        };
+        if is_accepted {
+            *round = Round(round.number());
+        }
+        is_accepted
+    }
+
+    /// What a leader has sent of its lineage since it started this term.
+    fn lineage_of(&self, leader: &NodeId, term: Term, id: TermId) -> Option<&(Lineage, Level)> {
+        self.lineages.peers.get(leader).filter(|(lineage, _)| lineage.terms.id_of(term) == Some(id))
+    }
+
+    fn leads_another_history(&self, leader: &NodeId, term: Term, theirs: &Lineage) -> bool {
+        // A deposed leader may lack committed entries without any fork.
+        if term < self.term() { self.has_forked_from(leader) } else { !self.can_follow(&theirs.terms) }
+    }
+
+    /// Compares lineages with a leader that this server has not followed yet, and adopts the leader's if
+    /// they agree. Returns whether to process the leader's message.
+    #[cold]
+    fn check_new_leader(&mut self, leader: &NodeId, term: Term, id: TermId) -> bool {
+        let is_deposed = term < self.term();
+        if !is_deposed && self.leader() == Some(leader) {
+            self.forget_leader();
+        }
+        let Some((theirs, level)) = self.lineage_of(leader, term, id).cloned() else {
+            self.request_lineage(leader);
+            return false;
+        };
+        if self.leads_another_history(leader, term, &theirs) {
+            return false;
+        }
+        if !is_deposed {
+            self.lineages.terms.extend(&theirs.terms.leading_to(term));
+            self.lineages.is_unstored = true;
+            // A server with a new disk must be able to store the terms before their entries.
+            self.level_known(level);
+        }
+        true
+    }
+
+    /// Rejects a leader's message. The leader responds with its lineage, or steps down if its term is over.
+    fn request_lineage(&mut self, leader: &NodeId) {
+        let result = AppendResult::StaleTerm;
+        let reply = AppendReply { term: self.term(), round: Round::default(), result, applied: self.applied };
+        self.send(leader, Message::AppendReply(reply));
+    }
+
+    /// Looks at a rejected message for a quorum of another history. Its sender need not be a member here,
+    /// because each history may have changed its members.
+    pub(crate) fn detect_fork(&mut self, from: &NodeId, mut message: Message) {
+        if let Message::Diverged { term, .. } = message
+            && term == self.term()
+            && self.leads()
+            && self.has_forked_from(from)
+        {
+            self.note_fork(from);
+        } else if message.is_from_leader()
+            && let Some((term, round)) = message.round_mut()
+            && let Some(id) = round.term_id()
+            && let Some((theirs, _)) = self.lineage_of(from, term, id)
+            && self.may_be_of_this_cluster(theirs)
+            && self.leads_another_history(from, term, theirs)
+        {
+            self.reject_leader(from, term, id);
+        }
+    }
+
+    fn reject_leader(&mut self, leader: &NodeId, term: Term, id: TermId) {
+        // The leader can then tell the operator what is wrong with this server.
+        self.share_lineage_with(leader);
+        let (rejected, since) = self.lineages.rejected.entry(leader.clone()).or_insert((id, self.now));
+        if *rejected != id {
+            (*rejected, *since) = (id, self.now);
+        }
+        if self.now.since(*since) < self.timing.election_timeout_max * QUORUM_TIMEOUTS {
+            return;
+        }
+        // A leader without other voters is no evidence of a quorum: it may be the restored server.
+        if self.leader().is_some() && !self.configuration().has_majority(|id| *id == self.id) {
+            self.send(leader, Message::Diverged { term, at: self.applied });
+        } else {
+            self.note_fork(leader);
+        }
+    }
+
+    fn note_fork(&mut self, peer: &NodeId) {
+        self.lineages.fork = Some(Fork { peer: peer.clone(), committed: self.commit_index });
+    }
+}

@@ -1,0 +1,221 @@
+//! Identifies the history that a log belongs to.
+//!
+//! Raft compares logs by index and term, and relies on every leader having all committed entries (paper
+//! Figure 3). Both hold only while disks keep what they have stored. After a disk rollback that no running
+//! server can detect, a quorum may elect a leader that lacks committed entries, even in a term that had a
+//! leader before. The history then *forks*, and equal indexes and terms no longer mean equal entries.
+//!
+//! So each leader gives its term a random id, and records the entry after which the term starts. These
+//! records describe a whole log in a few bytes for each term, and outlive its compaction.
+//! `consensus/forks.rs` exchanges them.
+
+use alloc::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::message::{Message, Round};
+use crate::types::{ClusterId, EntryId, Term};
+
+/// How many terms a server remembers. A fork before the oldest is found only if the terms after it show it.
+const MAX_TERMS: usize = 256;
+
+/// The low bits of a [`Round`] count heartbeats. In messages, the bits above them carry the term's id.
+const COUNTER_BITS: u32 = 40;
+
+/// Distinguishes two leaders of the same term. It has 24 bits, and is never zero.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct TermId(u32);
+
+impl TermId {
+    pub(crate) fn from_random(random: u64) -> TermId {
+        TermId(((random >> COUNTER_BITS) as u32).max(1))
+    }
+}
+
+impl Round {
+    /// The last round that a leader can begin in its term.
+    pub(crate) const LAST: Round = Round((1 << COUNTER_BITS) - 1);
+
+    /// The round's number, without the id of the term that a message adds to it.
+    #[must_use]
+    pub fn number(self) -> u64 {
+        self.0 & Round::LAST.0
+    }
+
+    pub(crate) fn add_term_id(&mut self, id: TermId) {
+        self.0 = self.number() | u64::from(id.0) << COUNTER_BITS;
+    }
+
+    /// Older releases send none.
+    pub(crate) fn term_id(self) -> Option<TermId> {
+        let id = (self.0 >> COUNTER_BITS) as u32;
+        (id != 0).then_some(TermId(id))
+    }
+}
+
+impl Message {
+    #[inline]
+    pub(crate) fn is_from_leader(&self) -> bool {
+        matches!(self, Message::AppendEntries(_) | Message::InstallSnapshot(_))
+    }
+
+    /// The term and the round of a message that replicates the log, or of the response to one.
+    #[inline]
+    pub(crate) fn round_mut(&mut self) -> Option<(Term, &mut Round)> {
+        match self {
+            Message::AppendEntries(append) => Some((append.term, &mut append.round)),
+            Message::AppendReply(reply) => Some((reply.term, &mut reply.round)),
+            Message::InstallSnapshot(install) => Some((install.term, &mut install.round)),
+            Message::InstallReply(reply) => Some((reply.term, &mut reply.round)),
+            _ => None,
+        }
+    }
+}
+
+/// How a leader started its term. It never changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct TermStart {
+    pub(crate) id: TermId,
+    /// The last entry in the leader's log when it was elected.
+    pub(crate) after: EntryId,
+}
+
+/// The starts of terms. Those that a server of an older release led are missing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Terms(BTreeMap<Term, TermStart>);
+
+impl Terms {
+    #[inline]
+    pub(crate) fn id_of(&self, term: Term) -> Option<TermId> {
+        self.0.get(&term).map(|start| start.id)
+    }
+
+    pub(crate) fn latest(&self) -> Option<Term> {
+        self.0.keys().next_back().copied()
+    }
+
+    /// Adds a term, and forgets the oldest if there are too many.
+    pub(crate) fn insert(&mut self, term: Term, start: TermStart) {
+        self.0.insert(term, start);
+        if self.0.len() > MAX_TERMS {
+            self.0.pop_first();
+        }
+    }
+
+    pub(crate) fn extend(&mut self, other: &Terms) {
+        other.0.iter().for_each(|(term, start)| self.insert(*term, *start));
+    }
+
+    /// The terms of a log that ends in `last`. Leaves out those whose entries were all overwritten.
+    pub(crate) fn leading_to(&self, last: Term) -> Terms {
+        let mut terms = BTreeMap::new();
+        let mut wanted = last;
+        for (term, start) in self.0.iter().rev() {
+            if *term == wanted {
+                terms.insert(*term, *start);
+                wanted = start.after.term;
+            }
+        }
+        Terms(terms)
+    }
+
+    /// Whether a log with these terms can never contain the entry.
+    pub(crate) fn exclude(&self, entry: EntryId) -> bool {
+        self.0.iter().any(|(term, TermStart { after, .. })| {
+            if entry.index <= after.index { entry.term > after.term } else { entry.term < *term }
+        })
+    }
+
+    /// Whether the two name different leaders for a term.
+    pub(crate) fn contradict(&self, other: &Terms) -> bool {
+        self.0.iter().any(|(term, ours)| other.0.get(term).is_some_and(|theirs| theirs != ours))
+    }
+}
+
+/// The history of one server's log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Lineage {
+    pub(crate) cluster_id: Option<ClusterId>,
+    pub(crate) terms: Terms,
+    /// The last entry that the server knows to be committed.
+    pub(crate) committed: EntryId,
+}
+
+impl Lineage {
+    /// Whether each of the two servers has committed entries that the other can never get.
+    pub(crate) fn has_forked_from(&self, other: &Lineage) -> bool {
+        let ours = self.terms.leading_to(self.committed.term);
+        let theirs = other.terms.leading_to(other.committed.term);
+        ours.contradict(&theirs) || ours.exclude(other.committed) || theirs.exclude(self.committed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::LogIndex;
+
+    fn entry(index: u64, term: u64) -> EntryId {
+        EntryId { index: LogIndex(index), term: Term(term) }
+    }
+
+    /// The lineage of a log with one digit for each entry's term. Letters are the terms 1 to 9 under other
+    /// leaders.
+    fn lineage(log: &str, committed: usize) -> Lineage {
+        let mut lineage = Lineage::default();
+        let mut last = EntryId::default();
+        for (position, sign) in log.bytes().enumerate() {
+            let next = entry(last.index.0 + 1, u64::from(sign & 0xf));
+            if next.term != last.term {
+                lineage.terms.insert(next.term, TermStart { id: TermId(sign.into()), after: last });
+            }
+            if position < committed {
+                lineage.committed = next;
+            }
+            last = next;
+        }
+        lineage
+    }
+
+    #[test]
+    fn only_conflicting_committed_entries_are_a_fork() {
+        for (one, other, is_fork, what) in [
+            (("1122", 4), ("11", 2), false, "a lagging server"),
+            (("1122", 4), ("", 0), false, "an empty log"),
+            (("1122", 4), ("1111", 2), false, "a deposed leader"),
+            (("1124", 4), ("1133", 2), false, "a later term that committed nothing"),
+            (("1122", 3), ("1111", 3), true, "a leader without a committed entry"),
+            (("1122", 3), ("11bb", 3), true, "two leaders of a term"),
+            (("11223", 5), ("11bb4444", 8), true, "later terms on both sides"),
+        ] {
+            let (one, other) = (lineage(one.0, one.1), lineage(other.0, other.1));
+            assert_eq!([one.has_forked_from(&other), other.has_forked_from(&one)], [is_fork; 2], "{what}");
+        }
+    }
+
+    #[test]
+    fn overwritten_terms_are_not_part_of_a_log() {
+        let mut terms = lineage("1122", 0).terms;
+        terms.extend(&lineage("1113", 0).terms);
+        assert_eq!(terms.leading_to(Term(3)), lineage("1113", 0).terms);
+        assert_eq!(terms.leading_to(Term(4)), Terms::default());
+    }
+
+    #[test]
+    fn the_oldest_terms_are_forgotten() {
+        let mut terms = Terms::default();
+        for term in 0..=MAX_TERMS as u64 {
+            terms.insert(Term(term + 1), TermStart { id: TermId(1), after: entry(term, term) });
+        }
+        assert_eq!((terms.id_of(Term(1)), terms.id_of(Term(2))), (None, Some(TermId(1))));
+    }
+
+    #[test]
+    fn a_round_carries_any_term_id() {
+        for id in [0, 1 << 50, u64::MAX].map(TermId::from_random) {
+            let mut round = Round::LAST;
+            round.add_term_id(id);
+            assert_eq!((round.term_id(), round.number()), (Some(id), Round::LAST.0));
+        }
+    }
+}

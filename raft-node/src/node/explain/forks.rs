@@ -1,0 +1,49 @@
+//! Explains histories that have forked after a disk rollback, or could.
+
+use raft_core::consensus::Consensus;
+use raft_core::types::NodeId;
+
+use super::Reason;
+use crate::settings::config::Config;
+
+/// Explains that this node has failed because a quorum has continued with another history.
+pub(super) fn forked(node_id: &NodeId, reason: &str) -> Reason {
+    let advice = "A restart on the same data directory does not help. Keep the directory until you have \
+                  checked it for writes that you need.";
+    Reason { code: "forked", advice: advice.to_owned(), ..super::failures::failed(node_id, reason) }
+}
+
+/// Explains a member whose history conflicts with this node's.
+pub(super) fn peer_forked(consensus: &Consensus, peer: &NodeId) -> Option<Reason> {
+    (consensus.fork().is_none() && consensus.has_forked_from(peer)).then(|| {
+        let detail = format!(
+            "The log of {peer} has forked from that of {} after a disk rollback: each may have acknowledged \
+             writes that the other lacks",
+            consensus.id()
+        );
+        let advice = match consensus.leader() {
+            Some(_) => format!(
+                "Stop {peer}, move its data directory aside, and start it again with --join: it gets the \
+                 cluster's data. To read the lost writes, run raft-server recover on the old directory alone."
+            ),
+            None => "Start all members: the history that has a quorum continues. If neither has one, stop \
+                     them, and run raft-server recover on the one data directory whose history you want to keep."
+                .to_owned(),
+        };
+        Reason::about(peer, "peer_forked", detail, advice)
+    })
+}
+
+/// Explains why the only voter does not lead.
+pub(super) fn alone_with_join(config: &Config, consensus: &Consensus) -> Option<Reason> {
+    (consensus.is_waiting_for_its_cluster() && consensus.leader().is_none()).then(|| {
+        let detail = format!(
+            "This node's data names it as the only voter, but it was started with --join {}: the data may be \
+             from before other members joined",
+            config.join.join(",")
+        );
+        let advice = "Start the nodes at these addresses: this node rejoins their cluster, or leads if they \
+                      have no later data. If it is meant to be the only voter, start it without --join.";
+        Reason::about(&config.node_id, "alone_with_join", detail, advice)
+    })
+}
