@@ -13,62 +13,20 @@ use alloc::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::message::{Message, Round};
 use crate::types::{ClusterId, EntryId, Term};
 
 /// How many terms a server remembers. A fork before the oldest is found only if the terms after it show it.
 const MAX_TERMS: usize = 256;
 
-/// The low bits of a [`Round`] count heartbeats. In messages, the bits above them carry the term's id.
-const COUNTER_BITS: u32 = 40;
-
-/// Distinguishes two leaders of the same term. It has 24 bits, and is never zero.
+/// Distinguishes two leaders of the same term. Never zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct TermId(u32);
+pub(crate) struct TermId(pub(crate) u32);
 
 impl TermId {
+    pub(crate) const BITS: u32 = 24;
+
     pub(crate) fn from_random(random: u64) -> TermId {
-        TermId(((random >> COUNTER_BITS) as u32).max(1))
-    }
-}
-
-impl Round {
-    /// The last round that a leader can begin in its term.
-    pub(crate) const LAST: Round = Round((1 << COUNTER_BITS) - 1);
-
-    /// The round's number, without the id of the term that a message adds to it.
-    #[must_use]
-    pub fn number(self) -> u64 {
-        self.0 & Round::LAST.0
-    }
-
-    pub(crate) fn add_term_id(&mut self, id: TermId) {
-        self.0 = self.number() | u64::from(id.0) << COUNTER_BITS;
-    }
-
-    /// Older releases send none.
-    pub(crate) fn term_id(self) -> Option<TermId> {
-        let id = (self.0 >> COUNTER_BITS) as u32;
-        (id != 0).then_some(TermId(id))
-    }
-}
-
-impl Message {
-    #[inline]
-    pub(crate) fn is_from_leader(&self) -> bool {
-        matches!(self, Message::AppendEntries(_) | Message::InstallSnapshot(_))
-    }
-
-    /// The term and the round of a message that replicates the log, or of the response to one.
-    #[inline]
-    pub(crate) fn round_mut(&mut self) -> Option<(Term, &mut Round)> {
-        match self {
-            Message::AppendEntries(append) => Some((append.term, &mut append.round)),
-            Message::AppendReply(reply) => Some((reply.term, &mut reply.round)),
-            Message::InstallSnapshot(install) => Some((install.term, &mut install.round)),
-            Message::InstallReply(reply) => Some((reply.term, &mut reply.round)),
-            _ => None,
-        }
+        TermId(((random >> (u64::BITS - TermId::BITS)) as u32).max(1))
     }
 }
 
@@ -208,14 +166,5 @@ mod tests {
             terms.insert(Term(term + 1), TermStart { id: TermId(1), after: entry(term, term) });
         }
         assert_eq!((terms.id_of(Term(1)), terms.id_of(Term(2))), (None, Some(TermId(1))));
-    }
-
-    #[test]
-    fn a_round_carries_any_term_id() {
-        for id in [0, 1 << 50, u64::MAX].map(TermId::from_random) {
-            let mut round = Round::LAST;
-            round.add_term_id(id);
-            assert_eq!((round.term_id(), round.number()), (Some(id), Round::LAST.0));
-        }
     }
 }

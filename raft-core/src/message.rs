@@ -1,5 +1,7 @@
 //! The messages that servers exchange. Voting and appending entries follow Figure 2 of the paper.
 
+mod round;
+
 use alloc::string::String;
 use alloc::vec::Vec;
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use planted::Bug;
 
-use crate::{Failure, Options, run};
+use crate::{Failure, Fault, Options, run_forcing};
 
 /// How a bug was caught.
 #[derive(Clone, Debug)]
@@ -15,6 +15,16 @@ pub struct Caught {
     pub seed: u64,
     /// The failed check and its message.
     pub failure: Failure,
+}
+
+/// The faults to force in the search for a bug. Without them, it would take many times as many seeds.
+#[must_use]
+pub fn forced_for(bug: Bug) -> &'static [Fault] {
+    match bug {
+        Bug::HistoriesNotCompared | Bug::TermIdIgnored => &[Fault::GoneBack],
+        Bug::RestoredFirstMemberLeads => &[Fault::GoneBack, Fault::AddMember],
+        _ => &[],
+    }
 }
 
 /// Plants a bug and runs seeds from 0 until one fails. Returns `None` if all pass. Only one hunt may run at
@@ -34,7 +44,7 @@ pub fn hunt(bug: Bug, seeds: u64, jobs: usize) -> Option<Caught> {
                     if seed >= seeds || found_before() {
                         return;
                     }
-                    let failure = run(seed, &Options::default()).failure;
+                    let failure = run_forcing(seed, &Options::default(), forced_for(bug)).failure;
                     let Some(failure) = failure else { continue };
                     let mut first = first.lock().expect("nobody panics holding it");
                     if first.as_ref().is_none_or(|known| seed < known.seed) {

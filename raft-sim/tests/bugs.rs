@@ -4,8 +4,8 @@
 //! `testing/mutants/plant.py run -p raft-sim -- --bugs --seeds 10000`.
 
 use planted::Bug;
-use raft_sim::bugs::hunt;
-use raft_sim::{Options, run};
+use raft_sim::bugs::{forced_for, hunt};
+use raft_sim::{Options, run_forcing};
 
 /// Many changes of the code give a seed another run. The test then tries this many seeds, and leaves out the
 /// bugs that may take more. `raft-sim --bugs` checks all of them.
@@ -18,7 +18,7 @@ fn recorded_seed(bug: Bug) -> Option<u64> {
 
 fn is_caught_at(seed: u64, bug: Bug) -> bool {
     planted::plant(Some(bug));
-    let failure = run(seed, &Options::default()).failure;
+    let failure = run_forcing(seed, &Options::default(), forced_for(bug)).failure;
     planted::plant(None);
     failure.is_some()
 }

@@ -1,6 +1,6 @@
 //! The encoding of [`DiskRecords`]: a map from each server's id to its record. From
-//! [`Level::UNIQUE_IDS`](crate::types::Level::UNIQUE_IDS) on, the map may also have a lineage, under the empty
-//! key, which is no server's id.
+//! [`Level::UNIQUE_IDS`](crate::types::Level::UNIQUE_IDS) on, the map may also have a lineage, under the
+//! empty key, which is no server's id.
 
 use alloc::boxed::Box;
 use alloc::string::String;

@@ -43,7 +43,7 @@ fn member(at: &Path, name: &str, cluster_id: ClusterId, length: u64, committed: 
     identity.cluster_id = Some(cluster_id);
     let (mut writer, mut ops) = create(&identity, LogOptions { segment_size: 4096 });
     let configuration = Configuration::new(["a", "b", "c"].map(id));
-    let mut records = vec![Record::HardState(HardState { term: Term(2), voted_for: None })];
+    let mut records = vec![Record::HardState(HardState { term: Term(2), voted_for: None }), Record::Admitted];
     if length > 0 {
         records.push(entry(1, 1, Payload::Genesis(Box::new(Genesis { cluster_id, configuration }))));
     }

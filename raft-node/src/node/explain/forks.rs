@@ -27,7 +27,8 @@ pub(super) fn peer_forked(consensus: &Consensus, peer: &NodeId) -> Option<Reason
                  cluster's data. To read the lost writes, run raft-server recover on the old directory alone."
             ),
             None => "Start all members: the history that has a quorum continues. If neither has one, stop \
-                     them, and run raft-server recover on the one data directory whose history you want to keep."
+                     them, and run raft-server recover on the one data directory whose history you \
+                     want to keep."
                 .to_owned(),
         };
         Reason::about(peer, "peer_forked", detail, advice)
