@@ -118,7 +118,8 @@ def test_the_only_voter_leads_if_the_nodes_in_join_have_no_later_data(make_clust
     cluster.kill_all()
     grow(cluster)
     with_join(cluster, cluster[0])
-    wait_for_voters(cluster.start(60))
+    # The joining nodes list each other too, and must not wait for each other.
+    wait_for_voters(cluster.start(30))
     assert cluster.assert_stores_equal() == {"k": "kept"}
 
 

@@ -145,13 +145,8 @@ async fn ask(node: Node) {
     let mut members = node.members_seen();
     let mut said = String::new();
     while members.borrow_and_update().configuration_index.0 == 0 {
-        // An address where nobody answers would only be noticed after the whole time limit.
-        let added = match client.with_timeout(KNOCK).members().await {
-            Ok(_) => client.add_member(&wanted).await,
-            Err(error) => Err(error),
-        };
-        match added {
-            Ok(_) => return tracing::info!(address = wanted.address, "the cluster has added this node"),
+        match request_membership(&node, &client, &wanted).await {
+            Ok(()) => return tracing::info!(address = wanted.address, "the cluster has added this node"),
             Err(error) => {
                 let error = refusal(&client, &wanted, &error).await;
                 if error != said {
@@ -167,6 +162,21 @@ async fn ask(node: Node) {
             changed = members.changed() => if changed.is_err() { return },
         }
     }
+}
+
+/// Sends the request to those of `all` nodes that have a leader. Any other would hold it until its timeout,
+/// for example a node that is waiting to join too.
+async fn request_membership(node: &Node, all: &Client, wanted: &NewMember) -> Result<(), ClientError> {
+    let views = all.with_timeout(GLANCE).status_of_all().await.into_iter();
+    let led = views.filter(|view| view.status.as_ref().is_ok_and(|status| status.leader_id.is_some()));
+    let endpoints: Vec<String> = led.map(|view| view.endpoint).collect();
+    let client = if endpoints.is_empty() {
+        // The error then says what is wrong.
+        all.with_timeout(KNOCK)
+    } else {
+        client(node, ClientConfig { endpoints, timeout: PATIENCE, ..ClientConfig::default() })?
+    };
+    client.add_member(wanted).await.map(drop)
 }
 
 /// Describes why the cluster did not add this node. A member may have its name: a machine that this one
