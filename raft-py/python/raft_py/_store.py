@@ -206,12 +206,16 @@ class Store(BlockingCalls):
         def begin(since: int | None, timeout: float | None) -> _native.Watcher:
             return calls.watch(path(prefix, key, since, previous), timeout)
 
+        def resume(since: int, timeout: float | None) -> _native.Watcher:
+            # `Watch.next` reports an outage after the node's timeout, however long it may wait for a change.
+            return begin(since, None if timeout is None else min(timeout, self._timeout))
+
         def check_node() -> None:
             # A stale read needs no leader, so it fails only if the node itself cannot have current data.
             self.get("any", consistency="stale")
 
         if isinstance(calls, _native.Node):
-            return Watch(begin(since, timeout), begin, check_node)
+            return Watch(begin(since, timeout), resume, check_node)
         return Watch(begin(since, timeout))
 
     def lease(self, ttl: float, *, on_lost: Callable[[], object] | None = None) -> Lease:
