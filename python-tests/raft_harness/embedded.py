@@ -1,7 +1,6 @@
 """Nodes inside the test's process, through Python's API or C's, behind one interface."""
 
 import ctypes
-import os
 from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any
@@ -11,9 +10,9 @@ from raft_py import RaftError, RaftNode, _requests
 from raft_harness.c_header import constants
 from raft_harness.cluster import Cluster, Node
 from raft_harness.libraft import Library
-from raft_harness.process import REPOSITORY
+from raft_harness.process import build_directory
 
-LIBRARY = REPOSITORY / "target" / os.environ.get("RAFT_C_PROFILE", "release") / "libraft.so"
+LIBRARY = build_directory() / "libraft.so"
 REQUEST_TIMEOUT_MS = 1000
 PATIENCE_MS = 20_000
 
