@@ -112,6 +112,29 @@ def test_the_first_member_from_an_old_image_waits_for_the_others(make_cluster, t
     assert cluster.assert_stores_equal() == {"k": "new"}
 
 
+def test_a_wiped_first_member_stops_serving_its_second_cluster(make_cluster):
+    cluster = make_cluster(1).start()
+    first, command = cluster[0], cluster[0].command()
+    first.set_eventually("k", "real")
+    others = grow(cluster)
+    wait_for_voters(cluster.start(60))
+    cluster.wait_stored()
+    cluster.kill_all()
+    first.wipe()
+    first.command = lambda: command
+    first.start().set_eventually("k", "second")
+    for node in others:
+        node.start()
+    eventually(lambda: "separate_cluster" in codes(first), "it learns of the earlier cluster")
+    assert (read(first), first.is_healthy(), first.http.set_key("k", 1).status) == (None, False, 503)
+    assert first.store() == {"k": "second"}
+    first.kill()
+    first.wipe()
+    with_join(cluster, first)
+    wait_for_voters(cluster.start(60))
+    assert cluster.assert_stores_equal() == {"k": "real"}
+
+
 def test_the_only_voter_leads_if_the_nodes_in_join_have_no_later_data(make_cluster):
     cluster = make_cluster(1).start()
     cluster[0].set_eventually("k", "kept")

@@ -214,7 +214,8 @@ fn done(
 ) -> String {
     let mut text = format!(
         "\nMade the new cluster {}, whose log ends with entry {}. Each directory keeps its old content in \
-         replaced-{}.\nStart:\n",
+         replaced-{}.\nNew writes reuse the revisions and lease ids of lost ones. If clients use watches \
+         or locks, back up the new cluster and restore it before they connect.\nStart:\n",
         founded.cluster_id, founded.last_index, founded.cluster_id
     );
     for (id, address) in peers {

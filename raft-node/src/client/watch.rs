@@ -228,6 +228,9 @@ impl Watcher {
                 match self.begin(&endpoint, if has_others { share.min(left) } else { left }).await {
                     Ok(()) => return Ok(()),
                     Err(error) if error.ends_watch() => return Err(error),
+                    // An endpoint of another cluster explains more than one that is down.
+                    Err(_) if last.is_some() && !self.foreign.is_empty() && !self.cannot_serve(&endpoint) => {
+                    }
                     Err(error) => last = Some(error.into_outage(&endpoint)),
                 }
                 self.stream = None;
@@ -292,7 +295,8 @@ impl Watcher {
     /// Notes that an endpoint belongs to another cluster, in which the revisions mean other changes.
     fn shun(&mut self, endpoint: &Endpoint) -> ClientError {
         self.foreign.push(endpoint.address.clone());
-        ClientError::lost(&endpoint.address, "it belongs to another cluster".to_owned())
+        let reason = "it belongs to another cluster. If that one replaces the old cluster, start a new watch";
+        ClientError::lost(&endpoint.address, reason.to_owned())
     }
 
     fn compacted(&self) -> ClientError {

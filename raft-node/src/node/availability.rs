@@ -6,9 +6,10 @@
 
 use std::time::Duration;
 
-use raft_core::consensus::{Removed, Standing};
+use raft_core::consensus::{Consensus, Refusal, Removed, Standing};
+use raft_core::message::Unwelcome;
 use raft_core::replica::Replica;
-use raft_core::types::LogIndex;
+use raft_core::types::{LogIndex, NodeId};
 
 use super::{Consistency, Node, ReadOptions, RequestError};
 
@@ -27,6 +28,9 @@ pub(crate) enum Unavailable {
     DirectoryGone,
     /// Its history has forked from that of so many voters that it can have no quorum.
     Forked,
+    /// It has bootstrapped a cluster alone, although it is a member of another. Stale reads still work, so
+    /// that the operator can save its data.
+    SeparateCluster,
 }
 
 impl Unavailable {
@@ -35,6 +39,9 @@ impl Unavailable {
         let admission = consensus.admission();
         if replica.disk_health().is_gone() {
             return Some(Unavailable::DirectoryGone);
+        }
+        if peer_in_earlier_cluster(consensus).is_some() {
+            return Some(Unavailable::SeparateCluster);
         }
         if consensus.leader().is_none() {
             let members = consensus.configuration();
@@ -67,11 +74,23 @@ impl Unavailable {
         let state = match self {
             Unavailable::Removed => "was removed from the cluster: ask a member",
             Unavailable::Forked => "has a log that has forked from the cluster's: ask another member",
+            Unavailable::SeparateCluster => "has bootstrapped a separate cluster: ask another member",
             Unavailable::NotAdmitted => "has yet to receive the cluster's data: ask another member",
             Unavailable::DirectoryGone => "has lost its data directory: ask another member",
         };
         RequestError::NoLeader { reason: format!("{} {state}", node.config().node_id) }
     }
+}
+
+/// If this node has bootstrapped a cluster alone, returns a peer of another cluster that has connected to it
+/// as to a member. A recovered or restored cluster is meant to replace another, and names its members' disks.
+pub(super) fn peer_in_earlier_cluster(consensus: &Consensus) -> Option<&NodeId> {
+    let is_of_other = |refusal: &Refusal| matches!(refusal, Refusal::There(Unwelcome::OtherCluster { .. }));
+    let (peer, _) = consensus.admission().refusals().iter().find(|(_, refusal)| is_of_other(refusal))?;
+    let mut members = consensus.configuration().members();
+    let is_bootstrapped_alone = consensus.configuration_index() == LogIndex(1)
+        && members.all(|(id, member)| id == consensus.id() && member.incarnation.is_none());
+    is_bootstrapped_alone.then_some(peer)
 }
 
 impl Node {
@@ -102,7 +121,9 @@ impl Node {
     /// Refuses a request for the leader if no leader will accept it from this node.
     pub(super) fn check_can_forward(&self) -> Result<(), RequestError> {
         match self.unavailable() {
-            Some(state @ (Unavailable::Removed | Unavailable::Forked)) => Err(state.error(self)),
+            Some(state @ (Unavailable::Removed | Unavailable::Forked | Unavailable::SeparateCluster)) => {
+                Err(state.error(self))
+            }
             Some(Unavailable::NotAdmitted | Unavailable::DirectoryGone) | None => Ok(()),
         }
     }
@@ -118,7 +139,10 @@ impl Node {
                     options.timeout.unwrap_or(self.config().request_timeout).min(STALE_READ_TIMEOUT);
                 Ok(ReadOptions { consistency: Consistency::Linearizable, timeout: Some(timeout) })
             }
-            Some(Unavailable::NotAdmitted) | None => Ok(options),
+            Some(state @ Unavailable::SeparateCluster) if options.consistency != Consistency::Stale => {
+                Err(state.error(self))
+            }
+            Some(Unavailable::NotAdmitted | Unavailable::SeparateCluster) | None => Ok(options),
         }
     }
 }

@@ -106,9 +106,10 @@ async fn elsewhere(node: &Node, own: ClusterId) -> Option<String> {
                 };
                 return Some(format!(
                     "the data in {data} belongs to cluster {own}, which has no leader, but --join names \
-                     cluster {theirs}, at {endpoint}. To join that cluster, move {data} away and start \
-                     again: the node gets its data from there. To stay in the old cluster, start without \
-                     --join"
+                     cluster {theirs}, at {endpoint}. Check which of the two has the data that you want. \
+                     To stay in the old cluster, start without --join, and start its other members. To \
+                     join the cluster at {endpoint} instead, move {data} away and start again: the node \
+                     gets its data from there"
                 ));
             }
             _ => {}

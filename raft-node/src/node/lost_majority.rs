@@ -43,8 +43,12 @@ fn has_lost_its_disk(consensus: &Consensus, voter: &NodeId) -> bool {
 
 /// Explains that there is no leader because too few voters still have their data.
 pub(super) fn majority(consensus: &Consensus) -> Option<Reason> {
-    if consensus.admission().awaited_by().is_some() {
-        // The members have changed since those with which this node was started.
+    let admission = consensus.admission();
+    let has_later_members = admission.unlisted().any(|(id, said)| {
+        said.configuration_index > consensus.configuration_index() && !consensus.configuration().contains(id)
+    });
+    if admission.awaited_by().is_some() || consensus.removed().is_some() || has_later_members {
+        // The members have changed since those that this node knows.
         return None;
     }
     let configuration = consensus.configuration();

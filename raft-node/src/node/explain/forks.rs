@@ -4,6 +4,7 @@ use raft_core::consensus::Consensus;
 use raft_core::types::NodeId;
 
 use super::Reason;
+use crate::node::availability::peer_in_earlier_cluster;
 use crate::settings::config::Config;
 
 /// Explains that this node has failed because a quorum has continued with another history.
@@ -33,6 +34,19 @@ pub(super) fn peer_forked(consensus: &Consensus, peer: &NodeId) -> Option<Reason
         };
         Reason::about(peer, "peer_forked", detail, advice)
     })
+}
+
+/// Explains a member that lost its disk, and bootstrapped a second cluster before the others reached it.
+pub(super) fn second_cluster(consensus: &Consensus) -> Option<Reason> {
+    let peer = peer_in_earlier_cluster(consensus)?;
+    let detail =
+        format!("This node has bootstrapped a cluster alone, but the cluster of {peer} has it as a member");
+    let advice = format!(
+        "Save the keys that you need with stale reads. Then stop this node, move its data directory aside, \
+         and start it with --join and the address of {peer}. If the clusters are meant to be separate, \
+         remove this node from the cluster of {peer} or stop that cluster, and restart this node."
+    );
+    Some(Reason::about(consensus.id(), "separate_cluster", detail, advice))
 }
 
 /// Explains why the only voter does not lead.

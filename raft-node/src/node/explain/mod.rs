@@ -55,6 +55,7 @@ pub(super) fn of(seen: Seen<'_>) -> Explanation {
     let mut reasons = Vec::new();
     reasons.extend(failure(seen));
     reasons.extend(others(consensus).filter_map(|peer| forks::peer_forked(consensus, peer)));
+    reasons.extend(forks::second_cluster(consensus));
     let hung = machines::hung(&config.node_id, seen.objects);
     let answers = hung.is_empty();
     reasons.extend(hung);
@@ -72,7 +73,8 @@ pub(super) fn of(seen: Seen<'_>) -> Explanation {
     reasons.extend(membership::waiting(config, consensus));
     reasons.extend(forks::alone_with_join(config, consensus));
     reasons.extend(peers::duplicate(&config.node_id, states));
-    for peer in others(consensus) {
+    // The advice for a fork replaces all other advice about that peer.
+    for peer in others(consensus).filter(|peer| !consensus.has_forked_from(peer)) {
         reasons.extend(lost_data::went_back(consensus, peer));
         reasons.extend(contact::unreachable(config, consensus, peer, states));
         // If this node is not a member, the refusals of its peers add nothing.
