@@ -74,8 +74,11 @@ def test_c_knows_each_setting(raft: Library) -> None:
     config = raft.made("raft_node_config_new", b"node_0", 12000)
     assert raft.raft_node_config_set(config, b"log_level", b"info") == STATUS["RAFT_CONFIG"]
     assert set(raft.message().partition("the settings are ")[2].split(", ")) == settings()
-    assert raft.raft_node_config_set(config, b"head-timeout", b"5s") == STATUS["RAFT_CONFIG"]
-    assert raft.message() == 'head_timeout: "5s" is not a whole number of milliseconds'
+    assert raft.raft_node_config_set(config, b"head-timeout", b"soon") == STATUS["RAFT_CONFIG"]
+    assert (
+        raft.message()
+        == 'head_timeout: "soon" is not a whole number of milliseconds: write 500, 500ms, 5s or 2m'
+    )
     raft.raft_node_config_free(config)
 
 

@@ -112,7 +112,7 @@ def class_blocks(cls: type, exported: list[Any]) -> Iterator[str]:
     if inspect.isfunction(constructor) and not PRIVATE_NAME.search(str(constructor.__annotations__)):
         yield signature(cls.__name__, constructor)
         yield from docstring(constructor.__doc__)
-    if protocols := [f"`{syntax}`" for name, syntax in PROTOCOLS.items() if name in members]:
+    if protocols := [f"`{syntax}`" for name, syntax in PROTOCOLS.items() if members.get(name)]:
         yield f"Supports {', '.join(protocols)}."
     fields = {
         name: f"- `{source}`" + (f": {description}" if description else "")

@@ -1,8 +1,9 @@
 //! embedded.rs: node_0 of the default cluster runs in this program; node_1 and node_2 run elsewhere.
+use std::collections::HashMap;
 use std::error::Error;
 
 use raft_node::Config;
-use raft_node::blocking::{Call, Node, Store, Value};
+use raft_node::blocking::{Call, JsonStore, Node, Store};
 use raft_node::value::{BytesAs, to_json};
 
 #[global_allocator]
@@ -10,7 +11,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let node = Node::start(Config::new("node_0".parse()?, 12000))?;
-    node.set("limits", Value::Json(r#"{"cpu":2}"#.into()), Call::default())?;
+    node.set_json("limits", HashMap::from([("cpu", 2)]))?;
     if let Some(item) = node.get("limits", Call::default())? {
         println!("{} at revision {}", to_json(&item.value, BytesAs::Text), item.revision);
     }

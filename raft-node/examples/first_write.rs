@@ -1,9 +1,11 @@
 //! first_write.rs: sets a key in the cluster on 127.0.0.1, ports 12000 to 12002.
-use raft_node::blocking::{Call, Client, Failure, Store, Value};
+use raft_node::blocking::{Client, Failure, JsonStore};
 use raft_node::client::ClientConfig;
 
 fn main() -> Result<(), Failure> {
     let client = Client::new(ClientConfig::default())?;
-    client.set("name", Value::Json(r#""Raft""#.into()), Call::default())?;
+    client.set_json("name", "Raft")?;
+    let name: Option<String> = client.get_json("name")?;
+    assert_eq!(name.as_deref(), Some("Raft"));
     Ok(())
 }

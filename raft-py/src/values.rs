@@ -1,6 +1,6 @@
 //! Converts values between Python and the store. Refuses values that would come back differently, instead of
 //! guessing. For example, a tuple would come back as a list, a number as a key as a string, and an enum as
-//! its value.
+//! its value. Dataclasses and pydantic models are stored as JSON objects, which `get(model=…)` converts back.
 
 use bytes::Bytes;
 use pyo3::exceptions::PyValueError;
@@ -91,7 +91,11 @@ impl Writer {
         } else if let Ok(dict) = given.cast_exact::<PyDict>() {
             self.dict(dict)?;
         } else {
-            return Err(self.refuse_type(given));
+            let plain = DUMP_MODEL.import(given.py(), "raft_py._models", "dump")?.call1((given,))?;
+            if plain.is(given) {
+                return Err(self.refuse_type(given));
+            }
+            self.push(&plain)?;
         }
         Ok(())
     }
@@ -177,6 +181,7 @@ impl Writer {
     }
 }
 
+static DUMP_MODEL: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
 static LOADS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
 static DECODE_CAREFULLY: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
 

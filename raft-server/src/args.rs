@@ -74,7 +74,9 @@ Settings:
     node_0 = \"10.0.0.1:12000\"
     node_1 = \"10.0.0.2:12000\"
   A node cannot be named cluster, dashboard, client, demo, replay, recover,
-  backup, restore, certs, completions or help.
+  backup, restore, certs, completions or help. Avoid import and playground, too:
+  they name a node only if a port follows.
+  Options marked <MS> take milliseconds, or a duration such as 500ms, 5s or 2m.
 
 Exit codes:
   0    done
@@ -160,10 +162,36 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli
             Failure::silent(USAGE)
         }
         _ => {
-            let cause = brief(&error.to_string(), has_texts);
+            let cause = mistyped_command(&words).unwrap_or_else(|| brief(&error.to_string(), has_texts));
             Failure::usage(format!("{cause} (see {} --help)", command_of(&words)))
         }
     })
+}
+
+/// Suggests a command for a first word that clap took for a node's name.
+fn mistyped_command(words: &[OsString]) -> Option<String> {
+    let word = words.get(1)?.to_str().filter(|word| !word.starts_with('-'))?;
+    let mut root = Cli::command();
+    root.build();
+    let has_port =
+        words.get(2).and_then(|next| next.to_str()).is_some_and(|next| next.parse::<u64>().is_ok());
+    if has_port || root.find_subcommand(word).is_some() {
+        return None;
+    }
+    let client = root.find_subcommand("client")?;
+    let names = root.get_subcommands().chain(client.get_subcommands()).map(clap::Command::get_name);
+    let name = match client.find_subcommand(word) {
+        Some(_) => word.to_owned(),
+        None => most_similar(word, names)?,
+    };
+    let parent = if root.find_subcommand(&name).is_some() { "raft-server" } else { "raft-server client" };
+    Some(format!("unknown command '{word}'; did you mean '{parent} {name}'?"))
+}
+
+fn most_similar<'a>(word: &str, names: impl Iterator<Item = &'a str>) -> Option<String> {
+    let distances = names.map(|name| (strsim::osa_distance(&word.to_lowercase(), name), name));
+    let (_, name) = distances.filter(|(distance, name)| *distance <= name.len() / 3).min()?;
+    Some(name.to_owned())
 }
 
 /// Reads a line such as `import 12000`. It starts a node, as it did before there was a command of that name.

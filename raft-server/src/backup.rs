@@ -43,8 +43,8 @@ pub(crate) struct BackupArgs {
     output: Option<PathBuf>,
     #[command(flatten)]
     target: Target,
-    /// How long to wait for the snapshot, and then for each part of it, in milliseconds [default: 60000]
-    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=3_600_000))]
+    /// How long to wait for the snapshot, and then for each part of it, as 5s or milliseconds [default: 60s]
+    #[arg(long, value_name = "DURATION", value_parser = crate::parse::timeout_ms)]
     timeout: Option<u64>,
     /// Fetch the newest snapshot that a node already has: this needs no leader, but lacks later writes
     #[arg(long)]

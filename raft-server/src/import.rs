@@ -55,8 +55,8 @@ pub(crate) struct ImportArgs {
     replace: bool,
     #[command(flatten)]
     target: Target,
-    /// How long to try each request, in milliseconds; --follow then waits for ever [default: 10000]
-    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=3_600_000))]
+    /// How long to try each request, as 5s or milliseconds; --follow then waits for ever [default: 10s]
+    #[arg(long, value_name = "DURATION", value_parser = crate::parse::timeout_ms)]
     timeout: Option<u64>,
     #[command(flatten)]
     etcd: EtcdArgs,

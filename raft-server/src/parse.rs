@@ -1,4 +1,4 @@
-//! Parses a port, and shortens clap's errors, for all subcommands.
+//! Parses ports and timeouts, and shortens clap's errors, for all subcommands.
 
 use crate::failure::one_line;
 
@@ -6,6 +6,13 @@ use crate::failure::one_line;
 pub(crate) fn port(text: &str) -> Result<u16, String> {
     let port = text.parse().ok().filter(|port| *port != 0);
     port.ok_or_else(|| "a port is a number from 1 to 65535".to_owned())
+}
+
+/// Parses a timeout, and returns it in milliseconds.
+pub(crate) fn timeout_ms(text: &str) -> Result<u64, String> {
+    let millis = u64::try_from(raft_node::text::duration(text)?.as_millis()).ok();
+    let millis = millis.filter(|millis| (1..=3_600_000).contains(millis));
+    millis.ok_or_else(|| "a timeout is from 1ms to 1h".to_owned())
 }
 
 /// Shortens an error of clap to its cause, without the usage and general tips. For a command that takes

@@ -68,7 +68,7 @@ fn what_cannot_work_is_refused_on_one_line() {
         (&["node_0", "12001"], "--advertise"),
         (&["node_0", "12000", "--peers", "node_0"], "--peers: "),
         (&["node_0", "12000", "--host", "0.0.0.0"], "--insecure"),
-        (&["node_0", "12000", "--heartbeat-interval", "1s"], "--heartbeat-interval: "),
+        (&["node_0", "12000", "--heartbeat-interval", "soon"], "--heartbeat-interval: "),
         (&["node_0", "12000", "--heartbeat-interval", "100"], "it can be at most 75ms"),
         (&["node_0", "12000", "--log-level", "loud"], "--log-level: "),
         (&["node_0", "12000", "--config", "nowhere.toml"], "nowhere.toml"),

@@ -2,10 +2,11 @@
 //! number of threads can use them at the same time.
 //!
 //! [`Node`] runs in this process. [`Client`] connects to other nodes. Both implement [`Store`],
-//! [`Locks`] and [`Cluster`].
+//! [`JsonStore`], [`Locks`] and [`Cluster`].
 
 mod client;
 mod cluster;
+mod json;
 pub mod leases;
 mod lock;
 mod mailbox;
@@ -28,6 +29,7 @@ pub use crate::node::{
 };
 pub use client::Client;
 pub use cluster::Cluster;
+pub use json::JsonStore;
 pub use lock::{Lock, Locks};
 pub use mailbox::Mailbox;
 pub use node::{Node, STOP};

@@ -18,6 +18,7 @@ mod history;
 #[doc(hidden)]
 pub mod import;
 mod journey;
+pub(crate) mod json;
 mod line;
 mod looking;
 mod probe;
@@ -465,18 +466,33 @@ impl Client {
 
     /// Returns the status of every node, in the order of the endpoints.
     pub async fn status_of_all(&self) -> Vec<NodeView> {
+        let endpoints: Vec<&str> = self.endpoints().collect();
+        self.status_at(&endpoints).await
+    }
+
+    /// Asks the nodes at these addresses for their status, concurrently. They need not be endpoints, and
+    /// receive this client's credentials, so pass only addresses of members.
+    pub async fn status_at(&self, addresses: &[&str]) -> Vec<NodeView> {
         let mut asking = JoinSet::new();
-        for (position, endpoint) in self.endpoints().enumerate() {
+        for (position, endpoint) in addresses.iter().copied().enumerate() {
             let client = self.clone();
             let endpoint = endpoint.to_owned();
             asking.spawn(async move {
-                let status = client.status_of(&endpoint).await;
+                let status = client.status_of_member(&endpoint).await;
                 (position, NodeView { endpoint, status })
             });
         }
         let mut all = asking.join_all().await;
         all.sort_by_key(|(position, _)| *position);
         all.into_iter().map(|(_, view)| view).collect()
+    }
+
+    async fn status_of_member(&self, address: &str) -> Result<Status, ClientError> {
+        if self.known(address).is_ok() {
+            return self.status_of(address).await;
+        }
+        let member = self.shared.endpoints.reported(address)?.unconnected();
+        wire::report(&call::ask_once(&member, &Ask::report("/api/status"), self.timeout).await?)
     }
 
     /// Checks whether the node at one of the endpoints can serve requests.

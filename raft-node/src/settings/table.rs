@@ -31,7 +31,7 @@ pub struct Setting {
 pub enum Kind {
     /// A whole number.
     Number(fn(&mut Config) -> &mut usize),
-    /// A duration. As a text, it is in milliseconds.
+    /// A duration. As a text, it has a unit or is in milliseconds.
     Time(fn(&mut Config) -> &mut Duration),
     /// True or false.
     Switch(fn(&mut Config, bool)),
@@ -82,12 +82,10 @@ impl Setting {
     /// # Errors
     /// Why the text is no such value. The message does not name the setting.
     pub fn set(&self, config: &mut Config, text: &str) -> Result<(), String> {
-        let not = |what| format!("{text:?} is not a whole number {what}");
+        let not_a_number = |_| format!("{text:?} is not a whole number in range");
         match self.kind {
-            Kind::Number(place) => *place(config) = text.parse().map_err(|_| not("in range"))?,
-            Kind::Time(place) => {
-                *place(config) = Duration::from_millis(text.parse().map_err(|_| not("of milliseconds"))?);
-            }
+            Kind::Number(place) => *place(config) = text.parse().map_err(not_a_number)?,
+            Kind::Time(place) => *place(config) = crate::system::text::duration(text)?,
             Kind::Switch(set) => set(config, switch(text)?),
             Kind::Path(_) if text.is_empty() => return Err("must not be empty".to_owned()),
             Kind::Path(set) => set(config, text.into()),

@@ -5,6 +5,7 @@
 use std::borrow::Cow;
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -177,6 +178,19 @@ fn is_unseen(c: char) -> bool {
     c.is_whitespace()
         || c.is_control()
         || matches!(c, '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}' | '\u{feff}')
+}
+
+/// Parses a duration with a unit, such as `5s`. A number without a unit is in milliseconds.
+///
+/// # Errors
+/// When the text is neither, or has a fraction of a millisecond.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    let parsed = text.parse().map(Duration::from_millis).or_else(|_| humantime::parse_duration(text));
+    let is_whole = |time: &Duration| {
+        u64::try_from(time.as_millis()).is_ok_and(|millis| Duration::from_millis(millis) == *time)
+    };
+    let error = || format!("{text:?} is not a whole number of milliseconds: write 500, 500ms, 5s or 2m");
+    parsed.ok().filter(is_whole).ok_or_else(error)
 }
 
 #[cfg(test)]

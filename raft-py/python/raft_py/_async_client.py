@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from raft_py import _exit, _native, _requests
+from raft_py import _exit, _models, _native, _requests
 from raft_py._calls import Calls
 from raft_py._errors import NotRunningError
 from raft_py._items import AsyncItems
@@ -188,12 +188,13 @@ class AsyncRaftClient(Calls):
         key: str,
         default: Any = None,
         *,
+        model: type | None = None,
         consistency: Consistency | None = None,
         timeout: float | None = None,
     ) -> Any:
         """As `RaftClient.get`."""
         found = await self._wait(self._native.get, key, consistency, timeout)
-        return default if found is None else found[0]
+        return default if found is None else _models.load(model, key, found[0])
 
     def items(
         self, prefix: str = "", *, consistency: Consistency | None = None, timeout: float | None = None

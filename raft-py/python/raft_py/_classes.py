@@ -1,4 +1,4 @@
-"""The dataclasses and enums that commands, answers and states can contain, by name."""
+"""The dataclasses, pydantic models and enums that commands, answers and states can contain, by name."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ import sys
 from collections.abc import Iterable, Mapping
 from enum import Enum, Flag
 from typing import Any
+
+from raft_py._models import is_pydantic
 
 
 class Misfit(ValueError):
@@ -27,7 +29,7 @@ class Classes:
     def name_of(self, kind: type) -> str | None:
         """Returns the name of a class, or None if it is not among them."""
         name = self._names.get(kind)
-        if name is None and _can_be_sent(kind) and self.find(kind.__name__) is kind:
+        if name is None and can_be_sent(kind) and self.find(kind.__name__) is kind:
             name = self._names[kind] = kind.__name__
         return name
 
@@ -36,7 +38,10 @@ class Classes:
         found = self._by_name.get(name)
         if found is None:
             # The module may have defined more since.
-            self._by_name = {kind.__name__: kind for kind in self._all() if _can_be_sent(kind)}
+            kinds = [kind for kind in self._all() if can_be_sent(kind)]
+            # A model must not hide a dataclass or enum that stored data refers to.
+            kinds.sort(key=is_pydantic, reverse=True)
+            self._by_name = {kind.__name__: kind for kind in kinds}
             found = self._by_name.get(name)
         return found
 
@@ -51,19 +56,17 @@ class Classes:
                 return kind(content) if issubclass(kind, Flag) else kind[content]
             except (ValueError, LookupError):
                 raise Misfit(f"{kind.__name__} has no member {content!r:.64}: keep all members") from None
+        if is_pydantic(kind):
+            return build_model(kind, content)
         value = kind.__new__(kind)
         given = dict(content)
         for field in dataclasses.fields(kind):
             part = given.pop(field.name) if field.name in given else default_of(field)
             if part is dataclasses.MISSING:
-                where = f"{kind.__name__}.{field.name}"
-                raise Misfit(f"{where} has no default value, and the data is from before the field: add one")
+                raise _missing_field(kind, field.name)
             object.__setattr__(value, field.name, part)
         for name in given:
-            raise Misfit(
-                f"{kind.__name__} has no field {name!r:.64}, and the data does: keep a field that you "
-                "remove or rename, with a default value"
-            )
+            raise _unknown_field(kind, name)
         return value
 
     @staticmethod
@@ -81,8 +84,64 @@ class Classes:
         yield from self._types
 
 
-def _can_be_sent(kind: Any) -> bool:
-    return isinstance(kind, type) and (dataclasses.is_dataclass(kind) or issubclass(kind, Enum))
+def can_be_sent(kind: Any) -> bool:
+    """Whether this is a dataclass, an enum or a pydantic model."""
+    return isinstance(kind, type) and (
+        dataclasses.is_dataclass(kind) or issubclass(kind, Enum) or is_pydantic(kind)
+    )
+
+
+def _missing_field(kind: type, name: str) -> Misfit:
+    return Misfit(
+        f"{kind.__name__}.{name} has no default value, and the data is from before the field: add one"
+    )
+
+
+def _unknown_field(kind: type, name: str) -> Misfit:
+    return Misfit(
+        f"{kind.__name__} has no field {name!r:.64}, and the data does: keep a field that you "
+        "remove or rename, with a default value"
+    )
+
+
+def model_state(value: Any) -> dict[str, Any]:
+    """Returns the state of a pydantic model. Its field names never begin with an underscore."""
+    fields = {name: getattr(value, name) for name in type(value).model_fields}
+    more = {
+        "_unset": sorted(fields.keys() - value.model_fields_set),
+        "_extra": value.model_extra,
+        "_private": value.__pydantic_private__,
+    }
+    return fields | {name: part for name, part in more.items() if part}
+
+
+def build_model(kind: Any, state: Any) -> Any:
+    """Reverses `model_state`. Runs no validators or custom factories, which need not be deterministic."""
+    given = dict(state)
+    unset = set(given.pop("_unset", ()))
+    extra = dict(given.pop("_extra", ())) if kind.model_config.get("extra") == "allow" else None
+    private = dict(given.pop("_private", ())) if kind.__private_attributes__ else None
+    fields_set = {*given, *(extra or ())} - unset
+    fields = {}
+    for name, field in kind.model_fields.items():
+        if name in given:
+            fields[name] = given.pop(name)
+        elif field.is_required() or field.default_factory not in (None, list, dict, set):
+            raise _missing_field(kind, name)
+        else:
+            fields[name] = field.get_default(call_default_factory=True)
+    for name in given:
+        raise _unknown_field(kind, name)
+    value = kind.__new__(kind)
+    value.__setstate__(
+        {
+            "__dict__": fields,
+            "__pydantic_fields_set__": fields_set,
+            "__pydantic_extra__": extra,
+            "__pydantic_private__": private,
+        }
+    )
+    return value
 
 
 @functools.cache

@@ -21,8 +21,9 @@ from enum import Enum
 from typing import Any
 from uuid import UUID
 
-from raft_py._classes import Classes, Misfit, added_to, fields_of, undeclared
+from raft_py._classes import Classes, Misfit, added_to, fields_of, model_state, undeclared
 from raft_py._log import tell
+from raft_py._models import is_pydantic
 
 MAX_DEPTH = 200
 """How deeply the JSON of a command or an answer can be nested."""
@@ -187,6 +188,8 @@ class Codec:
             raise TypeError(f'is a {name}, and {{"${name}": …}} means something else: rename the class')
         if isinstance(value, Enum):
             return {f"${name}": self._classes.write_member(value)}
+        if is_pydantic(kind):
+            return {f"${name}": self.plain(model_state(value))}
         for attribute in undeclared(value):
             self._refuse(kind, attribute)
         parts = {field: self.plain(getattr(value, field)) for field in fields_of(kind)}
@@ -229,7 +232,8 @@ class Codec:
             # Not in the order of the set, which differs between nodes.
             yield from ((" has an element that", item) for item in sorted(value, key=self._misfit))
         elif self._classes.name_of(kind := type(value)) is not None and not isinstance(value, Enum):
-            yield from ((f".{field}", getattr(value, field)) for field in fields_of(kind))
+            fields = kind.model_fields if is_pydantic(kind) else fields_of(kind)
+            yield from ((f".{field}", getattr(value, field)) for field in fields)
 
     def _read_object(self, found: dict[str, Any]) -> Any:
         """Converts an object to the value that it means. Its parts are converted already."""

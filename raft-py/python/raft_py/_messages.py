@@ -9,6 +9,7 @@ from typing import Any
 from raft_py._classes import Classes
 from raft_py._codec import Codec, Unreadable
 from raft_py._errors import BadRequestError, ConfigError, ConflictError, ProtocolError
+from raft_py._generic import class_of, type_arguments
 from raft_py._replicated import parts_of
 
 _ERROR = b'{"$error":'
@@ -30,12 +31,13 @@ class Messages:
 
     def __init__(self, machine: object) -> None:
         known = [part for part in parts_of(machine).values() if part is not None]
-        owners = [part if isinstance(part, type) else type(part) for part in known]
+        owners = [class_of(part) for part in known]
         declared = [error for owner in owners for error in _listed(owner, "errors")]
         self.errors: tuple[type[BaseException], ...] = (BadRequestError, *declared)
         """The exceptions that are answers."""
         # Of two with the same name, the last counts.
-        types = [kind for owner in owners for kind in reversed(_listed(owner, "types"))]
+        types = [kind for part in known for kind in type_arguments(part)]
+        types += [kind for owner in owners for kind in reversed(_listed(owner, "types"))]
         self.codec = Codec(Classes(owners, types))
         self.owners = (*owners, *types)
         """All classes with which the program describes the state machine."""

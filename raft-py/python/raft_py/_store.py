@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
 
-from raft_py import _native, _requests
+from raft_py import _models, _native, _requests
 from raft_py._calls import BlockingCalls
 from raft_py._items import Items
 from raft_py._lease import Lease
@@ -149,16 +149,43 @@ class Store(BlockingCalls):
         key: str,
         default: Any = None,
         *,
+        model: type | None = None,
         consistency: Consistency | None = None,
         timeout: float | None = None,
     ) -> Any:
-        """Reads a key. Returns `default` if it is not set.
+        """Reads a key. Returns `default` if it is not set. With a dataclass or a pydantic model as `model`,
+        returns an instance of it.
 
         Raises:
+            ValueError: the value does not match `model`.
             NoLeaderError, UnreachableError, RaftTimeoutError: no node could answer in time.
         """
         found = self._calls().get(key, consistency, timeout)
-        return default if found is None else found[0]
+        return default if found is None else _models.load(model, key, found[0])
+
+    def __getitem__(self, key: str) -> Any:
+        """Reads a key. Raises KeyError if it is not set."""
+        value = self.get(key, ...)
+        if value is ...:
+            raise KeyError(key)
+        return value
+
+    def __setitem__(self, key: str, value: Value) -> None:
+        """Sets a key."""
+        self.set(key, value)
+
+    def __delitem__(self, key: str) -> None:
+        """Deletes a key. Raises KeyError if it is not set."""
+        if not self.delete(key):
+            raise KeyError(key)
+
+    def __contains__(self, key: str) -> bool:
+        """Whether a key is set."""
+        return self.get(key, ...) is not ...
+
+    # Otherwise Python would iterate with self[0], self[1] and so on. There is no `__len__` either, because
+    # `if client:` must neither send a request nor be false for an empty store.
+    __iter__: Any = None
 
     def items(
         self, prefix: str = "", *, consistency: Consistency | None = None, timeout: float | None = None

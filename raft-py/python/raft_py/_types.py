@@ -5,11 +5,38 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Literal, NamedTuple, TypedDict, Union
+from typing import Any, ClassVar, Literal, NamedTuple, Protocol, TypedDict, Union
 
-Value = Union[str, int, float, bool, None, list[Any], Mapping[str, Any], bytes, bytearray, memoryview]
+
+class Dataclass(Protocol):
+    """An instance of any dataclass."""
+
+    __dataclass_fields__: ClassVar[dict[str, Any]]
+
+
+class PydanticModel(Protocol):
+    """An instance of any pydantic model."""
+
+    def model_dump(self) -> Any:
+        """Returns the fields."""
+
+
+Value = Union[
+    str,
+    int,
+    float,
+    bool,
+    None,
+    list[Any],
+    Mapping[str, Any],
+    bytes,
+    bytearray,
+    memoryview,
+    Dataclass,
+    PydanticModel,
+]
 """A value that can be stored. It comes back as it was set, but `bytearray` and `memoryview` come back as
-`bytes`.
+`bytes`. Dataclasses and pydantic models are stored as JSON objects: `get(key, model=…)` converts them back.
 
 `Mapping` allows `TypedDict`, which type checkers do not accept as a `dict`. The value itself must be a
 `dict`.

@@ -26,9 +26,11 @@ from collections.abc import Iterator, Mapping
 from types import FrameType, MappingProxyType
 from typing import Any
 
-from raft_py._classes import Classes
+from raft_py._classes import Classes, build_model, model_state
 from raft_py._codec import Codec
+from raft_py._generic import Generic, K, T
 from raft_py._locks import ReplLockManager
+from raft_py._models import is_pydantic
 from raft_py._replicated import here, replicated
 
 __all__ = [
@@ -54,14 +56,15 @@ def _order_of(item: Any) -> bytes:
     return codec.encode(item, "the element")
 
 
-def _copied(value: Any) -> Any:
+def _copied(value: T) -> T:
     """Returns a copy of a part of the state for a caller, whose changes must not reach this node's state.
 
     A `@replicated` method gets the part itself: what it changes, it changes on every node.
     """
     if type(value) in _FIXED or here.is_changing or here.mode in ("apply", "snapshot"):
         return value
-    return _copy(value)
+    copy: T = _copy(value)
+    return copy
 
 
 def _copy(value: Any) -> Any:
@@ -75,6 +78,8 @@ def _copy(value: Any) -> Any:
         return kind([_copy(item) for item in (value if kind is tuple else value.copy())])
     if kind is set:
         return value.copy()
+    if is_pydantic(kind):
+        return build_model(kind, _copy(model_state(value)))
     if not hasattr(kind, "__dataclass_fields__"):
         return value
     new = kind.__new__(kind)
@@ -191,50 +196,50 @@ class ReplCounter:
         return f"{type(self).__name__}({self._value!r})"
 
 
-class ReplDict(_Container):
+class ReplDict(_Container, Generic[K, T]):
     """A dictionary."""
 
     errors = _ERRORS
 
     def __init__(self) -> None:
-        self._data: dict[Any, Any] = {}
+        self._data: dict[K, T] = {}
 
     @replicated
-    def reset(self, data: dict[Any, Any]) -> None:
+    def reset(self, data: dict[K, T]) -> None:
         """Replaces everything."""
         _check(data, dict, "reset needs a dict")
         self._data = dict(data)
 
     @replicated
-    def __setitem__(self, key: Any, value: Any) -> None:
+    def __setitem__(self, key: K, value: T) -> None:
         _check_key(key)
         self._data[key] = value
 
     @replicated
-    def __delitem__(self, key: Any) -> None:
+    def __delitem__(self, key: K) -> None:
         _check_key(key)
         del self._data[key]
 
     @replicated
-    def set(self, key: Any, value: Any) -> None:
+    def set(self, key: K, value: T) -> None:
         """Sets a key."""
         _check_key(key)
         self._data[key] = value
 
     @replicated
-    def setdefault(self, key: Any, default: Any = None) -> Any:
+    def setdefault(self, key: K, default: Any = None) -> Any:
         """Sets a key if it is not there. Returns its value."""
         _check_key(key)
         return self._data.setdefault(key, default)
 
     @replicated
-    def update(self, other: dict[Any, Any]) -> None:
+    def update(self, other: dict[K, T]) -> None:
         """Sets all keys of another dictionary."""
         _check(other, dict, "update needs a dict")
         self._data.update(other)
 
     @replicated
-    def pop(self, key: Any, default: Any = None) -> Any:
+    def pop(self, key: K, default: Any = None) -> Any:
         """Removes a key. Returns its value, or `default` if it is not there."""
         _check_key(key)
         return self._data.pop(key, default)
@@ -244,63 +249,64 @@ class ReplDict(_Container):
         """Removes all keys."""
         self._data.clear()
 
-    def get(self, key: Any, default: Any = None) -> Any:
+    def get(self, key: K, default: Any = None) -> Any:
         """Returns the value of a key, or `default` if it is not there."""
         try:
             return _copied(self._data[key])
         except KeyError:
             return default
 
-    def keys(self) -> list[Any]:
+    def keys(self) -> list[K]:
         """Returns all keys."""
         if len(self._data) <= _MERGED and not here.mode:
             _merging.place, _merging.data = _place(self, sys._getframe(1)), self._data.copy()
             return list(_merging.data)
         return list(self._data)
 
-    def values(self) -> list[Any]:
+    def values(self) -> list[T]:
         """Returns all values."""
         return [_copied(value) for value in list(self._data.values())]
 
-    def items(self) -> list[tuple[Any, Any]]:
+    def items(self) -> list[tuple[K, T]]:
         """Returns all keys with their values."""
         return [(key, _copied(value)) for key, value in list(self._data.items())]
 
-    def __getitem__(self, key: Any) -> Any:
+    def __getitem__(self, key: K) -> T:
         try:
             return _copied(self._data[key])
         except KeyError:
             if here.mode or _merging.place != _place(self, sys._getframe(1)):
                 raise
-            return _copied(_merging.data[key])
+            removed: T = _merging.data[key]
+            return _copied(removed)
 
-    def __contains__(self, key: Any) -> bool:
+    def __contains__(self, key: object) -> bool:
         return key in self._data
 
-    def copy(self) -> dict[Any, Any]:
+    def copy(self) -> dict[K, T]:
         """Returns everything, as it is at one moment."""
         return dict(self._plain())
 
-    def __iter__(self) -> Iterator[Any]:
+    def __iter__(self) -> Iterator[K]:
         return iter(list(self._data))
 
 
-class ReplList(_Container):
+class ReplList(_Container, Generic[T]):
     """A list."""
 
     errors = _ERRORS
 
     def __init__(self) -> None:
-        self._data: list[Any] = []
+        self._data: list[T] = []
 
     @replicated
-    def reset(self, data: list[Any]) -> None:
+    def reset(self, data: list[T]) -> None:
         """Replaces everything."""
         _check(data, list, "reset needs a list")
         self._data = list(data)
 
     @replicated
-    def __setitem__(self, position: int, value: Any) -> None:
+    def __setitem__(self, position: int, value: T) -> None:
         self._data[self._checked(position)] = value
 
     @replicated
@@ -308,36 +314,36 @@ class ReplList(_Container):
         del self._data[self._checked(position)]
 
     @replicated
-    def set(self, position: int, value: Any) -> None:
+    def set(self, position: int, value: T) -> None:
         """Replaces the item at a position."""
         self._data[self._checked(position)] = value
 
     @replicated
-    def append(self, item: Any) -> None:
+    def append(self, item: T) -> None:
         """Adds an item at the end."""
         self._data.append(item)
 
     @replicated
-    def extend(self, items: list[Any]) -> None:
+    def extend(self, items: list[T]) -> None:
         """Adds items at the end."""
         _check(items, (list, tuple), "extend needs a list")
         self._data.extend(items)
 
     @replicated
-    def insert(self, position: int, item: Any) -> None:
+    def insert(self, position: int, item: T) -> None:
         """Inserts an item before a position."""
         _check(position, int, "a position is an int")
         self._data.insert(position, item)
 
     @replicated
-    def remove(self, item: Any) -> None:
+    def remove(self, item: T) -> None:
         """Removes the first item that is equal. Raises ValueError if there is none."""
         if item not in self._data:
             raise ValueError("the list does not have this item")
         self._data.remove(item)
 
     @replicated
-    def pop(self, position: int = -1) -> Any:
+    def pop(self, position: int = -1) -> T:
         """Removes the item at a position, by default the last, and returns it."""
         return self._data.pop(self._checked(position))
 
@@ -345,7 +351,8 @@ class ReplList(_Container):
     def sort(self, reverse: bool = False) -> None:
         """Sorts the list."""
         try:
-            self._data = sorted(self._data, reverse=bool(reverse))
+            items: list[Any] = self._data
+            self._data = sorted(items, reverse=bool(reverse))
         except TypeError:
             raise TypeError("the items cannot be compared with each other") from None
 
@@ -363,34 +370,34 @@ class ReplList(_Container):
         """Returns how often the list has an item."""
         return self._data.count(item)
 
-    def get(self, position: int) -> Any:
+    def get(self, position: int) -> T:
         """Returns the item at a position."""
         return _copied(self._data[position])
 
     def __getitem__(self, position: Any) -> Any:
         return _copied(self._data[position])
 
-    def copy(self) -> list[Any]:
+    def copy(self) -> list[T]:
         """Returns everything, as it is at one moment."""
         return list(self._plain())
 
-    def __iter__(self) -> Iterator[Any]:
+    def __iter__(self) -> Iterator[T]:
         return map(_copied, self._data[:])
 
-    def __reversed__(self) -> Iterator[Any]:
+    def __reversed__(self) -> Iterator[T]:
         return map(_copied, self._data[::-1])
 
     def __contains__(self, item: Any) -> bool:
         return item in self._data
 
 
-class ReplSet(_Container):
+class ReplSet(_Container, Generic[T]):
     """A set. It keeps the order in which elements were added, so that `pop` is the same on every node."""
 
     errors = _ERRORS
 
     def __init__(self) -> None:
-        self._data: dict[Any, None] = {}
+        self._data: dict[T, None] = {}
 
     @replicated
     def reset(self, data: Any) -> None:
@@ -399,25 +406,25 @@ class ReplSet(_Container):
         self._data = dict.fromkeys(sorted(data, key=_order_of))
 
     @replicated
-    def add(self, item: Any) -> None:
+    def add(self, item: T) -> None:
         """Adds an element."""
         _check_key(item)
         self._data.setdefault(item)
 
     @replicated
-    def remove(self, item: Any) -> None:
+    def remove(self, item: T) -> None:
         """Removes an element. Raises KeyError if it is not there."""
         _check_key(item)
         del self._data[item]
 
     @replicated
-    def discard(self, item: Any) -> None:
+    def discard(self, item: T) -> None:
         """Removes an element if it is there."""
         _check_key(item)
         self._data.pop(item, None)
 
     @replicated
-    def pop(self) -> Any:
+    def pop(self) -> T:
         """Removes the element that was added last, and returns it. Raises KeyError if the set is empty."""
         if not self._data:
             raise KeyError("the set is empty")
@@ -434,25 +441,25 @@ class ReplSet(_Container):
         _check(other, (set, frozenset), "update needs a set")
         self._data.update(dict.fromkeys(sorted(other, key=_order_of)))
 
-    def snapshot(self) -> list[Any]:
+    def snapshot(self) -> list[T]:
         """Returns the elements in their order."""
         return list(self._data)
 
-    def restore(self, state: list[Any]) -> None:
+    def restore(self, state: list[T]) -> None:
         """Replaces the elements."""
         self._data = dict.fromkeys(state)
 
-    def copy(self) -> set[Any]:
+    def copy(self) -> set[T]:
         """Returns all elements."""
         return set(self._plain())
 
-    def _plain(self) -> set[Any]:
+    def _plain(self) -> set[T]:
         return set(self._data.copy())
 
     def __contains__(self, item: Any) -> bool:
         return item in self._data
 
-    def __iter__(self) -> Iterator[Any]:
+    def __iter__(self) -> Iterator[T]:
         return iter(list(self._data))
 
 
@@ -479,7 +486,7 @@ class _Queue(_Container):
         return 0 < self._maxsize <= len(self._data)
 
 
-class ReplQueue(_Queue):
+class ReplQueue(_Queue, Generic[T]):
     """A queue: first in, first out. With `maxsize`, it is full at that length."""
 
     def __init__(self, maxsize: int = 0) -> None:
@@ -487,7 +494,7 @@ class ReplQueue(_Queue):
         self._data: deque[Any] = deque()
 
     @replicated
-    def put(self, item: Any) -> bool:
+    def put(self, item: T) -> bool:
         """Adds an item. Returns False if the queue is full."""
         if self.full():
             return False
@@ -507,7 +514,7 @@ class ReplQueue(_Queue):
         return list(_copied(self._data))
 
 
-class ReplPriorityQueue(_Queue):
+class ReplPriorityQueue(_Queue, Generic[T]):
     """A queue that returns the smallest item first, and the older of two equal ones."""
 
     def __init__(self, maxsize: int = 0) -> None:
@@ -515,7 +522,7 @@ class ReplPriorityQueue(_Queue):
         self._data: list[Any] = []
 
     @replicated
-    def put(self, item: Any) -> bool:
+    def put(self, item: T) -> bool:
         """Adds an item. Returns False if the queue is full. The items must be comparable, such as numbers or
         tuples."""
         if self.full():

@@ -48,12 +48,12 @@ pub(crate) struct Target {
 /// Options of a command. The shell accepts them again for a single line.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(crate) struct Options {
-    /// The time limit of a request, with all retries, in milliseconds [default: 5000]
-    #[arg(long, global = true, value_name = "MS",
-          value_parser = clap::value_parser!(u64).range(1..=3_600_000))]
+    /// The time limit of a request, with all retries, as 5s or milliseconds [default: 5s]
+    #[arg(long, global = true, value_name = "DURATION",
+          value_parser = crate::parse::timeout_ms)]
     timeout: Option<u64>,
     /// The format of results [default: text]
-    #[arg(long, global = true, value_enum)]
+    #[arg(short, long, global = true, value_enum)]
     output: Option<Output>,
     /// Whether reads may return old values [default: linearizable]
     #[arg(long, global = true, value_enum)]
@@ -114,6 +114,7 @@ enum Freshness {
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClientCommand {
     /// Set a key
+    #[command(alias = "put")]
     Set {
         /// 1 to 4096 bytes of UTF-8
         key: String,
@@ -132,8 +133,12 @@ pub(crate) enum ClientCommand {
         /// lease, as JSON
         #[arg(long)]
         details: bool,
+        /// Print the value byte for byte, without adding a newline
+        #[arg(long, conflicts_with = "details")]
+        raw: bool,
     },
     /// Delete a key, or all keys with a prefix
+    #[command(aliases = ["del", "rm"])]
     Delete {
         /// The key
         #[arg(required_unless_present_any = ["prefix", "all"], conflicts_with_all = ["prefix", "all"])]
@@ -146,6 +151,7 @@ pub(crate) enum ClientCommand {
         all: bool,
     },
     /// List keys in order, one per line
+    #[command(aliases = ["ls", "list"])]
     Keys {
         /// Only keys that start with this
         #[arg(value_parser = prefix)]
@@ -177,7 +183,7 @@ pub(crate) enum ClientCommand {
         #[arg(long)]
         bytes: bool,
     },
-    /// Show the state of each node
+    /// Show the state of every member
     Status,
     /// Explain why there is no leader or what else is wrong, and what to do
     Why,
@@ -200,9 +206,10 @@ pub(crate) enum ClientCommand {
     /// Make every node take a snapshot of everything acknowledged so far
     Snapshot,
     /// List the members of the cluster, or change them, one change at a time
+    #[command(alias = "member")]
     Members {
         #[command(subcommand)]
-        change: Option<MembersCommand>,
+        change: Option<MembersAction>,
     },
     /// Create, list and revoke access tokens, with a token that has the role admin
     Tokens {
@@ -359,7 +366,17 @@ pub(crate) enum LeaseCommand {
     },
 }
 
-/// What can be done with the members. Each waits until it is done, a minute by default.
+/// What can be done with the members.
+#[derive(Debug, Subcommand)]
+pub(crate) enum MembersAction {
+    #[command(flatten)]
+    Change(MembersCommand),
+    /// List the members, which is the default
+    #[command(alias = "ls")]
+    List,
+}
+
+/// Membership changes. Each waits until it is done, a minute by default.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MembersCommand {
     /// Add a node, which you start with --join; it votes once it has caught up

@@ -9,8 +9,8 @@ use raft_node::machine::Bytes;
 use raft_node::text;
 use raft_node::value::{from_json, string_to_json};
 
-use super::args::{Change, ClientCommand, Health, Options, Output};
-use super::{change, demo, history, members, record, show, tokens, written};
+use super::args::{Change, ClientCommand, Health, MembersAction, Options, Output};
+use super::{change, demo, history, members, record, show, status, tokens, written};
 use crate::failure::{Failure, NO, UNAVAILABLE};
 
 /// The kind of stdout.
@@ -38,12 +38,12 @@ pub(super) async fn carry_out(
             let value = read_value(value, change.json, change.bytes)?;
             print(&set(client, &key, value, change, output).await?)
         }
-        ClientCommand::Get { key, details: true } => {
+        ClientCommand::Get { key, details: true, .. } => {
             let row = client.row(&key).await?;
             print(&show::line(row.as_deref().unwrap_or("null")))?;
             row.map(|_| ()).ok_or_else(|| not_found(&key))
         }
-        ClientCommand::Get { key, details: false } => get(client, &key, output, screen).await,
+        ClientCommand::Get { key, raw, .. } => get(client, &key, raw, output, screen).await,
         ClientCommand::Delete { prefix, all, .. } if all || prefix.is_some() => {
             let answer = change::delete_all(client, &prefix.unwrap_or_default()).await?;
             print(&show::fields(&answer, output, &["count", "revision"]))
@@ -77,8 +77,10 @@ pub(super) async fn carry_out(
             let client = client.with_timeout(options.timeout_or(LONG_TIMEOUT));
             print(&show::snapshot(client.snapshot().await?, output))
         }
-        ClientCommand::Members { change: None } => print(&show::members(&client.members().await?, output)),
-        ClientCommand::Members { change: Some(change) } => {
+        ClientCommand::Members { change: None | Some(MembersAction::List) } => {
+            print(&show::members(&client.members().await?, output))
+        }
+        ClientCommand::Members { change: Some(MembersAction::Change(change)) } => {
             let client = client.with_timeout(options.timeout_or(LONG_TIMEOUT));
             print(&members::change(&client, change, output).await?)
         }
@@ -94,7 +96,8 @@ pub(super) async fn carry_out(
 /// Prints the status of every node.
 async fn status(client: &Client, output: Output) -> Result<(), Failure> {
     let views = client.status_of_all().await;
-    print(&show::status(&views, output))?;
+    let others = status::of_other_members(client, &views).await;
+    print(&show::status(&views, &others, output))?;
     match views.iter().any(|view| view.status.is_ok()) {
         true => Ok(()),
         false => Err(Failure::new(UNAVAILABLE, "no endpoint could be reached")),
@@ -108,9 +111,15 @@ async fn probe(client: &Client, health: Health) -> Result<(), Failure> {
 }
 
 /// Reads a key and prints its value.
-async fn get(client: &Client, key: &str, output: Output, screen: Screen) -> Result<(), Failure> {
+async fn get(client: &Client, key: &str, raw: bool, output: Output, screen: Screen) -> Result<(), Failure> {
+    if raw && output == Output::Json {
+        return Err(Failure::usage("--raw prints only the value: it cannot be used with --output json"));
+    }
     let item = client.get(key).await?;
-    let mut text = show::item(key, item.as_ref(), output);
+    let mut text = match &item {
+        Some(item) if raw => show::raw(&item.value),
+        item => show::item(key, item.as_ref(), output),
+    };
     if screen == Screen::Prompted && text.last().is_some_and(|last| *last != b'\n') {
         text.push(b'\n');
     }

@@ -10,6 +10,7 @@ mod members;
 mod record;
 mod shell;
 pub(crate) mod show;
+mod status;
 mod tokens;
 mod update;
 mod watch;

@@ -106,15 +106,19 @@ pub(super) fn item(key: &str, item: Option<&Item>, output: Output) -> Vec<u8> {
 
 /// Formats a string without quotes, and other JSON as it is, each with a newline. Bytes stay as they are.
 fn bare(value: &Value) -> Vec<u8> {
-    let mut text = match value {
-        Value::Bytes(data) => return data.to_vec(),
-        Value::Json(text) => match serde_json::from_slice::<String>(text) {
-            Ok(string) => string.into_bytes(),
-            Err(_) => text.to_vec(),
-        },
-    };
-    text.push(b'\n');
+    let mut text = raw(value);
+    if matches!(value, Value::Json(_)) {
+        text.push(b'\n');
+    }
     text
+}
+
+/// Returns a string without quotes, and any other value unchanged.
+pub(super) fn raw(value: &Value) -> Vec<u8> {
+    match value {
+        Value::Bytes(data) => data.to_vec(),
+        Value::Json(text) => serde_json::from_slice(text).map_or_else(|_| text.to_vec(), String::into_bytes),
+    }
 }
 
 /// Returns a value as JSON. Bytes become a string if they are UTF-8, and otherwise base64.
@@ -140,16 +144,18 @@ pub(super) fn keys(keys: &[String], output: Output) -> Vec<u8> {
     }
 }
 
-/// Formats the status of each node.
-pub(super) fn status(views: &[NodeView], output: Output) -> Vec<u8> {
+/// Formats the status of the endpoints and of the other members. Scripts rely on `nodes` having one entry for
+/// each endpoint.
+pub(super) fn status(views: &[NodeView], others: &[NodeView], output: Output) -> Vec<u8> {
     match output {
-        Output::Text => table(views).into_bytes(),
+        Output::Text => table(&[views, others].concat()).into_bytes(),
         Output::Json => {
-            let nodes = views.iter().map(|NodeView { endpoint, status }| match status {
+            let entry = |NodeView { endpoint, status }: &NodeView| match status {
                 Ok(status) => json!({ "endpoint": endpoint, "status": status }),
                 Err(error) => json!({ "endpoint": endpoint, "error": error.to_string() }),
-            });
-            line(json!({ "nodes": nodes.collect::<Vec<_>>() }))
+            };
+            let entries = |views: &[NodeView]| views.iter().map(entry).collect::<Vec<_>>();
+            line(json!({ "nodes": entries(views), "other_members": entries(others) }))
         }
     }
 }

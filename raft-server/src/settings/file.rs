@@ -51,7 +51,10 @@ fn unquoted(line: &str) -> Option<String> {
     let is_key = find(key).is_some() || NodeId::new(key).is_ok();
     let value = meant(value);
     (is_key && is_text && !value.is_empty()).then(|| match find(key).map(|setting| setting.value) {
-        Some(Some("N" | "MS")) => {
+        Some(Some("MS")) => {
+            format!("{key} is a whole number of milliseconds, or a duration in quotes, such as \"5s\"")
+        }
+        Some(Some("N")) => {
             format!("{key} is a whole number, with digits only and no leading zero; # begins a comment")
         }
         Some(None) => format!("{key} is true or false, in lower case"),

@@ -153,8 +153,8 @@ fn cause(old: Leadership<'_>, from_us: u64, until_us: u64, events: &[Told<'_>]) 
         };
         events.iter().any(|told| (*near.start()..=by_us).contains(&told.at_us) && is_end(told))
     };
-    let handed_over = of_term()
-        .any(|told| near.contains(&told.at_us) && matches!(told.note.happening, Happening::HandOver { .. }));
+    let handed_over =
+        events.iter().any(|told| near.contains(&told.at_us) && is_transfer(told.note, old.term));
     let was_paused = of_term().filter(is_own).any(|told| match told.note.happening {
         Happening::Paused { since_us } => {
             let is_long = told.at_us >= from_us.saturating_add(told.by.timing.timeout_min_us);
@@ -164,6 +164,10 @@ fn cause(old: Leadership<'_>, from_us: u64, until_us: u64, events: &[Told<'_>]) 
     });
     let last_words =
         of_term().filter(is_own).any(|told| matches!(told.note.happening, Happening::Sent { .. }));
+    let is_vote_request = |told: &Told<'_>| match told.note.happening {
+        Happening::Asked { for_term, .. } => for_term > old.term && told.at_us <= *near.end(),
+        _ => false,
+    };
     let mut room = events.iter().filter(is_own).filter(|told| told.at_us <= until_us).map(|told| told.note);
     let disk =
         room.rfind(|note| matches!(note.happening, Happening::DiskFull { .. } | Happening::DiskHasRoom));
@@ -181,8 +185,20 @@ fn cause(old: Leadership<'_>, from_us: u64, until_us: u64, events: &[Told<'_>]) 
         "was paused"
     } else if last_words {
         "lost contact with the majority"
+    } else if until_us != u64::MAX && !events.iter().any(is_vote_request) {
+        "was replaced for an unknown reason"
     } else {
         "fell silent"
+    }
+}
+
+/// Whether an event shows that the leader of this term transferred leadership. After both leaders have
+/// restarted, only the vote requests that the other members received remain.
+fn is_transfer(note: &Note, term: Term) -> bool {
+    match note.happening {
+        Happening::HandOver { .. } => note.term == term,
+        Happening::Asked { transfer, for_term, .. } => transfer && for_term.0 == term.0.saturating_add(1),
+        _ => false,
     }
 }
 

@@ -8,7 +8,7 @@ use crate::failure::Failure;
 use crate::parse::brief;
 
 const NOTES: &str = "\
-help COMMAND explains a command. Every command accepts --timeout MS, --output
+help COMMAND explains a command. Every command accepts --timeout 5s, --output
 text|json and --consistency linearizable|stale; the defaults are the options that
 raft-server client was started with.
 

@@ -91,7 +91,7 @@ const ROWS: &[Row] = &[
     Row {
         name: "election-timeout-min",
         given: ["1", "2", "3"],
-        bad: "1s",
+        bad: "soon",
         default: "150",
         place: |s| s.config.timing.election_timeout_min.as_millis().to_string(),
     },
@@ -210,7 +210,7 @@ const ROWS: &[Row] = &[
     Row {
         name: "head-timeout",
         given: ["1", "2", "3"],
-        bad: "5s",
+        bad: "soon",
         default: "5000",
         place: |s| s.config.limits.head_timeout.as_millis().to_string(),
     },
@@ -294,7 +294,7 @@ const ROWS: &[Row] = &[
     Row {
         name: "log-slow",
         given: ["1", "0", "3"],
-        bad: "1s",
+        bad: "soon",
         default: "1000",
         place: |s| s.config.log_slow.as_millis().to_string(),
     },
