@@ -3,7 +3,6 @@
 import shutil
 
 import pytest
-
 from raft_harness import Cluster, Joining, Unreachable, eventually
 from raft_harness.ports import free_ports
 from raft_harness.shell import raft_server
