@@ -20,7 +20,7 @@ from raft_harness.etcd_api import Chunks, b64
 from raft_harness.libraft import Library
 from raft_harness.module import run, solo
 from raft_harness.process import clean_environment, server_binary
-from raft_py import AsyncElection, AsyncLock, AsyncRaftClient, Election, Lock, RaftClient
+from raft_py import AsyncElection, AsyncLock, AsyncRaftClient, Barrier, Election, Lock, RaftClient
 
 CLUSTER_ARGUMENTS = ("--election-timeout-min", "1000", "--election-timeout-max", "2000")
 TTL = 300
@@ -209,7 +209,72 @@ def test_other_keys_below_the_name_are_not_contenders(hold):
     with solo() as node, Lock(node, "job/nested", TTL):
         node.set("job/feed", 1, ttl=TTL)
         node.set("job/face", 1)
-        assert len(contend(partial(hold, elect=False), node, "job")) == 4
+        node.set("job/1", 1, ttl=TTL)
+        for suffix in 2 * ["42", "0", "-1", str(2**63)]:
+            node.set(f"job/{suffix}", 1)
+        assert Election(node, "job").leader() is None
+        assert len(contend(partial(hold, elect=False), node, "job")) == 9
+
+
+@pytest.mark.parametrize("hold", [python, cli])
+@pytest.mark.parametrize("base", ["d", "x"])
+def test_an_overwritten_key_holds_the_lock_until_its_lease_ends(hold, base, monkeypatch):
+    monkeypatch.setitem(globals(), "TTL", 3)
+    with solo() as node, ThreadPoolExecutor() as pool:
+        with node.lease(300) as lease:
+            node.set(f"job/{lease.id:{base}}", None, lease=lease)
+            node.set(f"job/{lease.id:{base}}", "new")
+            waiter = pool.submit(contend, partial(hold, elect=False), node, "job")
+            assert_waits(waiter, node, "job")
+        assert len(waiter.result(TIMEOUT)) == 2
+
+
+def test_an_overwritten_key_fails_the_guard_and_is_deleted_on_release():
+    with solo() as node:
+        with Lock(node, "job", TTL) as lock:
+            assert node.txn([lock.guard], [])
+            node.set(*node.keys(), "new")
+            assert not node.txn([lock.guard], [])
+        assert node.keys() == []
+        with cli(node, "job", False) as process:
+            node.set(*node.keys(), "new")
+            assert process.wait(TIMEOUT) == 3
+        assert node.keys() == []
+
+
+@pytest.mark.parametrize("death", [signal.SIGKILL, signal.SIGUSR1])
+@pytest.mark.parametrize("setup", ["", "trap '' TERM;"])
+def test_the_command_ends_when_the_cli_dies(death, setup):
+    script = f"{setup} echo held; exec sleep {2 * TIMEOUT}"
+    with solo() as node, cli(node, "job", False, "--", "sh", "-c", script) as process:
+        process.send_signal(death)
+        # The pipes stay open as long as the command runs.
+        assert process.communicate(timeout=TIMEOUT) == ("", "")
+
+
+def test_a_name_in_bytes_is_the_same_lock():
+    with solo() as node, Lock(node, b"job", TTL):
+        assert not Lock(node, "job").acquire(0)
+
+
+def test_misuse_gets_a_clear_error():
+    async def work(_):
+        pass
+
+    with solo() as node:
+        for message, call in [
+            ("the name is None", lambda: Lock(node, None)),
+            ("ttl is a str", lambda: Lock(node, "job", "5")),
+            ("ttl is a NoneType", lambda: Barrier(node, "job", 1, None).wait()),
+            ("use AsyncElection", lambda: Election(node, "job").run(work)),
+            ("use AsyncElection", lambda: Election(node, "job").run(lambda _: work(1))),
+            ("hexadecimal", lambda: node.set("k", 1, lease="79f3")),
+        ]:
+            with pytest.raises(TypeError, match=message):
+                call()
+        with pytest.raises(ValueError, match=r"call acquire\(\) first"):
+            _ = Lock(node, "job").token
+        assert node.keys() == []
 
 
 def losses(caplog):

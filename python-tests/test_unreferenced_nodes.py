@@ -9,9 +9,9 @@ import pytest
 from raft_harness.module import run
 
 SETUP = """
-import gc, os, weakref
+import gc, os, socket, weakref
 from raft_harness.ports import free_ports
-from raft_py import DataDirectoryError, ListenError, RaftClient, RaftNode
+from raft_py import DataDirectoryError, ListenError, Lock, RaftClient, RaftNode
 from raft_py.batteries import ReplCounter
 
 ports = free_ports(3)
@@ -71,6 +71,24 @@ PROGRAMS = {
         gc.collect()
         client.set("k", 1)
     """,
+    "a start that must fail stops nothing": """
+        start(data_dir="data").set("k", 1)
+        taken = socket.create_server(("127.0.0.1", ports[2]))
+        for reason, arguments in {"has the data of n0": (1, 2), "cannot listen": (0, 1, ports[2])}.items():
+            try:
+                start(*arguments, data_dir="data")
+            except (ListenError, DataDirectoryError) as error:
+                assert reason in str(error), error
+            else:
+                raise AssertionError(reason)
+            assert client.get("k") == 1
+    """,
+    "an unreferenced lock does not keep its node": """
+        import warnings
+        warnings.simplefilter("ignore", ResourceWarning)
+        Lock(start(), "x", on_lost=lambda: None).acquire()
+        assert start().keys() == []
+    """,
     "a new cluster has no old data": """
         old = [weakref.ref(start(n, 3, data_dir=f"data/{n}")) for n in range(3)]
         client.set("k", 1)
@@ -94,4 +112,10 @@ PROGRAMS = {
 def test_an_unreferenced_node(name, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     done = run(SETUP + textwrap.dedent(PROGRAMS[name]))
-    assert (done.returncode, done.stderr) == (0, "")
+    unexpected = [line for line in done.stderr.splitlines() if not line.startswith("raft_py: stopped n")]
+    assert (done.returncode, unexpected) == (0, [])
+
+
+def test_a_replacement_warns_without_logging_configured():
+    (warning,) = run(SETUP + "start(); start()").stderr.splitlines()
+    assert warning.startswith("raft_py: stopped n0 at ")

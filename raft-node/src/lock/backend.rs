@@ -48,6 +48,7 @@ pub(super) struct Row {
     /// `None` for JSON's `null`, too.
     value: Option<Box<RawValue>>,
     pub(super) created: u64,
+    pub(super) version: u64,
     pub(super) lease: Option<u64>,
 }
 
@@ -80,6 +81,16 @@ impl dyn Backend {
     async fn renew_lease(&self, lease: u64, timeout: Duration) -> Result<(), Failure> {
         let path = format!("/api/leases/{lease}/keep");
         self.execute(Request::Post { path: &path, json: "" }, timeout).await.map(drop)
+    }
+
+    /// Whether a lease exists. That includes the leases that the caller's token may not read.
+    pub(super) async fn has_lease(&self, lease: u64, timeout: Duration) -> Result<bool, Failure> {
+        let path = format!("/api/leases/{lease}");
+        match self.execute(Request::Get { path: &path }, timeout).await {
+            Err(failure) if failure.code == FailureCode::LeaseNotFound => Ok(false),
+            Err(failure) if failure.code != FailureCode::Forbidden => Err(failure),
+            _ => Ok(true),
+        }
     }
 
     /// Returns the number of keys that were deleted with the lease.

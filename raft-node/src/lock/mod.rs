@@ -36,7 +36,7 @@ use serde_json::json;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
-use crate::api::Value;
+use crate::api::{Request, Value};
 use crate::client::Client;
 use crate::failure::{Failure, FailureCode};
 use lease::Lease;
@@ -131,7 +131,7 @@ impl Lock {
     /// Returns a condition in JSON for the `if` of a transaction. It is true only while the lock is held.
     #[must_use]
     pub fn guard(&self) -> String {
-        json!({ "key": self.key, "created": self.token }).to_string()
+        json!({ "key": self.key, "created": self.token, "lease": self.lease.kept.id() }).to_string()
     }
 
     /// Returns how long the lock lasts at least without another renewal. Zero once it is lost or released.
@@ -197,9 +197,19 @@ impl Lock {
         let release = || async {
             let was_held = self.lease.kept.end();
             let had_key = self.lease.revoke(timeout).await;
+            if matches!(had_key, Ok(false)) {
+                self.delete_detached_key(timeout).await;
+            }
             if was_held && had_key? { Ok(()) } else { Err(self.loss()) }
         };
         self.released.get_or_init(release).await.clone()
+    }
+
+    /// An overwritten key outlasts its lease, and would block etcd's clients.
+    async fn delete_detached_key(&self, timeout: Duration) {
+        let json = json!({ "key": self.key, "if": { "created": self.token } }).to_string();
+        // The condition fails if the key is gone. The caller reports the loss in any case.
+        let _ = self.lease.backend.execute(Request::Post { path: "/api/delete", json: &json }, timeout).await;
     }
 
     pub(crate) fn request_timeout(&self) -> Duration {

@@ -123,7 +123,8 @@ impl Contender<'_> {
         loop {
             let (queue, revision) = self.list().await?;
             let has_time = !self.remaining().is_zero();
-            match queue.iter().position(|row| row.key == key && row.created == token) {
+            let id = Some(lease.kept.id());
+            match queue.iter().position(|row| row.key == key && row.created == token && row.lease == id) {
                 Some(0) if lease.kept.rely() => return Ok(true),
                 // After an outage, the lease has to be renewed first.
                 Some(0) if has_time => sleep(RETRY_DELAY).await,
@@ -199,9 +200,11 @@ async fn contenders(
     loop {
         let page: Page = backend.call(Request::Get { path: &path }, timeout).await?;
         let revision = *first_revision.get_or_insert(page.revision);
-        let contends =
-            |row: &Row| row.key.strip_prefix(&prefix).is_some_and(|id| is_contender(id, row.lease));
-        queue.extend(page.items.into_iter().filter(contends));
+        for row in page.items {
+            if is_contender(backend, &prefix, &row, timeout).await? {
+                queue.push(row);
+            }
+        }
         let (parameter, after) = match (page.after, page.after_base64) {
             (Some(after), _) => ("after", after),
             (_, Some(after)) => ("after_base64", after),
@@ -214,10 +217,29 @@ async fn contenders(
     }
 }
 
-/// Whether the key `NAME/id` is in the queue. Our clients write the lease in decimal, and etcd's in signed
-/// hexadecimal. Other keys, such as those of the lock `NAME/other`, do not count. Python's `_is_contender`
-/// must agree.
-fn is_contender(id: &str, lease: Option<u64>) -> bool {
-    let is_decimal = !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_digit());
-    is_decimal || lease.is_some_and(|lease| i64::from_str_radix(id, 16) == Ok(lease.cast_signed()))
+/// Whether a key is in the queue: it has the lease that its name gives. Our clients write the lease in
+/// decimal, and etcd's in signed hexadecimal. Python's `_is_contender` must agree.
+async fn is_contender(
+    backend: &dyn Backend,
+    prefix: &str,
+    row: &Row,
+    timeout: Duration,
+) -> Result<bool, Failure> {
+    let id = row.key.strip_prefix(prefix).unwrap_or_default();
+    let named = [id.parse::<u64>().ok(), i64::from_str_radix(id, 16).ok().map(i64::cast_unsigned)];
+    if row.lease.is_some() && named.contains(&row.lease) {
+        return Ok(true);
+    }
+    // Overwriting a key detaches it. Its owner may not notice, and relies on the lock while the lease exists.
+    if row.version > 1 {
+        for lease in named {
+            if let Some(lease) = lease
+                && lease.cast_signed() > 0
+                && backend.has_lease(lease, timeout).await?
+            {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }

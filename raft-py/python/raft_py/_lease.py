@@ -29,6 +29,7 @@ from raft_py._errors import (
 )
 from raft_py._log import LossWarning
 from raft_py._requests import Request
+from raft_py._running import running_nodes
 from raft_py._watch import Change, Watch, call_in, path
 
 if TYPE_CHECKING:
@@ -132,12 +133,12 @@ def _start_thread(work: Callable[[], object]) -> None:
 
 
 def _lost(
-    _store: Store | AsyncRaftClient,
+    _client: Store | AsyncRaftClient | None,
     on_lost: Callable[[], object] | None,
     loss: LossWarning | None,
     is_closed: bool,
 ) -> None:
-    """Is called when a lease is lost. Until then, its node or client stays, even if the program has no other
+    """Is called when a lease is lost. Until then, its client stays, even if the program has no other
     reference to it."""
     if on_lost is not None:
         _start_thread(on_lost)
@@ -195,7 +196,9 @@ class Blocking:
 
     def keep(self, lease: _Lease, ago: float) -> _native.Kept:
         """Lets a thread of Rust keep a lease, whatever gevent and eventlet replace."""
-        lost = partial(_lost, self._store, lease._on_lost, lease._loss)
+        # A node runs without a reference, and one from here would keep a new node from replacing it.
+        client = None if self._store in running_nodes else self._store
+        lost = partial(_lost, client, lease._on_lost, lease._loss)
         return self._store._calls().keep((lease.id, lease.ttl, ago), lost)
 
     async def end(self, lease: _Lease, limit: float = math.inf) -> None:
@@ -335,6 +338,7 @@ class _Lease:
 
     __slots__ = (
         "__weakref__",
+        "_cleanup",
         "_id",
         "_is_relied_on",
         "_is_revoked",
@@ -348,7 +352,7 @@ class _Lease:
 
     def __init__(self, ttl: float, on_lost: Callable[[], object] | None) -> None:
         self._kept: _native.Kept | None = None
-        self._ttl = ttl
+        self._ttl = _requests.checked_ttl(ttl)
         self._on_lost = None if on_lost is None else partial(_hear, on_lost)
         self._id = 0
         self._is_relied_on = self._is_revoked = False
@@ -357,6 +361,8 @@ class _Lease:
         self._what = ""
         # Only the lease of a lock or election has this.
         self._loss: LossWarning | None = None
+        # Deletes a lock's key. An overwritten key outlasts its lease, and would block etcd's clients.
+        self._cleanup: Request[Any] | None = None
 
     @property
     def id(self) -> int:
@@ -448,13 +454,15 @@ class _Lease:
         try:
             keys = await io.send(_requests.revoke(self._id), limit)
         except LeaseNotFoundError:
-            self._is_revoked = True
-            return False
+            keys = None
         finally:
             # After an unknown outcome, too: the next answer would not tell whether it had ended before.
             self._is_relied_on = False
         self._is_revoked = True
-        return keys > 0 or self._loss is None
+        if not keys and self._cleanup is not None:
+            with contextlib.suppress(RaftError):  # The caller must still learn of the loss.
+                await io.send(self._cleanup, limit)
+        return keys is not None and (keys > 0 or self._loss is None)
 
     def __del__(self) -> None:
         # Ctrl-C may have interrupted `__init__`.

@@ -33,6 +33,14 @@ def tell(warning: str, *, once: str = "") -> None:
         threading.Thread(target=_machine.warning, args=("%s", warning), daemon=True).start()
 
 
+def warn_visibly(logger: logging.Logger, message: str) -> None:
+    """Logs a warning. If the program has no log handler, it goes to stderr."""
+    logger.warning("%s", message)
+    handlers = {*logger.handlers, *_root.handlers, *logging.root.handlers}
+    if handlers == {_silent} and logging.lastResort and logger.isEnabledFor(logging.WARNING):
+        logging.lastResort.handle(logging.makeLogRecord({"msg": f"raft_py: {message}"}))
+
+
 class LossWarning:
     """Warns once that a lock was lost, whichever thread notices it first."""
 
@@ -51,8 +59,7 @@ class LossWarning:
             "renewed in time, or its key was deleted. Use on_lost= to stop the work, and guard or token to "
             "fence its writes"
         )
-        _recipes.warning("%s", message)
-        handlers = [*_recipes.handlers, *_root.handlers, *logging.root.handlers]
-        is_unseen = handlers == [_silent] and not self._is_handled
-        if is_unseen and logging.lastResort and _recipes.isEnabledFor(logging.WARNING):
-            logging.lastResort.handle(logging.makeLogRecord({"msg": f"raft_py: {message}"}))
+        if self._is_handled:
+            _recipes.warning("%s", message)
+        else:
+            warn_visibly(_recipes, message)

@@ -253,11 +253,13 @@ class RaftNode(Store):
         """Starts the native node. Tries again while an earlier start may have its port or data directory."""
         began = time.monotonic()
         self._prepare_hosts()
-        running_nodes.replace_conflicting(self)
+        obstacle = running_nodes.replace_conflicting(self)
         while True:
             try:
                 return _native.Node(self._settings, self._may_start, timeout, self._hosts)
-            except (ListenError, DataDirectoryError):
+            except (ListenError, DataDirectoryError) as error:
+                if obstacle:
+                    error.message += f". No running node was replaced, because {obstacle}"
                 if self._hosts:  # The earlier start may change the objects until it ends.
                     raise
                 is_late = timeout is not None and time.monotonic() - began >= timeout

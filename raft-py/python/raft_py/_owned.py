@@ -19,7 +19,7 @@ from raft_py._errors import (
 )
 from raft_py._lease import GOODBYE, Asynchronous, AsyncLease, Blocking, Clock, Io, Lease, _Lease, now
 from raft_py._log import LossWarning
-from raft_py._requests import Condition, Key
+from raft_py._requests import Condition, checked_ttl, holds_lock
 
 if TYPE_CHECKING:
     from raft_py._async_client import AsyncRaftClient
@@ -31,6 +31,12 @@ _LOG = logging.getLogger("raft_py.recipes")
 # After its function has failed, `run` waits for the first time, and after each failure that follows twice as
 # long, up to the second one.
 _PAUSES = 0.1, 10.0
+
+
+def _checked_name(name: str | bytes | None) -> str:
+    if name is None:
+        raise TypeError('the name is None: it must be a str, such as "locks/report"')
+    return name.decode(errors="backslashreplace") if isinstance(name, (bytes, bytearray)) else name
 
 
 class _Place:
@@ -58,7 +64,7 @@ class _Turn:
     _advice = ""
 
     def __init__(self, name: str, ttl: float, on_lost: Callable[[], object] | None) -> None:
-        self._name, self._ttl, self._on_lost = name, ttl, on_lost
+        self._name, self._ttl, self._on_lost = _checked_name(name), checked_ttl(ttl), on_lost
         # Has one place at most. Threads may share this object, and a dictionary changes in one step.
         self._places: dict[str, _Place] = {}
         # The leases of earlier turns. The cluster may still have them, each with a place in the queue.
@@ -81,12 +87,16 @@ class _Turn:
     def guard(self) -> Condition:
         """Holds as long as the turn lasts. A transaction with this condition cannot come too late."""
         place = self._held()
-        return Key(f"{self._name}/{place.lease.id if place.lease else 0}").created == place.token
+        lease = 0 if place.lease is None else place.lease.id
+        return holds_lock(f"{self._name}/{lease}", place.token, lease)
 
     def _held(self) -> _Place:
         place = self._places.get("")
         if place is None or not place.token:
-            raise BadRequestError(f"it is not this object's turn: {self._name}")
+            raise BadRequestError(
+                f"the {type(self).__name__} {self._name} is not held, so it has no token or guard: call "
+                f"{'campaign' if hasattr(self, 'campaign') else 'acquire'}() first"
+            )
         return place
 
     def _has_turn(self) -> bool:

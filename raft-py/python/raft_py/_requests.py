@@ -119,19 +119,28 @@ def _key_fields(key: str) -> dict[str, str]:
     return {"key": json.dumps(key)}
 
 
+def checked_ttl(ttl: float) -> float:
+    """Checks that a TTL is a number."""
+    if not hasattr(ttl, "__float__"):
+        raise TypeError(f"ttl is a {type(ttl).__name__}: it must be a number of seconds")
+    return ttl
+
+
 def _milliseconds(ttl: float) -> str:
-    try:
-        is_possible = 0 < ttl < 1e9
-    except TypeError:
-        raise TypeError(f"ttl is a {type(ttl).__name__}: it must be a number of seconds") from None
-    if not is_possible:
+    if not 0 < checked_ttl(ttl) < 1e9:
         raise BadRequestError(f"ttl is {ttl} seconds: it must be more than 0, and less than 30 years")
     return str(math.ceil(ttl * 1000))
 
 
 def lease_id(lease: AnyLease) -> int:
     """Returns the id of a lease."""
-    return lease if isinstance(lease, int) else lease.id
+    try:
+        return lease if isinstance(lease, int) else lease.id
+    except AttributeError:
+        raise TypeError(
+            f"lease is {lease!r}: it must be a Lease or an int. Convert etcdctl's hexadecimal IDs with "
+            "int(text, 16)"
+        ) from None
 
 
 def _attached(ttl: float | None, lease: AnyLease | None) -> dict[str, str | None]:
@@ -154,6 +163,11 @@ class Condition:
 
     def __repr__(self) -> str:
         return f"<Condition {self._text}>"
+
+
+def holds_lock(key: str, token: int, lease: int) -> Condition:
+    """Holds until the key of a lock is deleted or detached from its lease."""
+    return Condition(_object(**_key_fields(key), created=str(token), lease=str(lease)))
 
 
 class Operation:

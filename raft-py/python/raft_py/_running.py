@@ -9,10 +9,13 @@ import gc
 import ipaddress
 import logging
 import os
+import socket
 import threading
 import weakref
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
+
+from raft_py._log import warn_visibly
 
 if TYPE_CHECKING:
     from raft_py._node import RaftNode
@@ -23,6 +26,7 @@ _LOG = logging.getLogger("raft_py")
 class _Resources(NamedTuple):
     """What a running node occupies."""
 
+    node_id: str
     host: str
     port: int
     directory: str | None
@@ -33,11 +37,14 @@ class _Resources(NamedTuple):
     def of(cls, node: RaftNode) -> _Resources:
         directory = None if node.data_dir is None else os.path.realpath(node.data_dir)
         addresses = frozenset([node.address, *(node._join or node.peers.values())])
-        return cls(node._listen_host, node.port, directory, addresses)
+        return cls(node.node_id, node._listen_host, node.port, directory, addresses)
 
     def conflicts_with(self, other: _Resources) -> bool:
         if self.directory is not None and self.directory == other.directory:
             return True
+        return self.has_port_of(other)
+
+    def has_port_of(self, other: _Resources) -> bool:
         return self.port == other.port != 0 and _hosts_overlap(self.host, other.host)
 
     def has_data_of(self, other: _Resources) -> bool:
@@ -57,6 +64,21 @@ def _hosts_overlap(first: str, second: str) -> bool:
     return one == other or one.is_unspecified or other.is_unspecified
 
 
+def _obstacle(wanted: _Resources, running: list[_Resources]) -> str | None:
+    """Returns why a node could not start even after replacing the running ones."""
+    conflicting = [used for used in running if wanted.conflicts_with(used)]
+    for used in conflicting:
+        if wanted.has_data_of(used) and wanted.node_id != used.node_id:
+            return f"{used.directory} has the data of {used.node_id}: give {wanted.node_id} its own data_dir"
+    if conflicting and not any(wanted.has_port_of(used) for used in conflicting):
+        try:
+            family, *_, address = socket.getaddrinfo(wanted.host.strip("[]"), wanted.port)[0]
+            socket.create_server(address, family=family).close()
+        except OSError as error:
+            return f"{wanted.node_id} cannot listen on {wanted.host}:{wanted.port}: {error.strerror}"
+    return None
+
+
 class _Registry:
     def __init__(self) -> None:
         self._nodes: dict[RaftNode, _Resources] = {}
@@ -67,6 +89,9 @@ class _Registry:
         # Makes a start wait until another thread has stopped the nodes that it replaces.
         self._lock = threading.RLock()
 
+    def __contains__(self, node: object) -> bool:
+        return any(node is running for running in self._nodes.copy())
+
     def add(self, node: RaftNode) -> None:
         """Keeps a node alive."""
         self._nodes[node] = _Resources.of(node)
@@ -75,11 +100,14 @@ class _Registry:
         """Forgets a node that has stopped."""
         self._nodes.pop(node, None)
 
-    def replace_conflicting(self, node: RaftNode) -> None:
-        """Stops the unreferenced nodes that have the port or directory of this one."""
+    def replace_conflicting(self, node: RaftNode) -> str | None:
+        """Stops the unreferenced nodes that have the port or directory of this one. If its start is bound to
+        fail, stops none and returns the reason."""
         wanted = _Resources.of(node)
         with self._lock:
             others = [(weakref.ref(other), used) for other, used in self._nodes.copy().items()]
+            if obstacle := _obstacle(wanted, [used for _, used in others]):
+                return obstacle
             for other, used in others:
                 is_replaced = wanted.conflicts_with(used) and self.stop_if_unreferenced(other)
                 if is_replaced and not wanted.has_data_of(used):
@@ -87,6 +115,7 @@ class _Registry:
                     for peer, of_peer in others:
                         if used.addresses & of_peer.addresses:
                             self.stop_if_unreferenced(peer)
+        return None
 
     def stop_if_unreferenced(self, reference: weakref.ref[RaftNode]) -> bool:
         """Stops a node if only this registry keeps it alive. Returns whether it did."""
@@ -107,7 +136,7 @@ class _Registry:
                 if node is not None and node.is_running:
                     self._nodes[node] = used
         if node is None:
-            _LOG.warning("stopped %s, which the program no longer references, to start a new node", name)
+            warn_visibly(_LOG, f"stopped {name}, which the program no longer references, to start a new node")
         return node is None
 
 

@@ -18,6 +18,7 @@ from raft_py._errors import (
     PAUSE,
     CompactedError,
     ConditionFailedError,
+    ForbiddenError,
     LeaseNotFoundError,
     QueueEmptyError,
     RaftTimeoutError,
@@ -34,6 +35,7 @@ _LOG = logging.getLogger("raft_py.recipes")
 _SILENT = 5.0
 # After so many seconds, whoever waits without a lease looks again. The node that it watches may hang.
 _LOOK = 10.0
+_SIGN_BIT = 1 << 63
 
 
 async def patiently(io: Io, clock: Clock, attempt: Callable[[], Awaitable[T]]) -> T:
@@ -65,14 +67,38 @@ async def _changed(io: Io, awaited: Awaited, seconds: float, lease: _Lease | Non
         return []
 
 
-def _is_contender(suffix: str, lease: int | None) -> bool:
-    """Whether the key `NAME/suffix` is in the queue. Our clients write the lease in decimal, and etcd's in
-    signed hexadecimal. Rust's `is_contender` must agree."""
-    if suffix.isascii() and suffix.isdigit():
+def _named_leases(suffix: str) -> set[int]:
+    """Returns the leases that the key `NAME/suffix` may be named after. Our clients write the lease in
+    decimal, and etcd's in signed hexadecimal."""
+    named = set()
+    if re.fullmatch(r"[0-9]{1,20}", suffix):
+        named.add(int(suffix))
+    if re.fullmatch(r"[-+]?[0-9a-fA-F]+", suffix) and -_SIGN_BIT <= int(suffix, 16) < _SIGN_BIT:
+        named.add(int(suffix, 16) % (2 * _SIGN_BIT))
+    return named
+
+
+async def _has_lease(io: Io, lease: int, limit: float) -> bool:
+    """Whether a lease exists. That includes the leases that the caller's token may not read."""
+    try:
+        await io.send(_requests.report(f"/api/leases/{lease}"), limit)
+    except (LeaseNotFoundError, ForbiddenError) as error:
+        return isinstance(error, ForbiddenError)
+    return True
+
+
+async def _is_contender(io: Io, prefix: str, item: KeyValue, limit: float) -> bool:
+    """Whether a key is in the queue: it has the lease that its name gives. Rust's `is_contender` must
+    agree."""
+    named = _named_leases(item.key[len(prefix) :])
+    if item.lease in named:
         return True
-    if lease is None or not re.fullmatch(r"[-+]?[0-9a-fA-F]+", suffix):
-        return False
-    return int(suffix, 16) == (lease if lease < 1 << 63 else lease - (1 << 64))
+    # Overwriting a key detaches it. Its owner may not notice, and relies on the lock while the lease exists.
+    if item.version > 1:
+        for lease in named:
+            if 0 < lease < _SIGN_BIT and await _has_lease(io, lease, limit):
+                return True
+    return False
 
 
 async def _listed(io: Io, prefix: str, values: bool, limit: float = math.inf) -> tuple[list[KeyValue], int]:
@@ -82,7 +108,7 @@ async def _listed(io: Io, prefix: str, values: bool, limit: float = math.inf) ->
     while page.after is not None:
         page = await io.send(_requests.items(prefix, page, values=values), limit)
         items += page.items
-    return [item for item in items if _is_contender(item.key[len(prefix) :], item.lease)], page.revision
+    return [item for item in items if await _is_contender(io, prefix, item, limit)], page.revision
 
 
 async def _line_up(io: Io, lease: _Lease, prefix: str, value: Any, clock: Clock) -> int:
@@ -126,6 +152,7 @@ async def take_turn(io: Io, lease: _Lease, prefix: str, value: Any, clock: Clock
     or 0 if the time is up."""
     token = await _line_up(io, lease, prefix, value, clock)
     key = f"{prefix}{lease.id}"
+    lease._cleanup = _requests.transact([Key(key).created == token], [Key(key).delete()], ())
     while True:
         items, revision = await _places(io, lease, prefix, token, clock)
         earlier = sorted((item for item in items if item.created < token), key=_created)

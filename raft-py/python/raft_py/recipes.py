@@ -7,6 +7,7 @@ name of its own, and use the same name everywhere.
 from __future__ import annotations
 
 import asyncio
+import inspect
 from collections.abc import Awaitable, Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -38,6 +39,7 @@ __all__ = [
 
 T = TypeVar("T")
 
+_ASYNC_WORK = "Election.run cannot await an async function: use AsyncElection.run"
 _LOCK_ADVICE = "Do not use `with` after acquire(): call release() at the end. "
 
 
@@ -147,6 +149,8 @@ class Election(_BlockingTurn):
             CallInterruptedError: another thread has called `resign` during a wait. If it does so while `work`
                 runs, this returns what `work` returns.
         """
+        if inspect.iscoroutinefunction(work):
+            raise TypeError(_ASYNC_WORK)
         endings, pause = self._endings, 0.0
         while True:
             Blocking(self._client, lambda: self._endings == endings).rest(pause)
@@ -154,6 +158,9 @@ class Election(_BlockingTurn):
             try:
                 began = now()
                 done = work(self)
+                if inspect.iscoroutine(done):
+                    done.close()
+                    raise TypeError(_ASYNC_WORK)
                 if self.is_leader or self._endings != endings:
                     return done
             except RaftError as error:

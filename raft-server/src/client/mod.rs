@@ -14,6 +14,7 @@ mod status;
 mod tokens;
 mod update;
 mod watch;
+mod watchdog;
 mod written;
 
 pub(crate) use args::{ClientArgs, Target};
