@@ -23,6 +23,7 @@ pub fn forced_for(bug: Bug) -> &'static [Fault] {
     match bug {
         Bug::HistoriesNotCompared | Bug::TermIdIgnored => &[Fault::GoneBack],
         Bug::RestoredFirstMemberLeads => &[Fault::GoneBack, Fault::AddMember],
+        Bug::InstalledWhileObjectWorks => &[Fault::SlowObject, Fault::HungObject, Fault::CutOne],
         _ => &[],
     }
 }
