@@ -35,9 +35,13 @@ impl World {
     /// of damaged memory could become the only copy of the state. A leader with a full disk also has a
     /// snapshot taken. Worlds with objects have enough else to go wrong.
     pub(super) fn memory_may_fail(&self) -> bool {
+        self.has_memory_faults() && self.all_are_sound()
+    }
+
+    fn has_memory_faults(&self) -> bool {
         let takes_snapshots = self.plan.snapshot_every.is_some() || self.faults.may_strike(Fault::FullDisk);
         let may = self.plan.spares == 0 && !takes_snapshots && self.objects.is_empty();
-        may && self.plan.servers > 2 && self.all_are_sound()
+        may && self.plan.servers > 2
     }
 
     /// Flips a bit of a value in a store. Searches for a value, beginning with this server and a random key.
@@ -81,9 +85,15 @@ impl World {
         }
     }
 
-    /// Whether servers keep their whole log in memory. Damaged entries are looked for there.
+    /// Whether servers keep their whole log in memory. Damaged entries are looked for there. And a leader that
+    /// fails to read an entry from its disk takes a snapshot, which `memory_may_fail` rules out.
     pub(super) fn keeps_whole_logs(&self) -> bool {
-        self.faults.may_strike(Fault::EntryBit) || self.nodes.iter().any(|node| node.spoiled.is_some())
+        let may_snapshot_damage = self.faults.may_strike(Fault::StateBit)
+            && self.faults.may_strike(Fault::FlushFails)
+            && self.has_memory_faults();
+        may_snapshot_damage
+            || self.faults.may_strike(Fault::EntryBit)
+            || self.nodes.iter().any(|node| node.spoiled.is_some())
     }
 
     /// Whether a server's state or log may be wrong.

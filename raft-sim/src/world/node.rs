@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use raft_core::consensus::Configuration;
 use raft_core::disk::AsideOp;
 use raft_core::entry::Entry;
 use raft_core::replica::{Event, Replica};
@@ -97,6 +98,8 @@ pub(crate) struct DiskCopy {
     pub(super) disk: Disk,
     pub(super) release: Level,
     pub(super) known: Copied,
+    /// The committed configuration at the time. The copy may have it only in a snapshot.
+    pub(super) members: Option<Configuration>,
 }
 
 /// A server that does not know yet that its disk went back in time.

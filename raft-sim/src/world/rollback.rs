@@ -85,7 +85,12 @@ impl World {
     /// contains the operating system's cache.
     fn copy_of(&self, at: usize, with_cache: bool) -> DiskCopy {
         let node = &self.nodes[at];
-        DiskCopy { disk: node.disk.copy(with_cache), release: node.release, known: self.checks.copied(at) }
+        DiskCopy {
+            disk: node.disk.copy(with_cache),
+            release: node.release,
+            known: self.checks.copied(at),
+            members: self.checks.latest_configuration().cloned(),
+        }
     }
 
     /// Whether all first members but this one may vote, and count for everybody. Once the members have
@@ -190,21 +195,26 @@ impl World {
         if self.checks.is_up_to_date(at, &copy.known) {
             return Some(Loss::Nothing);
         }
-        if configurations.is_empty() {
-            return Some(Loss::OfNoVoter);
-        }
         let at_copy = self.at_rest(&self.nodes[at], &copy.disk);
         // The copy's own configurations count too, unless the server has never had another voter: it then
         // waits for the others.
         let never_had_peers = at_copy.found.as_ref().is_some_and(|found| found.peers.is_empty())
             && at_copy.all_configurations().all(|members| members.voters().eq([id]));
+        // The last voter of a cluster that has shrunk cannot tell a rollback from a restart, and asks nobody.
+        let mut of_copy = at_copy.configurations().chain(&copy.members);
+        if !never_had_peers && of_copy.any(|members| quorum::decides(members, |voter| voter == id)) {
+            return None;
+        }
+        if configurations.is_empty() {
+            return Some(Loss::OfNoVoter);
+        }
         if !never_had_peers {
             configurations.extend(at_copy.configurations().filter(|members| members.votes(id)).cloned());
         }
-        let image = at_copy.found?;
+        let image = at_copy.found.as_ref()?;
         let named = self.named_disk(id);
         let remembers = |other: &NodeId| {
-            other != id && at_rest.iter().any(|disk| disk.id == *other && disk.remembers(id, &image, named))
+            other != id && at_rest.iter().any(|disk| disk.id == *other && disk.remembers(id, image, named))
         };
         let is_noticed = |members: &Configuration| !quorum::decides(members, |other| !remembers(other));
         (!is_needed && configurations.iter().all(is_noticed)).then_some(Loss::Remembered)
