@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::args::Hold;
 use super::call::print;
-use super::watchdog::Watchdog;
+use super::watchdog::{TAG, Watchdog};
 use crate::failure::{Failure, INTERRUPTED, UNAVAILABLE};
 use crate::program;
 use crate::signals::Signals;
@@ -58,8 +58,13 @@ async fn while_held(lock: &Lock, name: &str, hold: &Hold, signals: &mut Signals)
             loss = lock.lost() => Err(failed(loss)),
         };
     };
-    let watchdog = Watchdog::start(LAST_MOMENT.min(hold.ttl / 10));
-    let child = Command::new(program).args(arguments).env("RAFT_TOKEN_OF_LOCK", token.to_string()).spawn();
+    let tag = format!("{}-{token}", std::process::id());
+    let watchdog = Watchdog::start(LAST_MOMENT.min(hold.ttl / 10), &tag);
+    let child = Command::new(program)
+        .args(arguments)
+        .env("RAFT_TOKEN_OF_LOCK", token.to_string())
+        .env(TAG, tag)
+        .spawn();
     let child = child.map_err(|error| Failure::usage(format!("cannot run {program}: {error}")))?;
     let _watchdog = watchdog.and_then(|watchdog| watchdog.watch(child.id())).inspect_err(|error| {
         warn(format!("{program} will keep running if this process is killed: cannot run /bin/sh: {error}"));

@@ -6,23 +6,28 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 /// The second `read` returns when the kernel closes the pipe of the dead parent. A shell, unlike a copy of
-/// this program, survives `killall raft-server`.
+/// this program, survives `killall raft-server`. If the parent dies after starting the command and before
+/// sending its process id, the script finds the command by its [`TAG`].
 const SCRIPT: &str = r#"trap '' HUP INT QUIT TERM USR1 USR2
-read -r pid || exit
+read -r pids || pids=$(sleep "$1"; grep -lzxF "$2" /proc/[0-9]*/environ | cut -d/ -f3)
 read -r eof
-kill -TERM "$pid" || exit
+kill -TERM $pids || exit
 sleep "$1"
-kill -KILL "$pid""#;
+kill -KILL $pids"#;
+
+/// The environment variable that identifies the command.
+pub(super) const TAG: &str = "LOCK_WATCHDOG_TAG";
 
 /// A process that waits for the death of this one. Dropping it leaves the command running.
 pub(super) struct Watchdog(Child);
 
 impl Watchdog {
-    /// `grace` is the time between SIGTERM and SIGKILL.
-    pub(super) fn start(grace: Duration) -> io::Result<Watchdog> {
+    /// `grace` is the time between SIGTERM and SIGKILL. `tag` is the command's value of [`TAG`].
+    pub(super) fn start(grace: Duration, tag: &str) -> io::Result<Watchdog> {
         Command::new("/bin/sh")
             .args(["-c", SCRIPT, "lock-watchdog"])
             .arg(format!("{:.3}", grace.as_secs_f64()))
+            .arg(format!("{TAG}={tag}"))
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
