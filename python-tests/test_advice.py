@@ -118,9 +118,12 @@ def test_all_machines_are_restored_from_images_of_different_ages(
     cluster.kill_all()
     for node in cluster:
         restore_image(node)
-    for _ in range(starts):
+    for start in range(starts):
         cluster[2].start().wait_answering()
-        advice(cluster[1].start(), "majority_lost", "Start node_0")
+        cluster[1].start()
+        # At a later start, it may remember that node_0 was rolled back too.
+        if start == 0:
+            advice(cluster[1], "majority_lost", "Start node_0")
         cluster[0].start()
         for node in cluster:
             advice(node, "majority_lost", "Put their original .* raft-server recover")

@@ -49,8 +49,11 @@ static void *keep_writing(void *node)
 {
     uint64_t n = 0;
     raft_value *value = NULL;
-    if (raft_node_get(node, "n", RAFT_CONSISTENCY_DEFAULT, 0, &value) == RAFT_OK)
+    raft_status status = raft_node_get(node, "n", RAFT_CONSISTENCY_DEFAULT, 0, &value);
+    if (status == RAFT_OK)
         n = strtoull(raft_value_json(value), NULL, 10);
+    else if (status != RAFT_NOT_FOUND)
+        return NULL; /* the node was stopped before the read */
     raft_value_free(value);
     printf("found %" PRIu64 "\n", n);
     for (;;) {
