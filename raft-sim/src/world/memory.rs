@@ -85,8 +85,8 @@ impl World {
         }
     }
 
-    /// Whether servers keep their whole log in memory. Damaged entries are looked for there. And a leader that
-    /// fails to read an entry from its disk takes a snapshot, which `memory_may_fail` rules out.
+    /// Whether servers keep their whole log in memory. Damaged entries are looked for there. And a leader
+    /// that fails to read an entry from its disk takes a snapshot, which `memory_may_fail` rules out.
     pub(super) fn keeps_whole_logs(&self) -> bool {
         let may_snapshot_damage = self.faults.may_strike(Fault::StateBit)
             && self.faults.may_strike(Fault::FlushFails)
