@@ -104,6 +104,8 @@ def test_the_first_member_from_an_old_image_waits_for_the_others(make_cluster, t
     restore(cluster[0], tmp_path / "image")
     first = with_join(cluster, cluster[0]).start()
     eventually(lambda: "alone_with_join" in codes(first), "it says why it does not lead")
+    transfer = raft_server("client", "--endpoints", first.address, "--timeout", "1s", "transfer", "node_0")
+    assert transfer.code != 0, transfer
     assert first.http.post("/api/set?timeout_ms=1500", {"key": "k", "value": "alone"}).status == 503
     assert read(first) is None
     assert first.http.get("/api/get/k?consistency=stale").status == 503

@@ -26,10 +26,26 @@ impl Node {
         to: Option<NodeId>,
         timeout: Option<Duration>,
     ) -> Result<Transferred, RequestError> {
+        // The replica would take this as permission to lead alone, perhaps from a rolled-back disk.
+        if to.as_ref() == Some(&self.config().node_id) && self.may_be_waiting_for_cluster() {
+            return Err(Unavailable::NotAdmitted.error(self));
+        }
         match self.administer(Task::Transfer { to }, timeout).await? {
             Administered::Transferred { leader, term } => Ok(Transferred { leader_id: leader, term }),
             other => Err(misfit(other)),
         }
+    }
+
+    /// Whether this node was started with `--join`, and is not admitted or has yet to read its members.
+    fn may_be_waiting_for_cluster(&self) -> bool {
+        let is_unconfirmed = self.unavailable() == Some(Unavailable::NotAdmitted)
+            || self.members().configuration_index == LogIndex::ZERO;
+        !self.config().join.is_empty() && is_unconfirmed
+    }
+
+    /// Lets the only voter lead, although it was started with `--join`.
+    pub(super) async fn lead_alone(&self) -> Result<(), RequestError> {
+        self.administer(Task::Transfer { to: Some(self.config().node_id.clone()) }, None).await.map(drop)
     }
 
     /// Changes the members (paper §6). Returns the log index of the configuration in force, once the whole

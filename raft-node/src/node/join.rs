@@ -67,7 +67,7 @@ async fn lead_if_alone(node: Node) {
             let views = client.status_of_all().await;
             if views.iter().all(|view| view.status.as_ref().is_ok_and(|status| !is_later(status))) {
                 // Ignore the error: the loop retries until there is a leader.
-                let _ = node.transfer(Some(node.config().node_id.clone()), None).await;
+                let _ = node.lead_alone().await;
             }
         }
         tokio::time::sleep(AGAIN).await;

@@ -69,6 +69,13 @@ impl World {
         let names = dice.one_in(2);
         let to = dice.index(servers);
         let patience = dice.between(100, 2000);
+        // As `Node::transfer` does, refuse what would let the server lead alone.
+        let is_unconfirmed = self.nodes[at].replica.as_ref().is_some_and(|replica| {
+            replica.consensus().is_waiting_for_its_cluster() || !replica.consensus().knows_configuration()
+        });
+        if names && to == at && self.nodes[at].joins && is_unconfirmed {
+            return;
+        }
         let to = names.then(|| self.nodes[to].id.clone());
         self.order(at, Task::Transfer { to }, patience);
     }
