@@ -4,23 +4,19 @@ import faulthandler
 import os
 import signal
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from types import FrameType
 from typing import Any
 
 import pytest
-from raft_harness import Cluster
+from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, MakeCluster
 
-pytest_plugins = ["raft_harness.left_out", "raft_harness.browser_fixtures"]
+pytest_plugins = ["raft_harness.skip_report", "raft_harness.browser_fixtures"]
 
 # Tests also import the benchmarks, which would otherwise choose their own profile.
 os.environ.setdefault("RAFT_PROFILE", "quick")
 
-MakeCluster = Callable[..., Cluster]
-
-# For tests that say "there was no election": a busy machine must not hold one.
-CALM = ("--election-timeout-min", "1000", "--election-timeout-max", "2000")
 _clusters = pytest.StashKey[list[Cluster]]()
 
 
@@ -110,7 +106,7 @@ def cluster(make_cluster: MakeCluster) -> Cluster:
 @pytest.fixture
 def calm_cluster(make_cluster: MakeCluster) -> Cluster:
     """Like `cluster`, with long election timeouts."""
-    return make_cluster(arguments=CALM).start()
+    return make_cluster(arguments=LONG_ELECTION_TIMEOUTS).start()
 
 
 @pytest.fixture(scope="module")

@@ -8,7 +8,7 @@ import tempfile
 from pathlib import Path
 
 from raft_harness import Cluster
-from raft_harness.shell import raft_server
+from raft_harness.cli import raft_server
 
 DEMOS = ["client demo", "demo failover", "demo consistency"]
 

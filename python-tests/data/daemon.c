@@ -1,4 +1,4 @@
-/* A daemon with a node, a shared list and a client, which does the work of raft_harness/hosted.py. */
+/* A daemon with a node, a shared list and a client, which does the work of raft_harness/web_app.py. */
 #define _POSIX_C_SOURCE 200809L
 #include <inttypes.h>
 #include <stdio.h>

@@ -5,15 +5,17 @@
 for a fixed time to let something happen: `eventually` polls for a condition up to a deadline.
 """
 
-from raft_harness.cluster import Cluster, Joining, Node
+from raft_harness.cluster import LONG_ELECTION_TIMEOUTS, Cluster, Joining, MakeCluster, Node
 from raft_harness.http import Http, Reply, Unreachable
 from raft_harness.process import Process, server_binary
 from raft_harness.waiting import Missed, eventually
 
 __all__ = [
+    "LONG_ELECTION_TIMEOUTS",
     "Cluster",
     "Http",
     "Joining",
+    "MakeCluster",
     "Missed",
     "Node",
     "Process",

@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import Browser
 
 from raft_harness.browser import ARGUMENTS, BROWSER, Alone, Dashboard, chromium
-from raft_harness.c_door import need
+from raft_harness.c_toolchain import need
 from raft_harness.cluster import Cluster, Node
 from raft_harness.namespaces import NamespaceCluster, why_not
 

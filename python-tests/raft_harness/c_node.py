@@ -5,7 +5,7 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
-from raft_harness.c_door import program
+from raft_harness.c_toolchain import program
 from raft_harness.cluster import Cluster, Node
 from raft_harness.ports import free_ports
 from raft_harness.process import Process

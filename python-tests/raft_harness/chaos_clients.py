@@ -7,8 +7,8 @@ from typing import Any
 
 from raft_py import AsyncRaftClient, RaftClient, RaftError
 
-from raft_harness.clients import DEADLINES_MS, KEYS, Client, send
 from raft_harness.history import History, Operation
+from raft_harness.history_clients import DEADLINES_MS, KEYS, Client, send
 from raft_harness.load import Crowd, Outcome
 from raft_harness.namespaces import HostNode, HttpInside, NamespaceCluster
 

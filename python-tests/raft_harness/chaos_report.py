@@ -7,7 +7,7 @@ import statistics
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
-from raft_harness.chaos import Arena, Episode
+from raft_harness.chaos_faults import Arena, Episode
 from raft_harness.cluster import Cluster
 from raft_harness.history import History
 

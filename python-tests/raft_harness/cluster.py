@@ -3,7 +3,7 @@
 import os
 import shutil
 import signal
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
@@ -15,6 +15,11 @@ from raft_harness.process import Process, server_binary
 from raft_harness.waiting import eventually
 
 PAGE = 1000
+# For tests that assert that there was no election: a busy host must not cause one.
+LONG_ELECTION_TIMEOUTS = ("--election-timeout-min", "1000", "--election-timeout-max", "2000")
+
+# The type of the `make_cluster` fixture.
+MakeCluster = Callable[..., "Cluster"]
 
 
 class Node:
@@ -89,6 +94,24 @@ class Node:
         assert not self.running, f"{self} must be stopped first"
         shutil.rmtree(self.data)
 
+    def copy_data(self, to: Path) -> None:
+        """Copies the data directory. A running node is paused meanwhile, so that the copy is consistent."""
+        must_pause = self.running and not self.paused
+        if must_pause:
+            self.pause()
+        shutil.copytree(self.data, to)
+        if must_pause:
+            self.resume()
+
+    def take_disk_image(self) -> None:
+        """Saves the data directory for `restore_disk_image`, as a snapshot of a virtual machine would."""
+        self.copy_data(self.data.with_suffix(".image"))
+
+    def restore_disk_image(self) -> None:
+        """Rolls the data directory back to the image, which is consumed."""
+        self.wipe()
+        self.data.with_suffix(".image").rename(self.data)
+
     def status(self) -> dict[str, Any]:
         found: dict[str, Any] = self.http.get("/api/status").ok()
         return found
@@ -96,6 +119,18 @@ class Node:
     def why(self) -> dict[str, Any]:
         found: dict[str, Any] = self.http.get("/api/why").ok()
         return found
+
+    def problem_codes(self) -> set[str]:
+        """The codes in `/api/why`; empty if the node is unreachable."""
+        try:
+            return {reason["code"] for reason in self.why()["reasons"]}
+        except Unreachable:
+            return set()
+
+    def member_roles(self) -> dict[str, str]:
+        """The role of each member, as this node reports it."""
+        members = self.http.get("/api/members").ok()["members"]
+        return {member["node_id"]: member["role"] for member in members}
 
     def metrics(self) -> dict[str, float]:
         """Its metrics by name and labels, as they are written."""

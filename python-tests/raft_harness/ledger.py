@@ -12,8 +12,8 @@ from raft_py import RaftNode, latest, replicated
 from raft_py.database import Database
 
 from raft_harness.cluster import Cluster, Node
-from raft_harness.module import environment
 from raft_harness.ports import free_ports
+from raft_harness.python_binding import environment
 from raft_harness.waiting import eventually
 
 

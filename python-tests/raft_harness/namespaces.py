@@ -16,7 +16,7 @@ from pathlib import Path
 
 from raft_harness.cluster import Cluster, Node
 from raft_harness.http import Http
-from raft_harness.left_out import not_installed
+from raft_harness.skip_report import not_installed
 
 PORT = 12000
 CLONE_NEWNET = 0x40000000

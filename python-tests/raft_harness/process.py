@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 REPOSITORY = Path(__file__).resolve().parents[2]
+PYTHON_TESTS = REPOSITORY / "python-tests"
 
 
 def build_directory() -> Path:

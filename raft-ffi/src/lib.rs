@@ -11,7 +11,7 @@
 //! The macro `exported!` applies the first two rules. `both!` does the same, and exports a function twice:
 //! `fn get` becomes `raft_node_get` and `raft_client_get`.
 //!
-//! `python-tests/test_c_abuse.py` checks every function of the header for these rules.
+//! `python-tests/c/test_c_api_misuse.py` checks every function of the header for these rules.
 
 #![allow(non_camel_case_types)]
 #![deny(unsafe_op_in_unsafe_fn, clippy::undocumented_unsafe_blocks)]

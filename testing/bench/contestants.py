@@ -24,7 +24,7 @@ from bench_tools import (
 from raft_harness import Cluster, Node, eventually, server_binary
 from raft_harness.ports import free_ports
 from raft_harness.process import Process
-from raft_harness.secure import SecureCluster
+from raft_harness.tls import SecureCluster
 
 WARMUP = 1
 """The seconds of load before each measurement."""

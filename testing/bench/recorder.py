@@ -19,7 +19,7 @@ from typing import Any
 
 from bench_tools import machine_notes, run_load, scratch_directory
 from raft_harness import Cluster
-from raft_harness.files import bytes_in
+from raft_harness.disk_usage import bytes_in
 
 ON, OFF = "on", "off"
 Runs = dict[str, list[dict[str, Any]]]

@@ -22,7 +22,7 @@ from pathlib import Path
 
 from bench_tools import load_generator, machine_notes, scratch_directory
 from raft_harness import Node, Process, Unreachable
-from raft_harness.chaos import Arena, cut_off
+from raft_harness.chaos_faults import Arena, cut_off
 from raft_harness.namespaces import HostNode, HttpInside, NamespaceCluster, why_not
 
 Strike = Callable[[Arena, Node], None]

@@ -1,0 +1,229 @@
+"""Each function of raft.h with what it must not be given: a status, never a crash.
+
+The calls are made in processes of their own, so that a crash is seen. This file is also their program.
+raft_harness/c_api_misuse.py has the cases, and the rows for all functions except those of state machines
+and queues.
+"""
+
+import ctypes
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+from raft_harness import c_api_misuse, c_header
+from raft_harness.c_api_misuse import BAD, LARGE, OK, UTF8, Abuse, Row
+from raft_harness.c_toolchain import prefix
+from raft_harness.libraft import STATUS, Event
+from raft_harness.ports import free_ports
+from raft_harness.process import PYTHON_TESTS
+
+pytestmark = pytest.mark.deadline(300)
+
+REQUEST = Row(optional=frozenset({"command", "question", "user_data"}))
+OTHER_STATE_MACHINE = 31
+
+
+def _named(empty: int) -> Row:
+    """A client checks the name of an object, and a node looks it up."""
+    optional = REQUEST.optional | {"on"}
+    return Row(optional=optional, empty={"on": empty}, too_long={"on": BAD}, not_utf8={"on": UTF8})
+
+
+REQUESTS = {
+    "raft_node_propose_on": _named(OTHER_STATE_MACHINE),
+    "raft_node_query_on": _named(OTHER_STATE_MACHINE),
+    "raft_client_propose_on": _named(BAD),
+    "raft_client_query_on": _named(BAD),
+    "raft_node_propose": REQUEST,
+    "raft_node_query": REQUEST,
+    "raft_node_propose_async": REQUEST,
+    "raft_node_query_async": REQUEST,
+    "raft_client_propose": REQUEST,
+    "raft_client_query": REQUEST,
+    "raft_client_propose_async": REQUEST,
+    "raft_client_query_async": REQUEST,
+}
+# They need a callback that is running: raft-ffi/tests/machine.c calls them.
+REPLIES = {"raft_reply_write": Row(), "raft_reply_fail": Row()}
+SETTERS = {"raft_node_config_set_state_machine": Row(), "raft_node_config_add_state_machine": Row()}
+c_api_misuse.ROWS.update({**SETTERS, **REQUESTS, **REPLIES})
+
+
+def _queued(text: str = "", empty: int = BAD) -> Row:
+    """A call of a queue that has at most one text."""
+    optional = frozenset({"on", "data", "command", "question", "user_data"})
+    return Row(optional=optional, empty={text: empty}, too_long={text: BAD}, not_utf8={text: UTF8})
+
+
+c_api_misuse.ROWS.update(
+    {
+        "raft_node_queue": Row(),
+        "raft_client_queue": Row(),
+        "raft_queue_fd": Row(for_null=-1),
+        "raft_queue_next": Row(),
+        "raft_queue_set": _queued("key"),
+        "raft_queue_get": _queued("key"),
+        "raft_queue_propose": _queued("on"),
+        "raft_queue_query": _queued("on"),
+        "raft_queue_request": Row(
+            optional=frozenset({"json", "user_data"}),
+            empty={"request": BAD, "json": OK},
+            too_long={"request": BAD, "json": LARGE},
+            not_utf8={"request": UTF8, "json": UTF8},
+        ),
+        "raft_queue_watch": _queued("query", empty=OK),
+        "raft_queue_leadership": _queued(),
+        "raft_queue_unwatch": _queued(),
+        "raft_queue_free": Row(),
+    }
+)
+
+
+def _of_lock(good: int = OK) -> Row:
+    """A call with the name of a lock, the text of a leader, or both."""
+    return Row(
+        good=good,
+        empty={"name": BAD, "text": good},
+        too_long={"name": BAD, "text": LARGE},
+        not_utf8={"name": UTF8, "text": UTF8},
+    )
+
+
+LOCKS = {
+    f"raft_{handle}_{call}": _of_lock(good)
+    for handle in ("node", "client")
+    for call, good in [("lock", OK), ("campaign", OK), ("election_leader", STATUS["RAFT_NOT_FOUND"])]
+}
+c_api_misuse.ROWS.update(
+    {
+        **LOCKS,
+        # Of a lock that was released.
+        **{f"raft_lock_{call}": Row() for call in ("token", "guard", "is_held", "release", "free")},
+        "raft_lock_wait_lost": Row(good=STATUS["RAFT_INTERRUPTED"]),
+        "raft_lock_proclaim": _of_lock(c_api_misuse.NO_LEASE),
+    }
+)
+c_api_misuse.GOOD_TEXTS.update({"on": b"nothing", "request": b"POST /api/txn"})
+
+
+class Machine(ctypes.Structure):
+    """raft_state_machine."""
+
+    _fields_ = (
+        ("size", ctypes.c_size_t),
+        ("name", ctypes.c_char_p),
+        ("version", ctypes.c_uint32),
+        *((name, ctypes.c_void_p) for name in ("user_data", "apply", "query", "snapshot", "restore")),
+        *((name, ctypes.c_void_p) for name in ("run_version", "destroy")),
+    )
+
+
+class AbuseWithMachine(Abuse):
+    """Also has a node with a state machine that does nothing, a client of it, and a queue."""
+
+    def __init__(self, library: Path, port: int) -> None:
+        super().__init__(library, port)
+        raft = self.raft
+        for name in REPLIES:
+            del raft.functions[name]
+        # The callbacks ignore their arguments, so one fits all.
+        self._nothing = ctypes.CFUNCTYPE(None)(lambda: None)
+        nothing = ctypes.cast(self._nothing, ctypes.c_void_p).value
+        size = ctypes.sizeof(Machine)
+        self._machine = Machine(size, b"nothing", 1, None, nothing, nothing, nothing, nothing, None, None)
+        self.handles["raft_state_machine"] = ctypes.addressof(self._machine)
+        done = ctypes.CFUNCTYPE(None, ctypes.c_int32, ctypes.c_void_p, ctypes.c_void_p)
+        self._done = done(lambda _status, answer, _data: raft.raft_value_free(answer))
+        (own_port,) = free_ports(1)
+        config = raft.made("raft_node_config_new", b"m", own_port)
+        raft.ok("raft_node_config_set_peers", config, b"m=127.0.0.1:%d" % own_port)
+        raft.ok("raft_node_config_set_ephemeral", config, True)
+        raft.ok("raft_node_config_set_state_machine", config, self.handles["raft_state_machine"])
+        self._own = {
+            "raft_node *": raft.made("raft_node_open", config),
+            "raft_client *": raft.client(own_port),
+        }
+        raft.raft_node_config_free(config)
+        raft.ok("raft_node_start", self._own["raft_node *"])
+        self.handles["raft_queue"] = raft.made("raft_node_queue", self.node)
+        self._event = Event(size=ctypes.sizeof(Event))
+        self.handles["raft_event"] = ctypes.addressof(self._event)
+        self.handles["raft_lock"] = raft.made("raft_node_lock", self.node, b"released", 0, 0)
+        raft.ok("raft_lock_release", self.handles["raft_lock"], 0)
+
+    def fresh(self, function: c_header.Function) -> int | None:
+        if function.name == "raft_queue_free":
+            return self.raft.made("raft_node_queue", self.node)
+        if function.name == "raft_lock_free":
+            return self.raft.made(
+                "raft_node_lock", self._own["raft_node *"], os.urandom(8).hex().encode(), 0, 0
+            )
+        return super().fresh(function)
+
+    def good(self, function: c_header.Function, parameter: c_header.Parameter) -> Any:
+        if parameter.type == "raft_done_callback":
+            return ctypes.cast(self._done, ctypes.c_void_p).value
+        if function.name in REQUESTS and parameter.type in self._own:
+            return self._own[parameter.type]
+        if function.name in LOCKS and parameter.name == "ttl_ms":
+            return 0
+        return super().good(function, parameter)
+
+
+def abuse(mode: str, timeout: float = 240) -> str:
+    """Runs one of the modes; what it said last is where it crashed."""
+    port = next(port for port in free_ports(40) if port % 2 == 0)
+    command = [sys.executable, "-X", "faulthandler", __file__]
+    done = subprocess.run(
+        [*command, prefix().library, str(port), mode],
+        capture_output=True,
+        text=True,
+        timeout=timeout,
+        env={**os.environ, "PYTHONPATH": str(PYTHON_TESTS)},
+        check=False,
+    )
+    last = "\n".join(done.stdout.splitlines()[-3:])
+    assert done.returncode == 0, f"exit {done.returncode}, last:\n{last}\n{done.stderr[-4000:]}"
+    return done.stdout
+
+
+def test_every_function_of_the_header_has_a_row() -> None:
+    names = [function.name for function in c_header.functions()]
+    assert len(names) > 50
+    assert set(names) == set(c_api_misuse.ROWS)
+
+
+def test_what_each_function_says_about_threads_and_pointers() -> None:
+    for function in c_header.functions():
+        assert re.search(r"^ \* Threads: any, ", function.comment, re.MULTILINE), function.name
+        if any(parameter.type.endswith("*") for parameter in function.parameters):
+            assert re.search(r"^ \* Pointers: ", function.comment, re.MULTILINE), function.name
+
+
+def test_one_bad_argument_at_a_time() -> None:
+    said = abuse("one-by-one")
+    assert re.search(r"^1[1-6]\d\d cases, 1[2-5]\d functions$", said, re.MULTILINE), said[-200:]
+
+
+@pytest.mark.long
+def test_from_eight_threads() -> None:
+    assert "8 threads, " in abuse("eight-threads")
+
+
+def test_in_the_wrong_order() -> None:
+    assert "in order" in abuse("wrong-order")
+
+
+def test_after_a_fork() -> None:
+    assert "forked" in abuse("fork")
+
+
+if __name__ == "__main__":
+    c_api_misuse.MODES[sys.argv[3]](AbuseWithMachine(Path(sys.argv[1]), int(sys.argv[2])))
+    # A callback that comes while the interpreter ends would abort the process.
+    sys.stdout.flush()
+    os._exit(0)

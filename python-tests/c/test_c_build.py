@@ -1,0 +1,193 @@
+"""The C library as it is installed, and the quick start compiled against it as a user would."""
+
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+from raft_harness import c_header
+from raft_harness.c_quick_start import build_with_cmake, run_quick_start
+from raft_harness.c_toolchain import EXAMPLES, STRICT, install, need, prefix, program, run
+from raft_harness.ports import free_ports
+from raft_harness.process import PYTHON_TESTS, REPOSITORY
+
+pytestmark = pytest.mark.deadline(300)
+
+DIALECTS = [
+    ("gcc", "-std=c11"),
+    ("clang", "-std=c11"),
+    ("g++", "-std=c++17"),
+    ("clang++", "-std=c++17"),
+]
+
+
+@pytest.mark.parametrize("dialect", DIALECTS, ids=lambda dialect: dialect[0])
+def test_the_quick_start(dialect: tuple[str, str], tmp_path: Path) -> None:
+    executable = prefix().compile(EXAMPLES / "quickstart.c", tmp_path / "quickstart", *dialect)
+    run_quick_start(executable, tmp_path)
+
+
+@pytest.mark.parametrize("compiler", ["gcc", "clang++"])
+@pytest.mark.long
+def test_the_quick_start_linked_statically(compiler: str, tmp_path: Path) -> None:
+    """Where there is only libraft.a, `pkg-config --static` names all it takes."""
+    installed = install(tmp_path / "prefix")
+    for shared in installed.lib.glob("libraft.so*"):
+        shared.unlink()
+    dialect = dict(DIALECTS)[compiler]
+    quick_start = EXAMPLES / "quickstart.c"
+    executable = installed.compile(quick_start, tmp_path / "quickstart", compiler, dialect, static=True)
+    shutil.rmtree(installed.directory)
+    assert "libraft" not in run("ldd", executable)
+    run_quick_start(executable, tmp_path)
+
+
+def test_programs_that_need_no_shared_library(tmp_path: Path) -> None:
+    """With both libraries installed, as they always are."""
+    need("cc", "readelf")
+    source = EXAMPLES / "quickstart.c"
+    for name, options in {"raft-static": [], "raft": ["-static"]}.items():
+        flags = prefix().pkg_config("--cflags", "--libs", *(["--static"] if options else []), package=name)
+        executable = tmp_path / name
+        run("cc", *options, source, *flags, "-o", executable, timeout=120)
+        needed = run("readelf", "-d", executable)
+        assert "libraft" not in needed, f"{name}: {needed}"
+        run_quick_start(executable, tmp_path)
+
+
+def test_cmake_finds_the_installed_library(tmp_path: Path) -> None:
+    build_with_cmake(prefix().directory, tmp_path)
+
+
+@pytest.mark.long
+def test_ldconfig_takes_the_version_that_was_installed_last(tmp_path: Path) -> None:
+    need("ldconfig")
+    installed = install(tmp_path / "prefix")
+    (current,) = (path for path in installed.lib.glob("libraft.so.1.*") if not path.is_symlink())
+    for older in ("libraft.so.1.1.0", "libraft.so.1.99.0"):
+        shutil.copy(current, installed.lib / older)
+    another = installed.lib / "libraft.so.1.0.another"
+    another.write_text("another project's")
+    install(tmp_path / "prefix")
+    run("ldconfig", "-n", installed.lib)
+    assert (installed.lib / "libraft.so.1").resolve() == current
+    assert another.exists()
+
+
+def test_the_command_in_the_quick_starts_comment(tmp_path: Path) -> None:
+    need("cc", "pkg-config")
+    source = (EXAMPLES / "quickstart.c").read_text()
+    command = re.search(r"^ \* +(cc .*)$", source, re.MULTILINE)
+    assert command, "the comment says how to compile it"
+    shutil.copy(EXAMPLES / "quickstart.c", tmp_path)
+    env = {"PATH": "/usr/bin:/bin", "PKG_CONFIG_PATH": str(prefix().lib / "pkgconfig")}
+    run("sh", "-c", command[1], cwd=tmp_path, env=env)
+    assert "libraft.so.1 =>" in run("ldd", tmp_path / "quickstart")
+
+
+@pytest.mark.parametrize("compiler", ["gcc", "clang"])
+def test_the_node_program_and_the_header_alone(compiler: str, tmp_path: Path) -> None:
+    prefix().compile(EXAMPLES / "node.c", tmp_path / "node", compiler, "-std=c11")
+    for standard in ("-std=c99", "-std=c11", "-std=c2x"):
+        run(compiler, standard, *STRICT, "-x", "c", "-fsyntax-only", prefix().header)
+
+
+def test_what_the_shared_library_shows() -> None:
+    """The functions of the header and nothing else, under the name of their ABI."""
+    need("nm", "readelf")
+    ours = {function.name for function in c_header.functions()}
+    for options, library in (["-D"], prefix().library), (["-g"], prefix().lib / "libraft.a"):
+        found = run("nm", "--defined-only", *options, library).splitlines()
+        assert {line.split()[-1] for line in found if len(line.split()) == 3} == ours, library
+    dynamic = run("readelf", "-d", prefix().library)
+    assert "Library soname: [libraft.so.1]" in dynamic
+    assert "#define RAFT_ABI_VERSION 1\n" in prefix().header.read_text()
+    needed = set(re.findall(r"Shared library: \[(.+?)\]", dynamic))
+    assert needed <= {"libgcc_s.so.1", "libm.so.6", "libc.so.6", "ld-linux-x86-64.so.2", "libpthread.so.0"}
+
+
+def test_nothing_is_called_as_in_debians_libraft(tmp_path: Path) -> None:
+    """Debian's libraft-dev is another project with the same file names: its symbols are not ours."""
+    listed = (PYTHON_TESTS / "data/debian-libraft-symbols.txt").read_text().splitlines()
+    theirs = {line for line in listed if not line.startswith("#")}
+    assert len(theirs) > 90
+    archive = run("nm", "--defined-only", "-g", prefix().lib / "libraft.a", timeout=120)
+    ours = {line.split()[-1] for line in archive.splitlines() if len(line.split()) == 3}
+    assert {function.name for function in c_header.functions()} <= ours
+    assert not ours & theirs
+    assert fresh_symbols(tmp_path) <= theirs, "Debian's library has grown: bring data/ up to date"
+
+
+def fresh_symbols(directory: Path) -> set[str]:
+    """What the package has that Debian offers here; nothing where it cannot be had."""
+    if shutil.which("apt-get") is None or shutil.which("dpkg") is None:
+        return set()
+    command = [
+        "apt-get",
+        "-o",
+        "Acquire::Retries=0",
+        "-o",
+        "Acquire::http::Timeout=5",
+        "download",
+        "libraft2",
+    ]
+    try:
+        subprocess.run(command, cwd=directory, capture_output=True, timeout=30, check=True)
+    except (subprocess.SubprocessError, OSError):
+        return set()
+    run("dpkg", "-x", next(directory.glob("libraft2_*.deb")), directory / "there")
+    library = next((directory / "there").rglob("libraft.so.*.*"))
+    return {line.split()[-1] for line in run("nm", "-D", "--defined-only", library).splitlines()}
+
+
+def test_where_things_are_installed(tmp_path: Path) -> None:
+    """DESTDIR is where they are put, --prefix where they will be used from."""
+    directory = Path("/opt/somewhere")
+    installed = install(directory, destdir=tmp_path)
+    version = run("sed", "-n", 's/^version = "\\(.*\\)"$/\\1/p', REPOSITORY / "Cargo.toml").strip()
+    files = {str(path.relative_to(installed.directory)) for path in installed.directory.rglob("*.*")}
+    real = f"libraft.so.1.{version}"
+    shared = {f"lib/{real}", "lib/libraft.so.1", "lib/libraft.so"}
+    described = {"lib/pkgconfig/raft.pc", "lib/pkgconfig/raft-static.pc"}
+    described |= {"lib/cmake/raft/raft-config.cmake", "lib/cmake/raft/raft-config-version.cmake"}
+    assert files == {*shared, *described, "lib/libraft.a", "include/raft.h"}
+    assert (installed.lib / "libraft.so").resolve().name == real
+    assert installed.pkg_config("--modversion") == [version]
+    assert installed.pkg_config("--cflags") == ["-I/opt/somewhere/include"]
+    assert installed.pkg_config("--libs") == ["-L/opt/somewhere/lib", "-lraft"]
+    assert "-lpthread" in installed.pkg_config("--static", "--libs")
+    other = install(directory, "--libdir", "/opt/somewhere/lib64", destdir=tmp_path / "other")
+    assert (other.directory / "lib64/libraft.so.1").exists()
+    assert not other.lib.exists()
+
+
+def test_the_installer_refuses_what_it_cannot_use() -> None:
+    command = REPOSITORY / "raft-ffi/install"
+    for arguments in (["--prefix", "not/absolute"], ["--nonsense"]):
+        done = subprocess.run(
+            [command, "--no-build", *arguments], capture_output=True, text=True, check=False
+        )
+        assert done.returncode == 2, done
+        assert done.stderr.startswith("install: ")
+
+
+def test_a_port_that_is_taken_is_told_in_words(tmp_path: Path) -> None:
+    (port,) = free_ports(1)
+    first = subprocess.Popen(
+        [program("node"), "n", str(port), f"n=127.0.0.1:{port}", tmp_path / "a"],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+    )
+    assert first.stdout
+    try:
+        assert first.stdout.readline().startswith("started n with raft ")
+        command = [str(program("node")), "n", str(port), f"n=127.0.0.1:{port}", str(tmp_path / "b")]
+        second = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
+        assert second.returncode == 1
+        assert f"cannot listen on 127.0.0.1:{port}" in second.stderr
+        assert "(listen)" in second.stderr
+    finally:
+        first.terminate()
+        assert first.wait(timeout=30) == 0

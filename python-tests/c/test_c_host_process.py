@@ -1,0 +1,86 @@
+"""What a node and a client do to the process they are in: nothing. And what a client reads from it."""
+
+import ctypes
+import subprocess
+import sys
+import threading
+import time
+from pathlib import Path
+
+import pytest
+from raft_harness.c_toolchain import prefix
+from raft_harness.libraft import STATUS, Library
+from raft_harness.ports import free_ports
+from raft_harness.process import PYTHON_TESTS
+
+
+@pytest.mark.parametrize("mode", ["server-side", "client-side", "stop-during-start", "leaks"])
+def test_the_host_lives_on(mode: str) -> None:
+    """No SIGPIPE from peers that go away, no signal handler, no thread or descriptor left over."""
+    (port,) = free_ports(1)
+    command = [sys.executable, "-m", "raft_harness.c_host_program", str(prefix().library), str(port), mode]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=100, cwd=PYTHON_TESTS, check=False)
+    assert done.returncode == 0, f"exit {done.returncode} (-13 is SIGPIPE)\n{done.stderr}"
+    assert done.stdout == "alive\n"
+
+
+def test_a_client_finds_its_nodes_in_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
+    library = Library(prefix().library)
+    monkeypatch.setenv("RAFT_ENDPOINTS", "nowhere")
+    config = library.made("raft_client_config_new")
+    client = ctypes.c_void_p()
+    refused = library.raft_client_open(config, ctypes.addressof(client))
+    assert (refused, client.value) == (STATUS["RAFT_BAD_REQUEST"], None)
+    assert library.message().startswith("RAFT_ENDPOINTS: bad endpoint: ")
+    library.raft_client_config_free(config)
+
+
+def test_the_calls_of_a_client_can_be_ended() -> None:
+    """Without it, a daemon's SIGTERM would wait for the time limits of its threads."""
+    library = Library(prefix().library)
+    (port,) = free_ports(1)
+    client = library.client(port)
+    answers: list[int] = []
+
+    def call() -> None:
+        answers.append(library.raft_client_set_text(client, b"k", b"v", 60_000, None))
+
+    threads = [threading.Thread(target=call) for _ in range(3)]
+    for thread in threads:
+        thread.start()
+    time.sleep(0.2)
+    library.ok("raft_client_stop", client)
+    for thread in threads:
+        thread.join(10)
+    call()
+    assert answers == [STATUS["RAFT_INTERRUPTED"]] * 3 + [STATUS["RAFT_SHUTTING_DOWN"]]
+    library.raft_client_free(client)
+
+
+STAGES = [
+    "exit",
+    "end-of-thread",
+    "cancelled",
+    "no-standard-files",
+    "log-callback",
+    "slow-log-callback",
+    "fork-while-logging",
+]
+
+
+@pytest.fixture(scope="module")
+def stages(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    source = PYTHON_TESTS / "data/stages.c"
+    return prefix().compile(
+        source, tmp_path_factory.mktemp("stages") / "stages", "cc", "-std=gnu11", "-pthread"
+    )
+
+
+@pytest.mark.parametrize("stage", STAGES)
+def test_calls_work_at_every_stage_of_a_process(stage: str, stages: Path, tmp_path: Path) -> None:
+    """And none of them ends the process, or writes into a descriptor that is the program's."""
+    ports = [str(port) for port in free_ports(2)]
+    done = subprocess.run(
+        [stages, stage, *ports], capture_output=True, text=True, timeout=60, cwd=tmp_path, check=False
+    )
+    assert done.returncode == 0, f"exit {done.returncode}\n{done.stderr}"

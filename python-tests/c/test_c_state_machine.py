@@ -1,0 +1,142 @@
+"""State machines in C: the bank of examples/c, and every use of one in raft-ffi/tests/machine.c."""
+
+from pathlib import Path
+
+import pytest
+from raft_harness import MakeCluster
+from raft_harness.c_node import CNode
+from raft_harness.c_toolchain import VALGRIND, need, prefix, program, run
+from raft_harness.cluster import Cluster, Node
+from raft_harness.ports import free_ports
+from raft_harness.process import REPOSITORY
+from raft_harness.waiting import eventually
+
+pytestmark = pytest.mark.deadline(600)
+
+USES = REPOSITORY / "raft-ffi/tests/machine.c"
+OCTETS = {"content-type": "application/octet-stream"}
+
+
+class Bank(CNode):
+    """A node that runs examples/c/bank.c."""
+
+    cluster: "Banks"
+
+    def command(self) -> list[str | Path]:
+        return [program("bank"), self.node_id, str(self.port), self.cluster.peers]
+
+    def move(self, transfer: str, wanted: str = "moved") -> None:
+        """Moves money; tries again while there is no leader, and the money is not moved."""
+
+        def moved() -> bool:
+            answer = self.ask(transfer)
+            assert answer == wanted or answer.startswith("error: no "), answer
+            return answer == wanted
+
+        eventually(moved, f"{self} moves {transfer}", 30)
+
+    def balances(self) -> list[int]:
+        """What all have agreed on."""
+        return [int(balance) for balance in self.ask("").split()]
+
+    def own_balances(self) -> list[int]:
+        """What this node has applied."""
+        reply = self.http.post("/api/query?consistency=stale", b"", OCTETS)
+        assert reply.status == 200, reply
+        return [int(balance) for balance in reply.body.split()]
+
+
+class JoiningBank(Bank):
+    """A further node."""
+
+    def command(self) -> list[str | Path]:
+        return [program("bank"), self.node_id, str(self.port), self.cluster[0].address]
+
+
+class Banks(Cluster):
+    """A cluster of banks."""
+
+    def _make_nodes(self, size: int) -> list[Node]:
+        return [Bank(self, f"node_{n}", port) for n, port in enumerate(free_ports(size))]
+
+    @property
+    def banks(self) -> list[Bank]:
+        return [node for node in self.nodes if isinstance(node, Bank)]
+
+    def check(self, wanted: list[int]) -> None:
+        """Every node has applied the same transfers, and no money is gone."""
+        assert sum(wanted) == 1000
+        for bank in self.banks:
+            assert bank.balances() == wanted
+            eventually(lambda bank=bank: bank.own_balances() == wanted, f"{bank} has {wanted}")  # type: ignore[misc]
+
+
+def test_money_is_conserved(make_cluster: MakeCluster) -> None:
+    """While each node is killed in turn, over a snapshot and restarts, and on a node that joins later."""
+    cluster = make_cluster(kind=Banks).start()
+    assert isinstance(cluster, Banks)
+    wanted = [100] * 10
+    cluster.banks[0].move("0 1 101", "not enough money")
+    cluster.banks[1].move("0 10 1", "not a transfer: write FROM TO AMOUNT")
+    for n, victim in enumerate(cluster.banks):
+        victim.kill()
+        for bank in cluster.banks:
+            if bank.running:
+                for _ in range(5):
+                    bank.move(f"{n} {n + 5} 7")
+                    wanted[n], wanted[n + 5] = wanted[n] - 7, wanted[n + 5] + 7
+        victim.start().wait_healthy()
+    cluster.check(wanted)
+
+    taken = cluster[0].http.post("/api/snapshot", {}).ok()
+    cluster.banks[1].move("5 0 70")
+    wanted[5], wanted[0] = wanted[5] - 70, wanted[0] + 70
+    cluster.kill_all()
+    cluster.start()
+    cluster.check(wanted)
+
+    newcomer = JoiningBank(cluster, "node_3", free_ports(1)[0])
+    newcomer.start()
+    cluster.nodes.append(newcomer)
+    newcomer.wait_healthy(30)
+    newcomer.move("9 8 100")
+    wanted[9], wanted[8] = wanted[9] - 100, wanted[8] + 100
+    cluster.check(wanted)
+    assert newcomer.status()["last_applied"] > taken["index"]
+
+
+def test_the_store_stands_beside_it(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1, kind=Banks).start()
+    cluster[0].http.set_key("k", "v").ok()
+    assert cluster[0].http.get_key("k").ok()["value"] == "v"
+
+
+@pytest.mark.parametrize("compiler", ["gcc", "clang", "g++", "clang++"])
+def test_the_bank_compiles(compiler: str, tmp_path: Path) -> None:
+    dialect = "-std=c++20" if "++" in compiler else "-std=c99"
+    prefix().compile(REPOSITORY / "examples/c/bank.c", tmp_path / "bank", compiler, dialect)
+
+
+@pytest.mark.parametrize("dialect", [("gcc", "-std=c99"), ("clang++", "-std=c++17")], ids=lambda it: it[0])
+def test_every_use(dialect: tuple[str, str], tmp_path: Path) -> None:
+    """What is refused, `destroy` in every case, an older header, errors, versions, and the completions."""
+    (port,) = free_ports(1)
+    executable = prefix().compile(USES, tmp_path / "machine", *dialect)
+    assert run(executable, str(port), tmp_path, timeout=200) == "every use\n"
+
+
+def test_state_on_disk(tmp_path: Path) -> None:
+    """A copy beside commands, a restart with the folder and without it, and one `close` for each `open`."""
+    (port,) = free_ports(1)
+    executable = prefix().compile(
+        USES.with_name("on_disk.c"), tmp_path / "on_disk", "gcc", "-std=c99", "-pthread"
+    )
+    assert run(executable, str(port), tmp_path / "data") == "on disk\n"
+
+
+@pytest.mark.long
+def test_most_uses_under_valgrind(tmp_path: Path) -> None:
+    need("valgrind")
+    (port,) = free_ports(1)
+    executable = prefix().compile(USES, tmp_path / "machine", "gcc", "-std=c99", "-g")
+    assert run(*VALGRIND, executable, str(port), tmp_path, "fewer", timeout=500) == "every use\n"

@@ -1,0 +1,27 @@
+"""The C examples under valgrind: no byte read or written that should not be, none lost."""
+
+from pathlib import Path
+
+import pytest
+from raft_harness.c_quick_start import run_quick_start
+from raft_harness.c_toolchain import VALGRIND, need, prefix, program, run
+from raft_harness.ports import free_ports
+from raft_harness.process import PYTHON_TESTS
+
+pytestmark = pytest.mark.deadline(600)
+
+
+@pytest.mark.long
+def test_the_quick_start(tmp_path: Path) -> None:
+    need("valgrind")
+    run_quick_start(program("quickstart"), tmp_path, *VALGRIND, timeout=500)
+
+
+def test_everything_else(tmp_path: Path) -> None:
+    """What the quick start leaves out: a client, keys, each kind of value, each kind of failure, restarts."""
+    need("valgrind")
+    source = PYTHON_TESTS / "data/every_call.c"
+    (port,) = free_ports(1)
+    executable = prefix().compile(source, tmp_path / "every_call", "cc", "-std=c11", "-g")
+    assert run(executable, str(port), cwd=tmp_path) == "every call\n"
+    assert run(*VALGRIND, executable, str(port), cwd=tmp_path, timeout=500) == "every call\n"

@@ -1,0 +1,194 @@
+"""Five real nodes, faults of all kinds one after another, clients of several kinds: what they saw is
+linearizable, nothing acknowledged is lost, no write happens twice, and writes go on soon.
+
+RAFT_CHAOS_SECONDS sets how long (15; 1200 before a release). RAFT_SEED repeats a run's choices.
+raft_harness/chaos_faults.py has the faults, chaos_clients.py the clients of single keys, and
+chaos_workloads.py the others, which use both our API and etcd's. These must hold:
+
+- Every answer is one that the API allows during a fault. No node fails, or has another state than the rest.
+- After each fault, a write is acknowledged. A wiped, replaced or re-added member becomes a voter.
+- Transactions are atomic, apply at most once and only if their conditions hold, and respect real time.
+- Watches report each change once and in order, and agree with every read.
+- No lease ends early, returns after its end, or has the id of another. Abandoned ones expire with their keys.
+- A lock has one holder, whether taken in Python or through etcd's API.
+- At the end, writes are repeated under their `Idempotency-Key`s, and each key is read through each node.
+  All nodes then hold the same store, and have the same `applied_hash`.
+- `raft-sim --history` accepts all of it, and refuses it once one read is changed to a stale one.
+"""
+
+import os
+import pickle
+import random
+import time
+from pathlib import Path
+
+import pytest
+from raft_harness import Cluster, MakeCluster, chaos_checks, chaos_report, eventually
+from raft_harness.chaos_clients import Clients
+from raft_harness.chaos_faults import KINDS, MEMBER_FAULTS, Arena, Deck, Episode, strike
+from raft_harness.chaos_members import wait_until_all_vote
+from raft_harness.chaos_workloads import Workloads
+from raft_harness.history import History, Operation, assert_it_bites, check
+from raft_harness.history_clients import KEYS, send
+from raft_harness.load import Outcome
+from raft_harness.namespaces import HostNode, HttpInside, NamespaceCluster, why_not
+
+SECONDS = float(os.environ.get("RAFT_CHAOS_SECONDS", "15"))
+SEED = int(os.environ.get("RAFT_SEED", "0")) or random.randrange(1, 1 << 30)
+BOUND = 60.0
+"""Seconds after which a cluster without faults counts as stuck."""
+REPEATED = min(2000, int(10 * SECONDS))
+"""Acknowledged writes that are repeated at the end, and again so many of unknown outcome."""
+REASON = why_not()
+
+
+def wait_for_a_write(history: History) -> float:
+    """Seconds until the next write is acknowledged."""
+    begin, before = time.monotonic(), len(history.acked_writes)
+    eventually(lambda: len(history.acked_writes) > before, "a write is acknowledged", BOUND, 0.001)
+    return time.monotonic() - begin
+
+
+def turmoil(arena: Arena, history: History, workloads: Workloads) -> tuple[list[Episode], list[float]]:
+    """Faults, and calm between them, until the time is over."""
+    chance = random.Random(SEED)
+    deck = Deck(chance)
+    episodes: list[Episode] = []
+    recoveries: list[float] = []
+    with Clients(arena.cluster, history, SEED) as clients, workloads:
+        wait_for_a_write(history)
+        end = time.monotonic() + SECONDS
+        # However short the run or slow the host, it has these.
+        required = [*MEMBER_FAULTS, "mix"]
+        while required or time.monotonic() < end:
+            kind = required.pop() if required else deck.draw()
+            print(time.strftime("%T"), kind)
+            episodes.append(strike(kind, arena, chance))
+            recoveries.append(wait_for_a_write(history))
+            clients.raise_errors()
+            workloads.raise_errors()
+            time.sleep(chance.uniform(0.2, 1.2))  # calm: part of what is drawn
+        wait_until_all_vote(arena.cluster)
+        eventually(lambda: len(history.acked_writes) > 300, "every key has had several values", BOUND)
+        workloads.finish()
+        arena.finish()
+    return episodes, recoveries
+
+
+def doors(cluster: NamespaceCluster) -> list[HttpInside]:
+    nodes = [node for node in cluster.nodes if isinstance(node, HostNode)]
+    return [HttpInside(cluster.hub, node.host, node.port) for node in nodes]
+
+
+def send_until_acknowledged(door: HttpInside, operation: Operation) -> None:
+    """A busy host can cause an election even without a fault."""
+    deadline = time.monotonic() + BOUND
+    while send(door, operation, 5000) is not Outcome.ACKED:
+        assert time.monotonic() < deadline, operation
+
+
+def repeat_under_the_same_keys(cluster: NamespaceCluster, history: History) -> int:
+    """Repeats writes through any node: those acknowledged get the revision that they had, and those of
+    unknown outcome one, whether they had happened or not. The checker compares it with what others saw; for
+    the rest, their outcome stays unknown, since nobody heard of them in time."""
+    chance = random.Random(SEED)
+    through, repeated = doors(cluster), 0
+    for outcome in (Outcome.ACKED, Outcome.UNKNOWN):
+        writes = [op for op in history.operations if op.once is not None and op.outcome is outcome]
+        for operation in chance.sample(writes, min(len(writes), REPEATED)):
+            send_until_acknowledged(chance.choice(through), operation)
+            repeated += 1
+    for door in through:
+        door.close()
+    return repeated
+
+
+def read_all(cluster: NamespaceCluster, history: History) -> None:
+    """Reads every key through every node: what was acknowledged has to be there."""
+    for n, door in enumerate(doors(cluster)):
+        for key in KEYS:
+            operation = history.begin(Operation(f"end-{n}", "get", key))
+            send_until_acknowledged(door, operation)
+            history.end(operation, Outcome.ACKED)
+        door.close()
+
+
+def assert_equal(cluster: NamespaceCluster) -> None:
+    cluster.assert_stores_equal(30)
+
+    def at_one_index() -> set[tuple[int, str]] | None:
+        found = {(s["last_applied"], s["applied_hash"]) for s in (node.status() for node in cluster)}
+        return found if len(dict(found)) == 1 else None
+
+    hashes = eventually(at_one_index, "all nodes have applied the same number of entries")
+    assert len(hashes) == 1, f"the nodes have applied different things: {hashes}"
+
+
+def test_a_seed_draws_the_same_faults() -> None:
+    """All kinds, each before any comes again."""
+    count = len(KINDS)
+    decks = [Deck(random.Random(seed)) for seed in (1, 1, 2)]
+    first, same, other = [[deck.draw() for _ in range(2 * count)] for deck in decks]
+    assert first == same != other
+    for half in (first[:count], first[count:]):
+        assert sorted(half) == sorted(KINDS)
+
+
+def test_gaps_are_counted_within_spells() -> None:
+    acked = [10, 11, 30, 31, 60]
+    assert chaos_report.gaps(acked, [(0, 20), (40, 70)]) == [(0, 10), (10, 11), (11, 20), (40, 60), (60, 70)]
+    assert chaos_report.worst(chaos_report.gaps([], [(5, 9)])) == 4, "nothing at all is a gap"
+    episode = Episode("kill one", 12, 14)
+    found = chaos_report.gaps(acked, [(0, 70)])
+    assert chaos_report.overlapping(found, episode) == [(11, 30)]
+
+
+def test_who_is_a_majority(tmp_path: Path) -> None:
+    """Three of five alive, each of which hears the other two."""
+    arena = Arena(Cluster(tmp_path, 5))  # type: ignore[arg-type] # no link of it is cut in truth
+    a, b, c, d, e = arena.cluster.nodes
+    assert arena.can_work([d, e], [])
+    assert not arena.can_work([c, d, e], [])
+    assert arena.can_work([], [(a, b), (d, e)])
+    assert arena.can_work([], [(a, other) for other in (b, c, d, e)])
+    assert not arena.can_work([d, e], [(a, b)]), "one way is not connected"
+    chained = [(a, b), (b, c), (c, d), (d, e)]
+    deaf = [(x, y) for x in (a, b, c, d, e) for y in (a, b, c, d, e) if x is not y]
+    deaf = [pair for pair in deaf if pair not in chained and pair[::-1] not in chained]
+    assert not arena.can_work([], deaf)
+
+
+@pytest.mark.skipif(REASON is not None, reason=str(REASON))
+@pytest.mark.deadline(int(300 + 3 * SECONDS))
+def test_chaos(make_cluster: MakeCluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    cluster = make_cluster(5, kind=NamespaceCluster)
+    assert isinstance(cluster, NamespaceCluster)
+    cluster.start()
+    cluster.wait_for_leader()
+    arena, history, file = Arena(cluster), History(), tmp_path / "history.jsonl"
+    with capsys.disabled():
+        print(
+            f"\nchaos: RAFT_SEED={SEED} RAFT_CHAOS_SECONDS={SECONDS:.0f} "
+            "pytest -s python-tests/chaos/test_chaos.py"
+        )
+    seen = chaos_checks.Observations()
+    workloads = Workloads(cluster, seen, SEED)
+    try:
+        episodes, recoveries = turmoil(arena, history, workloads)
+        repeated = repeat_under_the_same_keys(cluster, history)
+        read_all(cluster, history)
+        assert_equal(cluster)
+    finally:
+        history.write(file)
+        (tmp_path / "observations.pickle").write_bytes(pickle.dumps(seen))
+    verdict = check(file)
+    with capsys.disabled():
+        print("\n".join(chaos_report.report(history, arena, episodes, recoveries)))
+        print(f"{repeated:,} writes repeated at the end under the same Idempotency-Key")
+        print("successes:", ", ".join(f"{thread.label} {thread.successes:,}" for thread in workloads.threads))
+        print(f"watches began {len(seen.feeds)} times")
+        print(f"history of {file.stat().st_size / 1e6:.1f} MB: {verdict.stdout.strip()[-3000:]}")
+    assert verdict.returncode == 0, f"{file}: {verdict.stdout[-5000:]}{verdict.stderr}"
+    chaos_checks.check(seen)
+
+    assert_it_bites(history, tmp_path / "tampered.jsonl")

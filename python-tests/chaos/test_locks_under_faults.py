@@ -1,0 +1,197 @@
+"""Processes that share a lock, while they and the nodes are killed, paused and cut off.
+
+No two hold the lock at a time, nothing written under an old token is accepted, no lock ends early, and each
+ends in time after its holder. RAFT_LOCKS_SECONDS sets how long (12; 600 for the full proof). RAFT_SEED
+repeats the order of the faults.
+"""
+
+import json
+import os
+import random
+import signal
+import sys
+import time
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass
+from itertools import pairwise
+from pathlib import Path
+
+import pytest
+from raft_harness import Cluster, MakeCluster, Node, Process, eventually
+from raft_harness.namespaces import NamespaceCluster, why_not
+from raft_harness.process import PYTHON_TESTS
+from raft_harness.python_binding import environment
+
+SECONDS = float(os.environ.get("RAFT_LOCKS_SECONDS", "12"))
+SEED = int(os.environ.get("RAFT_SEED", "0")) or random.randrange(1, 1 << 30)
+TTL = 1.5
+LATEST = 1.0
+"""How long after its time a lease may end, in seconds."""
+WORKERS = 4
+PROGRAM = PYTHON_TESTS / "raft_harness/lock_worker.py"
+
+
+@dataclass(frozen=True, order=True)
+class Event:
+    """Something that a worker has told."""
+
+    at: float
+    what: str
+    number: int
+    """The token or the term."""
+    revision: int
+    worker: int
+
+
+class Workers:
+    """The processes that share the lock, and one that watches who leads."""
+
+    def __init__(self, cluster: Cluster, directory: Path) -> None:
+        self.cluster, self.directory = cluster, directory
+        self.processes = [self._start(n) for n in range(WORKERS)]
+        self.watcher = self._start(WORKERS, "watch")
+
+    def _start(self, n: int, task: str = "work") -> Process:
+        inside = self.cluster.hub if isinstance(self.cluster, NamespaceCluster) else None
+        where = [] if inside is None else ["ip", "netns", "exec", inside]
+        nodes = [node.address for node in self.cluster]
+        command = [*where, sys.executable, str(PROGRAM), task, str(TTL), *nodes]
+        return Process(command, self.directory / f"worker{n}", env=environment())
+
+    def events(self) -> list[Event]:
+        """All that was told up to now, in order."""
+        found = []
+        for n in range(WORKERS + 1):
+            for line in (self.directory / f"worker{n}").read_text().splitlines(keepends=True):
+                if line.startswith("[") and line.endswith("]\n"):  # a killed worker may not finish its line
+                    what, at, number, revision = json.loads(line)
+                    found.append(Event(at, what, number, revision, n))
+        return sorted(found)
+
+    def holder(self) -> int:
+        """Waits until a worker gets the lock, and returns which."""
+        began = time.monotonic()
+        return eventually(lambda: self._got_after(began), "a worker gets the lock", 15).worker
+
+    def _got_after(self, moment: float) -> Event | None:
+        return next((event for event in self.events() if event.what == "got" and event.at > moment), None)
+
+    def kill(self, n: int) -> None:
+        self.processes[n].kill()
+
+    def restart(self, n: int) -> None:
+        self.processes[n] = self._start(n)
+
+    def close(self) -> None:
+        for process in [*self.processes, self.watcher]:
+            process.send(signal.SIGCONT)
+            process.kill()
+
+
+def _kill_holder(workers: Workers) -> float:
+    holder = workers.holder()
+    workers.kill(holder)
+    at = time.monotonic()
+    workers.holder()
+    workers.restart(holder)
+    return at
+
+
+def _pause_holder(workers: Workers) -> float:
+    holder = workers.holder()
+    workers.processes[holder].send(signal.SIGSTOP)
+    at = time.monotonic()
+    workers.holder()
+    time.sleep(0.1)
+    workers.processes[holder].send(signal.SIGCONT)
+    return at
+
+
+def _to_leader(
+    strike: Callable[[Cluster, Node], object], heal: Callable[[Cluster, Node], object]
+) -> Callable[[Workers], float]:
+    def fault(workers: Workers) -> float:
+        leader = workers.cluster.wait_for_leader()
+        workers.holder()
+        strike(workers.cluster, leader)
+        at = time.monotonic()
+        workers.holder()
+        heal(workers.cluster, leader)
+        return at
+
+    return fault
+
+
+def _cut_off(cluster: Cluster, node: Node) -> None:
+    assert isinstance(cluster, NamespaceCluster)
+    cluster.cut_off(node)
+
+
+def _heal(cluster: Cluster, _node: Node) -> None:
+    assert isinstance(cluster, NamespaceCluster)
+    cluster.heal()
+
+
+FAULTS: dict[str, Callable[[Workers], float]] = {
+    "holder killed": _kill_holder,
+    "holder paused": _pause_holder,
+    "leader killed": _to_leader(lambda _, node: node.kill(), lambda _, node: node.start()),
+    "leader paused": _to_leader(lambda _, node: node.pause(), lambda _, node: node.resume()),
+    "leader cut off": _to_leader(_cut_off, _heal),
+}
+
+
+def _check_order(events: list[Event]) -> None:
+    """Holders follow one another, and so do their writes."""
+    got = sorted((event.number, event.at) for event in events if event.what == "got")
+    tokens = [token for token, _ in got]
+    assert len(set(tokens)) == len(tokens), "two have the same token"
+    held = {event.number: event.at for event in events if event.what == "held"}
+    for (token, _), (following, at) in pairwise(got):
+        assert held.get(token, 0) <= at, f"{token} was still held when {following} got the lock"
+    wrote = sorted((event.revision, event.number) for event in events if event.what == "wrote")
+    late = [pair for pair in pairwise(wrote) if pair[0][1] > pair[1][1]]
+    assert not late, f"written under an old token: {late[:3]}"
+
+
+def _longest_wait(events: list[Event], faults: list[tuple[str, float]]) -> float:
+    """Seconds until the lock had its next holder after a fault, or after the last change of leader before."""
+    got = [event.at for event in events if event.what == "got"]
+    leads = [event.at for event in events if event.what == "leads"]
+    longest = 0.0
+    for _, at in faults:
+        following = next(moment for moment in got if moment > at)
+        since = max([at, *(moment for moment in leads if moment < following)])
+        longest = max(longest, following - since)
+    return longest
+
+
+@pytest.mark.deadline(int(SECONDS * 1.2) + 90)
+def test_a_lock_has_one_holder_whatever_fails(make_cluster: MakeCluster, tmp_path: Path, timed: bool) -> None:
+    can_cut = why_not() is None
+    cluster = make_cluster(3, kind=NamespaceCluster if can_cut else Cluster).start()
+    names = [name for name in FAULTS if can_cut or "cut" not in name]
+    chance = random.Random(SEED)
+    workers = Workers(cluster, tmp_path)
+    struck: list[tuple[str, float]] = []
+    try:
+        workers.holder()
+        end = time.monotonic() + SECONDS
+        while time.monotonic() < end:
+            if len(struck) % len(names) == 0:
+                chance.shuffle(names)
+            name = names[len(struck) % len(names)]
+            struck.append((name, FAULTS[name](workers)))
+            cluster.wait_healthy()
+        events = workers.events()
+    finally:
+        workers.close()
+    _check_order(events)
+    longest = _longest_wait(events, struck)
+    if timed:
+        assert longest <= TTL + LATEST
+    told = Counter(event.what for event in events)
+    assert told["wrote"] > 0
+    print(f"\nseed {SEED}, faults {dict(Counter(name for name, _ in struck))}, {dict(told)},")
+    print(f"longest wait after a fault {longest:.2f} s (ttl {TTL} s)")

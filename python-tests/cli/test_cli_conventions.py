@@ -1,0 +1,63 @@
+"""The CLI accepts what users of similar tools type."""
+
+import json
+from pathlib import Path
+
+import pytest
+from raft_harness.cli import raft_server
+from raft_harness.cluster import Cluster
+
+CLUSTER_ARGUMENTS = ["--election-timeout-min", "1s", "--election-timeout-max", "2s"]
+
+
+def client(endpoints: str, *words: str, stdin: str = "") -> str:
+    done = raft_server("client", "--endpoints", endpoints, "--timeout", "20s", *words, stdin=stdin)
+    assert done.code == 0, done
+    return done.out
+
+
+@pytest.mark.parametrize(
+    ("line", "advice"),
+    [
+        ("clsuter --nodes 3", "'raft-server cluster'"),
+        ("status", "'raft-server client status'"),
+        ("stauts", "'raft-server client status'"),
+        ("put name 1", "'raft-server client put'"),
+        ("node_0", "<PORT>"),
+        ("clusters 99999", "1 to 65535"),
+        ("backup --timeout 2h", "1ms to 1h"),
+        ("client keys --timeout 1us", "milliseconds"),
+    ],
+)
+def test_usage_errors_name_the_right_form(line: str, advice: str, tmp_path: Path) -> None:
+    assert advice in raft_server(*line.split(), directory=tmp_path).one_line_error()
+
+
+def test_aliases_and_raw_values(shared_cluster: Cluster) -> None:
+    endpoints = shared_cluster.endpoints
+    for value in ("", "é", "two\nlines\n"):
+        client(endpoints, "put", "k", "-", stdin=value)
+        assert client(endpoints, "get", "k", "--raw") == value
+    assert json.loads(client(endpoints, "ls", "-o", "json")) == {"keys": ["k"]}
+    assert "deleted" in client(endpoints, "rm", "k")
+    assert client(endpoints, "member", "list") == client(endpoints, "members")
+
+
+def test_status_shows_all_members(shared_cluster: Cluster) -> None:
+    endpoint = shared_cluster[0].address
+    rows = client(endpoint, "status").split("\n\n")[0].splitlines()[1:]
+    assert [row.split()[0] for row in rows] == [node.node_id for node in shared_cluster]
+    status = json.loads(client(endpoint, "status", "-o", "json"))
+    assert (len(status["nodes"]), len(status["other_members"])) == (1, 2)
+
+
+def test_a_transfer_is_no_failure_after_both_leaders_restart(calm_cluster: Cluster) -> None:
+    old, new = calm_cluster.wait_for_leader(), calm_cluster.followers()[0]
+    term = json.loads(client(calm_cluster.endpoints, "transfer", new.node_id, "-o", "json"))["term"]
+    client(calm_cluster.endpoints, "set", "a", "1")
+    for node in (old, new):
+        node.stop()
+        node.start().wait_healthy()
+    outages = json.loads(client(calm_cluster.endpoints, "history", "-o", "json"))["outages"]
+    (cause,) = (outage["cause"] for outage in outages if outage["term"] == term)
+    assert cause in ("handed over", "was stopped")

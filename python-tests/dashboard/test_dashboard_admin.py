@@ -1,0 +1,196 @@
+"""The dashboard in a browser: operations on the cluster, and finding keys among many."""
+
+import json
+import os
+import shlex
+from pathlib import Path
+
+from raft_harness import Cluster, Joining, eventually
+from raft_harness.browser import NARROW, Dashboard
+from raft_harness.browser_fixtures import MakeAlone, OpenDashboard
+from raft_harness.cli import raft_server, run
+from raft_harness.incident_diagram import assert_accessible
+from raft_harness.ports import free_ports
+from raft_harness.process import server_binary
+
+CLUSTER_ARGUMENTS = ("--election-timeout-min", "1000", "--election-timeout-max", "2000")
+KEYS = int(os.environ.get("RAFT_DASHBOARD_KEYS", "3000"))
+
+
+def choose(dashboard: Dashboard, operation: str, member: str = "", name: str = "", address: str = "") -> None:
+    dashboard.page.get_by_role("radio", name=operation).check()
+    if member:
+        dashboard.find("#manage-member").select_option(member)
+    if name:
+        dashboard.find("#manage-name").fill(name)
+        dashboard.find("#manage-address").fill(address)
+
+
+def confirm(dashboard: Dashboard) -> None:
+    dashboard.find("#manage-go").click()
+    dashboard.page.get_by_role("button", name="Confirm").click()
+
+
+def told(dashboard: Dashboard, beginning: str) -> None:
+    dashboard.wait_text("#manage-outcome:visible .title", beginning, whole=False)
+
+
+def figures(dashboard: Dashboard) -> list[str]:
+    """Voters, working ones, the majority, and how many may fail: now, and afterwards."""
+    return [" ".join(row.split()) for row in dashboard.find("#manage-preview tbody tr").all_inner_texts()]
+
+
+def commands(dashboard: Dashboard) -> list[str]:
+    return dashboard.find(".command code").all_inner_texts()
+
+
+def members(cluster: Cluster) -> list[str]:
+    return [member["node_id"] for member in cluster.wait_for_leader().status()["members"]]
+
+
+def test_transfer_snapshot_and_backup(
+    shared_cluster: Cluster, open_dashboard: OpenDashboard, make_alone: MakeAlone, tmp_path: Path
+) -> None:
+    shared_cluster[0].http.set_key("saved", 1).ok()
+    for number, server in enumerate([shared_cluster[0], make_alone(shared_cluster)]):
+        old = shared_cluster.wait_for_leader()
+        new = shared_cluster.others(old)[0]
+        dashboard = open_dashboard(server).wait_level("ok")
+        dashboard.find("#manage").click()
+        choose(dashboard, "Transfer", new.node_id)
+        dashboard.find("#manage-go").dblclick()
+        assert dashboard.text("#manage-question") == f"Make {new.node_id} the leader?"
+        dashboard.find("#manage-cancel").click()
+        assert not any("api/transfer" in url for url in dashboard.requests), "nothing without a confirmation"
+        confirm(dashboard)
+        told(dashboard, f"{new.node_id} leads term")
+        assert shared_cluster.wait_for_leader() is new
+        dashboard.wait_text("#fact-leader", new.node_id)
+        choose(dashboard, "Snapshot")
+        confirm(dashboard)
+        told(dashboard, "The snapshot ends at entry")
+        assert new.status()["snapshot_index"] > 0
+        choose(dashboard, "Backup")
+        with dashboard.page.expect_download() as download:
+            confirm(dashboard)
+        download.value.save_as(tmp_path / "backup")
+        data = tmp_path / f"restored{number}"
+        done = raft_server("restore", tmp_path / "backup", "new", "127.0.0.1:7000", "--data-dir", data)
+        assert done.code == 0, done.err
+    shared_cluster[0].http.delete_key("saved").ok()
+
+
+def test_members_change_after_a_preview(
+    calm_cluster: Cluster, open_dashboard: OpenDashboard, make_alone: MakeAlone
+) -> None:
+    leader = calm_cluster.wait_for_leader()
+    lost, other = calm_cluster.others(leader)
+    dashboard = open_dashboard(make_alone(calm_cluster), size=NARROW, theme="dark").wait_level("ok")
+    dashboard.find("#manage").click()
+    choose(dashboard, "Remove", other.node_id)
+    assert figures(dashboard) == ["Now 3 3 2 1", "After 2 2 2 0"]
+    dashboard.find("#manage-go").click()
+    lost.kill()
+    dashboard.wait_text("#manage-obstacle", "1 of the remaining 2 voters would work", whole=False)
+    assert dashboard.text("#manage-question") == "", "the question was about another majority"
+    assert dashboard.find("#manage-go").get_attribute("aria-disabled") == "true"
+    assert_accessible(dashboard.page)
+    dashboard.screenshot("manage-refused")
+
+    new = Joining(calm_cluster, "node_3", free_ports(1)[0])
+    choose(dashboard, "Replace", lost.node_id, new.node_id, new.address)
+    assert figures(dashboard) == ["Now 3 2 2 0", "After 3 3 2 1"]
+    confirm(dashboard)
+    told(dashboard, "Waiting until node_3 runs")
+    assert shlex.split(commands(dashboard)[1])[:4] == ["raft-server", "node_3", str(new.port), "--join"]
+    dashboard.screenshot("manage-replace")
+    calm_cluster.nodes.remove(lost)
+    calm_cluster.nodes.append(new.start())
+    told(dashboard, f"node_3 votes in place of {lost.node_id}")
+
+    # The shell must take this name for no option, and run nothing of this address.
+    address = "$(id)'`id`;*:9"
+    choose(dashboard, "Add", name="-x", address=address)
+    dashboard.find("#manage-learner").check()
+    echo = ["bash", "-c", f'raft-server() {{ printf "%s\\n" "$@"; }}; {commands(dashboard)[0]}']
+    assert run(echo).out.splitlines()[-3:] == ["--", "-x", address]
+    choose(dashboard, "Add", name="-x", address=f"127.0.0.1:{free_ports(1)[0]}")
+    confirm(dashboard)
+    told(dashboard, "-x is a learner")
+    choose(dashboard, "Remove", "-x")
+    done = run([server_binary(), *shlex.split(commands(dashboard)[0])[1:]])
+    assert (done.code, "-x" in members(calm_cluster)) == (0, False), done.err
+    choose(dashboard, "Remove", other.node_id)
+    confirm(dashboard)
+    told(dashboard, f"{other.node_id} is no member")
+    assert members(calm_cluster) == sorted([leader.node_id, "node_3"])
+
+
+def test_the_page_of_a_removed_node_follows_the_cluster(
+    calm_cluster: Cluster, open_dashboard: OpenDashboard
+) -> None:
+    removed = calm_cluster.followers()[0]
+    dashboard = open_dashboard(removed).wait_level("ok")
+    dashboard.find("#manage").click()
+    choose(dashboard, "Add", name="backup", address="127.0.0.1:9")
+    assert shlex.split(commands(dashboard)[1])[-3:] == ["--", "backup", "9"], "the name is also a command"
+    choose(dashboard, "Remove", removed.node_id)
+    confirm(dashboard)
+    choose(dashboard, "Snapshot")
+    dashboard.wait_text(
+        "#manage-obstacle", f"{removed.node_id} serves this page, and is no member", whole=False
+    )
+    new = Joining(calm_cluster, "node_3", free_ports(1)[0])
+    calm_cluster.nodes.append(new.start())
+    dashboard.page.get_by_text("All 3 members are up").wait_for(state="attached")
+
+
+def test_keys_are_found_by_search_and_in_a_tree(
+    shared_cluster: Cluster, open_dashboard: OpenDashboard
+) -> None:
+    http = shared_cluster.wait_for_leader().http
+    names = [f"users/{n % 25:02}/Name-{n}" for n in range(KEYS)]
+    for at in range(0, KEYS, 1000):
+        http.post(
+            "/api/txn", {"then": [{"set": {"key": name, "value": 1}} for name in names[at : at + 1000]]}
+        ).ok()
+    exact = b'{"b":1.0,"list":[12345678901234567890,{ },"a,\\"{"],"long":"' + b"x" * 2000 + b'"}'
+    http.request("PUT", "/api/raw/users", exact, {"content-type": "application/json"}).ok()
+    dashboard = open_dashboard(shared_cluster[0])
+
+    def shows(expected: list[str], count: int) -> None:
+        keys = "rows => rows.map(row => row.dataset.key)"
+        eventually(
+            lambda: dashboard.find("#rows > li").evaluate_all(keys) == expected, f"it shows {expected}", 30
+        )
+        assert dashboard.text("#count").replace("\u202f", "") == f"{count} keys"
+
+    dashboard.page.get_by_role("radio", name="Tree").check()
+    shows(["users", "users/"], KEYS + 1)
+    dashboard.page.get_by_role("button", name="Format users").click()
+    dashboard.wait_text(
+        ".formatted", '{\n  "b": 1.0,\n  "list": [\n    12345678901234567890,\n    {},', whole=False
+    )
+    assert json.loads(dashboard.text(".formatted")) == json.loads(exact)
+    assert_accessible(dashboard.page)
+    dashboard.screenshot("tree", whole=True)
+    dashboard.find("#rows").get_by_role("button", name="users/").click()
+    shows([f"users/{n:02}/" for n in range(20)], KEYS)
+    dashboard.find("#next").click()
+    shows([f"users/{n}/" for n in range(20, 25)], KEYS)
+    dashboard.find("#rows").get_by_role("button", name="24/").click()
+    shows(sorted(name for name in names if name.startswith("users/24/"))[:20], KEYS // 25)
+    dashboard.find("#path").get_by_role("button", name="All keys").click()
+    shows(["users", "users/"], KEYS + 1)
+
+    dashboard.page.get_by_role("radio", name="Search").check()
+    dashboard.page.get_by_role("searchbox", name="Keys that contain").fill("name-29")
+    found = sorted(name for name in names if "Name-29" in name)
+    shows(found[:20], len(found))
+    dashboard.find("#next").click()
+    shows(found[20:40], len(found))
+    dashboard.find("#prefix").fill("nowhere")
+    dashboard.wait_text("#empty-title", "No key contains “nowhere”")
+    # One request deletes at most 100,000 keys.
+    for prefix in ("users/0", "users"):
+        http.post("/api/delete", {"prefix": prefix}).ok()

@@ -1,0 +1,319 @@
+"""The dashboard in a browser while something is wrong that is no node's death, or with the browser itself."""
+
+import json
+import re
+import threading
+import time
+from contextlib import suppress
+from http.client import HTTPConnection, HTTPException
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+from playwright.sync_api import Browser, Route, expect
+from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, Joining, MakeCluster, eventually
+from raft_harness.browser import NARROW, Dashboard
+from raft_harness.browser_fixtures import MakeAlone, OpenDashboard
+from raft_harness.cluster import Node
+from raft_harness.disk_faults import SickCluster, SmallDiskCluster, SmallDiskNode
+from raft_harness.namespaces import NamespaceCluster
+from raft_harness.ports import free_ports
+from raft_harness.proxy import SlowProxy
+
+HIDE = """hidden => {
+  Object.defineProperty(document, "hidden", { value: hidden, configurable: true });
+  document.dispatchEvent(new Event("visibilitychange"));
+}"""
+
+
+def test_a_followers_hung_disk_is_shown(make_cluster: MakeCluster, open_dashboard: OpenDashboard) -> None:
+    cluster = make_cluster(kind=SickCluster, arguments=LONG_ELECTION_TIMEOUTS).start()
+    assert isinstance(cluster, SickCluster)
+    leader = cluster.wait_for_leader()
+    sick, other = (cluster.sick(node) for node in cluster.others(leader))
+    dashboard = open_dashboard(other).wait_level("ok")
+    sick.disk("hang")
+    leader.http.set_key("k", 1).ok()
+    dashboard.wait_level("degraded")
+    assert dashboard.text("#sentence") == f"{leader.node_id} leads, 2 of 3 members are healthy"
+    note = f"{sick.node_id} has a disk that does not answer. One more loss would stop all writes."
+    assert dashboard.text("#health-note") == note
+    assert dashboard.text("#fact-up") == "2 of 3"
+    assert "disk has not answered for" in dashboard.card(sick.node_id).locator(".card-note").inner_text()
+    assert "by itself once the disk" in dashboard.text(f'.answer[data-node="{sick.node_id}"]')
+    dashboard.screenshot("hung-disk", whole=True)
+    sick.disk_recovers()
+    dashboard.wait_level("ok")
+    assert dashboard.find("#reasons").is_hidden()
+
+
+def test_it_names_the_cause_and_keeps_the_events(
+    calm_cluster: Cluster, open_dashboard: OpenDashboard
+) -> None:
+    """What the nodes report of their disks is made up here."""
+    leader = calm_cluster.wait_for_leader()
+    follower = calm_cluster.others(leader)[0]
+    reports: dict[str, list[str]] = {}
+
+    def report(route: Route) -> None:
+        def member(node: Node) -> dict[str, object]:
+            codes = reports.get(node.node_id, [])
+            own = [{"code": code, "detail": "", "advice": "", "node_id": node.node_id} for code in codes]
+            why = {"ok": True, "summary": "", "reasons": own}
+            known = {"node_id": node.node_id, "address": node.address, "status": node.status()}
+            return known | {"reach": "up", "error": None, "age_ms": 0, "why": why}
+
+        event = json.dumps({"served_by": None, "members": [member(node) for node in calm_cluster]})
+        route.fulfill(content_type="text/event-stream", body=f"event: cluster\ndata: {event}\n\n")
+
+    dashboard = open_dashboard(leader, size=NARROW)
+    dashboard.page.route("**/api/dashboard/events?changes", report)
+    dashboard.page.reload()
+    dashboard.wait_level("ok")
+    # Nothing fits on a full disk, so it does not answer either.
+    reports[follower.node_id] = ["disk_hung", "disk_full"]
+    dashboard.wait_text(
+        "#health-note", f"{follower.node_id} has a full disk. One more loss would stop all writes."
+    )
+    reports[leader.node_id] = ["disk_full"]
+    full = f"Nothing can be written: the disk of the leader, {leader.node_id}, is full"
+    dashboard.wait_text("#sentence", full)
+    reports.clear()
+    dashboard.wait_level("ok")
+    reports[follower.node_id] = ["wiped"]
+    dashboard.wait_level("degraded")
+    newest, *cured, second, first = dashboard.find("#history .what").all_inner_texts()
+    assert (first, second) == (f"{follower.node_id} has a full disk", f"{leader.node_id} has a full disk")
+    assert set(cured) == {f"{node.node_id} is well again" for node in (leader, follower)}
+    assert newest == f"{follower.node_id} has lost data, and gets it from the others"
+    top = dashboard.find("#picture").evaluate("e => e.getBoundingClientRect().top + scrollY")
+    assert top < 2 * NARROW[1], "an incident is read before the store"
+
+
+class SmallLearner(SmallDiskNode, Joining):
+    """A node with a small disk that is added to a cluster."""
+
+
+def test_a_learners_full_disk_is_shown(make_cluster: MakeCluster, open_dashboard: OpenDashboard) -> None:
+    cluster = make_cluster(kind=SmallDiskCluster, arguments=("--record-mib", "4")).start()
+    leader = cluster.wait_for_leader()
+    small = SmallLearner(cluster, "small", free_ports(1)[0])
+    learner = {"node_id": small.node_id, "address": small.address, "learner": True}
+    leader.http.post("/api/members", learner).ok()
+    small.start()
+    cluster.nodes.append(small)
+    eventually(small.has_reserve, "the reserve is taken")
+    dashboard = open_dashboard(leader).wait_level("ok")
+    small.disk.fill()
+    for n in range(50):
+        leader.set_eventually(f"large/{n % 8}", "x" * 200_000)
+    leader = cluster.wait_for_leader()
+    dashboard.wait_text("#sentence", f"{leader.node_id} leads, 3 of 4 members are healthy")
+    dashboard.wait_text("#health-note", "small has a full disk. 1 more may be lost.")
+    assert dashboard.find("#health").get_attribute("data-level") == "degraded"
+    assert "Make room on this disk" in dashboard.text(f'.answer[data-node="{small.node_id}"]')
+
+
+def test_the_page_of_a_node_that_is_cut_off_goes_on_with_another(
+    network: NamespaceCluster, browser_inside: Browser
+) -> None:
+    leader = network.wait_for_leader()
+    lonely, other = network.others(leader)
+    pages = [Dashboard(browser_inside, f"http://{node.address}/") for node in (lonely, other)]
+    for page in pages:
+        page.wait_level("ok")
+    network.cut_off(lonely)
+    for page in pages:
+        page.wait_text("#sentence", f"{leader.node_id} leads, 2 of 3 members are up")
+        page.wait_text("#health-note", f"{lonely.node_id} does not answer. ", whole=False)
+    assert pages[0].operate("set", "k", "v") == "Set “k”"
+    network.heal()
+    # Only the leader and that node no longer hear each other: whoever is asked says that all are up.
+    network.cut(leader, lonely)
+    note = f"{lonely.node_id} does not follow the leader. One more loss would stop all writes."
+    pages[1].wait_text("#health-note", note)
+    assert pages[1].text("#sentence") == f"{leader.node_id} leads, 2 of 3 members are healthy"
+    network.heal()
+    for page in pages:
+        page.wait_level("ok")
+        page.close()
+
+
+def test_a_page_without_one_of_its_files_is_loaded_again(calm_cluster: Cluster, browser: Browser) -> None:
+    """Browsers drop the requests under way when the addresses of their machine change."""
+    page = Dashboard(browser, f"http://{calm_cluster[0].address}/").wait_level("ok").page
+    loaded = page.evaluate("() => performance.getEntriesByType('resource').map(entry => entry.name)")
+    files = {url for url in loaded if "/dashboard/" in url and "/api/" not in url}
+    assert {url.rpartition("/")[2] for url in files} >= {"main.js", "style.css"}
+    waiting: set[str] = set()
+
+    def drop_once(route: Route) -> None:
+        if route.request.url in waiting:
+            waiting.remove(route.request.url)
+            route.abort("connectionfailed")
+        else:
+            route.continue_()
+
+    page.route("**/dashboard/*", drop_once)
+    for dropped in [{file} for file in files] + [files]:
+        waiting |= dropped
+        page.reload()
+        # Until it is loaded again, a page without its style can say the same.
+        expect(page.locator("body")).to_have_css("margin-top", "0px", timeout=5000)
+        page.wait_for_selector('#health[data-level="ok"]', timeout=5000)
+        assert not waiting
+    page.context.close()
+
+
+class BelowAPath(BaseHTTPRequestHandler):
+    """A proxy that serves a node below /raft, with or without the slash at its end."""
+
+    protocol_version = "HTTP/1.1"
+    node: Node
+
+    def forward(self) -> None:
+        target = self.path.removeprefix("/raft")
+        if target == self.path:
+            self.send_error(404)
+            return
+        body = self.rfile.read(int(self.headers.get("content-length", 0)))
+        connection = HTTPConnection(self.node.host, self.node.port)
+        headers = {name: value for name, value in self.headers.items() if name.lower() != "connection"}
+        connection.request(self.command, target if target.startswith("/") else f"/{target}", body, headers)
+        answer = connection.getresponse()
+        self.send_response(answer.status)
+        for name, value in answer.getheaders():
+            if name.lower() not in ("connection", "transfer-encoding", "content-length"):
+                self.send_header(name, value)
+        self.send_header("connection", "close")
+        self.end_headers()
+        with suppress(ConnectionError, HTTPException):
+            while part := answer.read1():
+                self.wfile.write(part)
+        connection.close()
+
+    do_GET = do_POST = forward  # noqa: N815
+
+    def log_message(self, *_: object) -> None: ...
+
+
+def test_it_works_below_a_path_of_a_proxy(calm_cluster: Cluster, browser: Browser) -> None:
+    leader = calm_cluster.wait_for_leader()
+    handler = type("Handler", (BelowAPath,), {"node": leader})
+    with ThreadingHTTPServer(("127.0.0.1", 0), handler) as proxy:
+        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        origin = f"http://127.0.0.1:{proxy.server_port}"
+        for path in ("/raft/", "/raft", "/raft?from=a#link"):
+            dashboard = Dashboard(browser, origin + path).wait_level("ok")
+            assert dashboard.operate("set", "k", path) == "Set “k”"
+            dashboard.row("k").get_by_text(path).wait_for()
+            # Before a page without the slash is left, the browser looks for its files in the wrong place.
+            strangers = [url for url in dashboard.requests if not url.startswith(f"{origin}/raft")]
+            assert path != "/raft/" or strangers == []
+            assert all(url.startswith(f"{origin}/dashboard/") for url in strangers)
+            dashboard.close()
+        proxy.shutdown()
+
+
+@pytest.mark.long
+def test_hidden_tabs_leave_room_for_others(calm_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
+    """A browser has six connections to a server, for all its tabs."""
+    calm_cluster.wait_for_leader()
+    first = open_dashboard(calm_cluster[0]).wait_level("ok")
+    for _ in range(8):
+        hidden = first.context.new_page()
+        hidden.goto(first.url)
+        hidden.wait_for_selector('#health[data-level="ok"]')
+        hidden.evaluate(HIDE, True)
+    assert first.operate("set", "k", "v") == "Set “k”"
+    # What was hidden is live again at once.
+    calm_cluster[0].http.set_key("more", 1).ok()
+    hidden.evaluate(HIDE, False)
+    hidden.wait_for_selector('#rows > li[data-key="more"]')
+    eventually(lambda: hidden.inner_text("#fact-keys") == "2", "the members are heard again")
+
+
+def test_what_happened_during_a_sleep_has_no_time_of_its_own(
+    calm_cluster: Cluster, open_dashboard: OpenDashboard
+) -> None:
+    """Unless a node remembers it. This page gets no histories, as with nodes of release 0.2."""
+    leader = calm_cluster.wait_for_leader()
+    dashboard = open_dashboard(leader)
+    plain = f"{dashboard.url}api/dashboard/events"
+    dashboard.page.route("**/api/dashboard/events*", lambda route: route.continue_(url=plain))
+    dashboard.page.clock.install()
+    dashboard.page.reload()
+    dashboard.wait_level("ok")
+    gone = calm_cluster.others(leader)[0]
+    dashboard.page.evaluate(HIDE, True)
+    gone.kill()
+    # Where nobody looks for a moment, the node stops asking the others.
+    dashboard.page.wait_for_timeout(500)
+    dashboard.page.clock.fast_forward("10:00:00")
+    dashboard.page.evaluate(HIDE, False)
+    event = dashboard.find("#history li").filter(has_text=f"{gone.node_id} went down")
+    told = event.locator("time")
+    assert re.fullmatch(r"after (\d+ \w+, )?\d\d:\d\d:\d\d", told.inner_text())
+    assert (told.get_attribute("title") or "").startswith("Between ")
+    assert "No node answers" not in dashboard.text("#link")
+    assert not any(moment.link == "old" for moment in dashboard.timeline()), "it did not look for news"
+
+
+def test_a_connection_that_a_sleep_has_ended_tells_nothing_of_its_node(
+    calm_cluster: Cluster, browser: Browser
+) -> None:
+    leader = calm_cluster.wait_for_leader()
+    with SlowProxy(leader.port, 1e9) as proxy:
+        dashboard = Dashboard(browser, f"http://127.0.0.1:{proxy.port}/").wait_level("ok")
+        debugger = dashboard.context.new_cdp_session(dashboard.page)
+        debugger.send("Debugger.enable")
+        debugger.send("Debugger.pause")
+        proxy.cut()
+        time.sleep(2)
+        debugger.send("Debugger.resume")
+        leader.http.set_key("after", "waking up").ok()
+        dashboard.page.wait_for_selector('#rows > li[data-key="after"]')
+        assert "went down" not in dashboard.text("#history")
+        dashboard.close()
+
+
+@pytest.mark.parametrize("served_by", ["node", "alone"])
+def test_a_member_where_no_browser_can_go(
+    calm_cluster: Cluster, make_alone: MakeAlone, open_dashboard: OpenDashboard, served_by: str
+) -> None:
+    """No URL has room for the zone of an IPv6 address."""
+    leader = calm_cluster.wait_for_leader()
+    address = f"[::1%1]:{free_ports(1)[0]}"
+    leader.http.post("/api/members", {"node_id": "zoned", "address": address, "learner": True}).ok()
+    dashboard = open_dashboard(leader if served_by == "node" else make_alone(calm_cluster))
+    dashboard.wait_text("#sentence", f"{leader.node_id} leads, 3 of 4 members are up")
+    assert dashboard.card("zoned").locator(".address").inner_text() == address
+    dashboard.page.wait_for_selector("#empty-title")
+
+
+def test_a_cluster_of_the_first_version_is_shown_too(
+    calm_cluster: Cluster, make_alone: MakeAlone, open_dashboard: OpenDashboard
+) -> None:
+    """Its nodes list whole values only, and take keys in the path alone."""
+    exact = {"10": "1.0", "9": "12345678901234567890", "text": '"é"', "bytes": '{"$base64":"/wA="}'}
+    for key, value in exact.items():
+        body = f'{{"key":{json.dumps(key)},"value":{value}}}'.encode()
+        calm_cluster[0].http.request("POST", "/api/set", body, {"content-type": "application/json"}).ok()
+    dashboard = open_dashboard(make_alone(calm_cluster))
+    problem = {
+        "code": "not_found",
+        "title": "Not found",
+        "detail": "there is nothing at this path",
+        "status": 404,
+    }
+    unknown = re.compile(r"/api/(dashboard/contents|raw\?)")
+    dashboard.page.route(unknown, lambda route: route.fulfill(status=404, json=problem))
+    dashboard.page.reload()
+    dashboard.page.wait_for_selector("#rows > li")
+    shown = zip(
+        dashboard.find("#rows .key").all_inner_texts(),
+        dashboard.find("#rows .value").all_inner_texts(),
+        strict=True,
+    )
+    assert list(shown) == [("10", "1.0"), ("9", "12345678901234567890"), ("bytes", "/wA="), ("text", '"é"')]
+    assert dashboard.operate("get", "10") == "“10” is a number"
+    assert dashboard.operate("get", "11") == "“11” is not set"

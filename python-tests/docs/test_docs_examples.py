@@ -1,0 +1,25 @@
+"""The pages of the manual: what they show is run and compared. raft_harness/doc_runner.py says how.
+
+`python -m raft_harness.doc_runner ../docs/http.md`, in python-tests, writes what has changed in a page.
+"""
+
+from pathlib import Path
+
+import pytest
+from raft_harness.c_toolchain import need
+from raft_harness.doc_runner import PAGES, Session, check, sessions
+from raft_harness.namespaces import why_not
+
+SHOWN = [
+    pytest.param(session, id=f"{page.stem}: {session.title}") for page in PAGES for session in sessions(page)
+]
+REASON = why_not()
+
+
+@pytest.mark.skipif(REASON is not None, reason=str(REASON))
+@pytest.mark.parametrize("session", SHOWN)
+def test_it_shows_what_is_printed(session: Session, tmp_path: Path) -> None:
+    need("curl", "cc", "pkg-config")
+    if any(step.command.startswith("etcdctl") for step in session.steps):
+        need("etcdctl")
+    check(session, tmp_path)

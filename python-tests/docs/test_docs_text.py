@@ -1,0 +1,87 @@
+"""The text of the manual: its links resolve, and it quotes the examples faithfully."""
+
+import re
+from pathlib import Path
+
+import pytest
+from raft_harness.cli import run
+from raft_harness.doc_runner import blocks
+from raft_harness.process import REPOSITORY
+
+CHANGELOG = REPOSITORY / "CHANGELOG.md"
+# The pages of earlier releases that are no longer at their place.
+MOVED = "chaos demos design formats fuzzing model-checking mutation simulation status tls tokens values"
+
+
+def _files() -> list[Path]:
+    """The files of the repository, without what was built."""
+    listed = run(["git", "ls-files", "-z"], REPOSITORY)
+    if listed.code:
+        pytest.skip("this is no clone of the repository")
+    return [path for name in listed.out.split("\0") if (path := REPOSITORY / name).is_file()]
+
+
+def _leads_somewhere(link: str, page: Path) -> bool:
+    name, _, anchor = link.partition("#")
+    target = page.parent / name if name else page
+    return target.exists() and (not anchor or anchor in _anchors(target))
+
+
+def _anchors(page: Path) -> set[str]:
+    text = re.sub(r"^```.*?^```", "", page.read_text(), flags=re.MULTILINE | re.DOTALL)
+    titles = re.findall(r"^#+ (.*)$", text, re.MULTILINE)
+    named = set(re.findall(r'<a id="([\w-]+)">', text))
+    return named | {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
+
+
+def test_links_lead_somewhere() -> None:
+    broken = [
+        f"{page.relative_to(REPOSITORY)}: {link}"
+        for page in _files()
+        if page.suffix == ".md"
+        for link in re.findall(r"\]\(([^)\s]+)\)", page.read_text())
+        if "://" not in link and not _leads_somewhere(link, page)
+    ]
+    assert not broken, "\n".join(broken)
+
+
+def test_comments_and_messages_name_pages_that_exist() -> None:
+    broken = [
+        f"{path.relative_to(REPOSITORY)}: {link}"
+        for path in _files()
+        if path != CHANGELOG
+        for link in re.findall(r"\bdocs/[\w/-]+\.md(?:#[\w-]+)?", path.read_text(errors="replace"))
+        if not _leads_somewhere(link, CHANGELOG)
+    ]
+    assert not broken, "\n".join(broken)
+
+
+def test_the_changelog_says_where_each_page_went() -> None:
+    table = CHANGELOG.read_text().partition("| old page | new place |\n")[2].partition("\n\n")[0]
+    old = " ".join(row.split("|")[1] for row in table.splitlines())
+    assert not [name for name in MOVED.split() if f"`docs/{name}.md`" not in old]
+
+
+@pytest.mark.parametrize(
+    ("start", "example"),
+    [
+        ("//! first_write.rs", "first_write"),
+        ("let node =", "embedded"),
+        ("/// The state.", "bank"),
+        ("let bank =", "bank"),
+        ("#[tokio::test]", "bank"),
+        ("#[global_allocator]", "bank"),
+    ],
+)
+def test_the_rust_that_is_shown_is_what_runs(start: str, example: str) -> None:
+    page = REPOSITORY / "docs/rust.md"
+    (shown,) = [block.text for block in blocks(page) if block.text.startswith(start)]
+    (link,) = set(re.findall(rf"\]\((\S+/{example}\.rs)\)", page.read_text()))
+    assert " ".join(shown.split()) in " ".join((page.parent / link).read_text().split())
+
+
+def test_the_settings_that_are_shown_are_in_a_doctest() -> None:
+    (shown,) = [
+        block.text for block in blocks(REPOSITORY / "docs/rust.md") if block.text.startswith("config.")
+    ]
+    assert shown in (REPOSITORY / "raft-node/src/lib.rs").read_text().replace("//! ", "")

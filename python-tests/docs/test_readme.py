@@ -1,0 +1,51 @@
+"""README.md: its commands print what it shows, and it leads to every page.
+
+Its Python is run by test_readme_python.py.
+"""
+
+import os
+import re
+import tomllib
+from pathlib import Path
+
+import pytest
+from raft_harness.c_toolchain import need
+from raft_harness.doc_runner import PAGES, blocks, check, sessions
+from raft_harness.namespaces import why_not
+from raft_harness.process import REPOSITORY
+
+README = REPOSITORY / "README.md"
+REASON = why_not()
+
+
+@pytest.mark.skipif(REASON is not None, reason=str(REASON))
+def test_the_first_screen(tmp_path: Path) -> None:
+    """A cluster with its dashboard, and a first write: what a stranger pastes."""
+    need("curl")
+    (session,) = sessions(README)
+    session.parts.append(("!", "curl localhost:8080 | grep '<title>Raft cluster</title>'"))
+    check(session, tmp_path)
+
+
+def test_it_begins_with_the_commands_to_run_embed_and_test() -> None:
+    assert blocks(README)[0].lines == ["cargo run --release -- cluster"]
+    first_screen = README.read_text().partition("\n## ")[0]
+    assert "RaftNode(" in first_screen
+    assert "`./test`" in first_screen
+    assert os.access(REPOSITORY / "test", os.X_OK)
+    manifest = tomllib.loads((REPOSITORY / "Cargo.toml").read_text())
+    (default,) = manifest["workspace"]["default-members"]
+    assert Path(default).name == "raft-server", "or cargo run asks which"
+
+
+def test_it_links_to_every_page() -> None:
+    text = README.read_text()
+    assert not [page for page in PAGES if f"]({page.relative_to(REPOSITORY)})" not in text]
+
+
+def test_its_figures_are_those_of_the_benchmarks() -> None:
+    figures = README.read_text().partition("## Performance")[2].partition("\n## ")[0]
+    found = re.findall(r"\d[\d,]*(?:\.\d+)?(?:×| ms)|\d+,\d{3}", figures)
+    measured = (REPOSITORY / "testing/bench/README.md").read_text()
+    assert len(found) >= 8
+    assert not [figure for figure in found if figure not in measured]

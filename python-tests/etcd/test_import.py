@@ -1,0 +1,328 @@
+"""`raft-server import`. The source is a cluster of our nodes, or of the real etcd in RAFT_IMPORT_ETCD."""
+
+import os
+import signal
+import threading
+import time
+from base64 import b64decode, b64encode
+from collections.abc import Iterator
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+from typing import Any
+
+import pytest
+from raft_harness import Cluster, MakeCluster, Node, eventually
+from raft_harness.cli import Done, raft_server
+from raft_harness.http import Unreachable
+from raft_harness.ports import free_ports
+from raft_harness.process import Process, server_binary
+from raft_harness.tls import SecureCluster
+
+ETCD = os.environ.get("RAFT_IMPORT_ETCD")
+EVERYTHING = {"key": "AA==", "range_end": "AA=="}
+
+
+class EtcdMember(Node):
+    """A member of a real etcd."""
+
+    peer_url = ""
+
+    def command(self) -> list[str | Path]:
+        peers = ",".join(f"{n.node_id}={n.peer_url}" for n in self.cluster if isinstance(n, EtcdMember))
+        flags = {
+            "name": self.node_id,
+            "data-dir": self.data,
+            "listen-client-urls": f"http://{self.address}",
+            "advertise-client-urls": f"http://{self.address}",
+            "listen-peer-urls": self.peer_url,
+            "initial-advertise-peer-urls": self.peer_url,
+            "initial-cluster": peers,
+        }
+        return [str(ETCD), *(f"--{name}={value}" for name, value in flags.items())]
+
+
+class EtcdCluster(Cluster):
+    def _make_nodes(self, size: int) -> list[Node]:
+        members = [EtcdMember(self, f"etcd_{n}", port) for n, port in enumerate(free_ports(size))]
+        for member, port in zip(members, free_ports(size), strict=True):
+            member.peer_url = f"http://127.0.0.1:{port}"
+        return [*members]
+
+
+def make_source(make_cluster: MakeCluster, size: int) -> Cluster:
+    return make_cluster(size, EtcdCluster if ETCD else Cluster).start()
+
+
+def call(cluster: Cluster, path: str, body: dict[str, Any]) -> Any:
+    """Calls etcd's API at the last member, also during a failover."""
+
+    def attempt() -> Any:
+        try:
+            reply = cluster[-1].http.post(f"/v3/{path}", body)
+        except Unreachable:
+            return None
+        return reply.ok() if reply.status < 500 else None
+
+    return eventually(attempt, f"{path} is answered")
+
+
+def text(data: bytes) -> str:
+    return b64encode(data).decode()
+
+
+def put(cluster: Cluster, key: bytes, value: bytes = b"value", lease: int = 0) -> int:
+    done = call(cluster, "kv/put", {"key": text(key), "value": text(value), "lease": lease})
+    return int(done["header"]["revision"])
+
+
+def grant(cluster: Cluster, seconds: int) -> int:
+    return int(call(cluster, "lease/grant", {"TTL": seconds})["ID"])
+
+
+def content(cluster: Cluster) -> dict[bytes, tuple[str, int]]:
+    """All keys with their values and leases."""
+    items = call(cluster, "kv/range", EVERYTHING).get("kvs", [])
+    return {b64decode(item["key"]): (item.get("value", ""), int(item.get("lease", 0))) for item in items}
+
+
+def leases(cluster: Cluster) -> dict[int, int]:
+    """All leases with their full times."""
+    listed = [int(lease["ID"]) for lease in call(cluster, "lease/leases", {}).get("leases", [])]
+    return {n: int(call(cluster, "lease/timetolive", {"ID": n}).get("grantedTTL", 0)) for n in listed}
+
+
+def run_import(source: Cluster, target: Cluster, *options: str | Path) -> Done:
+    return raft_server("import", "--from-etcd", source.endpoints, "--endpoints", target.endpoints, *options)
+
+
+@contextmanager
+def following(source: Cluster, target: Cluster) -> Iterator[Process]:
+    ends = ["--from-etcd", source.endpoints, "--endpoints", target.endpoints]
+    importer = Process([server_binary(), "import", "--follow", *ends], target.directory / "import.log")
+    try:
+        eventually(lambda: "Following etcd" in importer.output(), "the first copy is complete")
+        yield importer
+    finally:
+        importer.kill()
+        print(importer.output())
+
+
+def test_a_copy_has_the_keys_and_the_leases(make_cluster: MakeCluster) -> None:
+    source = make_source(make_cluster, 1)
+    target = make_cluster(1).start()
+    for first in range(0, 300, 100):
+        puts = [
+            {"request_put": {"key": text(b"app/%d" % n), "value": "MQ=="}} for n in range(first, first + 100)
+        ]
+        call(source, "kv/txn", {"success": puts})
+    put(source, b"\xff\x00", bytes(range(256)))
+    put(source, b"empty", b"")
+    put(source, b"large", bytes(1 << 20))
+
+    for key in (b"lock/c", b"lock/a", b"lock/b"):
+        put(source, key, lease=grant(source, 600))
+    grant(source, 900)
+
+    done = run_import(source, target, "--prefix", "lock/")
+    assert (done.code, done.out.partition(",")[0]) == (0, "Copied 3 keys and 3 leases"), done
+    assert "Revisions begin anew" in done.err
+    created = {item["key"]: item["created"] for item in target[0].http.get("/api/keys").ok()["items"]}
+    assert created["lock/c"] < created["lock/a"] < created["lock/b"], "the lock has the same holder"
+    assert len(created) == 3
+
+    assert 'such as "lock/a"' in run_import(source, target).one_line_error()
+    assert "the same cluster" in run_import(target, target, "--replace").one_line_error()
+    put(target, b"only here")
+    put(target, b"\xfe only here")
+    done = run_import(source, target, "--replace")
+    assert (done.code, done.out.partition(",")[0]) == (0, "Copied 306 keys and 4 leases"), done
+    assert content(target) == content(source)
+    assert leases(target) == leases(source)
+
+
+def test_keys_beyond_the_limits_are_named_before_any_write(make_cluster: MakeCluster) -> None:
+    source = make_source(make_cluster, 1)
+    for size in (1, 1000, 1001, 1 << 20):
+        put(source, b"%d" % size, bytes(size), grant(source, 600))
+    if ETCD:
+        put(source, b"k" * 4097)
+    for limit, named in [
+        (["--max-value-bytes", "1000"], ['the value of "1048576" has', 'the value of "1001" has']),
+        (["--max-store-mib", "1"], ["would have 2 MiB: raise --max-store-mib, which is 1"]),
+        (["--max-keys", "3"], ["keys: raise --max-keys, which is 3"]),
+    ]:
+        target = make_cluster(1, arguments=limit).start()
+        done = run_import(source, target)
+        *found, last = done.err.splitlines()
+        expected = ["has 4097 bytes", *named] if ETCD else named
+        assert len(found) == len(expected), done
+        assert all(part in line for part, line in zip(expected, found, strict=True)), done
+        assert (done.code, last.endswith("Nothing was changed")) == (2, True)
+        assert (content(target), leases(target)) == ({}, {})
+
+
+def test_a_value_that_is_too_large_is_named_while_following(make_cluster: MakeCluster) -> None:
+    source = make_source(make_cluster, 1)
+    target = make_cluster(1, arguments=["--max-value-bytes", "1000"]).start()
+    with following(source, target) as importer:
+        put(source, b"big", bytes(1 << 20))
+        assert importer.wait(30) == 2
+        assert 'the value of "big" has 1048576 bytes: raise --max-value-bytes' in importer.output()
+
+
+def test_it_follows_through_failovers_and_a_compaction(make_cluster: MakeCluster) -> None:
+    source = make_source(make_cluster, 3)
+    target = make_cluster(3).start()
+
+    def become_equal() -> None:
+        eventually(lambda: content(target) == content(source), "the cluster has etcd's keys", timeout=30)
+
+    for key in (b"stays", b"goes", b"goes unseen"):
+        put(source, key)
+    revoked = grant(source, 600)
+    put(source, b"revoked", lease=revoked)
+    with following(source, target) as importer:
+        put(source, b"new", lease=grant(source, 600))
+        call(source, "kv/deleterange", {"key": text(b"goes")})
+        become_equal()
+
+        source[0].kill()
+        leader = target.wait_for_leader()
+        leader.kill()
+        for n in range(20):
+            put(source, b"counter", b"%d" % n)
+        call(source, "lease/revoke", {"ID": revoked})
+        leader.start()
+        become_equal()
+        eventually(lambda: revoked not in leases(target), "the lease ends with its source")
+
+        # The import loses its connection, and etcd forgets the changes that it misses.
+        source[0].start().wait_healthy()
+        importer.send(signal.SIGSTOP)
+        source.kill_all()
+        source.start()
+        call(source, "kv/deleterange", {"key": text(b"goes unseen")})
+        call(source, "kv/compaction", {"revision": put(source, b"stays", b"changed")})
+        importer.send(signal.SIGCONT)
+        become_equal()
+        assert "Comparing all keys, because etcd has compacted" in importer.output()
+
+        grant(source, 900)
+        put(source, b"last")
+        importer.send(signal.SIGTERM)
+        assert importer.wait(30) == 0
+        assert (content(target), leases(target)) == (content(source), leases(source))
+
+
+def test_leases_last_as_long_as_in_etcd(make_cluster: MakeCluster) -> None:
+    source = make_source(make_cluster, 1)
+    target = make_cluster(1).start()
+    lease = grant(source, 2)
+    with following(source, target):
+        put(source, b"alive", lease=lease)
+        first = eventually(lambda: target[0].http.get("/api/keys").ok()["items"], "the key is copied")
+        end = time.monotonic() + 2.3
+        while time.monotonic() < end:
+            call(source, "lease/keepalive", {"ID": lease})
+            time.sleep(0.2)
+        assert target[0].http.get("/api/keys").ok()["items"] == first
+
+
+def test_a_lease_that_the_cluster_lost_is_copied_again(make_cluster: MakeCluster) -> None:
+    source = make_source(make_cluster, 1)
+    target = make_cluster(1).start()
+    holder = grant(source, 600)
+    put(source, b"lock/z", lease=holder)
+    put(source, b"lock/a", lease=grant(source, 600))
+    with following(source, target) as importer:
+        call(target, "lease/revoke", {"ID": holder})
+        importer.send(signal.SIGINT)
+        assert importer.wait(30) == 0
+    assert content(target) == content(source)
+    waiter, first = target[0].http.get("/api/keys").ok()["items"]
+    assert first["created"] < waiter["created"]
+
+
+@pytest.mark.skipif(ETCD is not None, reason="the source is one of our nodes")
+def test_it_logs_in_over_tls(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    assert raft_server("certs", "node_0", "--dir", tmp_path / "certs").code == 0
+    (tmp_path / "token").write_text(secret := "s" * 40)
+    files = {"tls-ca": "certs/ca.crt", "tls-cert": "certs/node_0.crt", "tls-key": "certs/node_0.key"}
+    arguments = [f"--{flag}={tmp_path / file}" for flag, file in {**files, "token-file": "token"}.items()]
+    source = make_cluster(1, arguments=[*arguments, "--tls-mode=optional"])
+    source.headers = {"authorization": f"Bearer {secret}"}
+    put(source.start(), b"key")
+    target = make_cluster(1).start()
+    command = [
+        "import",
+        "--from-etcd",
+        f"https://localhost:{source[0].port}",
+        "--endpoints",
+        target.endpoints,
+    ]
+    trusting = {"ETCDCTL_CACERT": str(tmp_path / "certs/ca.crt")}
+    for options, env, said in [
+        ([], {}, "give --cacert"),
+        ([], trusting, "user name is empty: give --user"),
+        (["--user", "root"], trusting, "--user needs a password"),
+        (["--user", "root:" + "w" * 40], trusting, "authentication failed"),
+    ]:
+        assert said in raft_server(*command, *options, env=env).one_line_error()
+    done = raft_server(*command, "--user", "root", env={**trusting, "ETCDCTL_PASSWORD": secret})
+    assert (done.code, content(target)) == (0, content(source)), done
+
+
+def test_the_advice_about_tls_names_the_options_for_etcd(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    source = make_cluster(1, kind=SecureCluster, arguments=["--tls-client-auth"])
+    assert isinstance(source, SecureCluster)
+    source[0].start()
+    assert raft_server("certs", "other", "--dir", tmp_path / "other").code == 0
+
+    def said(authority: Path) -> str:
+        ends = ["--from-etcd", f"https://{source[0].address}", "--endpoints", source[0].address]
+        return raft_server("import", *ends, "--cacert", authority, "--timeout", "150").err
+
+    eventually(
+        lambda: "give one (--cert and --key)" in said(source.certificates.authority), "it asks for one"
+    )
+    eventually(lambda: "etcd's authority in --cacert" in said(tmp_path / "other/ca.crt"), "it names the file")
+
+
+@pytest.mark.parametrize(
+    ("answer", "advice"),
+    [
+        (b"", "If it speaks TLS, use https://"),
+        (b"HTTP/1.1 400 No\r\n\r\nCommonName of client sending a request against", "subject has no CN"),
+    ],
+)
+def test_what_an_etcd_with_tls_says_is_explained(answer: bytes, advice: str) -> None:
+    class Etcd(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            self.rfile.read(int(self.headers["content-length"]))
+            self.wfile.write(answer)
+
+    with HTTPServer(("127.0.0.1", 0), Etcd) as etcd:
+        threading.Thread(target=etcd.serve_forever, args=[0.01]).start()
+        address = f"127.0.0.1:{etcd.server_port}"
+        done = raft_server("import", "--from-etcd", address, "--endpoints", address, "--timeout", "1000")
+        etcd.shutdown()
+    assert advice in done.err
+
+
+def test_a_cluster_with_tls_needs_its_authority(make_cluster: MakeCluster) -> None:
+    source = make_source(make_cluster, 1)
+    target = make_cluster(1, kind=SecureCluster)
+    assert isinstance(target, SecureCluster)
+    target.start()
+    command = ["import", "--from-etcd", source.endpoints, "--endpoints", target[0].address]
+    said = raft_server(*command).one_line_error()
+    assert "the cluster speaks TLS only" in said
+    assert "RAFT_TLS_CA" in said
+    assert raft_server(*command, env={"RAFT_TLS_CA": str(target.certificates.authority)}).code == 0
+
+
+def test_an_etcd_that_does_not_answer_is_named() -> None:
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    done = raft_server("import", "--from-etcd", address, "--endpoints", address, "--timeout", "100")
+    assert (done.code, f"etcd at {address}: cannot connect" in done.err) == (3, True), done

@@ -1,0 +1,132 @@
+"""The module's types and examples are true: stubtest, mypy as a user runs it, doctest."""
+
+import doctest
+import importlib
+import inspect
+import os
+import pkgutil
+import subprocess
+import sys
+from pathlib import Path
+from unittest import mock
+
+import pytest
+import raft_py
+from raft_harness.example_ports import on_free_ports
+from raft_py import AsyncRaftClient, Barrier, Counter, Key, Prefix, Queue, RaftClient
+from raft_py.testing import RaftCluster
+
+MODULES = ["raft_py", *(f"raft_py.{module.name}" for module in pkgutil.iter_modules(raft_py.__path__))]
+EXAMPLES = {
+    test.name: test
+    for name in MODULES
+    if name not in ("raft_py._native", "raft_py.__main__")
+    for test in doctest.DocTestFinder(exclude_empty=True).find(importlib.import_module(name))
+    if test.examples
+}
+
+
+def _mypy(*arguments: str | Path, directory: Path) -> "subprocess.CompletedProcess[str]":
+    environment = {name: value for name, value in os.environ.items() if name != "MYPYPATH"}
+    return subprocess.run(
+        [sys.executable, "-m", *map(str, arguments)],
+        cwd=directory,
+        env=environment,
+        capture_output=True,
+        text=True,
+        timeout=110,
+        check=False,
+    )
+
+
+def test_there_are_examples() -> None:
+    names = {"raft_py", "raft_py._node.RaftNode", "raft_py._client.RaftClient"}
+    assert EXAMPLES.keys() >= names | {"raft_py._async_client.AsyncRaftClient"}
+
+
+@pytest.mark.parametrize("name", EXAMPLES)
+def test_an_example_runs(name: str) -> None:
+    test = EXAMPLES[name]
+    text = on_free_ports("\0".join(example.source for example in test.examples))
+    for example, source in zip(test.examples, text.split("\0"), strict=True):
+        example.source = source
+    said: list[str] = []
+    assert doctest.DocTestRunner().run(test, out=said.append).failed == 0, "".join(said)
+
+
+def test_an_interactive_session_shows_what_things_are() -> None:
+    with RaftCluster(size=1) as cluster, RaftClient([cluster[0].address]) as client:
+        revision = client.set("a", 1)
+        shown = {
+            cluster: f"<RaftCluster of {cluster[0].address}>",
+            client.watch(): f"<Watch after revision {revision}>",
+            client.items(): f"<Items at revision {revision}>",
+            Queue(client, "jobs"): "<Queue jobs>",
+            Counter(client, "visits"): "<Counter visits>",
+            Barrier(client, "start", 2): "<Barrier start>",
+            Key("a"): '<Key {"key":"a"}>',
+            Prefix("a/"): '<Prefix {"prefix":"a/"}>',
+        }
+        assert list(map(repr, shown)) == list(shown.values())
+        assert repr(Key("a").version) == '<Property version of {"key":"a"}>'
+
+
+def test_blocking_and_async_calls_have_the_same_parameters() -> None:
+    calls = [name for name, _ in inspect.getmembers(RaftClient, inspect.isfunction) if name[0] != "_"]
+    assert len(calls) > 20
+    for name in calls:
+        blocking = getattr(RaftClient, name)
+        awaited = getattr(AsyncRaftClient, name)
+        assert inspect.signature(blocking).parameters == inspect.signature(awaited).parameters, name
+        assert blocking.__doc__, name
+        assert not inspect.iscoroutinefunction(inspect.unwrap(blocking)), name
+    with pytest.raises(TypeError, match="key"):
+        mock.create_autospec(RaftClient, instance=True).increment()
+
+
+def test_stubtest(tmp_path: Path) -> None:
+    """It does not see through `functools.cache`."""
+    spaces = {name: vars(importlib.import_module(name)) for name in MODULES if name != "raft_py.__main__"}
+    cached = [
+        f"{name}.{key}"
+        for name, space in spaces.items()
+        for key in space
+        if hasattr(space[key], "cache_info")
+    ]
+    (tmp_path / "cached").write_text("\n".join(cached))
+    options = ["--allowlist", "cached", "--ignore-unused-allowlist"]
+    done = _mypy("mypy.stubtest", "raft_py", *options, directory=tmp_path)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+PROGRAM = """
+from typing import TypedDict
+from raft_py import AsyncRaftClient, RaftClient, RaftNode, Status
+
+class Limits(TypedDict):
+    cpu: int
+
+def use(node: RaftNode, client: RaftClient) -> int:
+    with node as running, client as open_client:
+        revision: int = running.set("k", {"a": [1, "x", None]}) + open_client.set("k", b"x", timeout=1.5)
+        limits: Limits = {"cpu": 2}
+        status: Status = node.status() if running.set("limits", limits) else open_client.status()
+        names: list[str] = [member["node_id"] for member in status["members"]] + client.keys()
+        was_there: bool = node.delete("k")
+        return revision + len(names) + was_there + client.increment("n", by=2) + node.delete(prefix="a")
+
+async def use_async(client: AsyncRaftClient) -> list[str]:
+    async with client as open_client:
+        return await open_client.keys("a")
+"""
+
+
+def test_mypy_strict_as_a_user_runs_it(tmp_path: Path) -> None:
+    (tmp_path / "good.py").write_text(PROGRAM)
+    done = _mypy("mypy", "--strict", "--cache-dir=cache", "good.py", directory=tmp_path)
+    assert done.returncode == 0, done.stdout + done.stderr
+    wrong = PROGRAM.replace('b"x"', "object()").replace("-> list[str]", "-> list[int]")
+    wrong = wrong.replace("by=2", "by=[]")
+    (tmp_path / "wrong.py").write_text(wrong)
+    done = _mypy("mypy", "--strict", "--cache-dir=cache", "wrong.py", directory=tmp_path)
+    assert done.stdout.count("error:") == 3, done.stdout

@@ -1,0 +1,305 @@
+"""Conditions, transactions, leases and recipes through the Python module: a node, a client and asyncio."""
+
+import asyncio
+import copy
+import pickle
+import threading
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+import pytest
+from raft_harness import eventually
+from raft_harness.python_binding import solo
+from raft_py import (
+    AsyncBarrier,
+    AsyncCounter,
+    AsyncElection,
+    AsyncLock,
+    AsyncQueue,
+    AsyncRaftClient,
+    BadRequestError,
+    Barrier,
+    Change,
+    ConditionFailedError,
+    ConflictError,
+    Counter,
+    Election,
+    Key,
+    KeyValue,
+    LeaseNotFoundError,
+    Lock,
+    Prefix,
+    Queue,
+    RaftClient,
+    RaftNode,
+    RaftTimeoutError,
+    TooLargeError,
+)
+
+
+@pytest.fixture(scope="module")
+def node() -> Iterator[RaftNode]:
+    with solo() as node:
+        yield node
+
+
+@pytest.fixture(params=["node", "client"])
+def store(request: pytest.FixtureRequest, node: RaftNode) -> Iterator[RaftNode | RaftClient]:
+    node.delete(prefix="")
+    if request.param == "node":
+        yield node
+    else:
+        with RaftClient([node.address]) as client:
+            yield client
+
+
+def test_conditional_writes(store: RaftNode | RaftClient) -> None:
+    first = store.set("a", b"\xff", if_absent=True)
+    with pytest.raises(ConditionFailedError) as failed:
+        store.set("a", 2, if_absent=True)
+    assert failed.value.current == KeyValue("a", b"\xff", first, first, 1)
+    second = store.set("a", [1.0], if_revision=first, if_value=b"\xff")
+    with pytest.raises(ConditionFailedError):
+        store.delete("a", if_revision=first)
+    assert store.item("a") == ([1.0], second)
+    assert store.delete("a", if_value=[1.0]) is True
+    with pytest.raises(ConditionFailedError) as failed:
+        store.set("a", 1, if_value=None)
+    assert failed.value.current is None
+    assert [store.increment("n"), store.increment("n", -3)] == [1, -2]
+    store.set("text", "x")
+    with pytest.raises(ConflictError, match="whole number"):
+        store.increment("text")
+    assert (store.delete(prefix="t"), store.delete(prefix="t")) == (1, 0)
+    with pytest.raises(BadRequestError, match="ttl"):
+        store.set("a", 1, ttl=0)
+    with pytest.raises(BadRequestError, match="is a tuple"):
+        store.set("a", [(1,)], ttl=1)
+
+
+def test_transactions(store: RaftNode | RaftClient) -> None:
+    a, b = Key("a"), Key("b")
+    done = store.txn([a.absent, Prefix("c/").absent], [a.set({"x": b"".decode()}), b.increment(5), a.get()])
+    revision = done.revision
+    assert done.results == [revision, 5, KeyValue("a", {"x": ""}, revision, revision, 1)]
+    other = store.txn(
+        [a.revision > revision], [a.delete()], [Prefix("").get(), Key("none").get(), b.delete()]
+    )
+    assert not other
+    assert [[item.key for item in other.results[0]], *other.results[1:]] == [["a", "b"], None, 1]
+    holds = [a.exists, a.value == {"x": ""}, a.created == revision, a.version < 2, a.lease == 0]
+    assert store.txn(holds, []).succeeded
+    assert not store.txn([*holds, a.value != {"x": ""}], [])
+    with pytest.raises(TypeError, match="pass it to txn"):
+        assert a.exists
+    with pytest.raises(TypeError, match="takes lists: conditions such as"):
+        store.txn([a == 1], [])  # type: ignore[comparison-overlap, list-item]
+    with pytest.raises(TypeError, match="takes lists: conditions such as"):
+        store.txn(a.exists, a.set(1))  # type: ignore[arg-type]
+    with pytest.raises(TypeError, match="takes lists: conditions such as"):
+        store.txn([a.set(1)], [a.exists])  # type: ignore[list-item]
+    with pytest.raises(AttributeError, match="of the program"):
+        store.txn((getattr(a, name) for name in ["of the program"]), [])
+    with pytest.raises(BadRequestError, match="more than once"):
+        store.txn([], [a.set(1), a.set(2)])
+
+
+def test_no_other_process_can_get_a_client(store: RaftNode | RaftClient) -> None:
+    with pytest.raises(TypeError, match="cannot be pickled: create one in each process"):
+        pickle.dumps(Lock(store, "lock"))
+    assert copy.copy(store).keys("none/") == []
+    client = AsyncRaftClient(["127.0.0.1:9"])
+    with pytest.raises(TypeError, match="AsyncRaftClient cannot be pickled: create one in each process"):
+        copy.deepcopy(client)
+    assert copy.copy(client) is client
+
+
+def test_a_transaction_that_reads_too_much_says_so(store: RaftNode | RaftClient) -> None:
+    keys = [f"big/{n}" for n in range(9)]
+    for key in keys:
+        store.set(key, bytes(1 << 20))
+    reads = [Key(key).get() for key in keys]
+    assert len(store.txn([], reads[:8]).results) == 8
+    for operations in (reads, [Prefix("big/").get()], [*reads, Key("n").increment()]):
+        with pytest.raises(TooLargeError, match="read fewer keys") as refused:
+            store.txn([], operations)
+        assert refused.value.maybe_happened == (store.get("n") == 1)
+
+
+def test_items_are_listed_at_one_revision(store: RaftNode | RaftClient) -> None:
+    value = "x" * 200_000
+    for n in range(12):
+        store.set(f"big/{n:02}", value)
+    items = store.items("big/")
+    found, revision = [next(items)], items.revision
+    store.delete(prefix="big/")
+    found += items
+    assert [item.key for item in found] == [f"big/{n:02}" for n in range(12)]
+    assert all(item.value == value and item.version == 1 for item in found)
+    assert items.revision == revision >= found[-1].revision
+
+
+def test_a_copy_of_the_keys_misses_no_change(store: RaftNode | RaftClient) -> None:
+    store.set("c/1", "old")
+    store.set("c/1", 1)
+    items = store.items("c/")
+    copy = {item.key: item.value for item in items}
+    store.set("c/2", 2)
+    changes = store.watch("c/", since=items.revision)
+    store.delete("c/1")
+    assert copy == {"c/1": 1}
+    assert [(change.key, change.value) for change in (next(changes), next(changes))] == [
+        ("c/2", 2),
+        ("c/1", None),
+    ]
+    nothing = store.items("nothing/")
+    assert list(nothing) == []
+    store.set("nothing/1", 1)
+    assert next(store.watch("nothing/", since=nothing.revision)).value == 1
+
+
+def test_a_watch_of_one_key(store: RaftNode | RaftClient) -> None:
+    watch = store.watch(key="features/dark")
+    store.set("features/dark-mode", 1)
+    store.set("features/dark", 2)
+    assert next(watch).value == 2
+    assert store.watch(key="\udcff").next(timeout=0.05) is None, "it need not be text"
+    with pytest.raises(BadRequestError, match="either a key or a prefix"):
+        store.watch("features/", key="features/dark")
+
+
+def test_a_lease_ends_with_its_block_or_its_time(store: RaftNode | RaftClient) -> None:
+    store.set("short", 1, ttl=0.2)
+    lost = threading.Event()
+    with store.lease(0.5, on_lost=lost.set) as lease:
+        store.set("kept", 1, lease=lease)
+        eventually(lambda: store.get("short") is None, "the key with a time has ended")
+        time.sleep(0.7)
+        assert store.get("kept") == 1
+        assert not lease.is_lost
+    assert store.get("kept") is None
+    assert lease.is_lost
+    assert not lost.is_set(), "it was given back"
+    with store.lease(0.5, on_lost=lost.set) as lease:
+        with RaftClient([store.address if isinstance(store, RaftNode) else store.endpoints[0]]) as other:
+            with other.lease(9) as another:
+                other.set("x", 1, lease=another)
+            with pytest.raises(LeaseNotFoundError):
+                other.set("x", 1, lease=another.id)
+        store._calls().request("DELETE", f"/api/leases/{lease.id}", "")
+        assert lost.wait(5)
+        assert lease.is_lost
+
+
+def test_a_watch_returns_each_change_once(store: RaftNode | RaftClient) -> None:
+    watch = store.watch("w/", previous=True)
+    done = store.txn([], [Key("w/1").set(b"\xff"), Key("w/2").set(2), Key("x").set(3)])
+    store.delete("w/1")
+    assert next(watch) == Change("w/1", b"\xff", done.revision, False)
+    assert watch.revision == done.revision - 1, "a part of the transaction is still to come"
+    assert next(watch) == Change("w/2", 2, done.revision, False)
+    gone = next(watch)
+    assert (gone.key, gone.value, gone.deleted) == ("w/1", None, True)
+    assert gone.previous == KeyValue("w/1", b"\xff", done.revision, done.revision, 1)
+    assert watch.next(timeout=0.05) is None
+    assert next(store.watch("w/", since=done.revision)) == gone._replace(previous=None)
+
+
+def test_recipes(store: RaftNode | RaftClient) -> None:
+    with Lock(store, "lock", ttl=5) as lock:
+        assert lock.is_held
+        assert not Lock(store, "lock").acquire(timeout=0)
+        with pytest.raises(BadRequestError, match="already"):
+            lock.acquire()
+        guard, token = lock.guard, lock.token
+        assert store.txn([guard], [Key("x").set(1)])
+    assert not store.txn([guard], [Key("x").set(1)])
+    with pytest.raises(BadRequestError):
+        _ = lock.token
+    with lock:
+        assert lock.token > token
+    election = Election(store, "election")
+    assert election.leader() is None
+    assert election.campaign({"at": 1})
+    assert (election.leader(), election.is_leader) == ({"at": 1}, True)
+    election.resign()
+    assert (Counter(store, "counter").add(2), Counter(store, "counter").get()) == (2, 2)
+    queue = Queue(store, "queue")
+    for value in ["a", b"b", None]:
+        queue.put(value)
+    assert [queue.get(), queue.get(), queue.get()] == ["a", b"b", None]
+    with pytest.raises(RaftTimeoutError, match="empty"):
+        queue.get(timeout=0)
+
+
+def _places(node: RaftNode, count: int) -> bool:
+    return len(node.keys("fair/")) == count
+
+
+def test_those_who_wait_come_in_their_order(node: RaftNode) -> None:
+    order: list[int] = []
+
+    def work(n: int) -> None:
+        with Lock(node, "fair"):
+            order.append(n)
+
+    with ThreadPoolExecutor() as pool, Lock(node, "fair"):
+        for n in range(4):
+            pool.submit(work, n)
+            eventually(partial(_places, node, n + 2), "it waits")
+    assert order == [0, 1, 2, 3]
+    assert node.keys("fair/") == []
+    with ThreadPoolExecutor() as pool:
+        arrived = list(pool.map(lambda _: Barrier(node, "barrier", 3).wait(10), range(6)))
+    assert sorted(arrived) == [0, 0, 1, 1, 2, 2]
+    with pytest.raises(RaftTimeoutError, match="1 of 3"):
+        Barrier(node, "barrier", 3).wait(0)
+
+
+def test_asyncio(node: RaftNode) -> None:
+    async def main() -> None:
+        async with AsyncRaftClient([node.address]) as client:
+            await client.delete(prefix="")
+            await client.set("a", 1, if_absent=True)
+            with pytest.raises(ConditionFailedError):
+                await client.set("a", 1, if_revision=1)
+            assert (await client.txn([Key("a").value == 1], [Key("a").delete()])).results == [1]
+            assert await client.increment("n") == 1
+            items = client.items()
+            with pytest.raises(BadRequestError, match="after `async for`"):
+                _ = items.revision
+            assert [item.value async for item in items] == [1]
+            await client.set("w", 0)
+            assert (await anext(await client.watch(key="w", since=items.revision))).value == 0
+            watch = await client.watch("w/")
+            assert await watch.next(timeout=0.05) is None
+            await client.set("w/1", 1)
+            assert (await anext(watch)).key == "w/1"
+            watch.close()
+            lost = asyncio.Event()
+            async with client.lease(0.4, on_lost=lost.set) as lease:
+                await client.set("kept", 1, lease=lease)
+                await asyncio.sleep(0.6)
+                assert await client.get("kept") == 1
+            assert await client.get("kept") is None
+            async with AsyncLock(client, "lock") as lock:
+                assert lock.is_held
+                with pytest.raises(asyncio.TimeoutError):
+                    await asyncio.wait_for(AsyncLock(client, "lock").acquire(), 0.2)
+                assert len(await client.keys("lock/")) == 1, "who was cancelled has left"
+            election = AsyncElection(client, "election")
+            assert await election.campaign("me")
+            assert (await election.leader(), election.is_leader) == ("me", True)
+            await election.resign()
+            assert [await AsyncCounter(client, "c").add(), await AsyncCounter(client, "c").get()] == [1, 1]
+            numbers = await asyncio.gather(*(AsyncBarrier(client, "barrier", 3).wait() for _ in range(3)))
+            assert sorted(numbers) == [0, 1, 2]
+            queue = AsyncQueue(client, "queue")
+            reader = asyncio.create_task(queue.get())
+            await queue.put("item")
+            assert await reader == "item"
+            assert not lost.is_set()
+
+    asyncio.run(main())

@@ -1,0 +1,242 @@
+"""Loops over watches of the Python module go on after an outage, and end when they should."""
+
+import asyncio
+import gc
+import json
+import threading
+import time
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any
+
+import pytest
+from raft_harness import eventually
+from raft_harness.ports import free_ports
+from raft_harness.python_binding import run, solo
+from raft_py import (
+    AsyncRaftClient,
+    CompactedError,
+    NoLeaderError,
+    NotRunningError,
+    RaftClient,
+    RaftError,
+    RaftNode,
+    RaftTimeoutError,
+    UnreachableError,
+    Watch,
+)
+
+
+class Reader(threading.Thread):
+    """Loops over a watch until an error ends it."""
+
+    def __init__(self, watch: Watch) -> None:
+        super().__init__(daemon=True)
+        self.watch = watch
+        self.seen: list[Any] = []
+        self.error: RaftError | None = None
+        self.start()
+
+    def run(self) -> None:
+        try:
+            self.seen.extend(change.value for change in self.watch)
+        except RaftError as error:
+            self.error = error
+
+    def has_seen(self, *values: Any) -> bool:
+        return self.seen == list(values)
+
+    def ended(self) -> RaftError | None:
+        self.join(20)
+        return self.error
+
+
+def _miss_twice(watch: Watch) -> None:
+    """Waits until other readers, which began to wait earlier, have met the outage."""
+    for _ in range(2):
+        with pytest.raises((NoLeaderError, RaftTimeoutError, UnreachableError)):
+            watch.next(timeout=30)
+
+
+def test_a_loop_goes_on_after_an_outage_until_its_client_is_closed(tmp_path: Path) -> None:
+    with solo(data_dir=tmp_path / "data") as node, RaftClient([node.address], timeout=1) as client:
+        reader, other = Reader(client.watch("w/")), client.watch("w/")
+        node.stop()
+        _miss_twice(other)
+        node.start()
+        node.set("w/1", 1, timeout=20)
+        eventually(lambda: reader.has_seen(1), "it sees the change", 20)
+        assert next(other).value == 1
+        node.stop()
+        _miss_twice(other)
+        client.close()
+        assert isinstance(reader.ended(), NotRunningError)
+
+
+def test_a_loop_over_the_watch_of_a_node_goes_on_with_the_next_leader(tmp_path: Path) -> None:
+    peers = {f"n{n}": f"127.0.0.1:{port}" for n, port in enumerate(free_ports(2))}
+    node, other = (
+        RaftNode(name, int(address.split(":")[1]), peers=peers, data_dir=tmp_path / name, request_timeout=1)
+        for name, address in peers.items()
+    )
+    with node, other:
+        node.set("w/1", 1, timeout=30)
+        reader, watch = Reader(node.watch("w/")), node.watch("w/")
+        resting = node.watch("w/")
+        other.stop()
+        _miss_twice(watch)
+        _miss_twice(resting)
+        other.start()
+        node.set("w/2", 2, timeout=30)
+        eventually(lambda: reader.has_seen(2), "it sees the change", 20)
+        assert next(watch).value == 2
+        node.stop()
+        assert isinstance(reader.ended(), NotRunningError)
+        node.start()  # perhaps in another cluster
+        with pytest.raises(NotRunningError):
+            resting.next(timeout=20)
+
+
+def test_an_async_loop_goes_on_after_an_outage(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with AsyncRaftClient([node.address], timeout=1) as client:
+            watch = await client.watch("w/")
+            change = asyncio.ensure_future(anext(watch))
+            await asyncio.to_thread(node.stop)
+            await asyncio.sleep(2.5)
+            assert not change.done()
+            await asyncio.to_thread(node.start)
+            await asyncio.to_thread(node.set, "w/1", 1, timeout=20)
+            assert (await asyncio.wait_for(change, 20)).value == 1
+            await asyncio.to_thread(node.stop)
+            change = asyncio.ensure_future(anext(watch))
+            await asyncio.sleep(1.5)
+            watch.close()
+            with pytest.raises(NotRunningError, match="closed"):
+                await asyncio.wait_for(change, 20)
+
+    with solo(data_dir=tmp_path / "data") as node:
+        asyncio.run(main())
+
+
+def test_nothing_is_logged_of_a_watch_that_nobody_waits_for(caplog: pytest.LogCaptureFixture) -> None:
+    async def main(address: str) -> None:
+        async with AsyncRaftClient([address]) as client:
+            watch = await client.watch("config/")
+            assert await watch.next(timeout=0.05) is None
+        await asyncio.sleep(0.1)
+        del watch
+        gc.collect()
+
+    with solo() as node:
+        asyncio.run(main(node.address))
+    assert not [record for record in caplog.records if record.name == "asyncio"]
+
+
+def test_ctrl_c_ends_a_loop_during_an_outage() -> None:
+    done = run("""
+        node = solo().start()
+        watch = RaftClient([node.address], timeout=0.5).watch(timeout=30)
+        node.stop()
+        threading.Timer(2, os.kill, [os.getpid(), signal.SIGINT]).start()
+        try:
+            next(watch)
+        except KeyboardInterrupt:
+            print("interrupted")
+    """)
+    assert done.stdout == "interrupted\n", done.stderr
+
+
+class Door(BaseHTTPRequestHandler):
+    """The address of a node that begins a watch, is away, and is back."""
+
+    away: tuple[int, bytes] | None = None
+
+    def do_GET(self) -> None:
+        status, body = self.away or (200, b'event: progress\ndata: {"revision":5}\n\n')
+        if self.away is None and "since=5" in self.path:
+            row = {"key": "k", "value": "new", "revision": 6, "created": 6, "version": 1}
+            change = {"revision": 6, "changes": [{"set": row}]}
+            body += f"event: change\ndata: {json.dumps(change)}\n\n".encode()
+        self.send_response(status)
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, *_: object) -> None:
+        """Prints nothing."""
+
+
+@pytest.fixture
+def door() -> Iterator[str]:
+    Door.away = None
+    with ThreadingHTTPServer(("127.0.0.1", 0), Door) as server:
+        threading.Thread(target=server.serve_forever).start()
+        yield f"127.0.0.1:{server.server_port}"
+        server.shutdown()
+
+
+def _problem(code: str) -> tuple[int, bytes]:
+    return 503, json.dumps({"type": f"urn:raft:problem:{code}", "code": code, "detail": "gone"}).encode()
+
+
+@pytest.mark.parametrize(
+    "away", [_problem("shutting_down"), (502, b"<h1>Bad Gateway</h1>")], ids=["stopping", "proxy"]
+)
+def test_a_node_that_stops_is_not_the_end_of_the_client(door: str, away: tuple[int, bytes]) -> None:
+    with RaftClient([door], timeout=0.5) as client:
+        watch = client.watch()
+        Door.away = away
+        reader = Reader(watch)
+        reader.join(1.5)
+        assert reader.error is None
+        Door.away = None
+        eventually(lambda: reader.has_seen("new"), "it sees the change", 20)
+    assert isinstance(reader.ended(), NotRunningError)
+
+
+def _empty_cluster(port: int) -> RaftNode:
+    return RaftNode("solo", port, peers={"solo": f"127.0.0.1:{port}"}, ephemeral=True)
+
+
+@pytest.mark.parametrize("writes", [0, 20], ids=["behind", "ahead"])
+def test_a_watch_does_not_go_on_in_another_cluster(writes: int) -> None:
+    (port,) = free_ports(1)
+    with RaftClient([f"127.0.0.1:{port}"]) as client:
+        with _empty_cluster(port) as node:
+            watch = client.watch()
+            for n in range(10):
+                node.set("old", n)
+                assert next(watch).value == n
+        with _empty_cluster(port) as node:
+            for n in range(writes):
+                node.set("new", n)
+            for _ in range(2):
+                with pytest.raises(CompactedError):
+                    watch.next(timeout=20)
+
+
+def test_one_endpoint_in_another_cluster_does_not_end_a_watch_in_an_outage() -> None:
+    own, foreign = free_ports(2)
+    with RaftClient([f"127.0.0.1:{own}", f"127.0.0.1:{foreign}"], timeout=2) as client:
+        with _empty_cluster(own) as node:
+            watch = client.watch()
+            node.set("k", 1)
+            assert next(watch).value == 1
+        with _empty_cluster(foreign) as node:
+            node.set("other", 1)
+            with pytest.raises(RaftError) as raised:
+                watch.next(timeout=20)
+            assert not isinstance(raised.value, CompactedError)
+
+
+def test_a_watch_does_not_report_an_outage_that_ended_between_two_calls(door: str) -> None:
+    with RaftClient([door], timeout=1) as client:
+        watch = client.watch()
+        Door.away = _problem("no_leader")
+        assert watch.next(timeout=0.5) is None
+        Door.away = None
+        time.sleep(1)  # the client's timeout passes
+        change = watch.next(timeout=20)
+        assert change is not None
+        assert change.value == "new"

@@ -1,0 +1,322 @@
+"""What each alert is for, made on purpose.
+
+Each cause is a generator: it makes the cause until its first `yield`, and goes on with it at each other.
+"""
+
+import contextlib
+import importlib.util
+import os
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Generator
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+
+from raft_harness.cluster import Cluster, Node
+from raft_harness.disk_faults import SickCluster, SickNode
+from raft_harness.http import Unreachable
+from raft_harness.load import Load
+from raft_harness.prometheus import RULES, Prometheus, hurried
+from raft_harness.tls import SecureCluster
+from raft_harness.waiting import eventually
+
+HAS_MODULE = importlib.util.find_spec("raft_py") is not None
+
+
+class HostedNode(SickNode):
+    """A node in a Python program, which goes on when the node has failed."""
+
+    def command(self) -> list[str | Path]:
+        program = Path(__file__).with_name("python_node_program.py")
+        data = self.cluster.directory / "raft-data" / self.node_id
+        arguments: list[str | Path] = [self.node_id, str(self.port), self.cluster.peers, data]
+        return self._control.before([sys.executable, program, *arguments])
+
+
+class HostedCluster(SickCluster):
+    """One of it."""
+
+    def _make_nodes(self, size: int) -> list[Node]:
+        return [HostedNode(self, node.node_id, node.port) for node in super()._make_nodes(size)]
+
+
+class StuckNode(Node):
+    """A node in a Python program whose state machine can hang."""
+
+    def command(self) -> list[str | Path]:
+        program = Path(__file__).with_name("hanging_node_program.py")
+        data = self.cluster.directory / "raft-data" / self.node_id
+        return [sys.executable, program, self.node_id, str(self.port), self.cluster.peers, data]
+
+
+class StuckCluster(Cluster):
+    """One of it."""
+
+    def _make_nodes(self, size: int) -> list[Node]:
+        return [StuckNode(self, node.node_id, node.port) for node in super()._make_nodes(size)]
+
+
+class Release(HTTPServer):
+    """What Prometheus sees of a node with an earlier release."""
+
+    METRICS = b'# TYPE raft_node_info gauge\nraft_node_info{node_id="old",version="0.1.0"} 1\n'
+
+    def __init__(self) -> None:
+        super().__init__(("127.0.0.1", 0), _Metrics)
+        self.address = f"127.0.0.1:{self.server_port}"
+        self.is_there = False
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+
+class _Metrics(BaseHTTPRequestHandler):
+    server: Release
+
+    def do_GET(self) -> None:
+        self.send_response(200)
+        self.send_header("Content-Type", "text/plain; version=0.0.4")
+        self.end_headers()
+        if self.server.is_there:
+            self.wfile.write(Release.METRICS)
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+
+class Scene:
+    """Where the causes are made."""
+
+    def __init__(self, directory: Path) -> None:
+        self.main = SickCluster(directory / "main", 3)
+        self.small = Cluster(directory / "small", 1, arguments=("--max-keys", "10", "--max-watchers", "0"))
+        self.hosted = HostedCluster(directory / "hosted", 1)
+        self.stuck = StuckCluster(directory / "stuck", 1)
+        self.secure = SecureCluster(directory / "secure", 1)
+        command = [*self.secure[0].command()[:1], "certs", "node_0", "--days", "10"]
+        subprocess.run(
+            [*command, "--dir", self.secure.certificates.directory], check=True, capture_output=True
+        )
+        self.old = Release()
+        self.prometheus = Prometheus(directory, hurried(RULES.read_text(), 60, patience=2), 0.5)
+
+    @property
+    def clusters(self) -> list[Cluster]:
+        hosted = [self.hosted, self.stuck] if HAS_MODULE else []
+        return [self.main, self.small, self.secure, *hosted]
+
+    def close(self) -> None:
+        for cluster in self.clusters:
+            cluster.close()
+        self.old.shutdown()
+
+    def follower(self) -> SickNode:
+        return self.main.sick(self.main.followers()[0])
+
+    def recover(self) -> None:
+        """Makes the main cluster healthy again."""
+        for node in self.main:
+            self.main.sick(node).disk_recovers()
+            if node.paused:
+                node.resume()
+        self.main.start(30)
+        eventually(lambda: not any(node.why()["reasons"] for node in self.main), "all is well", 60)
+
+
+def _write(node: Node) -> None:
+    with contextlib.suppress(Unreachable):
+        node.http.post("/api/set?timeout_ms=2000", {"key": "k", "value": "x" * 1000})
+
+
+def node_down(scene: Scene) -> Generator[None]:
+    scene.follower().kill()
+    while True:
+        yield
+
+
+def no_leader(scene: Scene) -> Generator[None]:
+    for node in scene.main.followers():
+        node.kill()
+    while True:
+        yield
+
+
+def failed(scene: Scene) -> Generator[None]:
+    scene.hosted.sick(scene.hosted[0]).disk("eio")
+    while True:
+        _write(scene.hosted[0])
+        yield
+
+
+def restarts(scene: Scene) -> Generator[None]:
+    node = scene.follower()
+    while True:
+        node.stop()
+        node.start().wait_healthy()
+        time.sleep(1)  # Prometheus has to see each life
+        yield
+
+
+def unreachable(scene: Scene) -> Generator[None]:
+    scene.follower().pause()
+    while True:
+        yield
+
+
+def lags(scene: Scene) -> Generator[None]:
+    behind = scene.follower()
+    behind.pause()
+    with Load(scene.main.others(behind), writers=16, pace=0):
+        while True:
+            yield
+
+
+def leader_changes(scene: Scene) -> Generator[None]:
+    while True:
+        scene.main.wait_for_leader().http.post("/api/transfer", {})
+        yield
+
+
+def slow_disks(scene: Scene) -> Generator[None]:
+    for node in scene.main:
+        scene.main.sick(node).disk("slow")
+    while True:
+        _write(scene.main[0])
+        yield
+
+
+def disk_hangs(scene: Scene) -> Generator[None]:
+    scene.follower().disk("hang")
+    while True:
+        _write(scene.main.wait_for_leader())
+        yield
+
+
+def machine_hangs(scene: Scene) -> Generator[None]:
+    file = scene.stuck.directory / "hang"
+    file.touch()
+    try:
+        while True:
+            with contextlib.suppress(Unreachable):
+                scene.stuck[0].http.post("/api/propose?timeout_ms=100", str(file))
+            yield
+    finally:
+        file.unlink()
+
+
+def disk_full(scene: Scene) -> Generator[None]:
+    scene.follower().disk("cow")
+    while True:
+        _write(scene.main.wait_for_leader())
+        yield
+
+
+def no_snapshot(scene: Scene) -> Generator[None]:
+    node = scene.follower()
+    node.disk("snap")
+    _write(node)
+    node.http.post("/api/snapshot?timeout_ms=2000", {})
+    try:
+        while True:
+            yield
+    finally:
+        node.disk_recovers()
+        node.http.post("/api/snapshot", {}).ok()
+
+
+GREEDY = """
+import os, time
+os.sched_setaffinity(0, {0})
+os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
+while True:
+    end = time.monotonic() + 0.07
+    while time.monotonic() < end:
+        pass
+    time.sleep(0.005)
+"""
+
+
+def busy(scene: Scene) -> Generator[None]:
+    """Another process keeps the node's processor for 70 ms at a time. That needs root."""
+    node = scene.follower()
+    assert node.process is not None
+    for task in Path(f"/proc/{node.process.pid}/task").iterdir():
+        os.sched_setaffinity(int(task.name), {0})
+    with Load([node], writers=4, pace=0), subprocess.Popen([sys.executable, "-c", GREEDY]) as greedy:
+        try:
+            while True:
+                assert greedy.poll() is None, "it runs"
+                yield
+        finally:
+            greedy.kill()
+            node.kill()
+
+
+def errors(scene: Scene) -> Generator[None]:
+    survivor, *others = scene.main
+    for node in others:
+        node.kill()
+    while True:
+        with contextlib.suppress(Unreachable):
+            survivor.http.get("/api/get/k?timeout_ms=10")
+        yield
+
+
+def overloaded(scene: Scene) -> Generator[None]:
+    while True:
+        assert scene.small[0].http.get("/api/watch?prefix=").status == 429
+        yield
+
+
+def near_limit(scene: Scene) -> Generator[None]:
+    for n in range(9):
+        scene.small[0].http.set_key(f"k{n}", n).ok()
+    while True:
+        yield
+
+
+def certificate(_: Scene) -> Generator[None]:
+    """The certificate of `secure` lasts ten days."""
+    while True:
+        yield
+
+
+def mixed_releases(scene: Scene) -> Generator[None]:
+    scene.old.is_there = True
+    while True:
+        yield
+
+
+def lost_data(scene: Scene) -> Generator[None]:
+    """Two of three members have their data, and one of them is away."""
+    away, wiped = scene.main.followers()
+    away.kill()
+    wiped.kill()
+    wiped.wipe()
+    wiped.start()
+    while True:
+        yield
+
+
+CAUSES: dict[str, Callable[[Scene], Generator[None]]] = {
+    "RaftCertificateExpires": certificate,
+    "RaftNearLimit": near_limit,
+    "RaftOverloaded": overloaded,
+    "RaftMixedReleases": mixed_releases,
+    "RaftNodeDown": node_down,
+    "RaftPeerUnreachable": unreachable,
+    "RaftNodeRestarts": restarts,
+    "RaftLeaderChanges": leader_changes,
+    "RaftDiskHangs": disk_hangs,
+    "RaftMachineHangs": machine_hangs,
+    "RaftDiskFull": disk_full,
+    "RaftSnapshotFailed": no_snapshot,
+    "RaftSlowDisk": slow_disks,
+    "RaftSlowWrites": slow_disks,
+    "RaftErrors": errors,
+    "RaftNoLeader": no_leader,
+    "RaftNotWell": lost_data,
+    "RaftBusy": busy,
+    "RaftPeerLags": lags,
+    "RaftNodeFailed": failed,
+}

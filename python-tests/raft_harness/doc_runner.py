@@ -1,0 +1,307 @@
+"""What a page of the documentation shows, run: each command, and what it prints.
+
+A heading of the second level begins a session: an empty directory, which is HOME, and a network and processes
+of its own, so that the documented ports are free. In it
+
+- each line of a `sh` block runs in a terminal of its own, until the session ends;
+- each `$` line of a `console` block runs in one shell, one after the other; what it prints stands below it;
+- a block that begins with a comment of a file's name is that file;
+- a comment `<!-- test COMMANDS -->`, which readers do not see, runs in that shell too. It prepares the next
+  block, may use the commands of `HELPERS`, and must succeed.
+
+Any other `python` block is a program with a session of its own, to which a comment right above it belongs.
+What would show a reader nothing stands in python-tests/sessions, in the same form.
+
+The binaries are those that were built: `cargo run` and `raft-ffi/install` build nothing here.
+
+    python -m raft_harness.doc_runner PAGE     runs a page, and writes what it prints where that has changed
+"""
+
+import os
+import re
+import shlex
+import sys
+import tempfile
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from raft_harness.process import REPOSITORY, Process, build_directory, server_binary
+
+PAGES = sorted((REPOSITORY / "docs").rglob("*.md"))
+SESSIONS = sorted((REPOSITORY / "python-tests/sessions").glob("*.md"))
+# What a session finds of the repository.
+LINKED = ["Cargo.toml", "LICENSE", "check", "examples", "include", "raft-ffi"]
+# ./test compiles them with the Rust tests.
+EXAMPLES = build_directory() / "examples"
+CARGO = """#!/bin/bash
+case "$1 $2 $3 $4" in
+"run --release -- "*) shift 3; exec raft-server "$@";;
+"run -p raft-node --example") example=$5; shift 5; exec "$EXAMPLES/$example" "${@:2}";;
+esac
+echo "cargo stands for a build that was made already: $*" >&2; exit 2
+"""
+HELPERS = """
+# Repeats a command until it succeeds, for 20 seconds at most.
+eventually() {
+  local end=$((SECONDS + 20))
+  until "$@"; do ((SECONDS < end)) || return 1; sleep 0.05; done
+}
+# Starts the default node with this number, and with these options. It logs to ../node_NUMBER.log.
+node() { (raft-server "node_$1" "1200$1" "${@:2}" >>"../node_$1.log" 2>&1 &); }
+# Waits until the three default nodes know a leader.
+led() {
+  local port
+  for port in 12000 12001 12002; do eventually curl -sf -o /dev/null localhost:$port/health || return; done
+}
+# Starts the three default nodes with these options, and waits for a leader.
+cluster() { node 0 "$@"; node 1 "$@"; node 2 "$@"; led; }
+"""
+FAIL_LOUDLY = """trap 'echo "this failed in a comment of the page: $BASH_COMMAND"; exit 1' ERR"""
+DOCUMENTED = [f"raft-server node_{n} 1200{n}" for n in range(3)]
+FILE = re.compile(r"(?:#|//!?|/\*) ([\w-]+\.[a-z]+)\b")
+FENCE = re.compile(r"( *)```(\w*)$")
+HIDDEN = "<!-- test"
+# What differs from run to run: revisions and the like, times, ids, and numbers in the columns of a table.
+VARIES = re.compile(
+    r"((?:\b(?:revision|created|term|index|lease|pid)|_index|_term|_ms)\W{1,3})\d+(?:\.\d+)?\b"
+    r"|\b\d+(?:\.\d+)?(?= ?m?s\b)"
+    r"|\b[0-9a-f]{16,32}\b"
+    r"|(?<=  )\d+(?=  |$)|^\d+(?=  | set | delete )"
+)
+
+
+@dataclass
+class Step:
+    """A command, and the lines it is said to print; `first` to `last` are their numbers in the page."""
+
+    command: str
+    first: int
+    shown: list[str] = field(default_factory=list)
+
+    @property
+    def last(self) -> int:
+        return self.first + len(self.shown)
+
+
+@dataclass
+class Session:
+    """What runs in one network."""
+
+    title: str
+    parts: list[tuple[str, str]] = field(default_factory=list)
+    """In their order: a file's name and content, or a kind and a command. The kinds are "" for a terminal,
+    "$" for a step, and "!" for a comment."""
+    steps: list[Step] = field(default_factory=list)
+
+
+@dataclass
+class Block:
+    """A fenced block, or a comment for the test, whose language is "!"."""
+
+    title: str
+    """The heading of the second level above it."""
+    language: str
+    start: int
+    """How many lines of the page stand before `lines`."""
+    lines: list[str]
+    before: str = ""
+    """For a program: the commands of the comment right above it."""
+
+    @property
+    def text(self) -> str:
+        return "\n".join([*self.lines, ""])
+
+    @property
+    def is_program(self) -> bool:
+        return self.language == "python" and not FILE.match(self.lines[0])
+
+
+def blocks(page: Path) -> list[Block]:
+    """The blocks of a page, also those that are indented in a list."""
+    found: list[Block] = []
+    title = "top"
+    comment_end = -1
+    lines = enumerate(page.read_text().splitlines(), 1)
+    for number, line in lines:
+        if line.startswith("## "):
+            title = line[3:]
+        elif line.lstrip().startswith(HIDDEN):
+            commands = [line.lstrip().removeprefix(HIDDEN)]
+            while not commands[-1].endswith("-->"):
+                commands.append(next(lines)[1])
+            comment_end = number + len(commands) - 1
+            commands[-1] = commands[-1].removesuffix("-->")
+            found.append(Block(title, "!", number - 1, commands))
+        elif fence := FENCE.match(line):
+            block = Block(title, fence[2], number, list(_until_fence(lines, fence[1])))
+            if block.is_program and comment_end == number - 1:
+                block.before = found.pop().text
+            found.append(block)
+    return found
+
+
+def _until_fence(lines: Iterator[tuple[int, str]], indent: str) -> Iterator[str]:
+    for _, line in lines:
+        if line == f"{indent}```":
+            return
+        yield line.removeprefix(indent)
+
+
+def sessions(page: Path) -> list[Session]:
+    """The sessions of a page. A page without a `console` block has none: its `sh` blocks are not for here."""
+    found: dict[str, Session] = {}
+    for block in blocks(page):
+        _take(found.setdefault(block.title, Session(block.title)), block)
+    if not any(session.steps for session in found.values()):
+        return []
+    return [session for session in found.values() if session.parts]
+
+
+def _take(session: Session, block: Block) -> None:
+    if block.language == "!":
+        session.parts.append(("!", block.text))
+    elif block.language == "console":
+        _take_console(session, block.lines, block.start)
+    elif block.language == "sh":
+        session.parts += [("", line) for line in block.lines if not line.startswith("#")]
+    elif name := FILE.match(block.text):
+        session.parts.append((name[1], block.text))
+
+
+def _take_console(session: Session, lines: list[str], start: int) -> None:
+    for number, line in enumerate(lines, start + 1):
+        step = session.steps[-1] if session.steps else None
+        if line.startswith("$ "):
+            session.steps.append(Step(line[2:], number))
+            session.parts.append(("$", line[2:]))
+        elif line.startswith("> ") and step and not step.shown:
+            step.command += "\n" + line[2:]
+            step.first = number
+            session.parts[-1] = ("$", step.command)
+        else:
+            assert step, f"line {number} belongs to no command: {line}"
+            step.shown.append(line)
+
+
+def matches(shown: list[str], printed: list[str]) -> bool:
+    """Whether the lines are the same, except for what `VARIES` finds.
+
+    `…` stands for any text, and alone on a line for any lines.
+    """
+    return _same(shown, printed) or _same(list(map(_alike, shown)), list(map(_alike, printed)))
+
+
+def _alike(line: str) -> str:
+    """Without what differs from run to run. The width of a column differs with its numbers."""
+    return re.sub(r"  +", "  ", VARIES.sub(lambda found: (found[1] or "") + "#", line))
+
+
+def _same(shown: list[str], printed: list[str]) -> bool:
+    pattern = "".join(
+        r"(?:.*\n)*" if line == "…" else ".*".join(map(re.escape, line.rstrip().split("…"))) + r"\n"
+        for line in shown
+    )
+    return re.fullmatch(pattern, "".join(f"{line.rstrip()}\n" for line in printed)) is not None
+
+
+def differences(session: Session, printed: list[list[str]]) -> list[tuple[Step, list[str]]]:
+    """The steps that printed something else than they are said to."""
+    pairs = zip(session.steps, printed, strict=True)
+    return [(step, lines) for step, lines in pairs if not matches(step.shown, lines)]
+
+
+def told(found: list[tuple[Step, list[str]]]) -> str:
+    """Differences, for people."""
+    parts = []
+    for step, printed in found:
+        parts += [f"line {step.first}: $ {step.command}", "-- is said to print", *step.shown]
+        parts += ["-- prints", *printed, ""]
+    return "\n".join(parts)
+
+
+def run(session: Session, directory: Path, timeout: float = 100) -> list[list[str]]:
+    """Runs a session; what each of its steps printed."""
+    home, answers = directory / "home", directory / "printed"
+    for path in (home, answers, directory / "bin"):
+        path.mkdir(parents=True)
+    for name in LINKED:
+        (home / name).symlink_to(REPOSITORY / name)
+    (directory / ".curlrc").write_text("no-progress-meter\n")  # as on a terminal
+    (directory / "bin/raft-server").symlink_to(server_binary())
+    (directory / "bin/cargo").write_text(CARGO)
+    (directory / "bin/cargo").chmod(0o755)
+    (directory / "script").write_text(_script(session, directory))
+    isolated = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
+    process = Process([*isolated, "bash", directory / "script"], directory / "log", home)
+    try:
+        code = process.wait(timeout)
+    finally:
+        process.kill()
+    assert code == 0, f"{session.title}: the shell ended with {code}: {process.output()}"
+    texts = [(answers / str(number)).read_bytes() for number in range(len(session.steps))]
+    return [text.decode(errors="replace").splitlines() for text in texts]
+
+
+def _script(session: Session, directory: Path) -> str:
+    path = [directory / "bin", Path(sys.executable).parent, os.environ.get("PATH", "/usr/bin:/bin")]
+    lines = [
+        "unset ${!RAFT_*} COLUMNS LINES",
+        f"export HOME={shlex.quote(str(directory / 'home'))} PATH={shlex.quote(':'.join(map(str, path)))}",
+        f"export CARGO_TARGET_DIR={shlex.quote(str(REPOSITORY / 'target'))}",
+        f"export EXAMPLES={shlex.quote(str(EXAMPLES))}",
+        f"export PROFILE={shlex.quote(build_directory().name)}",
+        f"export CURL_HOME={shlex.quote(str(directory))}",
+        "ip link set lo up",
+        HELPERS,
+    ]
+    terminals = steps = 0
+    for kind, text in session.parts:
+        command = text.replace("raft-ffi/install", "raft-ffi/install --no-build")
+        if kind == "$":
+            lines.append(f"{{ {command}\n}} >../printed/{steps} 2>&1 </dev/null")
+            steps += 1
+        elif kind == "!":
+            lines += [FAIL_LOUDLY, f"{{ {command}\n}} </dev/null", "trap - ERR"]
+        elif kind:
+            (directory / "home" / kind).write_text(text)
+        else:
+            lines += [f"{{ {text}\n}} >../terminal{terminals} 2>&1 </dev/null &", _runs(text, terminals)]
+            terminals += 1
+            if text == DOCUMENTED[-1] and ("", DOCUMENTED[0]) in session.parts:
+                lines.append("led")
+    return "\n".join([*lines, "exit 0", ""])
+
+
+def _runs(command: str, terminal: int) -> str:
+    """Waits as a reader does: until the node answers, or the cluster says that it runs."""
+    if port := re.search(r" [^-\s]\S* (\d{4,5})\b", command):
+        return f"eventually curl -s -o /dev/null localhost:{port[1]}/health"
+    return f"eventually grep -qs 'Ctrl-C stops' ../terminal{terminal}"
+
+
+def check(session: Session, directory: Path) -> None:
+    """Runs a session, and fails if a step prints something else than it is said to."""
+    found = differences(session, run(session, directory))
+    assert not found, told(found)
+
+
+def rewrite(page: Path) -> int:
+    """Runs a page, and puts what was printed where something else stands; how many places that were."""
+    lines, count = page.read_text().splitlines(), 0
+    changed: list[tuple[Step, list[str]]] = []
+    for session in sessions(page):
+        with tempfile.TemporaryDirectory() as directory:
+            changed += differences(session, run(session, Path(directory)))
+    for step, printed in sorted(changed, key=lambda change: change[0].first, reverse=True):
+        command = lines[step.first - 1]
+        indent = command.removesuffix(command.lstrip())
+        lines[step.first : step.last] = [(indent + line).rstrip() for line in printed]
+        count += 1
+    page.write_text("\n".join([*lines, ""]))
+    return count
+
+
+if __name__ == "__main__":
+    for name in sys.argv[1:]:
+        print(f"{name}: {rewrite(Path(name))} places written anew")

@@ -1,0 +1,61 @@
+"""A member's disk goes back in time, or a copy of its data directory is started: the others notice."""
+
+from pathlib import Path
+
+from raft_harness import Cluster, Node, eventually
+from raft_harness.ports import free_ports
+
+
+def test_a_member_whose_disk_went_back_catches_up_and_votes_again(cluster: Cluster) -> None:
+    leader = cluster.wait_for_leader()
+    gone_back, other = cluster.followers()
+    eventually(lambda: all(node.status()["level"] >= 2 for node in cluster), "all tell of their disks")
+    cluster.wait_settled()
+    gone_back.take_disk_image()
+    for n in range(5):
+        leader.http.set_key(f"later/{n}", n).ok()
+    cluster.wait_stored()
+
+    gone_back.kill()
+    gone_back.restore_disk_image()
+    gone_back.start().wait_answering()
+    eventually(lambda: "disk went back in time" in gone_back.said(), "it says so")
+    # For a moment, the leader still takes it for the member that it was.
+    eventually(lambda: "the node may vote" in gone_back.said(), "it is admitted again", 20)
+    eventually(lambda: leader.member_roles()[gone_back.node_id] == "voter", "it votes again", 20)
+    eventually(lambda: gone_back.why()["ok"] and not leader.problem_codes(), "all is well again")
+
+    # Now it is needed: two of three elect, and two of three acknowledge.
+    other.kill()
+    leader.http.set_key("again", 1).ok()
+    other.start().wait_healthy()
+    leader.kill()
+    other.set_eventually("and again", 2)
+    assert gone_back.http.get("/api/get/later%2F4").ok()["value"] == 4
+
+
+def test_a_copy_of_a_data_directory_is_refused_while_the_original_runs(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    cluster.wait_settled()
+    original = cluster.followers()[0]
+    copied = tmp_path / "raft-data" / original.node_id
+    original.copy_data(copied)
+    [port] = free_ports(1)
+    copy = Node(cluster, original.node_id, port)
+    copy.data, copy.log = copied, tmp_path / "copy.log"
+    peers = cluster.peers.replace(original.address, copy.address)
+    command = [*copy.command()[:3], "--peers", peers, "--data-dir", str(copied), *cluster.arguments]
+    copy.command = lambda: command  # type: ignore[method-assign]
+    copy.start().wait_answering()
+    try:
+        eventually(lambda: "duplicate" in copy.problem_codes(), "the copy says that it is one")
+        eventually(lambda: "duplicate" in original.problem_codes(), "the original hears of it")
+        assert original.is_healthy()
+        assert not copy.is_healthy()
+        members = cluster.wait_for_leader().http.get("/api/members").ok()["members"]
+        assert original.address in {member["address"] for member in members}
+    finally:
+        copy.kill()
+    cluster[0].set_eventually("k", "v")
+    cluster.assert_stores_equal()

@@ -1,0 +1,161 @@
+"""Disk rollbacks that no running node can detect. Writes may be lost, but nodes never mix two histories."""
+
+import shutil
+
+import pytest
+from raft_harness import Cluster, Joining, Unreachable, eventually
+from raft_harness.cli import raft_server
+from raft_harness.ports import free_ports
+
+
+def with_join(cluster, node):
+    joining = Joining(cluster, node.node_id, node.port)
+    cluster.nodes[cluster.nodes.index(node)] = joining
+    return joining
+
+
+def read(node):
+    """The result of a linearizable read, or None if the node refuses."""
+    try:
+        response = node.http.get("/api/get/k?timeout_ms=300")
+    except Unreachable:
+        return None
+    return response.ok()["value"] if response.status == 200 else None
+
+
+def wait_for_voters(cluster):
+    for node in cluster:
+        node.wait_healthy(60)
+        eventually(
+            lambda node=node: [*node.member_roles().values()] == ["voter"] * len(cluster), "all vote", 60
+        )
+
+
+@pytest.mark.parametrize(
+    ("lost", "later", "snapshots"),
+    [(30, 1, 0), (2, 30, 0), (2, 1, 3)],
+    ids=["intact log is longer", "intact log is shorter", "fork is compacted"],
+)
+def test_the_intact_node_stops_and_keeps_its_branch(cluster, tmp_path, lost, later, snapshots):
+    eventually(lambda: all(node.status()["level"] >= 5 for node in cluster), "terms have ids")
+    cluster.wait_stored()
+    # Both branches elect a leader for the next term.
+    cluster.kill_all()
+    intact, restored, lagging = cluster
+    restored.take_disk_image()
+    intact.start()
+    restored.start()
+    for _ in range(lost):
+        intact.set_eventually("k", "lost")
+    cluster.wait_stored()
+    cluster.kill_all()
+    restored.restore_disk_image()
+    restored.start()
+    lagging.start()
+    for _ in range(later):
+        lagging.set_eventually("k", "later")
+    for _ in range(snapshots):
+        assert raft_server("client", "--endpoints", lagging.address, "snapshot").code == 0
+    cluster.wait_stored()
+
+    def has_stopped():
+        assert read(intact) is None
+        return not intact.running
+
+    intact.start()
+    eventually(has_stopped, "the intact node stops", 60)
+    assert "has forked from that of" in intact.said()
+    for node in (restored, lagging):
+        assert eventually(lambda node=node: read(node), "the quorum still serves") == "later"
+    assert "peer_forked" in cluster.wait_for_leader().problem_codes()
+
+    # Both parts of the advice work.
+    with Cluster(tmp_path / "rescue", 1) as rescue:
+        shutil.move(intact.data, rescue[0].data)
+        with_join(cluster, intact).start()
+        wait_for_voters(cluster)
+        assert cluster.assert_stores_equal() == {"k": "later"}
+        eventually(lambda: not any(node.problem_codes() for node in cluster), "no node reports a problem")
+        done = raft_server("recover", "--data-dir", str(rescue[0].data), "--peers", rescue.peers, "--yes")
+        assert done.code == 0, done
+        assert eventually(lambda: read(rescue.start()[0]), "the lost branch is readable") == "lost"
+
+
+def grow(cluster):
+    cluster.nodes += [Joining(cluster, f"node_{n}", port) for n, port in enumerate(free_ports(2), 1)]
+    return cluster.nodes[1:]
+
+
+def test_the_first_member_from_an_old_image_waits_for_the_others(make_cluster):
+    cluster = make_cluster(1).start()
+    cluster[0].set_eventually("k", "old")
+    cluster.wait_stored()
+    cluster[0].take_disk_image()
+    others = grow(cluster)
+    wait_for_voters(cluster.start(60))
+    cluster[0].kill()
+    others[0].set_eventually("k", "new")
+    cluster.kill_all()
+
+    cluster[0].restore_disk_image()
+    first = with_join(cluster, cluster[0]).start()
+    eventually(lambda: "alone_with_join" in first.problem_codes(), "it says why it does not lead")
+    transfer = raft_server("client", "--endpoints", first.address, "--timeout", "1s", "transfer", "node_0")
+    assert transfer.code != 0, transfer
+    assert first.http.post("/api/set?timeout_ms=1500", {"key": "k", "value": "alone"}).status == 503
+    assert read(first) is None
+    assert first.http.get("/api/get/k?consistency=stale").status == 503
+    wait_for_voters(cluster.start(60))
+    assert cluster.assert_stores_equal() == {"k": "new"}
+
+
+def test_a_wiped_first_member_stops_serving_its_second_cluster(make_cluster):
+    cluster = make_cluster(1).start()
+    first, command = cluster[0], cluster[0].command()
+    first.set_eventually("k", "real")
+    others = grow(cluster)
+    wait_for_voters(cluster.start(60))
+    cluster.wait_stored()
+    cluster.kill_all()
+    first.wipe()
+    first.command = lambda: command
+    first.start().set_eventually("k", "second")
+    for node in others:
+        node.start()
+    eventually(lambda: "separate_cluster" in first.problem_codes(), "it learns of the earlier cluster")
+    assert (read(first), first.is_healthy(), first.http.set_key("k", 1).status) == (None, False, 503)
+    assert first.store() == {"k": "second"}
+    first.kill()
+    first.wipe()
+    with_join(cluster, first)
+    wait_for_voters(cluster.start(60))
+    assert cluster.assert_stores_equal() == {"k": "real"}
+
+
+def test_the_only_voter_leads_if_the_nodes_in_join_have_no_later_data(make_cluster):
+    cluster = make_cluster(1).start()
+    cluster[0].set_eventually("k", "kept")
+    cluster.kill_all()
+    grow(cluster)
+    with_join(cluster, cluster[0])
+    # The joining nodes list each other too, and must not wait for each other.
+    wait_for_voters(cluster.start(30))
+    assert cluster.assert_stores_equal() == {"k": "kept"}
+
+
+def test_the_last_voter_of_a_shrunk_cluster_leads_despite_join(make_cluster):
+    cluster = make_cluster(1).start()
+    others = grow(cluster)
+    wait_for_voters(cluster.start(60))
+
+    def succeeds(*command):
+        client = ("client", "--endpoints", cluster[0].address)
+        eventually(lambda: raft_server(*client, *command).code == 0, " ".join(command), 60)
+
+    for node in others:
+        succeeds("members", "remove", node.node_id)
+    # The log then no longer names the removed members.
+    for _ in range(3):
+        succeeds("snapshot")
+    cluster.kill_all()
+    with_join(cluster, cluster[0]).start().set_eventually("k", "alone")

@@ -1,0 +1,229 @@
+"""Access tokens as each client uses them: the shell, Python, C and the dashboard."""
+
+import asyncio
+import ctypes
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from raft_harness import Cluster, eventually
+from raft_harness.browser import Alone, Dashboard
+from raft_harness.browser_fixtures import OpenDashboard
+from raft_harness.c_toolchain import prefix
+from raft_harness.cli import Done, raft_server
+from raft_harness.libraft import STATUS, Library
+from raft_py import AsyncRaftClient, ConflictError, ForbiddenError, RaftClient, UnauthorizedError
+
+ROOT = "the-token-of-all-nodes"
+
+
+@pytest.fixture(scope="module")
+def root(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The file with the token that may do everything, as Windows saves it."""
+    path = tmp_path_factory.mktemp("tokens") / "root"
+    path.write_text(f"\ufeff{ROOT}\r\n")
+    return path
+
+
+@pytest.fixture(scope="module")
+def guarded(root: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """Three nodes that require a token."""
+    arguments = ["--token-file", str(root)]
+    with Cluster(tmp_path_factory.mktemp("guarded"), arguments=arguments) as cluster:
+        yield cluster.start()
+
+
+@pytest.fixture
+def admin(guarded: Cluster) -> Iterator[RaftClient]:
+    """A client that may do everything. It revokes the tokens of the test."""
+    with RaftClient(guarded.endpoints.split(","), timeout=20, token=ROOT) as client:
+        yield client
+        for token in client.tokens()["tokens"]:
+            client.revoke_token(token["name"])
+
+
+def test_the_shell(guarded: Cluster, root: Path, tmp_path: Path) -> None:
+    def client(*arguments: str | Path, **env: str) -> Done:
+        return raft_server("client", "--endpoints", guarded.endpoints, *arguments, env=env)
+
+    refused = client("get", "app/name").one_line_error()
+    assert "requires a token: set RAFT_TOKEN, or name a file in RAFT_TOKEN_FILE" in refused
+    added = client("--token-file", root, "tokens", "add", "app", "--role", "write", "--prefix", "app/")
+    assert added.code == 0, added
+    assert "Created app, which has the role write for keys that start with" in added.err
+    token = tmp_path / "app"
+    token.write_text(added.out)
+    for env in ({"RAFT_TOKEN": added.out}, {"RAFT_TOKEN_FILE": str(token)}):
+        assert client("set", "app/name", "Raft", **env).code == 0
+        assert client("get", "app/name", **env).out == "Raft\n"
+    assert "app/" in client("set", "other", "1", "--token-file", token).one_line_error()
+    assert "admin" in client("tokens", "list", "--token-file", token).one_line_error()
+    listed = client("tokens", "list", RAFT_TOKEN_FILE=str(root))
+    assert [line.split()[:2] for line in listed.out.splitlines()] == [["NAME", "ROLE"], ["app", "write"]]
+    assert client("status", RAFT_TOKEN_FILE=str(root)).out.count("node_") >= 3
+    assert client("lock", "app/lock", "--token-file", token, "--", "echo", "held").out == "held\n"
+    backup = raft_server(
+        "backup", "--endpoints", guarded.endpoints, "--token-file", root, "-o", tmp_path / "b"
+    )
+    assert backup.code == 0, backup
+    assert client("tokens", "revoke", "app", "--token-file", root).code == 0
+    assert client("tokens", "revoke", "app", "--token-file", root).code == 1
+    refused = client("get", "app/name", "--token-file", token).one_line_error()
+    assert "does not accept the token: it was revoked" in refused
+    assert added.out.strip() not in refused
+
+
+def test_python(guarded: Cluster, admin: RaftClient, monkeypatch: pytest.MonkeyPatch) -> None:
+    endpoints = guarded.endpoints.split(",")
+    with RaftClient(endpoints) as nobody, pytest.raises(UnauthorizedError, match="requires a token"):
+        nobody.get("k")
+    admin.set("app/k", 1)
+    token = admin.add_token("reader", "read", ["app/"])
+    with pytest.raises(ConflictError):
+        admin.add_token("reader", "read")
+    tokens = admin.tokens()
+    assert tokens["required"]
+    (known,) = tokens["tokens"]
+    assert (known["name"], known["role"], known["prefixes"]) == ("reader", "read", ["app/"])
+    monkeypatch.setenv("RAFT_TOKEN", token)
+    in_endpoint = [f"http://{token}@{endpoints[0]}", *endpoints[1:]]
+    for client in (RaftClient(endpoints), RaftClient(in_endpoint), RaftClient(endpoints, token=f"{token}\n")):
+        with client:
+            assert client.get("app/k") == 1
+            assert token not in repr(client)
+            with pytest.raises(ForbiddenError, match="app/"):
+                client.get("k")
+            with pytest.raises(ForbiddenError, match="write"):
+                client.set("app/k", 2)
+    assert admin.revoke_token("reader")
+    assert not admin.revoke_token("reader")
+    with RaftClient(endpoints) as revoked, pytest.raises(UnauthorizedError, match="revoked") as refusal:
+        revoked.get("app/k")
+    assert token not in str(refusal.value)
+
+
+def test_asyncio(guarded: Cluster) -> None:
+    endpoints = guarded.endpoints.split(",")
+
+    async def use() -> None:
+        async with AsyncRaftClient(endpoints, timeout=20, token=ROOT) as client:
+            token = await client.add_token("writer", "write")
+            async with AsyncRaftClient(endpoints, timeout=20, token=token) as writer:
+                await writer.set("k", 1)
+                with pytest.raises(ForbiddenError, match="admin"):
+                    await writer.tokens()
+            assert [known["name"] for known in (await client.tokens())["tokens"]] == ["writer"]
+            assert await client.revoke_token("writer")
+
+    asyncio.run(use())
+
+
+def test_calls_on_one_connection_are_checked_one_by_one(guarded: Cluster) -> None:
+    endpoints = guarded.endpoints.split(",")
+
+    async def use() -> None:
+        async with AsyncRaftClient(endpoints, timeout=20, token=ROOT) as client:
+            token = await client.add_token("many", "write", ["many/"])
+            async with AsyncRaftClient(endpoints, timeout=20, token=token) as writer:
+
+                async def refusals(prefix: str) -> set[type[BaseException]]:
+                    keys = [f"{prefix}/{n}" for n in range(50)]
+                    calls = [writer.set(key, 1) for key in keys] + [writer.get(key) for key in keys]
+                    answers = await asyncio.gather(*calls, return_exceptions=True)
+                    return {type(answer) for answer in answers if isinstance(answer, BaseException)}
+
+                assert await refusals("many") == set()
+                assert await refusals("other") == {ForbiddenError}
+                assert await client.revoke_token("many")
+                assert await refusals("many") == {UnauthorizedError}
+
+    asyncio.run(use())
+
+
+def test_c(guarded: Cluster) -> None:
+    library = Library(prefix().library)
+    config = library.made("raft_client_config_new")
+    library.ok("raft_client_config_set_endpoints", config, guarded.endpoints.encode())
+    revision = ctypes.c_uint64()
+
+    def set_key() -> int:
+        client = library.made("raft_client_open", config)
+        place = ctypes.addressof(revision)
+        status: int = library.raft_client_set(client, b"c", b"x", 1, 20_000, place)
+        library.raft_client_free(client)
+        return status
+
+    assert set_key() == STATUS["RAFT_UNAUTHORIZED"]
+    bad = library.raft_client_config_set_token(config, b"two words")
+    assert (bad, "two words" in library.message()) == (STATUS["RAFT_BAD_REQUEST"], False)
+    library.ok("raft_client_config_set_token", config, ROOT.encode())
+    assert set_key() == STATUS["RAFT_OK"]
+    library.raft_client_config_free(config)
+
+
+def log_in(dashboard: Dashboard, token: str) -> None:
+    dashboard.find("#token").fill(token)
+    dashboard.page.get_by_role("button", name="Log in").click()
+
+
+def test_the_dashboard_asks_for_a_token(
+    guarded: Cluster, admin: RaftClient, open_dashboard: OpenDashboard
+) -> None:
+    dashboard = open_dashboard(guarded[0])
+    dashboard.page.wait_for_selector("#login")
+    assert dashboard.text("#login-title") == "This cluster requires an access token"
+    assert not dashboard.find("#health").is_visible()
+    assert dashboard.text("#login-error") == ""
+    log_in(dashboard, "two words")
+    dashboard.wait_text("#login-error", "This is no token", whole=False)
+    log_in(dashboard, "wrong-but-well-formed")
+    eventually(lambda: len(dashboard.text("#login-error")) > 20, "the node refuses the wrong token")
+    assert dashboard.find("#login").is_visible()
+
+    token = admin.add_token("viewer", "write")
+    log_in(dashboard, f" {token} ")
+    dashboard.wait_level("ok")
+    assert not dashboard.find("#login").is_visible()
+    assert dashboard.operate("set", "greeting", "hello") == "Set “greeting”"
+    dashboard.page.reload()
+    dashboard.wait_level("ok")
+    assert dashboard.operate("get", "greeting") == "“greeting” is a string"
+
+    # The revocation changes the log, so the page reads the contents again.
+    admin.revoke_token("viewer")
+    dashboard.page.wait_for_selector("#login")
+    assert dashboard.text("#login-error") != ""
+    log_in(dashboard, ROOT)
+    dashboard.wait_level("ok")
+    dashboard.page.get_by_role("button", name="Log out").click()
+    dashboard.page.wait_for_selector("#login")
+    assert dashboard.page.evaluate("() => sessionStorage.length") == 0
+
+
+def test_the_dashboard_takes_the_token_to_another_node(
+    guarded: Cluster, open_dashboard: OpenDashboard
+) -> None:
+    dashboard = open_dashboard(guarded[0])
+    dashboard.page.wait_for_selector("#login")
+    log_in(dashboard, ROOT)
+    dashboard.wait_level("ok")
+    guarded[0].kill()
+    try:
+        dashboard.wait_text("#link-text", "Live, from node_", whole=False)
+        eventually(lambda: "node_0" not in dashboard.text("#link-text"), "it follows another node")
+        dashboard.wait_level("degraded")
+        assert dashboard.operate("set", "greeting", "again") == "Set “greeting”"
+    finally:
+        guarded[0].start().wait_healthy()
+
+
+def test_the_dashboard_without_a_node_has_a_token_of_its_own(
+    guarded: Cluster, root: Path, tmp_path: Path, open_dashboard: OpenDashboard
+) -> None:
+    alone = Alone(guarded, tmp_path / "log", ["--token-file", str(root)]).start()
+    try:
+        dashboard = open_dashboard(alone).wait_level("ok")
+        assert dashboard.operate("set", "greeting", "hello") == "Set “greeting”"
+        assert not dashboard.find("#login").is_visible()
+    finally:
+        alone.kill()

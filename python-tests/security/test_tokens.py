@@ -1,0 +1,438 @@
+"""Access tokens: who may do what, at the leader and at a follower, and how a cluster begins to use them."""
+
+import contextlib
+import itertools
+import subprocess
+import threading
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import pytest
+from raft_harness import Cluster, Http, MakeCluster, Unreachable, eventually
+from raft_harness.cluster import Joining, Node
+from raft_harness.peer_messages import APPEND, STREAM, VOTE
+from raft_harness.ports import free_ports
+from raft_harness.tls import Certificates, SecureCluster, SecureHttp
+from raft_harness.watch_stream import Watch
+from raft_py import RaftClient, RaftError, Tls
+
+ROOT = "the-first-token-of-all"
+ADMIN = {"authorization": f"Bearer {ROOT}"}
+
+# What a caller needs: nothing, a role, or to be the member that the request names.
+ROUTES: dict[str, list[tuple[str, str, Any]]] = {
+    "nothing": [
+        ("GET", "/health", None),
+        ("GET", "/livez", None),
+        ("GET", "/readyz", None),
+        ("GET", "/openapi.json", None),
+        ("GET", "/", None),
+        ("GET", "/dashboard/main.js", None),
+    ],
+    "read": [
+        ("GET", "/api/get/app/k", None),
+        ("GET", "/api/get?key=app/k", None),
+        ("GET", "/api/get/app/k?consistency=stale", None),
+        ("GET", "/api/raw/app/k", None),
+        ("GET", "/api/raw?key=app/k", None),
+        ("GET", "/api/state_machine?prefix=app/", None),
+        ("GET", "/api/keys?prefix=app/", None),
+        ("GET", "/api/leases", None),
+        ("GET", "/api/leases/1", None),
+        ("GET", "/api/status", None),
+        ("GET", "/api/why", None),
+        ("GET", "/api/history", None),
+        ("GET", "/api/members", None),
+        ("GET", "/metrics", None),
+        ("GET", "/api/watch?prefix=app/", None),
+        ("GET", "/api/dashboard/contents?prefix=app/", None),
+    ],
+    "write": [
+        ("POST", "/api/set", {"key": "app/k", "value": 1}),
+        ("PUT", "/api/raw/app/k", b"1"),
+        ("PUT", "/api/raw?key=app/k", b"1"),
+        ("POST", "/api/increment", {"key": "app/n"}),
+        ("POST", "/api/delete", {"key": "app/n"}),
+        ("POST", "/api/txn", {"if": [], "then": [{"get": {"key": "app/k"}}]}),
+        ("POST", "/api/session", {}),
+        ("POST", "/api/leases", {"ttl_ms": 60_000}),
+        ("POST", "/api/leases/1/keep", None),
+        ("DELETE", "/api/leases/1", None),
+    ],
+    "read all": [
+        ("GET", "/api/get/other", None),
+        ("GET", "/api/state_machine", None),
+        ("GET", "/api/keys", None),
+        ("GET", "/api/keys?prefix=ap", None),
+        ("GET", "/api/watch", None),
+    ],
+    "write all": [
+        ("POST", "/api/set", {"key": "other", "value": 1}),
+        ("POST", "/api/delete", {"prefix": ""}),
+        ("POST", "/api/txn", {"if": [{"key": "other", "absent": True}], "then": []}),
+        ("POST", "/api/txn", {"then": [{"set": {"key": "app/k", "value": 1}}, {"get": {"key": "b"}}]}),
+    ],
+    "backup": [("GET", "/api/backup", None)],
+    "tokens": [("GET", "/api/tokens", None), ("DELETE", "/api/tokens/nobody", None)],
+    "admin": [
+        ("GET", "/api/recording", None),
+        ("POST", "/api/snapshot", {}),
+        ("POST", "/api/transfer", {"node_id": "nobody"}),
+        ("POST", "/api/members", {"node_id": "nobody", "promote": True}),
+        ("DELETE", "/api/members/nobody", None),
+        ("DELETE", "/api/members?node_id=nobody", None),
+        ("POST", "/api/tokens", {"name": "app", "role": "read"}),
+        ("DELETE", "/api/tokens/admin", None),
+    ],
+    "member": [
+        ("POST", "/api/vote", VOTE),
+        ("POST", "/api/append_entries", APPEND),
+        ("GET", "/raft/stream", None),
+    ],
+}
+ALL = set(ROUTES)
+# What each caller may do. The others get 401 without a valid token, and 403 with one.
+CALLERS = {
+    "anonymous": {"nothing"},
+    "client certificate": {"nothing"},
+    "certificate of another node": {"nothing"},
+    "member": {"nothing", "member"},
+    "reader": {"nothing", "read", "read all"},
+    "reader with a certificate": {"nothing", "read", "read all"},
+    "writer of app/": {"nothing", "read", "write"},
+    "backup": {"nothing", "read", "read all", "backup"},
+    "admin of app/": {"nothing", "read", "write", "tokens"},
+    "admin": ALL - {"member"},
+    "first token": ALL - {"member"},
+    "revoked": {"nothing"},
+    "token of another cluster": {"nothing"},
+    "member of another cluster": set(),
+    "expired certificate": set(),
+}
+
+
+def add_token(http: Http, name: str, role: str, *prefixes: str) -> dict[str, str]:
+    """Creates a token, and returns the header for it."""
+    body = {"name": name, "role": role, "prefixes": list(prefixes)}
+    created = http.request("POST", "/api/tokens", body, ADMIN).ok()
+    assert created["name"] == name
+    assert created["role"] == role
+    assert created["prefixes"] == list(prefixes)
+    return {"authorization": f"Bearer {created['token']}"}
+
+
+def answers(http: Http, headers: dict[str, str]) -> dict[str, set[int | None]]:
+    """The statuses of all answers to this caller."""
+    found: dict[str, set[int | None]] = {}
+    for need, requests in ROUTES.items():
+        for method, path, body in requests:
+            more = STREAM if path == "/raft/stream" else {}
+            if isinstance(body, bytes):
+                more = {"content-type": "application/octet-stream"}
+            try:
+                if path.startswith("/api/watch"):
+                    status: int | None = first_status(http, path, headers)
+                else:
+                    status = http.request(method, path, body, {**more, **headers}, timeout=10).status
+            except (Unreachable, OSError):
+                status = None
+            if status == 101:
+                http.close()
+            found.setdefault(need, set()).add(status)
+    return found
+
+
+def first_status(http: Http, path: str, headers: dict[str, str]) -> int:
+    """The status of an answer that does not end."""
+    lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
+    with http.connect() as connection:
+        connection.sendall(f"GET {path} HTTP/1.1\r\nhost: localhost\r\n{lines}\r\n".encode())
+        return int(connection.recv(100).split()[1])
+
+
+def state(http: Http) -> Any:
+    """All that requests could change."""
+    paths = ["/api/keys", "/api/leases", "/api/members", "/api/tokens"]
+    state = [http.request("GET", path, None, ADMIN).ok() for path in paths]
+    for lease in state[1]["leases"]:
+        del lease["remaining_ms"]
+    return state
+
+
+@pytest.fixture
+def secure(make_cluster: MakeCluster, tmp_path: Path) -> SecureCluster:
+    """A cluster with certificates and tokens."""
+    (tmp_path / "token").write_text(f"{ROOT}\n")
+    arguments = ["--token-file", tmp_path / "token"]
+    cluster = make_cluster(kind=SecureCluster, arguments=arguments)
+    assert isinstance(cluster, SecureCluster)
+    cluster.headers = ADMIN
+    return cluster.start()
+
+
+def test_who_may_do_what(secure: SecureCluster, tmp_path: Path) -> None:
+    ours = secure.certificates
+    ours.expire()
+    strangers = Certificates.make(tmp_path / "strangers", "node_1")
+    foreign = strangers.context("node_1")
+    foreign.load_verify_locations(ours.authority)
+    leader = secure.wait_for_leader()
+    leader.http.set_key("app/k", 0).ok()
+    tokens = {
+        "reader": add_token(leader.http, "reader", "read"),
+        "writer of app/": add_token(leader.http, "writer", "write", "app/"),
+        "backup": add_token(leader.http, "backup", "backup"),
+        "admin of app/": add_token(leader.http, "boss", "admin", "app/"),
+        "admin": add_token(leader.http, "admin", "admin"),
+        "revoked": add_token(leader.http, "revoked", "admin"),
+        "first token": ADMIN,
+        "token of another cluster": {"authorization": f"Bearer {ROOT}2"},
+    }
+    tokens["reader with a certificate"] = tokens["reader"]
+    leader.http.request("DELETE", "/api/tokens/revoked", None, ADMIN).ok()
+    time.sleep(1.1)  # until the certificate is over
+    certificates = {
+        "client certificate": ours.context("client"),
+        "reader with a certificate": ours.context("client"),
+        "certificate of another node": ours.context("node_2"),
+        "member": ours.context("node_1"),
+        "member of another cluster": foreign,
+        "expired certificate": ours.context("expired"),
+    }
+    node = secure[0]
+    for caller, allowed in CALLERS.items():
+        before = state(node.http)
+        speaker = SecureHttp(node.host, node.port, certificates.get(caller) or ours.context())
+        found = answers(speaker, tokens.get(caller, {}))
+        speaker.close()
+        if not allowed:
+            assert found == {need: {None} for need in ROUTES}, caller
+        is_known = caller in tokens and caller not in ("revoked", "token of another cluster")
+        for need, statuses in found.items():
+            if not allowed:
+                continue
+            if need in allowed:
+                assert not statuses & {None, 401, 403}, (caller, need, statuses)
+            elif need == "member" or is_known:
+                assert statuses == {403}, (caller, need, statuses)
+            else:
+                assert statuses == {401}, (caller, need, statuses)
+        if "write" not in allowed:
+            assert state(node.http) == before, caller
+
+
+def test_a_revoked_token_has_no_effect_at_a_node_that_is_behind(
+    make_cluster: MakeCluster, tmp_path: Path
+) -> None:
+    cluster = with_tokens(make_cluster, tmp_path)
+    follower = cluster.followers()[0]
+    writer = add_token(cluster.wait_for_leader().http, "app", "write")
+    follower.http.request("POST", "/api/set", {"key": "k", "value": 1}, writer).ok()
+    watch = Watch(follower, headers=writer)
+    first = watch.next()
+    assert first is not None
+    assert first.kind == "progress"
+    cluster.wait_for_leader().http.request("DELETE", "/api/tokens/app", None, ADMIN).ok()
+    # The next request comes at once, whatever the follower has applied.
+    for method, path, body in [("POST", "/api/set", {"key": "k", "value": 2}), ("GET", "/api/get/k", None)]:
+        reply = follower.http.request(method, path, body, writer)
+        assert (reply.status, reply.code) == (401, "unauthorized")
+    assert follower.http.get_key("k").ok()["value"] == 1
+    last = [event for event in watch if event.kind == "disconnected"]
+    assert last[0].data["code"] == "unauthorized"
+
+
+def test_a_new_token_works_at_every_node_at_once(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    cluster = with_tokens(make_cluster, tmp_path)
+    for n in range(20):
+        token = add_token(cluster[n % 3].http, f"t{n}", "read")
+        assert cluster[(n + 1) % 3].http.request("GET", "/api/get/k", None, token).status == 200
+
+
+def test_tokens_outlive_snapshots_and_restarts(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    cluster = with_tokens(make_cluster, tmp_path)
+    token = add_token(cluster[0].http, "app", "read")
+    cluster[0].http.post("/api/snapshot", {}).ok()
+    cluster.kill_all()
+    cluster.start()
+    assert cluster[1].http.request("GET", "/api/get/k", None, token).status == 200
+    assert cluster[1].http.get("/api/tokens").ok()["tokens"][0]["name"] == "app"
+    said = "".join(node.log.read_text() for node in cluster)
+    secret = token["authorization"].split()[1]
+    assert secret not in said
+    assert ROOT not in said
+
+
+def test_certificates_and_tokens_change_while_clients_work(secure: SecureCluster) -> None:
+    tls = Tls(ca=secure.certificates.authority)
+    tokens = [add_token(secure[0].http, f"client{n}", "write")["authorization"].split()[1] for n in range(3)]
+    written = [0, 0, 0]
+    failures: list[RaftError] = []
+    ended = threading.Event()
+
+    def write(n: int) -> None:
+        with RaftClient(secure.endpoints.split(","), timeout=20, tls=tls, token=tokens[n]) as client:
+            while not ended.is_set():
+                try:
+                    client.set(f"k{n}", written[n] + 1)
+                except RaftError as error:
+                    failures.append(error)
+                    return
+                written[n] += 1
+
+    threads = [threading.Thread(target=write, args=(n,)) for n in range(3)]
+    for thread in threads:
+        thread.start()
+    for round_ in range(3):
+        before = min(written)
+        Certificates.make(secure.certificates.directory, *(node.node_id for node in secure))
+        for n in range(10):
+            add_token(secure[n % 3].http, f"t{n}", "read")
+            secure[(n + 1) % 3].http.request("DELETE", f"/api/tokens/t{n}", None, ADMIN).ok()
+        time.sleep(1.1)  # until the nodes have seen the new files
+        secure[round_].http.post("/api/transfer", {}).ok()
+        eventually(lambda: min(written) > before + 10 or bool(failures), "all clients go on")  # noqa: B023
+    ended.set()
+    for thread in threads:
+        thread.join(30)
+    assert not failures
+    assert [secure[0].http.get_key(f"k{n}").ok()["value"] for n in range(3)] == written
+
+
+def with_tokens(make_cluster: MakeCluster, tmp_path: Path, *arguments: str) -> Cluster:
+    (tmp_path / "token").write_text(f"{ROOT}\r\n")
+    cluster = make_cluster(arguments=["--token-file", tmp_path / "token", *arguments])
+    cluster.headers = ADMIN
+    return cluster.start()
+
+
+def test_members_need_the_same_file(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    cluster = with_tokens(make_cluster, tmp_path)
+    plain = Http(cluster[0].host, cluster[0].port)
+    for headers in [{}, ADMIN]:
+        assert plain.request("GET", "/raft/stream", None, {**STREAM, **headers}).status == 403
+        assert plain.request("POST", "/api/vote", VOTE, headers).status == 403
+        assert plain.request("POST", "/api/append_entries", APPEND, headers).status == 403
+    node = cluster[2]
+    assert node.stop() == 0
+    (tmp_path / "other").write_text("the-token-of-another-cluster")
+    command = [*node.command(), "--token-file", str(tmp_path / "other")]
+    assert subprocess.run(command, timeout=10, capture_output=True, check=False).returncode == 2
+
+
+def test_a_mode_without_a_file_is_no_protection(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1, arguments=["--token-mode", "required"]).start()[0]
+    assert "everybody may use this node" in node.said()
+
+
+def test_a_member_without_the_file_is_missed(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    """It hears the leader, but the leader does not let it answer."""
+    cluster = with_tokens(make_cluster, tmp_path)
+    leader, forgetful = cluster.wait_for_leader(), cluster.followers()[0]
+    eventually(lambda: leader.status()["peers"][forgetful.node_id]["agreed_index"] > 2, "tokens are required")
+    assert forgetful.stop() == 0
+    cluster.arguments = []
+    forgetful.start()
+
+    def missed() -> bool:
+        return any(r["code"] == "peer_silent" for r in leader.why()["reasons"])
+
+    eventually(missed, "the leader misses it")
+    eventually(lambda: "start all nodes with the same --token-file" in forgetful.said(), "its log says why")
+
+
+def test_a_node_with_the_file_can_join(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    cluster = with_tokens(make_cluster, tmp_path)
+    joined = Joining(cluster, "node_3", free_ports(1)[0])
+    cluster.nodes.append(joined)
+    joined.start().wait_healthy()
+    assert {member["node_id"] for member in joined.http.get("/api/members").ok()["members"]} >= {"node_3"}
+
+
+class Writer:
+    """Writes a key again and again, through all nodes, and repeats what may have failed."""
+
+    def __init__(self, cluster: Cluster, key: str, headers: Mapping[str, str]) -> None:
+        self.speakers = itertools.cycle([Http(node.host, node.port) for node in cluster])
+        self.key, self.headers = key, headers
+        self.written, self.failure, self.ended = 0, "", False
+        self.thread = threading.Thread(target=self.run)
+        self.thread.start()
+        eventually(lambda: self.written > 10, f"{key} is written")
+
+    def run(self) -> None:
+        while not self.ended and not self.failure:
+            self.write(self.written + 1)
+
+    def write(self, value: int) -> None:
+        headers = {**self.headers, "idempotency-key": f"{self.key}-{value}"}
+        deadline = time.monotonic() + 20
+        while time.monotonic() < deadline:
+            with contextlib.suppress(Unreachable):
+                reply = next(self.speakers).set_key(self.key, value, headers)
+                if reply.status == 200:
+                    self.written = value
+                    return
+                if reply.status not in (429, 503, 504):
+                    self.failure = reply.body.decode()
+                    return
+            time.sleep(0.02)
+        self.failure = f"{value} could not be written"
+
+    def end(self) -> None:
+        self.ended = True
+        self.thread.join(30)
+        assert not self.failure
+
+
+def test_a_cluster_begins_to_use_tokens_while_it_is_used(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    (tmp_path / "token").write_text(ROOT)
+    cluster = make_cluster().start()
+
+    def restart_all(mode: str) -> None:
+        cluster.arguments = ["--token-file", str(tmp_path / "token"), "--token-mode", mode]
+        for node in cluster:
+            assert node.stop() == 0
+            node.start().wait_healthy()
+
+    without = Writer(cluster, "without", {})
+    restart_all("optional")
+    assert not cluster[0].http.request("GET", "/api/tokens", None, ADMIN).ok()["required"]
+    token = Writer(cluster, "with", add_token(cluster[0].http, "app", "write"))
+    without.end()
+    cluster.headers = ADMIN
+    restart_all("required")
+    token.end()
+    assert Http(cluster[0].host, cluster[0].port).get("/api/get/with").status == 401
+    for writer in (without, token):
+        assert cluster[1].http.get_key(writer.key).ok()["value"] == writer.written
+
+
+def test_the_token_in_the_file_is_replaced_while_the_cluster_is_used(
+    make_cluster: MakeCluster, tmp_path: Path
+) -> None:
+    """As docs/security.md says: first both tokens are in the file, then only the new one."""
+    cluster = with_tokens(make_cluster, tmp_path)
+    writer = Writer(cluster, "k", add_token(cluster[0].http, "app", "write"))
+    new = "the-one-after-this"
+    for text in (f"{ROOT}\n{new}\n", new):
+        (tmp_path / "token").write_text(text)
+        for node in cluster:
+            assert node.stop() == 0
+            node.start()
+            eventually(lambda: ready(node), f"{node} has caught up")  # noqa: B023
+    writer.end()
+    caller = Http(cluster[0].host, cluster[0].port)
+    for token, status in ((new, 200), (ROOT, 401)):
+        headers = {"authorization": f"Bearer {token}"}
+        assert caller.request("GET", "/api/get/k", None, headers).status == status
+
+
+def ready(node: Node) -> bool:
+    """Whether an upgrade may go on with the next node."""
+    try:
+        return Http(node.host, node.port).get("/readyz").status == 200
+    except Unreachable:
+        return False

@@ -1,0 +1,192 @@
+"""The files of a `Database` on real nodes: restarts, damage, a full disk, new members and backups."""
+
+import contextlib
+import random
+import shutil
+import sqlite3
+from pathlib import Path
+from typing import Any
+
+import pytest
+from raft_harness import eventually
+from raft_harness.cli import raft_server
+from raft_harness.ports import free_ports
+from raft_harness.python_binding import solo
+from raft_py import NotRunningError, RaftError, RaftNode, latest, replicated
+from raft_py.database import Database
+
+QUICK = {"election_timeout_min": 30, "election_timeout_max": 60, "heartbeat_interval": 10}
+
+
+class Blobs(Database):
+    tables = "CREATE TABLE blobs (seed INTEGER, blob BLOB)"
+    most_pages = 1 << 20
+
+    def configure(self, connection: sqlite3.Connection) -> None:
+        connection.execute(f"PRAGMA max_page_count = {self.most_pages}")
+
+    @replicated
+    def add(self, seed: int, size: int = 10) -> None:
+        with contextlib.suppress(sqlite3.Error):
+            self.db.execute("INSERT INTO blobs VALUES (?, ?)", (seed, random.Random(seed).randbytes(size)))
+
+    def seeds(self) -> list[int]:
+        rows = self.db.execute("SELECT seed, blob FROM blobs ORDER BY rowid").fetchall()
+        assert all(blob == random.Random(seed).randbytes(len(blob)) for seed, blob in rows)
+        return [seed for seed, _ in rows]
+
+
+def _filled(data: Path, size: int) -> tuple[RaftNode, Blobs, Path]:
+    """Returns a stopped node with one command in its snapshot and one after it, and the database's file."""
+    blobs = Blobs()
+    with solo(data_dir=data, state_machine=blobs, request_timeout=30, **QUICK) as node:
+        blobs.add(1, size)
+        node.snapshot()
+        blobs.add(2)
+    return node, blobs, data / "database-Blobs/current/state.sqlite3"
+
+
+def _overwrite(file: Path, offset: int) -> None:
+    with file.open("r+b") as opened:
+        opened.seek(offset)
+        opened.write(b"\xff" * 100)
+
+
+def _failure(node: RaftNode) -> Any:
+    return eventually(lambda: node.status().get("failed"), "the node stops", 30)
+
+
+def test_a_restart_does_not_read_the_copy_in_the_snapshot(tmp_path: Path) -> None:
+    node, blobs, file = _filled(tmp_path, 3 << 20)
+    (snapshot,) = tmp_path.glob("snapshot-*")
+    _overwrite(snapshot, 5 << 19)
+    with node:
+        assert blobs.seeds()[0] == 1, "a read waits until the database is open"
+        assert latest(blobs).seeds() == [1, 2]
+        with contextlib.closing(sqlite3.connect(file)) as other:
+            assert other.execute("SELECT seed FROM blobs").fetchall() == [(1,)], "as of the snapshot"
+    with pytest.raises(NotRunningError):
+        blobs.seeds()
+    assert not (tmp_path / "database-Blobs").stat().st_mode & 0o077
+    file.unlink()
+    with node:
+        assert "is damaged" in _failure(node), "now it needs the copy"
+
+
+def test_a_folder_that_is_gone_or_damaged_is_made_anew(tmp_path: Path) -> None:
+    node, blobs, file = _filled(tmp_path, 100_000)
+    for harm in (
+        lambda: shutil.rmtree(file.parents[1]),
+        lambda: _overwrite(file, 0),
+        lambda: file.write_bytes(file.read_bytes()[:50_000]),
+    ):
+        harm()
+        with node:
+            assert latest(blobs).seeds() == [1, 2]
+
+    _overwrite(file, 2 * 4096)  # The first page of the table: only a command finds that.
+    with node:
+        assert "was damaged: database disk image is malformed. Restart the node" in _failure(node)
+    with node:
+        assert latest(blobs).seeds() == [1, 2]
+
+    _overwrite(file, 10 * 4096)  # Within the first blob: no command finds that.
+    with node, pytest.raises(RaftError, match="cannot be copied"):
+        node.snapshot()
+    with node:
+        assert latest(blobs).seeds() == [1, 2]
+
+
+def test_damage_that_a_read_finds_stops_the_node(tmp_path: Path) -> None:
+    node, blobs, file = _filled(tmp_path, 100_000)
+    _overwrite(file, 10 * 4096)  # Within the first blob: no command finds that.
+    with node:
+        with pytest.raises(sqlite3.DatabaseError, match="malformed"):
+            latest(blobs).seeds()
+        assert "was damaged" in _failure(node)
+    with node:
+        assert latest(blobs).seeds() == [1, 2]
+
+
+class Noted(Blobs):
+    version = 2
+
+    def run_version(self, _version: int) -> None:
+        self.db.execute("ALTER TABLE blobs ADD note")
+
+    @replicated(since=2)
+    def note(self) -> int:
+        return self.db.execute("UPDATE blobs SET note = 'seen'").rowcount
+
+
+def test_a_new_cluster_begins_with_the_version_of_its_class() -> None:
+    founding = Noted()
+    with solo(ephemeral=True, state_machine=founding, request_timeout=30, **QUICK):
+        assert founding.note() == 0
+    shared = Noted()
+    with solo(ephemeral=True, shared={"noted": shared}, request_timeout=30, **QUICK):
+        assert latest(shared).db.execute("SELECT note FROM blobs").fetchall() == []
+
+
+def test_a_call_that_would_wait_for_its_own_block_fails_at_once() -> None:
+    blobs = Blobs()
+    with solo(ephemeral=True, state_machine=blobs, **QUICK) as node:
+        with latest(blobs).db:
+            for call in (lambda: blobs.add(1), lambda: latest(blobs), lambda: node.query({"call": "seeds"})):
+                with pytest.raises(RuntimeError, match="after the block"):
+                    call()
+        blobs.add(2)
+        assert blobs.seeds() == [2]
+
+
+def test_a_full_disk_stops_the_node_although_the_command_ignores_it(tmp_path: Path) -> None:
+    node, blobs, _ = _filled(tmp_path, 10)
+    blobs.most_pages = 20
+    with node:
+        with pytest.raises(RaftError):
+            blobs.add(3, 100_000)
+        assert "database or disk is full. No command is lost. Make room" in _failure(node)
+    blobs.most_pages = 100
+    with node:
+        assert latest(blobs).seeds() == [1, 2, 3]
+
+
+def test_a_member_gets_the_database_in_a_snapshot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The new member has no data directory. It then leads, and sends its snapshot to a further one."""
+    temporary = tmp_path / "temporary"
+    temporary.mkdir()
+    monkeypatch.setenv("TMPDIR", str(temporary))
+    first, second, third = Blobs(), Blobs(), Blobs()
+    ports = free_ports(2)
+    with solo(data_dir=tmp_path / "first", state_machine=first, request_timeout=60) as node:
+        first.add(1, 3 << 20)
+        node.snapshot()
+        joining: dict[str, Any] = {"join": [node.address], "request_timeout": 60}
+        with RaftNode("second", ports[0], ephemeral=True, state_machine=second, **joining) as member:
+            second.add(2)
+            assert latest(second).seeds() == [1, 2]
+            assert len(list(temporary.iterdir())) == 1
+            eventually(
+                lambda: all(one["role"] == "voter" for one in node.members()["members"]), "it votes", 30
+            )
+            node.transfer_leadership("second")
+            member.snapshot()
+            with RaftNode("third", ports[1], data_dir=tmp_path / "third", state_machine=third, **joining):
+                assert latest(third).seeds() == [1, 2]
+                assert list(tmp_path.glob("third/snapshot-*"))
+    assert not list(temporary.iterdir())
+
+
+def test_a_backup_has_the_database(tmp_path: Path) -> None:
+    node, _, _ = _filled(tmp_path / "old", 10)
+    backup, new = str(tmp_path / "backup"), str(tmp_path / "new")
+    with node:
+        done = raft_server("backup", "--output", backup, "--endpoints", node.address)
+        assert done.code == 0, done
+    blobs = Blobs()
+    restored = solo(data_dir=new, state_machine=blobs, request_timeout=30, **QUICK)
+    done = raft_server("restore", backup, "solo", restored.address, "--data-dir", new)
+    assert done.code == 0, done
+    with restored:
+        blobs.add(3)
+        assert blobs.seeds() == [1, 2, 3]

@@ -1,0 +1,192 @@
+"""A dataclass gets another field, loses one, or has attributes that it does not declare."""
+
+import json
+from dataclasses import dataclass, field
+from functools import cached_property, partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+from raft_harness import eventually
+from raft_harness.ports import free_ports
+from raft_harness.python_binding import solo
+from raft_py import FailedError, RaftNode, replicated
+from raft_py._machine import Host
+from raft_py.testing import SimulationError, simulate
+
+
+@dataclass
+class Job:
+    id: int
+    state: str = "waiting"
+
+
+class Jobs:
+    """Commands and answers contain the dataclass, too."""
+
+    types: Any = (Job,)
+    version = 1
+
+    def __init__(self) -> None:
+        self.jobs: dict[int, Any] = {}
+
+    @replicated
+    def add(self, job: Any) -> Any:
+        self.jobs[job.id] = job
+        return job
+
+
+def with_priority() -> Any:
+    """Defines the next version of both classes."""
+
+    @dataclass
+    class Job:
+        id: int
+        state: str = "waiting"
+        priority: int = field(default=0, metadata={"raft_py": "added"})
+
+    class Later(Jobs):
+        name = "Jobs"
+        types, version = (Job,), 2
+
+        @replicated(since=2)
+        def raise_priority(self, id: int) -> Any:  # noqa: A002
+            self.jobs[id].priority += 1
+            return self.jobs[id]
+
+    return Later
+
+
+def _runs_version_2(node: RaftNode) -> bool:
+    return node.status()["state_machine"]["version"] == 2
+
+
+def test_a_field_is_added_in_a_rolling_restart(tmp_path: Path) -> None:
+    peers = {f"n{n}": f"127.0.0.1:{port}" for n, port in enumerate(free_ports(3))}
+    machines: dict[str, Any] = {}
+
+    def start(name: str, kind: Any) -> RaftNode:
+        machines[name] = kind()
+        port = int(peers[name].rpartition(":")[2])
+        settings: dict[str, Any] = {"election_timeout_min": 500, "election_timeout_max": 1000}
+        settings |= {"peers": peers, "data_dir": tmp_path / name, "request_timeout": 20}
+        return RaftNode(name, port, state_machine=machines[name], **settings).start()
+
+    def use() -> None:
+        for number, machine in enumerate(machines.values()):
+            job = machine.types[0](number)
+            assert machine.add(job) == job
+
+    later = with_priority()
+    nodes = {name: start(name, Jobs) for name in peers}
+    try:
+        use()
+        # The first new node goes back to the earlier code, with a snapshot of the new code.
+        for name, kind in [("n0", later), ("n0", Jobs), ("n0", later), ("n1", later), ("n2", later)]:
+            nodes[name].stop()
+            nodes[name] = start(name, kind)
+            use()
+            nodes[name].snapshot()
+        eventually(partial(_runs_version_2, nodes["n0"]), "version 2 runs")
+        assert machines["n0"].raise_priority(2).priority == 1
+        use()
+        for node in nodes.values():
+            assert "failed" not in node.status()
+            assert "copies_differ" not in [reason["code"] for reason in node.explain()["reasons"]]
+    finally:
+        for node in nodes.values():
+            node.stop()
+
+
+def test_a_field_that_was_added_is_written_once_it_has_another_value() -> None:
+    kind = with_priority()
+    job = kind.types[0]
+    encode = Host(kind()).messages.codec.encode
+    assert encode(job(1), "it") == Host(Jobs()).messages.codec.encode(Job(1), "it")
+    for value in (1, False, 0.0, None):
+        text = encode(job(1, priority=value), "it")
+        assert json.loads(text)["$Job"]["priority"] == value
+
+
+@dataclass
+class Reduced:
+    id: int
+
+
+@dataclass
+class Extended:
+    id: int
+    state: str
+    owner: str
+
+
+@pytest.mark.parametrize(
+    ("kind", "says"),
+    [(Reduced, "Job has no field 'state', and the data does"), (Extended, "Job.owner has no default value")],
+)
+def test_a_snapshot_with_other_fields_names_the_class_and_the_field(
+    tmp_path: Path, kind: Any, says: str
+) -> None:
+    first = Jobs()
+    with solo(state_machine=first, data_dir=tmp_path) as node:
+        first.add(Job(1))
+        node.snapshot()
+    changed = type("Job", (kind,), {})
+    machine = type("Jobs", (Jobs,), {"types": (changed,)})()
+    with (
+        RaftNode("solo", node.port, peers=node.peers, data_dir=tmp_path, state_machine=machine) as again,
+        pytest.raises(FailedError, match=says),
+    ):
+        again.propose({"call": "add", "args": [1]})
+
+
+def test_a_command_that_the_changed_class_cannot_read_is_in_the_log(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    host = Host(type("Jobs", (Jobs,), {"types": (type("Job", (Reduced,), {}),)})())
+    text = b'{"call":"add","args":[{"$Job":{"id":1,"state":"waiting"}}]}'
+    answer = host.apply([(5, text)])[0]
+    assert answer.endswith(
+        b'the command cannot be read: {\\"$Job\\": \xe2\x80\xa6} has a content that is not valid"]}}'
+    )
+    eventually(lambda: "log index 5 has no effect: Job has no field 'state'" in caplog.text, "it is logged")
+
+
+@dataclass
+class Noted:
+    id: int
+
+    @cached_property
+    def name(self) -> str:
+        return f"job {self.id}"
+
+
+class Notes:
+    types = (Noted,)
+
+    def __init__(self) -> None:
+        self.noted = Noted(1)
+
+    @replicated
+    def read(self) -> str:
+        return self.noted.name
+
+    @replicated
+    def note(self) -> None:
+        self.noted.note = "paid"  # type: ignore[attr-defined]
+
+
+def test_an_undeclared_attribute_is_named_once(caplog: pytest.LogCaptureFixture) -> None:
+    host = Host(Notes())
+    for index, name in enumerate(["read", "note", "note"], 1):
+        host.apply([(index, json.dumps({"call": name}).encode())])
+        host.snapshot()
+    eventually(lambda: caplog.messages, "it is logged")
+    (message,) = caplog.messages
+    assert "the attribute note, which the dataclass Noted does not declare" in message
+
+
+def test_simulations_refuse_undeclared_attributes() -> None:
+    simulate(Notes, lambda _: {"call": "read"}, seeds=2)
+    with pytest.raises(SimulationError, match="noted'] has the attribute note, which the dataclass Noted"):
+        simulate(Notes, lambda _: {"call": "note"}, seeds=2)

@@ -1,0 +1,51 @@
+"""The bank of docs/rust.md survives what its machines do."""
+
+from pathlib import Path
+
+import pytest
+from raft_harness.doc_runner import differences, run, sessions, told
+from raft_harness.namespaces import why_not
+
+REASON = why_not()
+BANK = "cargo run -p raft-node --example bank --"
+PAGE = f"""
+## Bank
+
+```sh
+{BANK} node_0 12000
+{BANK} node_1 12001
+{BANK} node_2 12002
+```
+
+```console
+$ raft-server client propose '{{"Deposit":{{"to":"ann","amount":1000}}}}' --timeout 20000
+{{"Ok":1000}}
+$ transfer='{{"Transfer":{{"from":"ann","to":"bob","amount":1}}}}'
+$ for n in $(seq 60); do raft-server client propose "$transfer" --timeout 20000 >>moves; done & moves=$!
+$ again() {{ kill -9 $(cat raft-data/node_$1/lock); sleep 0.3; {BANK} node_$1 1200$1 &>$1.log & disown; }}
+$ for n in 0 1 2; do again $n; sleep 1; done
+$ wait $moves; grep -c Ok moves
+60
+$ raft-server client query null; raft-server client query '"bob"'
+1000
+60
+$ raft-server client snapshot
+snapshot taken …
+$ kill -9 $(cat raft-data/*/lock)
+$ for n in 0 1 2; do {BANK} node_$n 1200$n >$n.log 2>&1 & done
+$ {BANK} node_3 12003 127.0.0.1:12000 >3.log 2>&1 &
+$ raft-server client members add node_3 127.0.0.1:12003 2>&1 | grep -c done
+1
+$ raft-server client query null --endpoints 127.0.0.1:12003
+1000
+```
+"""
+
+
+@pytest.mark.skipif(REASON is not None, reason=str(REASON))
+def test_no_money_is_lost(tmp_path: Path) -> None:
+    page = tmp_path / "bank.md"
+    page.write_text(PAGE)
+    (session,) = sessions(page)
+    found = differences(session, run(session, tmp_path))
+    assert not found, told(found)

@@ -1,0 +1,134 @@
+"""What a user sees where the machine lets a node down: the wall clock jumps, names cannot be looked up, file
+descriptors run out, the file system becomes read-only. docs/troubleshooting.md says what to do."""
+
+import email.utils
+import time
+from pathlib import Path
+
+import pytest
+from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, Http, MakeCluster, Node, Unreachable, eventually
+from raft_harness.disk_faults import FragileCluster, limit_descriptors
+from raft_harness.load import Load
+from raft_harness.preload import Control
+
+HOUR = 3600
+
+
+class ClockNode(Node):
+    """A node whose wall clock can be moved."""
+
+    def __init__(self, cluster: Cluster, node_id: str, port: int) -> None:
+        super().__init__(cluster, node_id, port)
+        self._control = Control(self, "moved_clock")
+
+    def command(self) -> list[str | Path]:
+        return self._control.before(super().command())
+
+    def move_clock(self, seconds: int) -> None:
+        """By so much from the true time, and waits until the node's answers show it."""
+        self._control.tell(str(seconds))
+        eventually(lambda: abs(self._ahead() - seconds) < 60, f"the clock of {self} is moved")
+
+    def _ahead(self) -> float:
+        date = self.http.get("/api/status").headers["date"]
+        return email.utils.parsedate_to_datetime(date).timestamp() - time.time()
+
+
+class NamedNode(Node):
+    """A node with a name as its address, which takes long to look up."""
+
+    def __init__(self, cluster: Cluster, node_id: str, port: int) -> None:
+        super().__init__(cluster, node_id, port)
+        self._control = Control(self, "slow_names")
+        self._control.tell("3")
+
+    @property
+    def address(self) -> str:
+        return f"localhost:{self.port}"
+
+    def command(self) -> list[str | Path]:
+        return self._control.before(super().command())
+
+
+class NamedCluster(Cluster):
+    """A cluster of such nodes."""
+
+    def _make_nodes(self, size: int) -> list[Node]:
+        return [NamedNode(self, node.node_id, node.port) for node in super()._make_nodes(size)]
+
+
+class ClockCluster(Cluster):
+    """A cluster of such nodes."""
+
+    def _make_nodes(self, size: int) -> list[Node]:
+        return [ClockNode(self, node.node_id, node.port) for node in super()._make_nodes(size)]
+
+
+def test_a_wall_clock_that_jumps_an_hour_changes_nothing(make_cluster: MakeCluster) -> None:
+    """Neither elections nor leases follow it."""
+    cluster = make_cluster(kind=ClockCluster, arguments=LONG_ELECTION_TIMEOUTS).start()
+    leader = cluster.wait_for_leader()
+    term = leader.status()["term"]
+    leader.http.post("/api/leases", {"ttl_ms": 600_000, "lease": 1}).ok()
+    with Load(cluster.nodes) as load:
+        for seconds in (HOUR, -HOUR, 0):
+            for node in [leader, *cluster.others(leader)]:
+                assert isinstance(node, ClockNode)
+                node.move_clock(seconds)
+                load.wait_for_progress(50)
+    for node in cluster:
+        status = node.status()
+        assert (status["leader_id"], status["term"]) == (leader.node_id, term)
+        assert 500_000 < node.http.get("/api/leases/1").ok()["remaining_ms"] <= 600_000
+    load.assert_nothing_lost(cluster.assert_stores_equal())
+
+
+def test_members_find_each_other_with_a_name_server_down(make_cluster: MakeCluster) -> None:
+    """A lookup then takes longer than an attempt to connect."""
+    cluster = make_cluster(kind=NamedCluster).start()
+    cluster[0].set_eventually("k", 1)
+    cluster[0].kill()
+    cluster[0].start().wait_healthy()
+
+
+def test_without_free_descriptors_a_node_waits(make_cluster: MakeCluster) -> None:
+    """It accepts no connections, and cannot make the next file of its log."""
+    cluster = make_cluster(arguments=("--record-mib", "0")).start()
+    leader = cluster.wait_for_leader()
+    process, others = leader.process, cluster.others(leader)
+    limit_descriptors(leader, 3)
+    with pytest.raises(Unreachable):
+        Http(leader.host, leader.port).get("/livez", timeout=1)
+    eventually(lambda: "cannot accept connections for now" in leader.said(), "it says so")
+    # The next file is made when half of the present one, of 16 MiB, is used.
+    for n in range(50):
+        others[0].set_eventually(f"large/{n % 8}", "x" * 200_000)
+    # Connections that were open before are still served.
+    eventually(lambda: "may not open more files" in str(leader.why()), "it says what it lacks")
+    others[0].set_eventually("meanwhile", 1)
+    limit_descriptors(leader, 1024)
+    eventually(lambda: not leader.why()["reasons"], "nothing is the matter any more")
+    Http(leader.host, leader.port).get("/livez").ok()
+    assert leader.process is process, "it was never started again"
+    cluster.assert_stores_equal()
+
+
+def test_a_read_only_disk_makes_way(make_cluster: MakeCluster) -> None:
+    """The node stops, the others go on, and it comes back once the file system is repaired."""
+    cluster = make_cluster(kind=FragileCluster, arguments=("--record-mib", "4")).start()
+    assert isinstance(cluster, FragileCluster)
+    leader = cluster.fragile(cluster.wait_for_leader())
+    with Load(cluster.others(leader), timeout=5.0) as load:
+        load.wait_for_progress(50)
+        leader.disk.fail()
+        assert leader.process is not None
+        assert leader.process.wait(10) == 1
+        assert "Read-only file system" in leader.said()
+        load.wait_for_progress(50)
+        assert leader.start().process is not None
+        assert leader.process.wait(10) == 2
+        assert "is on a read-only file system" in leader.said()
+        leader.disk.repair()
+        leader.start().wait_healthy()
+        load.wait_for_progress(50)
+    load.assert_nothing_lost(cluster.assert_stores_equal())

@@ -1,0 +1,122 @@
+"""The checks of the harness find what they are there to find."""
+
+import ctypes
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from raft_harness import Missed, Process, eventually
+from raft_harness.cli import run
+from raft_harness.load import Load, Outcome, Write
+from raft_harness.process import REPOSITORY
+
+
+def load_with(*writes: Write) -> Load:
+    load = Load([], writers=1)
+    load.writers[0].writes = list(writes)
+    return load
+
+
+ACKED = Write("k", "one", Outcome.ACKED, 5)
+
+
+@pytest.mark.parametrize(
+    ("writes", "store", "problem"),
+    [
+        ([ACKED], {}, "was acknowledged"),
+        ([ACKED], {"k": "other"}, "was acknowledged"),
+        ([ACKED, Write("k", "two", Outcome.ACKED, 6)], {"k": "one"}, "was acknowledged"),
+        ([ACKED, Write("k", "two", Outcome.REFUSED)], {"k": "two"}, "was acknowledged"),
+        ([Write("k", "two", Outcome.REFUSED)], {"k": "two"}, "refused"),
+        ([ACKED], {"k": "one", "ghost": 1}, "nobody wrote"),
+        ([ACKED, Write("k", "two", Outcome.ACKED, 5)], {"k": "two"}, "do not grow"),
+    ],
+)
+def test_what_must_not_be_is_found(writes: list[Write], store: dict[str, object], problem: str) -> None:
+    problems = load_with(*writes).check(store).problems
+    assert problems
+    assert problem in problems[0]
+
+
+@pytest.mark.parametrize(
+    ("writes", "store"),
+    [
+        ([ACKED], {"k": "one"}),
+        ([Write("k", "two", Outcome.UNKNOWN)], {}),
+        ([Write("k", "two", Outcome.UNKNOWN)], {"k": "two"}),
+        ([ACKED, Write("k", "two", Outcome.UNKNOWN)], {"k": "one"}),
+        ([ACKED, Write("k", "two", Outcome.UNKNOWN)], {"k": "two"}),
+        ([ACKED, Write("k", "two", Outcome.ACKED, 6)], {"k": "two"}),
+    ],
+)
+def test_what_may_be_is_not(writes: list[Write], store: dict[str, object]) -> None:
+    assert load_with(*writes).check(store).problems == []
+
+
+def test_a_condition_that_never_comes_is_missed() -> None:
+    with pytest.raises(Missed, match="never mind"):
+        eventually(lambda: False, "never mind", timeout=0.1)
+
+
+def test_a_process_can_be_killed_and_read(tmp_path: Path) -> None:
+    process = Process([sys.executable, "-uc", "print('here'); input()"], tmp_path / "log", stdin=-1)
+    eventually(lambda: "here" in process.output(), "it speaks")
+    process.kill()
+    assert not process.running
+
+
+@pytest.fixture
+def _set_behind_pythons_back() -> Iterator[None]:
+    """COLUMNS in the C library's environment but not in os.environ, as readline does it."""
+    libc = ctypes.CDLL(None)
+    assert "COLUMNS" not in os.environ
+    libc.setenv(b"COLUMNS", b"33", 1)
+    yield
+    libc.unsetenv(b"COLUMNS")
+
+
+@pytest.mark.usefixtures("_set_behind_pythons_back")
+def test_a_command_has_the_environment_that_python_sees(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("RAFT_CONFIG", "raft.toml")
+    shell = ["sh", "-c", 'echo "${COLUMNS-unset} ${RAFT_CONFIG-unset} $SEEN"']
+    assert run(shell, env={"SEEN": "yes"}).out == "unset unset yes\n"
+    process = Process(shell, tmp_path / "log")
+    assert process.wait() == 0
+    assert process.output() == "unset unset \n"
+
+
+def test_what_was_left_out_is_named_with_what_to_install(tmp_path: Path) -> None:
+    """A run of its own, on a machine that seems to have no browser and no compiler."""
+    (tmp_path / "test_x.py").write_text(
+        "from raft_harness.c_toolchain import need\n"
+        "def test_page(): need('no-browser')\n"
+        "def test_header(): need('c++', 'no-browser')\n"
+        "def test_more(): need('sh')\n"
+    )
+    env = {name: value for name, value in os.environ.items() if name != "CI"}
+    env |= {"PYTHONPATH": str(REPOSITORY / "python-tests"), "PATH": "/nowhere"}
+    command = [sys.executable, "-m", "pytest", "-c", "/dev/null", "--rootdir", str(tmp_path)]
+    command += ["-p", "raft_harness.skip_report", "-p", "no:cacheprovider", str(tmp_path / "test_x.py")]
+    done = subprocess.run(command, env=env, cwd=tmp_path, capture_output=True, text=True, check=False)
+    told = done.stdout.partition(" left out ")[2]
+    assert "3 tests did not run:" in told, done
+    assert "test_x.py::test_header" in told
+    assert "apt-get install g++ no-browser sh\n" in told
+    assert done.returncode == 0
+
+    with (tmp_path / "test_x.py").open("a") as file:
+        file.write(
+            "import pytest\n"
+            "@pytest.mark.skipif(True, reason='not installed: ip')\n"
+            "def test_marked(): pass\n"
+            "def test_privileged(): pytest.skip('needs root')\n"
+        )
+    env["CI"] = "true"
+    done = subprocess.run(command, env=env, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert done.returncode == 1
+    assert "3 failed, 1 skipped, 1 error" in done.stdout
