@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
-"""Writes packaging/THIRD-PARTY-LICENSES: the licences of all crates in the command, the Python module and the
-C library. Every package has this file, because many of these licences demand it.
+"""Writes packaging/THIRD-PARTY-LICENSES for all crates in the server, the Python module and the C library.
 
-With --check, changes nothing, and fails if the file is not what Cargo.lock asks for."""
+Every package includes this file, because many of the licences require it. With --check, it changes nothing,
+and fails if the file does not match Cargo.lock.
+"""
 
 import json
 import re
@@ -24,7 +25,9 @@ Project contributors, under the MIT licence.
 
 
 def linked() -> list[dict]:
-    """The crates of others that are in the binaries. Macros and build scripts only run at compile time."""
+    """The third-party crates that are linked into the binaries. Macros and build scripts only run at compile
+    time.
+    """
     command = ["cargo", "metadata", "--locked", "--format-version", "1", "--filter-platform", PLATFORM]
     said = subprocess.run(command, cwd=TOP, stdout=subprocess.PIPE, check=True).stdout
     metadata = json.loads(said)
@@ -44,7 +47,7 @@ def linked() -> list[dict]:
 
 
 def texts(crate: dict) -> list[str]:
-    """What the files of a crate say about its licence, and about that of sources from elsewhere in it."""
+    """The licence texts of a crate, including those of vendored sources."""
     top = Path(crate["manifest_path"]).parent
     files = sorted(path for path in top.rglob("*") if NAMES.match(path.name) and path.suffix.lower() in TEXTS)
     if any("mit" in path.name.lower() for path in files):

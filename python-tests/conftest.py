@@ -1,4 +1,4 @@
-"""Fixtures of every test: clusters that are cleaned up, logs where a test fails, a deadline for each."""
+"""Fixtures and hooks for all tests: clusters with cleanup, node logs on failure, and a timeout per test."""
 
 import faulthandler
 import os
@@ -21,23 +21,23 @@ _clusters = pytest.StashKey[list[Cluster]]()
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Lets signals do to commands what they do anywhere, even where nohup or `&` started pytest."""
+    """Restores the default signal handling for child processes, even if nohup or `&` started pytest."""
     for number in (signal.SIGHUP, signal.SIGQUIT):
         signal.signal(number, signal.SIG_DFL)
     signal.signal(signal.SIGINT, signal.default_int_handler)
     if _one_of_several(config):
-        # Inherited from the process that started this one, where readline set them behind Python's back.
+        # Inherited from the parent process, where readline set them without updating os.environ.
         for name in ("COLUMNS", "LINES"):
             os.environ.pop(name, None)
 
 
 def _one_of_several(config: pytest.Config) -> bool:
-    """Whether other processes run other tests at the same time."""
+    """Whether this process is one of several pytest-xdist workers."""
     return hasattr(config, "workerinput")
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """What may take longest comes first, so that the processes end together."""
+    """Runs the files with the longest deadlines first, so that the workers finish at about the same time."""
     longest: dict[Path, int] = {}
     for item in items:
         longest[item.path] = max(longest.get(item.path, 0), _seconds(item))
@@ -45,14 +45,14 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 def _seconds(item: pytest.Item) -> int:
-    """How long the test may take."""
+    """The test's timeout in seconds."""
     marker = item.get_closest_marker("deadline")
     return int(marker.args[0]) if marker else 180
 
 
 @pytest.fixture(autouse=True)
 def _deadline(request: pytest.FixtureRequest) -> Iterator[None]:
-    """Stops a test that hangs, and shows where."""
+    """Fails a test that exceeds its timeout, and dumps the stacks of all threads."""
     seconds = _seconds(request.node)
 
     def expired(_signal: int, _frame: FrameType | None) -> None:
@@ -84,7 +84,7 @@ def timed(request: pytest.FixtureRequest) -> bool:
 
 @pytest.fixture
 def make_cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[MakeCluster]:
-    """Makes clusters: `make_cluster(5, arguments=[…])`. They are not started."""
+    """A factory for clusters that are not started yet: `make_cluster(5, arguments=[…])`."""
     made = request.node.stash.setdefault(_clusters, [])
 
     def make(size: int = 3, kind: type[Cluster] = Cluster, **options: Any) -> Cluster:
@@ -99,7 +99,7 @@ def make_cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Mak
 
 @pytest.fixture
 def cluster(make_cluster: MakeCluster) -> Cluster:
-    """Three nodes of its own for one test, with a leader."""
+    """A new three-node cluster with a leader."""
     return make_cluster().start()
 
 
@@ -120,7 +120,10 @@ def _module_cluster(
 
 @pytest.fixture
 def shared_cluster(request: pytest.FixtureRequest, _module_cluster: Cluster) -> Cluster:
-    """Three nodes for all tests of a file, which leave them as they were; its CLUSTER_ARGUMENTS apply."""
+    """A three-node cluster shared by a file's tests, which must leave it unchanged.
+
+    The nodes get the file's CLUSTER_ARGUMENTS.
+    """
     request.node.stash.setdefault(_clusters, []).append(_module_cluster)
     _module_cluster.start()
     _module_cluster.wait_for_leader()

@@ -14,7 +14,7 @@ DEMOS = ["client demo", "demo failover", "demo consistency"]
 
 
 def run(demo: str) -> str:
-    """What the demo prints; it has to end well."""
+    """Returns the demo's output. The demo must succeed."""
     if demo != "client demo":
         return _output(demo, {})
     with tempfile.TemporaryDirectory() as directory, Cluster(Path(directory)) as cluster:
@@ -28,7 +28,7 @@ def _output(demo: str, env: dict[str, str]) -> str:
 
 
 def saved(demo: str) -> Path:
-    """The file with what the demo has printed before."""
+    """The golden file with the demo's output."""
     return Path(__file__).parent / "data/demos" / f"{demo.replace(' ', '-')}.txt"
 
 

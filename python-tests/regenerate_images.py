@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Photographs the dashboard of the release binary for the documentation: docs/images/*.png.
+"""Takes the documentation's screenshots of the dashboard, docs/images/*.png, with the release binary.
 
 target/venv/bin/python python-tests/regenerate_images.py
 
-It needs Chromium and root: the documented ports are used, in a network of its own.
+It needs Chromium and root, because it uses the documented ports in a network namespace.
 """
 
 import subprocess
@@ -20,7 +20,7 @@ from raft_harness.namespaces import NamespaceCluster, inside
 from raft_harness.process import REPOSITORY
 
 IMAGES = REPOSITORY / "docs/images"
-# A busy machine must not cause an election of its own.
+# A busy host must not cause a spurious election.
 TIMEOUTS = ("--election-timeout-min", "400", "--election-timeout-max", "600")
 INSIDE = "--inside"
 STORE: dict[str, Any] = {
@@ -37,14 +37,14 @@ STORE: dict[str, Any] = {
 
 
 class Documented(Cluster):
-    """On the documented ports."""
+    """A cluster on the documented ports."""
 
     def _make_nodes(self, size: int) -> list[Node]:
         return [Node(self, f"node_{n}", 12000 + n) for n in range(size)]
 
 
 def photograph() -> None:
-    """Both themes of a cluster that is well, after a first write through the page."""
+    """Captures a healthy cluster in both themes, after a first write through the page."""
     with tempfile.TemporaryDirectory() as directory, Documented(Path(directory)) as cluster:
         cluster.start()
         for key, value in STORE.items():
@@ -63,7 +63,7 @@ def photograph() -> None:
 
 
 def write(cluster: Cluster, seconds: float) -> None:
-    """Gives the picture's curves something to show."""
+    """Generates load, so that the diagram's curves are not flat."""
     leader = cluster.wait_for_leader()
     start = time.monotonic()
     while (elapsed := time.monotonic() - start) < seconds:
@@ -72,7 +72,7 @@ def write(cluster: Cluster, seconds: float) -> None:
 
 
 def photograph_election() -> None:
-    """Both themes of the picture, after a leader was cut off with an unconfirmed write."""
+    """Captures the incident diagram in both themes, for a partitioned leader with an uncommitted write."""
     with (
         tempfile.TemporaryDirectory() as directory,
         NamespaceCluster(Path(directory), 3, TIMEOUTS) as cluster,

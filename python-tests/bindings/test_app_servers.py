@@ -36,7 +36,7 @@ class ProgramNode(Node):
 
 
 class Programs(Cluster):
-    """Nodes inside the program that `arguments` starts."""
+    """Nodes embedded in the program that `arguments` starts."""
 
     def _make_nodes(self, size: int) -> list[Node]:
         ports = free_ports(size)
@@ -47,7 +47,7 @@ class Programs(Cluster):
         return [ProgramNode(self, f"node_{n}", port) for n, port in enumerate(ports)]
 
     def recorded(self, kind: str) -> list[list[str]]:
-        """The lines of this kind that the work has recorded: each has its host, and then the details."""
+        """The recorded lines of this kind, each as its host followed by the details."""
         record = self.directory / "record"
         lines = map(str.split, record.read_text().splitlines() if record.exists() else [])
         return [[host, *details] for host, found, *details in lines if found == kind]

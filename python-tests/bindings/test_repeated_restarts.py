@@ -1,4 +1,4 @@
-"""Programs with a node in them that fork, change directory, log, are stopped at any moment and start again.
+"""Programs with an embedded node that fork, change directory and log, and are restarted at random moments.
 
 `RAFT_LIVES=200 pytest python-tests/bindings/test_repeated_restarts.py` runs each of them 200 times.
 """
@@ -20,7 +20,7 @@ from raft_harness.python_binding import environment
 
 LIVES = int(os.environ.get("RAFT_LIVES", "12"))
 SEED = int(os.environ.get("RAFT_SEED", random.randrange(1 << 32)))
-# A stop hands over, flushes and ends threads; a machine may be busy.
+# Stopping transfers leadership, flushes and joins threads, and the host may be busy.
 PATIENCE = 20
 
 
@@ -35,7 +35,7 @@ def command(language: str, directory: Path, life: int) -> list[str]:
 
 
 def one_life(arguments: list[str], directory: Path, word: str, delay: float) -> tuple[int, list[str]]:
-    """Runs the program, and sends SIGTERM a while after it says a word. Its exit code, and all it said."""
+    """Runs the program, and sends SIGTERM a while after it prints a word. Returns exit code and output."""
     said = directory / "said"
     with said.open("w") as out, (directory / "log").open("w") as log:
         process = subprocess.Popen(arguments, cwd=directory, env=environment(), stdout=out, stderr=log)
@@ -50,7 +50,7 @@ def one_life(arguments: list[str], directory: Path, word: str, delay: float) -> 
 
 
 def numbers(word: str, said: list[str]) -> list[int]:
-    """The numbers after a word. The end of the program may cut off the last one."""
+    """The numbers that follow a word. The last one may be truncated by the program's exit."""
     return [int(line.split()[1]) for line in said if line.startswith(word) and line.split()[1:]]
 
 
@@ -65,11 +65,11 @@ def test_nothing_hangs_nothing_is_lost_and_no_port_stays_taken(language: str, tm
         code, said = one_life(arguments, tmp_path, word, delay)
         log = (tmp_path / "log").read_text()
         where = f"seed {SEED}, life {life}, {delay:.3f} s after {word!r}: {said[-3:]}\n{log[-3000:]}"
-        # Before it says that it is ready, the signal has its default effect.
+        # Until it reports that it is ready, the signal has its default action.
         assert code == (0 if "ready" in said else -signal.SIGTERM), f"exit {code}, {where}"
         assert not [line for line in said if line.startswith("failed")], where
         found = numbers("found", said)
-        # A write that was under way when the node stopped may have happened.
+        # A write that was in flight when the node stopped may have been applied.
         assert all(last <= n <= last + 1 for n in found), f"{last} was acknowledged, {where}"
         last = max([last, *found, *numbers("wrote", said)])
     assert last > 0

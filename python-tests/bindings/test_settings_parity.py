@@ -1,4 +1,4 @@
-"""Python and C have every setting of a node that the shell has."""
+"""Python and C support every node setting that the CLI has."""
 
 import inspect
 import re
@@ -21,7 +21,7 @@ ORIGIN = "http://localhost:5173"
 
 
 def settings() -> set[str]:
-    """The settings of a node, from the shell's help."""
+    """The node settings, from the CLI's help."""
     found = {name.lower() for name in re.findall(r"\[env:\s+RAFT_(\w+)\]", run(server_binary(), "--help"))}
     assert len(found) > 30
     return found - OF_THE_PROGRAM

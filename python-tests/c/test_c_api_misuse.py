@@ -1,8 +1,8 @@
-"""Each function of raft.h with what it must not be given: a status, never a crash.
+"""Every function of raft.h returns a status for invalid arguments, and never crashes.
 
-The calls are made in processes of their own, so that a crash is seen. This file is also their program.
-raft_harness/c_api_misuse.py has the cases, and the rows for all functions except those of state machines
-and queues.
+The calls run in subprocesses to detect crashes, and this file is also their main program.
+raft_harness/c_api_misuse.py has the cases, and the rows for all functions except those of state machines and
+queues.
 """
 
 import ctypes
@@ -101,7 +101,7 @@ LOCKS = {
 c_api_misuse.ROWS.update(
     {
         **LOCKS,
-        # Of a lock that was released.
+        # These get a lock that was released.
         **{f"raft_lock_{call}": Row() for call in ("token", "guard", "is_held", "release", "free")},
         "raft_lock_wait_lost": Row(good=STATUS["RAFT_INTERRUPTED"]),
         "raft_lock_proclaim": _of_lock(c_api_misuse.NO_LEASE),
@@ -175,7 +175,7 @@ class AbuseWithMachine(Abuse):
 
 
 def abuse(mode: str, timeout: float = 240) -> str:
-    """Runs one of the modes; what it said last is where it crashed."""
+    """Runs one of the modes. After a crash, the last line of output names the case."""
     port = next(port for port in free_ports(40) if port % 2 == 0)
     command = [sys.executable, "-X", "faulthandler", __file__]
     done = subprocess.run(
@@ -224,6 +224,6 @@ def test_after_a_fork() -> None:
 
 if __name__ == "__main__":
     c_api_misuse.MODES[sys.argv[3]](AbuseWithMachine(Path(sys.argv[1]), int(sys.argv[2])))
-    # A callback that comes while the interpreter ends would abort the process.
+    # A callback during interpreter shutdown would abort the process.
     sys.stdout.flush()
     os._exit(0)

@@ -31,7 +31,7 @@ def test_the_quick_start(dialect: tuple[str, str], tmp_path: Path) -> None:
 @pytest.mark.parametrize("compiler", ["gcc", "clang++"])
 @pytest.mark.long
 def test_the_quick_start_linked_statically(compiler: str, tmp_path: Path) -> None:
-    """Where there is only libraft.a, `pkg-config --static` names all it takes."""
+    """If only libraft.a is installed, `pkg-config --static` lists all its dependencies."""
     installed = install(tmp_path / "prefix")
     for shared in installed.lib.glob("libraft.so*"):
         shared.unlink()
@@ -94,7 +94,7 @@ def test_the_node_program_and_the_header_alone(compiler: str, tmp_path: Path) ->
 
 
 def test_what_the_shared_library_shows() -> None:
-    """The functions of the header and nothing else, under the name of their ABI."""
+    """It exports exactly the header's functions, and its soname has the ABI version."""
     need("nm", "readelf")
     ours = {function.name for function in c_header.functions()}
     for options, library in (["-D"], prefix().library), (["-g"], prefix().lib / "libraft.a"):
@@ -108,7 +108,7 @@ def test_what_the_shared_library_shows() -> None:
 
 
 def test_nothing_is_called_as_in_debians_libraft(tmp_path: Path) -> None:
-    """Debian's libraft-dev is another project with the same file names: its symbols are not ours."""
+    """Debian's libraft-dev is another project with the same file names. The symbols must not collide."""
     listed = (PYTHON_TESTS / "data/debian-libraft-symbols.txt").read_text().splitlines()
     theirs = {line for line in listed if not line.startswith("#")}
     assert len(theirs) > 90
@@ -120,7 +120,7 @@ def test_nothing_is_called_as_in_debians_libraft(tmp_path: Path) -> None:
 
 
 def fresh_symbols(directory: Path) -> set[str]:
-    """What the package has that Debian offers here; nothing where it cannot be had."""
+    """The symbols of the package that Debian currently offers, or none if it cannot be downloaded."""
     if shutil.which("apt-get") is None or shutil.which("dpkg") is None:
         return set()
     command = [

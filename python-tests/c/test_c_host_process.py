@@ -1,4 +1,4 @@
-"""What a node and a client do to the process they are in: nothing. And what a client reads from it."""
+"""Nodes and clients have no side effects on their host process, and a client reads its environment."""
 
 import ctypes
 import subprocess
@@ -16,7 +16,7 @@ from raft_harness.process import PYTHON_TESTS
 
 @pytest.mark.parametrize("mode", ["server-side", "client-side", "stop-during-start", "leaks"])
 def test_the_host_lives_on(mode: str) -> None:
-    """No SIGPIPE from peers that go away, no signal handler, no thread or descriptor left over."""
+    """No SIGPIPE from peers that disconnect, no signal handler, and no leaked thread or file descriptor."""
     (port,) = free_ports(1)
     command = [sys.executable, "-m", "raft_harness.c_host_program", str(prefix().library), str(port), mode]
     done = subprocess.run(command, capture_output=True, text=True, timeout=100, cwd=PYTHON_TESTS, check=False)
@@ -36,7 +36,7 @@ def test_a_client_finds_its_nodes_in_the_environment(monkeypatch: pytest.MonkeyP
 
 
 def test_the_calls_of_a_client_can_be_ended() -> None:
-    """Without it, a daemon's SIGTERM would wait for the time limits of its threads."""
+    """Without it, a daemon's SIGTERM would wait for the timeouts of its threads."""
     library = Library(prefix().library)
     (port,) = free_ports(1)
     client = library.client(port)
@@ -78,7 +78,7 @@ def stages(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.mark.parametrize("stage", STAGES)
 def test_calls_work_at_every_stage_of_a_process(stage: str, stages: Path, tmp_path: Path) -> None:
-    """And none of them ends the process, or writes into a descriptor that is the program's."""
+    """None of the calls terminates the process, or writes to one of the program's file descriptors."""
     ports = [str(port) for port in free_ports(2)]
     done = subprocess.run(
         [stages, stage, *ports], capture_output=True, text=True, timeout=60, cwd=tmp_path, check=False

@@ -1,4 +1,4 @@
-"""Event loops in C: every use of a queue in raft-ffi/tests/queue.c, and what needs a cluster that fails."""
+"""Completion queues in C: the cases in raft-ffi/tests/queue.c, and those that need a failing cluster."""
 
 import ctypes
 import json
@@ -45,13 +45,13 @@ class Adder(CNode):
         return ["env", f"RAFT_ENDPOINTS={self.cluster.endpoints}", program("event_loop"), *arguments]
 
     def counts(self) -> list[int]:
-        """For each answer, how many commands of this process had been applied."""
+        """For each response, how many commands of this process had been applied."""
         lines = self._lines()
         assert all(map(str.isdigit, lines)), f"{self}: {[line for line in lines if not line.isdigit()][:3]}"
         return [int(line) // self.amount % BASE for line in lines]
 
     def check(self, further: int) -> None:
-        """Waits for further answers. A command that was applied twice would leave a gap among the counts."""
+        """Waits for more responses. A command that was applied twice would leave a gap in the counts."""
         wanted = set(range(1, len(self.counts()) + further))
         eventually(lambda: wanted <= set(self.counts()), f"{self} has all answers up to {len(wanted)}", 30)
         counts = self.counts()
@@ -70,7 +70,7 @@ def test_the_example_applies_each_command_once_when_the_leader_is_killed(make_cl
     adders = [node for node in cluster if isinstance(node, Adder)]
     for adder in adders:
         adder.check(10)
-    # Commands pile up at the leader, so that some are certain to be under way.
+    # Commands pile up at the leader, so that some are certain to be in flight.
     leader = cluster.wait_for_leader()
     leader.pause()
     survivors = [adder for adder in adders if adder is not leader]

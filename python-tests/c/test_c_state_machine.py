@@ -26,7 +26,7 @@ class Bank(CNode):
         return [program("bank"), self.node_id, str(self.port), self.cluster.peers]
 
     def move(self, transfer: str, wanted: str = "moved") -> None:
-        """Moves money; tries again while there is no leader, and the money is not moved."""
+        """Transfers money. Retries while there is no leader and the transfer has not been applied."""
 
         def moved() -> bool:
             answer = self.ask(transfer)
@@ -36,18 +36,18 @@ class Bank(CNode):
         eventually(moved, f"{self} moves {transfer}", 30)
 
     def balances(self) -> list[int]:
-        """What all have agreed on."""
+        """The committed balances."""
         return [int(balance) for balance in self.ask("").split()]
 
     def own_balances(self) -> list[int]:
-        """What this node has applied."""
+        """The balances in this node's local state."""
         reply = self.http.post("/api/query?consistency=stale", b"", OCTETS)
         assert reply.status == 200, reply
         return [int(balance) for balance in reply.body.split()]
 
 
 class JoiningBank(Bank):
-    """A further node."""
+    """A node that joins later."""
 
     def command(self) -> list[str | Path]:
         return [program("bank"), self.node_id, str(self.port), self.cluster[0].address]
@@ -64,7 +64,7 @@ class Banks(Cluster):
         return [node for node in self.nodes if isinstance(node, Bank)]
 
     def check(self, wanted: list[int]) -> None:
-        """Every node has applied the same transfers, and no money is gone."""
+        """Every node has applied the same transfers, and no money is lost."""
         assert sum(wanted) == 1000
         for bank in self.banks:
             assert bank.balances() == wanted

@@ -1,4 +1,4 @@
-"""The C examples under valgrind: no byte read or written that should not be, none lost."""
+"""The C examples under valgrind: no invalid reads or writes, and no leaks."""
 
 from pathlib import Path
 

@@ -1,17 +1,17 @@
-"""Five real nodes, faults of all kinds one after another, clients of several kinds: what they saw is
-linearizable, nothing acknowledged is lost, no write happens twice, and writes go on soon.
+"""Random faults on five real nodes, with clients of several kinds. The clients' history is
+linearizable, no acknowledged write is lost or applied twice, and writes resume promptly.
 
-RAFT_CHAOS_SECONDS sets how long (15; 1200 before a release). RAFT_SEED repeats a run's choices.
+RAFT_CHAOS_SECONDS sets how long (15; 1200 before a release). RAFT_SEED reproduces a run's random choices.
 raft_harness/chaos_faults.py has the faults, chaos_clients.py the clients of single keys, and
 chaos_workloads.py the others, which use both our API and etcd's. These must hold:
 
-- Every answer is one that the API allows during a fault. No node fails, or has another state than the rest.
+- Every response is one that the API allows during a fault. No node fails or diverges.
 - After each fault, a write is acknowledged. A wiped, replaced or re-added member becomes a voter.
 - Transactions are atomic, apply at most once and only if their conditions hold, and respect real time.
 - Watches report each change once and in order, and agree with every read.
 - No lease ends early, returns after its end, or has the id of another. Abandoned ones expire with their keys.
 - A lock has one holder, whether taken in Python or through etcd's API.
-- At the end, writes are repeated under their `Idempotency-Key`s, and each key is read through each node.
+- At the end, writes are retried with their `Idempotency-Key`s, and each key is read through each node.
   All nodes then hold the same store, and have the same `applied_hash`.
 - `raft-sim --history` accepts all of it, and refuses it once one read is changed to a stale one.
 """
@@ -38,19 +38,19 @@ SEED = int(os.environ.get("RAFT_SEED", "0")) or random.randrange(1, 1 << 30)
 BOUND = 60.0
 """Seconds after which a cluster without faults counts as stuck."""
 REPEATED = min(2000, int(10 * SECONDS))
-"""Acknowledged writes that are repeated at the end, and again so many of unknown outcome."""
+"""How many acknowledged writes are retried at the end, and as many with an unknown outcome."""
 REASON = why_not()
 
 
 def wait_for_a_write(history: History) -> float:
-    """Seconds until the next write is acknowledged."""
+    """Returns the seconds until the next write is acknowledged."""
     begin, before = time.monotonic(), len(history.acked_writes)
     eventually(lambda: len(history.acked_writes) > before, "a write is acknowledged", BOUND, 0.001)
     return time.monotonic() - begin
 
 
 def turmoil(arena: Arena, history: History, workloads: Workloads) -> tuple[list[Episode], list[float]]:
-    """Faults, and calm between them, until the time is over."""
+    """Alternates faults and quiet periods until the time is up."""
     chance = random.Random(SEED)
     deck = Deck(chance)
     episodes: list[Episode] = []
@@ -58,7 +58,7 @@ def turmoil(arena: Arena, history: History, workloads: Workloads) -> tuple[list[
     with Clients(arena.cluster, history, SEED) as clients, workloads:
         wait_for_a_write(history)
         end = time.monotonic() + SECONDS
-        # However short the run or slow the host, it has these.
+        # These always run, however short the test or slow the host.
         required = [*MEMBER_FAULTS, "mix"]
         while required or time.monotonic() < end:
             kind = required.pop() if required else deck.draw()
@@ -67,7 +67,7 @@ def turmoil(arena: Arena, history: History, workloads: Workloads) -> tuple[list[
             recoveries.append(wait_for_a_write(history))
             clients.raise_errors()
             workloads.raise_errors()
-            time.sleep(chance.uniform(0.2, 1.2))  # calm: part of what is drawn
+            time.sleep(chance.uniform(0.2, 1.2))  # a quiet period of random length
         wait_until_all_vote(arena.cluster)
         eventually(lambda: len(history.acked_writes) > 300, "every key has had several values", BOUND)
         workloads.finish()
@@ -88,9 +88,12 @@ def send_until_acknowledged(door: HttpInside, operation: Operation) -> None:
 
 
 def repeat_under_the_same_keys(cluster: NamespaceCluster, history: History) -> int:
-    """Repeats writes through any node: those acknowledged get the revision that they had, and those of
-    unknown outcome one, whether they had happened or not. The checker compares it with what others saw; for
-    the rest, their outcome stays unknown, since nobody heard of them in time."""
+    """Retries writes through any node with their original Idempotency-Keys.
+
+    Acknowledged writes must return their original revision. Writes with an unknown outcome return some
+    revision, whether or not they had been applied. The checker compares it with what other clients saw, but
+    otherwise still treats their outcome as unknown, because no response arrived in time.
+    """
     chance = random.Random(SEED)
     through, repeated = doors(cluster), 0
     for outcome in (Outcome.ACKED, Outcome.UNKNOWN):
@@ -104,7 +107,7 @@ def repeat_under_the_same_keys(cluster: NamespaceCluster, history: History) -> i
 
 
 def read_all(cluster: NamespaceCluster, history: History) -> None:
-    """Reads every key through every node: what was acknowledged has to be there."""
+    """Reads every key through every node. All acknowledged writes must be visible."""
     for n, door in enumerate(doors(cluster)):
         for key in KEYS:
             operation = history.begin(Operation(f"end-{n}", "get", key))
@@ -125,7 +128,7 @@ def assert_equal(cluster: NamespaceCluster) -> None:
 
 
 def test_a_seed_draws_the_same_faults() -> None:
-    """All kinds, each before any comes again."""
+    """Every kind of fault occurs before any is repeated."""
     count = len(KINDS)
     decks = [Deck(random.Random(seed)) for seed in (1, 1, 2)]
     first, same, other = [[deck.draw() for _ in range(2 * count)] for deck in decks]
@@ -144,7 +147,7 @@ def test_gaps_are_counted_within_spells() -> None:
 
 
 def test_who_is_a_majority(tmp_path: Path) -> None:
-    """Three of five alive, each of which hears the other two."""
+    """A quorum is three of five nodes that are alive and can reach each other."""
     arena = Arena(Cluster(tmp_path, 5))  # type: ignore[arg-type] # no link of it is cut in truth
     a, b, c, d, e = arena.cluster.nodes
     assert arena.can_work([d, e], [])

@@ -1,8 +1,8 @@
-"""Processes that share a lock, while they and the nodes are killed, paused and cut off.
+"""Processes contend for a lock while they and the nodes are killed, paused and partitioned.
 
-No two hold the lock at a time, nothing written under an old token is accepted, no lock ends early, and each
-ends in time after its holder. RAFT_LOCKS_SECONDS sets how long (12; 600 for the full proof). RAFT_SEED
-repeats the order of the faults.
+The lock never has two holders, no write with an old fencing token is accepted, no lock expires early, and
+each expires in time after its holder is gone. RAFT_LOCKS_SECONDS sets the duration (12; 600 for the full
+proof). RAFT_SEED reproduces the order of the faults.
 """
 
 import json
@@ -27,14 +27,14 @@ SECONDS = float(os.environ.get("RAFT_LOCKS_SECONDS", "12"))
 SEED = int(os.environ.get("RAFT_SEED", "0")) or random.randrange(1, 1 << 30)
 TTL = 1.5
 LATEST = 1.0
-"""How long after its time a lease may end, in seconds."""
+"""How late a lease may expire, in seconds."""
 WORKERS = 4
 PROGRAM = PYTHON_TESTS / "raft_harness/lock_worker.py"
 
 
 @dataclass(frozen=True, order=True)
 class Event:
-    """Something that a worker has told."""
+    """An event that a worker has printed."""
 
     at: float
     what: str
@@ -60,7 +60,7 @@ class Workers:
         return Process(command, self.directory / f"worker{n}", env=environment())
 
     def events(self) -> list[Event]:
-        """All that was told up to now, in order."""
+        """All events so far, in order."""
         found = []
         for n in range(WORKERS + 1):
             for line in (self.directory / f"worker{n}").read_text().splitlines(keepends=True):
@@ -143,7 +143,7 @@ FAULTS: dict[str, Callable[[Workers], float]] = {
 
 
 def _check_order(events: list[Event]) -> None:
-    """Holders follow one another, and so do their writes."""
+    """Holders do not overlap, and neither do their writes."""
     got = sorted((event.number, event.at) for event in events if event.what == "got")
     tokens = [token for token, _ in got]
     assert len(set(tokens)) == len(tokens), "two have the same token"

@@ -1,4 +1,4 @@
-"""The shell client: results on stdout, all else on stderr, and the documented exit codes."""
+"""`raft-server client`: results on stdout, everything else on stderr, and the documented exit codes."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""The demos: they end well only when what they say was observed, and leave nothing behind."""
+"""The demos succeed only if they observed what they claim, and leave nothing behind."""
 
 import os
 import re
@@ -18,13 +18,13 @@ GOOD = "All of this was observed. The servers are stopped, and their directory i
 
 
 def children(pid: int) -> list[int]:
-    """The processes it started."""
+    """Its child processes."""
     tasks = Path(f"/proc/{pid}/task").glob("*/children")
     return [int(child) for task in tasks for child in task.read_text().split()]
 
 
 def running_in(directory: Path) -> list[int]:
-    """Processes that work there, or below."""
+    """The processes whose working directory is this one or below it."""
     found = []
     for process in Path("/proc").glob("[0-9]*"):
         try:
@@ -38,7 +38,7 @@ def running_in(directory: Path) -> list[int]:
 
 @pytest.fixture
 def scratch(tmp_path: Path) -> Iterator[Path]:
-    """Where demos make their directories; nothing may be left there, or run there."""
+    """The temporary directory for demos. No file or process may be left in it."""
     directory = tmp_path / "scratch"
     directory.mkdir()
     yield directory
@@ -52,7 +52,7 @@ def demo(scratch: Path, *arguments: str, **variables: str) -> Done:
 
 
 class Running:
-    """A demo under way."""
+    """A running demo."""
 
     def __init__(self, scratch: Path, *arguments: str) -> None:
         env = {"TMPDIR": str(scratch)}
@@ -218,7 +218,7 @@ def test_a_reader_that_goes_away_gets_no_good_end(scratch: Path) -> None:
 
 
 def normal(line: str) -> str:
-    """Without what differs from run to run."""
+    """Masks what differs between runs."""
     for pattern, instead in (
         (r"\S*raft-demo-\w+", "DIRECTORY"),
         (r"\b(leader|follower)\b", "ROLE"),

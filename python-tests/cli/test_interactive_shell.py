@@ -16,12 +16,12 @@ from raft_harness.ports import free_ports
 
 PROMPT = "raft> "
 UP, TAB, CTRL_C, CTRL_D, ENTER = "\x1b[A", "\t", "\x03", "\x04", "\r"
-# What the editor tells the terminal around the reading of a line (bracketed paste).
+# The escape sequences that the line editor sends before and after reading a line (bracketed paste).
 BEGIN_LINE, END_LINE = "\x1b[?2004h", "\x1b[?2004l"
 
 
 class Terminal:
-    """The shell on a terminal of its own."""
+    """The interactive shell on a pseudo-terminal."""
 
     def __init__(self, endpoints: str, home: Path, *arguments: str) -> None:
         clean = {k: v for k, v in os.environ.items() if not k.startswith(("RAFT_", "XDG_"))}
@@ -37,7 +37,7 @@ class Terminal:
         self.says(PROMPT)
 
     def until(self, text: str) -> str:
-        """What comes before a text."""
+        """Returns the output before a text."""
         self.child.expect_exact(text)
         return (self.child.before or "").replace("\r", "")
 
@@ -50,7 +50,7 @@ class Terminal:
         return self
 
     def line(self, text: str) -> str:
-        """Types a line, and gives what comes before the next prompt."""
+        """Types a line, and returns the output before the next prompt."""
         self.types(text + ENTER).says(END_LINE).says("\n")
         answer = self.until(BEGIN_LINE)
         self.says(PROMPT)
@@ -158,7 +158,7 @@ def test_completion(shared_cluster: Cluster, terminal: MakeTerminal) -> None:
     shell.types("del" + TAB).says("delete ").types(CTRL_C).says(PROMPT)
     shell.types("get tab/onl" + TAB).says("tab/only ").types(ENTER).says("value of tab/only").says(PROMPT)
     shell.types("get lon" + TAB).says("'lonely key' ").types(ENTER).says("value of lonely key").says(PROMPT)
-    # What two have in common is filled in, and a second Tab lists them.
+    # The common prefix of two candidates is completed, and a second Tab lists them.
     shell.types("get ta" + TAB).says("tab/on").types(TAB + TAB).says("tab/one").says("tab/only")
     shell.types(CTRL_C).says(PROMPT)
     shell.types("get --cons" + TAB).says("--consistency ").types("st" + TAB).says("stale ")
@@ -246,5 +246,5 @@ def test_one_session_for_all_lines(shared_cluster: Cluster) -> None:
     shared_cluster.wait_settled()
     before = leader.status()["last_log_index"]
     assert piped(shared_cluster.endpoints, "".join(f"set one {n}\n" for n in range(20))).code == 0
-    # One entry opens the session, and one is each write's.
+    # One entry opens the session, and each write adds one.
     assert leader.status()["last_log_index"] - before == 21

@@ -14,7 +14,7 @@ from raft_harness.ports import free_ports
 
 
 def children(pid: int) -> list[int]:
-    """All processes below one."""
+    """All descendants of a process."""
     found = []
     for task in Path(f"/proc/{pid}/task").glob("*/children"):
         for child in map(int, task.read_text().split()):
@@ -30,7 +30,7 @@ def is_alive(pid: int) -> bool:
 
 
 def consecutive_ports(count: int) -> int:
-    """The first of so many free ports in a row."""
+    """The first port of a range of free ports."""
     for _ in range(1000):
         (first,) = free_ports(1)
         try:
@@ -49,7 +49,7 @@ def consecutive_ports(count: int) -> int:
 
 
 class Local:
-    """The command, running."""
+    """A running `raft-server cluster`."""
 
     def __init__(self, directory: Path, size: int) -> None:
         self.first = consecutive_ports(size + 1)
@@ -67,7 +67,7 @@ class Local:
             return False
 
     def says(self, *words: str) -> bool:
-        """Whether it has said one of these."""
+        """Whether its output contains one of these."""
         return any(word in self.process.output() for word in words)
 
     def wait(self) -> "Local":

@@ -1,4 +1,4 @@
-"""A read is at least as new as every write that was answered before it began, whichever nodes were asked."""
+"""Linearizability: a read sees every write that was acknowledged before it began, on any node."""
 
 import itertools
 import random
@@ -16,8 +16,10 @@ def test_a_write_is_seen_at_once_through_every_node(shared_cluster: Cluster) -> 
 
 
 def test_readers_never_go_back(shared_cluster: Cluster) -> None:
-    """One writer counts up through all nodes; readers hop between nodes and must never see less than before,
-    nor less than what had been acknowledged when they asked."""
+    """One writer increments a value through all nodes, while readers switch between nodes.
+
+    A reader must never see less than before, nor less than what was acknowledged when its read began.
+    """
     acknowledged = [0]
     problems: list[str] = []
     done = threading.Event()

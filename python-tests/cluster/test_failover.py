@@ -1,4 +1,4 @@
-"""kill -9 of one node, and the cluster goes on."""
+"""The cluster stays available after kill -9 of one node."""
 
 from raft_harness import Cluster, eventually
 from raft_harness.load import Load
@@ -72,7 +72,7 @@ def test_writers_survive_leader_after_leader(cluster: Cluster) -> None:
 
 
 def test_sigterm_hands_over_and_loses_nothing(cluster: Cluster) -> None:
-    """A clean stop of the leader exits with 0; the others go on without an unknown outcome for new writes."""
+    """A graceful stop of the leader exits with 0, and no new write has an unknown outcome."""
     leader = cluster.wait_for_leader()
     leader.http.set_key("k", "v").ok()
     assert leader.stop() == 0

@@ -1,4 +1,4 @@
-"""Clusters of every documented size come up, elect one leader, and say so."""
+"""Clusters of every documented size start, elect one leader, and report it."""
 
 import pytest
 from raft_harness import Cluster, MakeCluster, eventually

@@ -1,4 +1,4 @@
-"""Nodes so far apart that the default timeouts are too short."""
+"""Network latency that exceeds the default timeouts."""
 
 import re
 from functools import partial

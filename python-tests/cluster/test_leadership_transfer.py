@@ -1,4 +1,4 @@
-"""Leadership is handed over on request, through every door."""
+"""Leadership transfer, through every interface."""
 
 import json
 import statistics
@@ -15,7 +15,7 @@ def leader_of(cluster: Cluster) -> str:
 
 
 def hand_over(asked: Node, target: Node) -> dict[str, Any]:
-    """A leader that is new, or a machine that is busy, may have to be asked again."""
+    """Retries, because a new leader or a busy host may refuse the first request."""
 
     def answer() -> dict[str, Any] | None:
         reply = asked.http.post("/api/transfer", {"node_id": target.node_id})
@@ -45,7 +45,7 @@ def test_to_anybody_else(calm_cluster: Cluster) -> None:
 
 
 def declined(node: Node, target: str) -> str:
-    """Why leadership does not go there."""
+    """The reason why the transfer to this node is refused."""
     reply = node.http.post("/api/transfer", {"node_id": target})
     assert (reply.status, reply.code) == (409, "conflict"), reply.body
     return str(reply.json()["reason"])
@@ -76,7 +76,7 @@ def test_from_the_shell(calm_cluster: Cluster) -> None:
 
 
 def test_under_load_nothing_is_lost(calm_cluster: Cluster) -> None:
-    """Leadership goes round twenty times while clients write; how long each took is printed."""
+    """Transfers leadership twenty times while clients write, and prints the duration of each transfer."""
     leader_of(calm_cluster)
     gaps = []
     with Load(calm_cluster.nodes) as load:

@@ -1,4 +1,4 @@
-"""A node refuses what goes beyond its limits, says so, and counts it; all members keep the same state."""
+"""A node rejects, reports and counts requests that exceed its limits. All members keep the same state."""
 
 import socket
 

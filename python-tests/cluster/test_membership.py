@@ -1,4 +1,4 @@
-"""Members come and go while the cluster serves."""
+"""Membership changes while the cluster serves requests."""
 
 import json
 import random
@@ -23,7 +23,7 @@ from raft_harness.process import clean_environment, server_binary
 
 
 def newcomer(cluster: Cluster, node_id: str) -> Joining:
-    """Started, with the running members for those it asks."""
+    """Starts a node that joins through the running members."""
     node = Joining(cluster, node_id, free_ports(1)[0])
     node.start()
     cluster.nodes.append(node)
@@ -50,7 +50,7 @@ def voters(*ids: str) -> dict[str, str]:
 
 
 def test_a_node_that_was_only_listed_is_told_how_to_join(cluster: Cluster) -> None:
-    """Everybody's `--peers` names a fourth node, but the cluster had formed before."""
+    """Every node's `--peers` lists a fourth node, but the cluster was bootstrapped without it."""
     listed = Node(cluster, "node_3", free_ports(1)[0])
     cluster.nodes.append(listed)
     for node in cluster.nodes[:3]:
@@ -66,7 +66,7 @@ def test_a_node_that_was_only_listed_is_told_how_to_join(cluster: Cluster) -> No
     assert "is not a member of the cluster" in why["summary"]
     assert "removed" not in str(why)
     assert "same --peers" not in str(why)
-    # What it says works, on the directory that is there.
+    # Its advice works with the existing data directory.
     join = re.search(r"--join (\S+) instead of --peers", reason["advice"])
     assert join, reason
     listed.kill()
@@ -90,7 +90,7 @@ def test_a_node_joins_and_a_member_leaves(calm_cluster: Cluster) -> None:
     node.http.set_key("through the new one", 2).ok()
 
     away = next(member for member in cluster.nodes[:3] if member is not leader)
-    # The change before is committed a moment after it is in force, and till then this is a conflict.
+    # The previous change takes effect just before it is committed, and until then this is a conflict.
     gone = f"/api/members/{away.node_id}"
     answer = eventually(lambda: node.http.request("DELETE", gone).ok(), "the change before to be committed")
     assert answer["success"] is True
@@ -100,14 +100,14 @@ def test_a_node_joins_and_a_member_leaves(calm_cluster: Cluster) -> None:
     assert away.stop() == 0
     for member in rest:
         member.http.set_key("after", member.node_id).ok()
-    # Whoever starts again has it from its own log, whatever it is told at its start.
+    # A restarted node takes the membership from its log, whatever its flags say.
     assert node.stop() == 0
     node.start().wait_healthy()
     wait_for_roles(node, voters(*(other.node_id for other in rest)))
 
 
 def test_who_was_removed_while_it_was_away_is_told(calm_cluster: Cluster) -> None:
-    """Also long after the others have let go of it."""
+    """Also long after the others have stopped contacting it."""
     cluster = calm_cluster
     leader = cluster.wait_for_leader()
     away = next(member for member in cluster if member is not leader)
@@ -150,7 +150,7 @@ def test_what_cannot_be_is_declined(calm_cluster: Cluster) -> None:
 
 
 def test_one_that_does_not_come_holds_up_nobody(calm_cluster: Cluster) -> None:
-    """It stays a learner until it comes or is taken back. Others are added meanwhile."""
+    """It stays a learner until it starts or is removed. Other members can be added meanwhile."""
     leader = calm_cluster.wait_for_leader()
     http = leader.http
     nobody = f"127.0.0.1:{free_ports(1)[0]}"
@@ -160,7 +160,7 @@ def test_one_that_does_not_come_holds_up_nobody(calm_cluster: Cluster) -> None:
     wait_for_roles(leader, {**before, "late": "learner"})
     newcomer(calm_cluster, "second")
     wait_for_roles(leader, {**before, "late": "learner", "second": "voter"})
-    # Until the change before is committed, this is a conflict.
+    # Until the previous change is committed, this is a conflict.
     eventually(lambda: http.request("DELETE", "/api/members/late").ok(), "the change before to be committed")
     wait_for_roles(leader, {**before, "second": "voter"})
 
@@ -224,7 +224,7 @@ def test_the_shell(calm_cluster: Cluster) -> None:
 
 
 def test_a_member_moves(calm_cluster: Cluster) -> None:
-    """Started at another address, it says so to the others, and the log has it from then on."""
+    """A node that starts at a new address announces it, and the address is then stored in the log."""
     leader = calm_cluster.wait_for_leader()
     moved, other = calm_cluster.others(leader)
     assert moved.stop() == 0
@@ -241,7 +241,7 @@ def test_a_member_moves(calm_cluster: Cluster) -> None:
 
 
 def test_a_member_moves_while_there_is_no_leader(calm_cluster: Cluster) -> None:
-    """The log cannot get its new address, and only with it is there a majority."""
+    """The new address cannot be committed, because the quorum needs the node that has moved."""
     stays = calm_cluster.wait_for_leader()
     moved, gone = calm_cluster.others(stays)
     gone.kill()
@@ -254,7 +254,7 @@ def test_a_member_moves_while_there_is_no_leader(calm_cluster: Cluster) -> None:
 
 
 def test_the_first_member_of_a_grown_cluster_loses_its_disk(make_cluster: MakeCluster) -> None:
-    """It is started as at first, as the only member, and still comes back to its cluster."""
+    """It restarts with its original flags, as the only member, and still rejoins its cluster."""
     cluster = make_cluster(1, arguments=LONG_ELECTION_TIMEOUTS).start()
     first = cluster[0]
     first.http.set_key("k", "kept").ok()
@@ -292,7 +292,7 @@ def test_a_client_outlives_the_nodes_it_was_made_with(calm_cluster: Cluster) -> 
         return answers.readline()
 
     try:
-        # It looks who leads every two seconds while it is used, and learns of the members by that.
+        # While in use, it polls for the leader every two seconds, and thereby discovers the members.
         began = time.monotonic()
         while time.monotonic() - began < 5:
             assert say("set k before").startswith("set, revision ")
@@ -321,8 +321,10 @@ def read_all(cluster: Cluster, history: History) -> None:
 def test_every_machine_is_replaced_under_load(
     make_cluster: MakeCluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """3 → 5 → 3: all original members are gone at the end, and nothing that was acknowledged is. What clients
-    saw all the while is linearizable."""
+    """3 → 5 → 3 members: all original members are replaced, and no acknowledged write is lost.
+
+    The clients' history is linearizable throughout.
+    """
     cluster = make_cluster().start()
     cluster.wait_for_leader()
     original = list(cluster.nodes)
@@ -395,7 +397,7 @@ def kill_one(cluster: Cluster, dice: random.Random) -> None:
 
 
 class Gaps:
-    """How long no write was acknowledged at a time, by one that writes all the time to whoever answers."""
+    """Writes continuously to any node that responds, and measures the gaps between acknowledgements."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster, self.longest = cluster, 0.0

@@ -1,5 +1,7 @@
-"""The suites of a cluster, whatever its members are: processes of the command, Python programs, C programs,
-nodes in this process, and all of them together."""
+"""The basic cluster tests with each kind of member, and with all kinds together.
+
+The kinds are `raft-server` processes, Python programs, C programs and nodes in the test process.
+"""
 
 import random
 import threading
@@ -89,8 +91,11 @@ def test_the_leader_goes_and_nothing_acknowledged_is_lost(cluster: MixedCluster)
 
 
 def test_each_kind_of_process_is_killed_while_the_others_write(make_cluster: MakeCluster) -> None:
-    """kill -9 of a raft-server process, a Python program and a C program in turn, twice. All write by HTTP
-    all the while, the survivors through their own doors too from the moment the victim is gone."""
+    """kill -9 of a raft-server process, a Python program and a C program in turn, twice.
+
+    All nodes take HTTP writes throughout. After each kill, the survivors also write through their native
+    APIs.
+    """
     need("cc", "pkg-config")
     cluster = make_cluster(kind=MixedCluster, kinds=["process", "python", "c"]).start()
     own: dict[str, list[int]] = {}

@@ -1,4 +1,4 @@
-"""A node that cannot have current data says so: each state against each request on each protocol."""
+"""A node that cannot have current data reports it: each state against each request on each protocol."""
 
 import shutil
 from collections.abc import Callable, Iterator
@@ -162,7 +162,7 @@ def directory_gone(scene: Scene) -> None:
 
 FORWARDED = ["http write", "http keep-alive", "json write", "embedded write", "embedded keep-alive"]
 ALIVE = {"http liveness": "ok"}
-# For each state: its reason in `why`, the error of our own APIs, and the requests that end otherwise.
+# For each state: its reason in `why`, the error of our own APIs, and the requests with other results.
 STATES = {
     removed: ("removed", "no_leader", ALIVE),
     wiped: ("wiped", "no_leader", ALIVE),

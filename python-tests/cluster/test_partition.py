@@ -1,7 +1,7 @@
-"""Nodes cut off by a network that drops packets: nobody is told, connections stay open.
+"""Network partitions that silently drop packets, while connections stay open.
 
-A leader cut off from its majority never answers a linearizable read or acknowledges a write; when it comes
-back, it follows.
+A leader that is partitioned from the quorum never serves a linearizable read or acknowledges a write. After
+the partition heals, it becomes a follower.
 """
 
 import time
@@ -24,7 +24,7 @@ def network(request: pytest.FixtureRequest, make_cluster: MakeCluster) -> Namesp
 
 
 def outcome(node: Node, kind: str, timeout_ms: int = 400) -> tuple[int, object]:
-    """Status and value of a read or write; 0 where no answer came."""
+    """The status and value of a read or write. The status is 0 if there was no response."""
     assert isinstance(node, HostNode)
     cluster = node.cluster
     assert isinstance(cluster, NamespaceCluster)
@@ -49,7 +49,7 @@ def test_a_leader_cut_off_from_its_majority(network: NamespaceCluster) -> None:
     majority = network.others(leader)
     network.cut_off(leader)
 
-    # From the very first moment, while it still takes itself for the leader: nothing.
+    # It serves nothing from the start, even while it still believes that it is the leader.
     early = [outcome(leader, kind) for kind in ("read", "write", "read", "write")]
     assert all(status in (0, 503, 504) for status, _ in early), early
 
@@ -80,8 +80,10 @@ def test_a_leader_cut_off_from_its_majority(network: NamespaceCluster) -> None:
 
 
 def test_reads_at_the_moment_of_the_cut(network: NamespaceCluster) -> None:
-    """Reads through the old leader go on while it is cut off and another takes a write: none may answer the
-    old value once the new one was acknowledged."""
+    """Reads continue on the partitioned leader while a new leader accepts a write.
+
+    No read may return the old value once the new one is acknowledged.
+    """
     for n in range(3):
         leader = network.wait_for_leader()
         leader.http.set_key("k", f"old {n}").ok()
@@ -115,8 +117,10 @@ def test_a_follower_cut_off_and_back_disturbs_nobody(network: NamespaceCluster) 
 
 @pytest.mark.parametrize("network", [LONG_ELECTION_TIMEOUTS], indirect=True, ids=["calm"])
 def test_a_chain(network: NamespaceCluster) -> None:
-    """Leader and one follower lose sight of each other, but both see the third: writes go on, and the
-    leadership settles instead of passing to and fro."""
+    """The leader and one follower cannot reach each other, but both reach the third node.
+
+    Writes continue, and leadership stabilises instead of flapping.
+    """
     leader = network.wait_for_leader()
     cut, middle = network.followers()
     network.cut(leader, cut)

@@ -1,4 +1,4 @@
-"""SIGSTOP: a leader that is cut off in time. It must not speak from the past when it comes back."""
+"""A leader that is paused with SIGSTOP must not serve stale data when it resumes."""
 
 import threading
 import time
@@ -8,8 +8,10 @@ from raft_harness.load import Load
 
 
 def test_a_paused_leader_never_answers_from_the_past(cluster: Cluster) -> None:
-    """While the leader is paused, requests wait in its sockets, and another leader overwrites the key. What
-    the old one answers when it wakes up may be an error or the new value, never the old value."""
+    """While the leader is paused, requests wait in its sockets, and a new leader overwrites the key.
+
+    After resuming, the old leader may return an error or the new value, but never the old value.
+    """
     leader = cluster.wait_for_leader()
     term = leader.status()["term"]
     leader.http.set_key("k", "old").ok()
@@ -102,7 +104,7 @@ def test_a_paused_follower_is_missed_and_catches_up(calm_cluster: Cluster) -> No
 
 
 def test_both_followers_paused_and_back(cluster: Cluster) -> None:
-    """A leader that hears nobody steps down by itself (CheckQuorum), and acknowledges nothing meanwhile."""
+    """A leader without contact to a quorum steps down (CheckQuorum), and acknowledges nothing meanwhile."""
     leader = cluster.wait_for_leader()
     followers = cluster.followers()
     for follower in followers:

@@ -1,4 +1,4 @@
-"""Every node is restarted, one after another, under load: no request that a client repeats fails."""
+"""A rolling restart under load: no request fails if the client retries it."""
 
 import statistics
 import threading
@@ -34,7 +34,7 @@ def test_a_rolling_restart_fails_no_request(cluster: Cluster) -> None:
 
 
 class _Prober(threading.Thread):
-    """Writes to one node without a pause, and notes when each write was acknowledged."""
+    """Writes to one node continuously, and records when each write was acknowledged."""
 
     def __init__(self, node: Node) -> None:
         super().__init__(daemon=True)
@@ -65,7 +65,7 @@ class _Prober(threading.Thread):
 
 @pytest.mark.long
 def test_leadership_is_handed_over_without_a_gap_to_speak_of(cluster: Cluster) -> None:
-    """How long no write is acknowledged when the leader is stopped, as seen through a node that stays."""
+    """Measures how long writes pause when the leader is stopped, as seen through another node."""
     gaps = []
     for _ in range(7):
         leader = cluster.wait_for_leader()

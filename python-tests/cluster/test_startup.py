@@ -1,4 +1,4 @@
-"""Starting a node: settings and where they come from, and every way in which a start can fail."""
+"""Node startup: the sources of settings, and every way in which a start can fail."""
 
 import json
 import os
@@ -93,7 +93,7 @@ def test_a_directory_that_cannot_be_used(tmp_path: Path) -> None:
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root to drop its rights")
 def test_an_unwritable_directory(tmp_path: Path) -> None:
-    """As a user without rights: root may write anywhere."""
+    """Runs as an unprivileged user, because root can write anywhere."""
     home = tmp_path / "home"
     home.mkdir(mode=0o755)
     for parent in [tmp_path, *tmp_path.parents]:
@@ -116,7 +116,7 @@ def test_an_unwritable_directory(tmp_path: Path) -> None:
 
 
 def test_precedence_of_flag_environment_and_file(tmp_path: Path) -> None:
-    """Each place names another data directory; the strongest one wins."""
+    """Each source names a different data directory, and the one with the highest precedence wins."""
     port = free_ports(1)[0]
     config = tmp_path / "raft.toml"
     config.write_text('data-dir = "from-file"\n')
@@ -173,7 +173,7 @@ def test_names_are_resolved(tmp_path: Path) -> None:
 
 
 def test_advertise(tmp_path: Path) -> None:
-    """A node that listens elsewhere than the others dial: behind a forwarded port."""
+    """A node whose advertised address differs from its listen address, as behind a forwarded port."""
     port, other = free_ports(2)
     peers = f"node_0=127.0.0.1:{other}"
     command: list[str | Path] = [server_binary(), "node_0", str(port), "--peers", peers]

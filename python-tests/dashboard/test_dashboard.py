@@ -1,4 +1,4 @@
-"""The dashboard in a browser, on a cluster that is well: what it shows, does, and never executes."""
+"""The dashboard of a healthy cluster in a browser: display, actions and resistance to script injection."""
 
 import json
 import re
@@ -29,7 +29,7 @@ HOSTILE = [
 
 @pytest.fixture
 def well(shared_cluster: Cluster) -> Iterator[Cluster]:
-    """The cluster of this file, empty before and after the test."""
+    """This file's cluster, empty before and after the test."""
     yield shared_cluster
     node = shared_cluster.wait_for_leader()
     for key in node.store():
@@ -38,7 +38,7 @@ def well(shared_cluster: Cluster) -> Iterator[Cluster]:
 
 @pytest.fixture(params=SERVERS)
 def server(request: pytest.FixtureRequest, well: Cluster, make_alone: MakeAlone) -> Node | Alone:
-    """What serves the page: a follower, and `raft-server dashboard`."""
+    """The server of the page: a follower, or `raft-server dashboard`."""
     return well.followers()[0] if request.param == "node" else make_alone(well)
 
 
@@ -193,7 +193,7 @@ def test_a_row_is_edited_and_deleted(well: Cluster, open_dashboard: OpenDashboar
 
 
 def test_what_a_field_cannot_hold_is_edited_as_it_is(well: Cluster, open_dashboard: OpenDashboard) -> None:
-    """Fields drop line breaks from keys, and turn those of values into others."""
+    """Input fields drop line breaks from keys, and normalise those in values."""
     key, value = "two\nlines", "carriage\r\nreturn"
     well[0].http.set_key(key, value).ok()
     dashboard = open_dashboard(well[0])
@@ -272,7 +272,7 @@ def test_nothing_but_the_pages_own_files_may_run(
         "trusted-types": "'none'",
     }
     assert answer.headers["x-content-type-options"] == "nosniff"
-    # That the policy bites: what a hostile value would need is refused, and noticed here.
+    # Checks that the content security policy is enforced, and that this test detects a violation.
     with pytest.raises(Error, match="TrustedHTML"):
         dashboard.page.evaluate("() => { document.body.innerHTML = '<img src=x onerror=raftTest.run(1)>'; }")
     with pytest.raises(Error, match="TrustedScript"):
@@ -292,7 +292,7 @@ def test_it_is_used_by_keyboard_alone(well: Cluster, open_dashboard: OpenDashboa
     dashboard.page.wait_for_selector("#rows > li")
     keyboard = dashboard.page.keyboard
     visited: list[str] = []
-    # How many stops the picture and the events have depends on what has happened.
+    # The number of tab stops in the diagram and the events depends on the cluster's history.
     name = "e => e.closest('#happened, .events') ? [] : [e.id || e.ariaLabel || e.value]"
     for _ in range(100):
         keyboard.press("Tab")
@@ -343,7 +343,7 @@ def test_everything_has_its_name_and_changes_are_announced(
             found = page.get_by_role(role, name=name, exact=exact)  # type: ignore[arg-type]
             assert found.count() == 1, (role, name)
     for selector in ("#sentence", "#link-text", "#outcome"):
-        # A region that is itself hidden until there is something to say would not be spoken.
+        # Screen readers would not announce a live region that is hidden until it has content.
         announced = "e => e.closest('[role=status]')?.checkVisibility()"
         assert dashboard.find(selector).evaluate(announced), f"{selector} is announced"
     unnamed = "es => es.filter(e => !e.labels?.length && !e.innerText && !e.ariaLabel).map(e => e.outerHTML)"
@@ -351,7 +351,7 @@ def test_everything_has_its_name_and_changes_are_announced(
 
 
 def brightness(dashboard: Dashboard) -> int:
-    """Of the page behind everything: 0 to 765."""
+    """The brightness of the page's background, from 0 to 765."""
     colour: str = dashboard.find("body").evaluate("e => getComputedStyle(e).backgroundColor")
     return sum(map(int, colour.removeprefix("rgb(").removesuffix(")").split(",")))
 
@@ -408,7 +408,7 @@ def test_long_keys_and_values_fit(well: Cluster, open_dashboard: OpenDashboard) 
 
 
 def test_the_documented_pictures_are_there_and_light() -> None:
-    """python-tests/regenerate_images.py makes them."""
+    """python-tests/regenerate_images.py creates them."""
     for name in ("dashboard-light", "dashboard-dark", "picture-light", "picture-dark"):
         picture = REPOSITORY / f"docs/images/{name}.png"
         assert picture.read_bytes().startswith(b"\x89PNG")

@@ -36,7 +36,7 @@ def told(dashboard: Dashboard, beginning: str) -> None:
 
 
 def figures(dashboard: Dashboard) -> list[str]:
-    """Voters, working ones, the majority, and how many may fail: now, and afterwards."""
+    """The voters, healthy voters, quorum and fault tolerance, before and after the change."""
     return [" ".join(row.split()) for row in dashboard.find("#manage-preview tbody tr").all_inner_texts()]
 
 
@@ -108,7 +108,7 @@ def test_members_change_after_a_preview(
     calm_cluster.nodes.append(new.start())
     told(dashboard, f"node_3 votes in place of {lost.node_id}")
 
-    # The shell must take this name for no option, and run nothing of this address.
+    # The shell must not parse this name as an option, or execute any part of this address.
     address = "$(id)'`id`;*:9"
     choose(dashboard, "Add", name="-x", address=address)
     dashboard.find("#manage-learner").check()

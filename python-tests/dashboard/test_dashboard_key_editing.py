@@ -1,4 +1,4 @@
-"""Using the store in a browser: nothing is deleted, emptied or overwritten that nobody meant."""
+"""Editing keys in the dashboard: nothing is deleted, emptied or overwritten by accident."""
 
 import itertools
 import json
@@ -18,7 +18,7 @@ CLUSTER_ARGUMENTS = ("--election-timeout-min", "1000", "--election-timeout-max",
 
 @pytest.fixture
 def well(shared_cluster: Cluster) -> Iterator[Cluster]:
-    """The cluster of this file, empty before and after the test."""
+    """This file's cluster, empty before and after the test."""
     yield shared_cluster
     node = shared_cluster.wait_for_leader()
     for key in node.store():
@@ -26,7 +26,7 @@ def well(shared_cluster: Cluster) -> Iterator[Cluster]:
 
 
 def value_of(cluster: Cluster, key: str) -> object:
-    """What a key has; the string `none` where it is not set."""
+    """A key's value, or the string `none` if it is not set."""
     reply = cluster[0].http.get_key(key).ok()
     return reply["value"] if reply["found"] else "none"
 
@@ -42,7 +42,7 @@ def test_clicks_on_next_turn_pages_and_nothing_else(
         well[0].http.set_key(f"page/{n:02}", "long " * (n % 20)).ok()
     dashboard = open_dashboard(well[0], size=size)
     dashboard.page.wait_for_selector("#rows > li")
-    # As somebody has it who has read the page to its end.
+    # As for a user who has scrolled to the end of the page.
     dashboard.row("page/19").scroll_into_view_if_needed()
     pager = dashboard.find("#next").bounding_box()
     assert pager is not None
@@ -97,7 +97,7 @@ def test_get_brings_what_set_would_change(well: Cluster, open_dashboard: OpenDas
     assert dashboard.operate("get", "none") == "“none” is not set"
     assert dashboard.find("#value").input_value() == "", "the value of another key is gone"
 
-    # What somebody typed is not lost to a look at what there is.
+    # Reading the current value does not discard what the user typed.
     dashboard.find("#key").fill("number")
     dashboard.find("#value").fill("typed")
     dashboard.find("#do-get").click()
@@ -123,7 +123,7 @@ def test_a_concurrent_change_is_not_overwritten_unasked(well: Cluster, open_dash
     dashboard.find("#outcome").get_by_role("button", name="Overwrite it").click()
     dashboard.wait_text("#outcome .title", "Set “shared”")
     assert value_of(well, "shared") == "mine"
-    # The next change is to what was just set.
+    # The next edit is based on the value that was just set.
     assert dashboard.operate("set", "shared", "mine again") == "Set “shared”"
     http.set_key("shared", "not mine").ok()
     assert dashboard.operate("delete", "shared") == "“shared” has changed since you read it"
@@ -132,7 +132,7 @@ def test_a_concurrent_change_is_not_overwritten_unasked(well: Cluster, open_dash
 
 
 def test_a_change_in_the_last_moment_is_not_overwritten(well: Cluster, open_dashboard: OpenDashboard) -> None:
-    """Somebody else writes after the page has read the key, and before its own write arrives."""
+    """Another client writes after the page has read the key, and before the page's write arrives."""
     http = well[0].http
     http.set_key("shared", "first").ok()
     dashboard = open_dashboard(well[0])
@@ -175,7 +175,7 @@ def test_what_was_overwritten_or_deleted_comes_back(well: Cluster, open_dashboar
     dashboard = open_dashboard(well[0])
     undo = dashboard.find("#outcome").get_by_role("button", name="Undo")
 
-    # Somebody sets a key without having looked at it.
+    # The user sets a key without having read it.
     assert dashboard.operate("set", "exact", "", "Text") == "Set “exact”"
     assert exact in dashboard.text("#outcome"), "it says what it replaced"
     undo.click()

@@ -1,4 +1,4 @@
-"""The dashboard in a browser while nodes are killed and paused: it tells soon, and goes on."""
+"""The dashboard reports killed and paused nodes promptly, and keeps working."""
 
 import time
 from collections.abc import Callable
@@ -17,7 +17,7 @@ SERVERS = ["node", pytest.param("alone", marks=pytest.mark.long)]
 
 @pytest.fixture(params=SERVERS)
 def served_by(request: pytest.FixtureRequest) -> str:
-    """What serves the page: a node, or `raft-server dashboard`."""
+    """The server of the page: a node, or `raft-server dashboard`."""
     return str(request.param)
 
 
@@ -26,21 +26,21 @@ def serve(served_by: str, node: Node, make_alone: MakeAlone) -> Node | Alone:
 
 
 def kill(node: Node) -> float:
-    """kill -9; when, on the monotonic clock, just before."""
+    """Sends SIGKILL, and returns the monotonic time just before."""
     now = time.monotonic()
     node.kill()
     return now
 
 
 def shown_after(dashboard: Dashboard, since: float, what: str, shows: Callable[[Moment], bool]) -> float:
-    """How long after a moment the page first showed something, in seconds; printed."""
+    """Prints and returns the seconds from a given time until the page first displayed a state."""
     moment = dashboard.wait_shown(lambda moment: moment.at > since and shows(moment), what)
     took = moment.at - since
     print(f"{what}: after {took * 1000:.0f} ms")
     return took
 
 
-# Keeps what the page says first, however briefly.
+# Records the page's first message, however briefly it is shown.
 RECORD_SENTENCES = """() => {
   const sentence = document.getElementById("sentence");
   window.sentences = [];
@@ -190,7 +190,7 @@ def test_a_write_of_unknown_outcome_is_sent_again_as_the_same(
             "status": 504,
         }
         if len(names) == 1:
-            # The write happens, and its answer is lost.
+            # The write is applied, but its response is lost.
             route.fetch()
             route.fulfill(status=504, content_type="application/problem+json", json=problem)
         else:
@@ -303,7 +303,7 @@ def test_it_shows_who_joins_and_who_leaves(
     dashboard = open_dashboard(serve(served_by, stays, make_alone)).wait_level("ok")
     dashboard.wait_text("#health-note", "A majority is 2, so one may be lost.")
 
-    # Nobody is there yet: it is a member that is down, and none that is missed.
+    # It has not started yet, so it is shown as down, but not as missing.
     node = Joining(calm_cluster, "node_3", free_ports(1)[0])
     learner = {"node_id": "node_3", "address": node.address, "learner": True}
     leader.http.post("/api/members", learner).ok()
@@ -325,7 +325,7 @@ def test_it_shows_who_joins_and_who_leaves(
     leader.http.request("DELETE", f"/api/members/{leaves.node_id}").ok()
     dashboard.wait_text("#sentence", f"All 3 members are up, {leader.node_id} leads")
     if served_by == "alone":
-        # It was told to look there, and somebody is there.
+        # It was given that address, and a node listens there.
         note = dashboard.card(leaves.node_id).locator(".card-note")
         eventually(lambda: note.inner_text().startswith("It is no member of the cluster."), "its card")
     assert leaves.stop() == 0

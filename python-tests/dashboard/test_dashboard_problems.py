@@ -1,4 +1,4 @@
-"""The dashboard in a browser while something is wrong that is no node's death, or with the browser itself."""
+"""The dashboard during problems other than node crashes, including problems of the browser."""
 
 import json
 import re
@@ -49,7 +49,7 @@ def test_a_followers_hung_disk_is_shown(make_cluster: MakeCluster, open_dashboar
 def test_it_names_the_cause_and_keeps_the_events(
     calm_cluster: Cluster, open_dashboard: OpenDashboard
 ) -> None:
-    """What the nodes report of their disks is made up here."""
+    """The nodes' disk reports are faked here."""
     leader = calm_cluster.wait_for_leader()
     follower = calm_cluster.others(leader)[0]
     reports: dict[str, list[str]] = {}
@@ -69,7 +69,7 @@ def test_it_names_the_cause_and_keeps_the_events(
     dashboard.page.route("**/api/dashboard/events?changes", report)
     dashboard.page.reload()
     dashboard.wait_level("ok")
-    # Nothing fits on a full disk, so it does not answer either.
+    # A full disk accepts no writes, so the node does not respond either.
     reports[follower.node_id] = ["disk_hung", "disk_full"]
     dashboard.wait_text(
         "#health-note", f"{follower.node_id} has a full disk. One more loss would stop all writes."
@@ -127,7 +127,7 @@ def test_the_page_of_a_node_that_is_cut_off_goes_on_with_another(
         page.wait_text("#health-note", f"{lonely.node_id} does not answer. ", whole=False)
     assert pages[0].operate("set", "k", "v") == "Set “k”"
     network.heal()
-    # Only the leader and that node no longer hear each other: whoever is asked says that all are up.
+    # Only the link between the leader and that node is cut, so any node reports that all are up.
     network.cut(leader, lonely)
     note = f"{lonely.node_id} does not follow the leader. One more loss would stop all writes."
     pages[1].wait_text("#health-note", note)
@@ -139,7 +139,7 @@ def test_the_page_of_a_node_that_is_cut_off_goes_on_with_another(
 
 
 def test_a_page_without_one_of_its_files_is_loaded_again(calm_cluster: Cluster, browser: Browser) -> None:
-    """Browsers drop the requests under way when the addresses of their machine change."""
+    """Browsers abort requests in flight when the host's addresses change."""
     page = Dashboard(browser, f"http://{calm_cluster[0].address}/").wait_level("ok").page
     loaded = page.evaluate("() => performance.getEntriesByType('resource').map(entry => entry.name)")
     files = {url for url in loaded if "/dashboard/" in url and "/api/" not in url}
@@ -157,7 +157,7 @@ def test_a_page_without_one_of_its_files_is_loaded_again(calm_cluster: Cluster, 
     for dropped in [{file} for file in files] + [files]:
         waiting |= dropped
         page.reload()
-        # Until it is loaded again, a page without its style can say the same.
+        # A page without its stylesheet can show the same text until it is reloaded.
         expect(page.locator("body")).to_have_css("margin-top", "0px", timeout=5000)
         page.wait_for_selector('#health[data-level="ok"]', timeout=5000)
         assert not waiting
@@ -206,7 +206,7 @@ def test_it_works_below_a_path_of_a_proxy(calm_cluster: Cluster, browser: Browse
             dashboard = Dashboard(browser, origin + path).wait_level("ok")
             assert dashboard.operate("set", "k", path) == "Set “k”"
             dashboard.row("k").get_by_text(path).wait_for()
-            # Before a page without the slash is left, the browser looks for its files in the wrong place.
+            # Before it redirects to the path with a slash, the browser requests files from the wrong path.
             strangers = [url for url in dashboard.requests if not url.startswith(f"{origin}/raft")]
             assert path != "/raft/" or strangers == []
             assert all(url.startswith(f"{origin}/dashboard/") for url in strangers)
@@ -225,7 +225,7 @@ def test_hidden_tabs_leave_room_for_others(calm_cluster: Cluster, open_dashboard
         hidden.wait_for_selector('#health[data-level="ok"]')
         hidden.evaluate(HIDE, True)
     assert first.operate("set", "k", "v") == "Set “k”"
-    # What was hidden is live again at once.
+    # A tab that was hidden updates again at once.
     calm_cluster[0].http.set_key("more", 1).ok()
     hidden.evaluate(HIDE, False)
     hidden.wait_for_selector('#rows > li[data-key="more"]')
@@ -246,7 +246,7 @@ def test_what_happened_during_a_sleep_has_no_time_of_its_own(
     gone = calm_cluster.others(leader)[0]
     dashboard.page.evaluate(HIDE, True)
     gone.kill()
-    # Where nobody looks for a moment, the node stops asking the others.
+    # When no page has been open for a moment, the node stops polling the others.
     dashboard.page.wait_for_timeout(500)
     dashboard.page.clock.fast_forward("10:00:00")
     dashboard.page.evaluate(HIDE, False)
@@ -280,7 +280,7 @@ def test_a_connection_that_a_sleep_has_ended_tells_nothing_of_its_node(
 def test_a_member_where_no_browser_can_go(
     calm_cluster: Cluster, make_alone: MakeAlone, open_dashboard: OpenDashboard, served_by: str
 ) -> None:
-    """No URL has room for the zone of an IPv6 address."""
+    """A URL cannot contain the zone of an IPv6 address."""
     leader = calm_cluster.wait_for_leader()
     address = f"[::1%1]:{free_ports(1)[0]}"
     leader.http.post("/api/members", {"node_id": "zoned", "address": address, "learner": True}).ok()

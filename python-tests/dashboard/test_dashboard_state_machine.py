@@ -1,4 +1,4 @@
-"""The dashboard of a cluster that runs a state machine of its own."""
+"""The dashboard of a cluster with a custom state machine."""
 
 from collections.abc import Callable
 from types import SimpleNamespace

@@ -1,6 +1,6 @@
-"""The picture of real failures: it names the cause at once, and agrees with the nodes' recordings.
+"""The incident diagram for real failures: it shows the cause at once, and matches the nodes' recordings.
 
-RAFT_PICTURE_SECONDS=600 opens the second page ten minutes later, and asks for the full precision.
+RAFT_PICTURE_SECONDS=600 opens the second page ten minutes later, and requires the full precision.
 """
 
 import os
@@ -28,7 +28,7 @@ TIMEOUTS = ("--election-timeout-min", "600", "--election-timeout-max", "900")
 
 pytestmark = pytest.mark.deadline(LATER_SECONDS + 300)
 
-# Notes the Unix time of the frame that first draws each cause together with a new leader.
+# Records the Unix time of the frame that first draws each cause together with a new leader.
 NOTE_CAUSES = """() => {
   const picture = document.querySelector("#picture");
   window.drawn = {};
@@ -71,7 +71,7 @@ def recorded(node: Node, term: int) -> Arrivals:
 
 
 def arrivals(story: Told, term: int) -> Arrivals:
-    """The same messages in the picture's table."""
+    """The same messages in the diagram's table."""
     of_term = [message for message in story.messages if message.text.endswith(f"in term {term}")]
     return {(m.kind, m.sender, m.receiver): m.arrived for m in of_term if m.arrived is not None}
 
@@ -85,7 +85,7 @@ def successor(cluster: Cluster, old: Node) -> Node:
 
 
 def kill(cluster: Cluster, leader: Node, _: Dashboard) -> Callable[[], float]:
-    """Like the following ones, makes a failure. Returns a function for the time of its first evidence."""
+    """Injects a failure, like the functions below. Returns a function for the time of its first evidence."""
     leader.kill()
     return lambda: noted(cluster.alive, kind="disconnected", peer=leader.node_id, process_died=True)
 
@@ -100,7 +100,7 @@ def lose_disk(cluster: Cluster, leader: Node, _: Dashboard) -> Callable[[], floa
 
 def pause(_: Cluster, leader: Node, dashboard: Dashboard) -> Callable[[], float]:
     leader.pause()
-    # From outside, a pause looks like a cut: the picture must not guess.
+    # From outside, a pause looks like a partition, and the diagram must not guess.
     dashboard.page.wait_for_function("() => drawn.silent", polling=100)
     assert f"{leader.node_id} fell silent" in told(dashboard.page).facts
     resumed = time.time() * 1000
@@ -145,7 +145,7 @@ def assert_finished(dashboard: Dashboard, cluster: Cluster, cause: str, name: st
 
 
 def watch(cluster: Cluster, dashboard: Dashboard, failure: Failure, cause: str) -> Seen:
-    """Makes the leader fail, and compares the picture with the recordings."""
+    """Makes the leader fail, and compares the diagram with the recordings."""
     old = cluster.wait_for_leader()
     for key, value in (("x", 1), ("y", 2), ("x", 3)):
         old.http.set_key(key, value).ok()
@@ -182,11 +182,11 @@ def victory(story: Told) -> str:
 
 
 def assert_same_later(browser: Browser, seen: Seen, event: str) -> None:
-    """A page that is opened now, on a phone, tells what the first page told, and lists the event."""
+    """A page opened later, on a phone, shows the same incident as the first page, and lists the event."""
     later = Dashboard(browser, seen.url, size=NARROW, theme="dark")
     first = seen.story
     term = int(victory(first).rstrip(".").rpartition(" ")[2])
-    # A busy machine may have caused further incidents meanwhile.
+    # A busy host may have caused further incidents meanwhile.
     shown = later.find(f'#picture[data-cause="{first.cause}"] .steps').get_by_text(f"leads term {term}.")
 
     def is_found() -> bool:

@@ -1,4 +1,4 @@
-"""The picture alone, on histories that are made up: cases that are hard to cause in real nodes."""
+"""The incident diagram with synthetic histories, for cases that are hard to cause in real nodes."""
 
 import re
 from collections.abc import Iterator
@@ -33,7 +33,7 @@ SAVE = 1.0
 
 
 class Past:
-    """Writes the histories of nodes. Times are in milliseconds."""
+    """Builds the event histories of nodes. Times are in milliseconds."""
 
     def __init__(self, *ids: str) -> None:
         self.ids = ids
@@ -53,7 +53,7 @@ class Past:
         self.events[node].append(event | {"kind": kind} | fields)
 
     def ask(self, node: str, at: float, term: int, answers: dict[str, str | None], pre: bool) -> float:
-        """A round. The voters answer in the given order, some with a refusal. Returns the time of its end."""
+        """An election round. The voters respond in the given order, and some reject. Returns its end time."""
         own = term - pre
         role = "pre_candidate" if pre else "candidate"
         self.note(node, at, own, "role", role=role, reason="", timer_us=round((at + 200) * 1000))
@@ -120,7 +120,7 @@ def page(browser: Browser) -> Iterator[Page]:
 
 
 def show(page: Page, past: Past, now: float, without: tuple[str, ...] = (), **more: object) -> Told:
-    """Shows a past on a phone and on a wide screen. The nodes `without` have no history."""
+    """Displays a history on a phone and on a wide screen. The nodes `without` have no history."""
     members = [
         {"id": id_, "state": state, "term": 4, "runs": [] if id_ in without else [past.run_of(id_)]}
         for id_, state in past.states.items()

@@ -50,7 +50,7 @@ def static_port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
 
 @pytest.fixture
 def open_link(browser: Browser, port: int, request: pytest.FixtureRequest) -> Iterator[Open]:
-    """Opens links. After the test, each page is photographed and has to be clean."""
+    """Opens links. After the test, each page gets a screenshot and must pass `assert_clean`."""
     opened: list[Dashboard] = []
 
     def open_(link: str, address: str = f"localhost:{port}", **options: Any) -> Dashboard:

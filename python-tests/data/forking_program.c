@@ -29,7 +29,7 @@ static void check(raft_status status, const char *what)
     }
 }
 
-/* A worker has no part in the node, may have a client, and outlives the program. */
+/* A worker does not use the node, may create a client, and outlives the program. */
 static void work(raft_node *node, const char *address)
 {
     if (raft_node_set_text(node, "k", "v", 0, NULL) != RAFT_FORKED)

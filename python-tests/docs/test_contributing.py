@@ -1,4 +1,4 @@
-"""CONTRIBUTING.md and ARCHITECTURE.md: their tables lead to what they say."""
+"""The files and functions that CONTRIBUTING.md and ARCHITECTURE.md refer to exist."""
 
 import re
 

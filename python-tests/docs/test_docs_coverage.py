@@ -1,7 +1,7 @@
-"""The manual is complete. The names come from the built product: its help, /openapi.json, raft.h, the module.
+"""The manual covers every name in the built product: its help, /openapi.json, raft.h and the module.
 
-A reader finds each command, route and error in a page. Each command and function also stands in a block,
-of a page or of python-tests/sessions.
+Each command, route and error appears on a page. Each command and function also appears in a code block, on a
+page or in python-tests/sessions.
 """
 
 import re
@@ -20,7 +20,7 @@ GUIDES = [page for page in PAGES if page.parent.name != "reference"]
 
 
 def _code() -> str:
-    """What stands in blocks, and the C programs that they compile."""
+    """The content of the code blocks, and the C programs that they compile."""
     text = "".join(block.text for page in [*GUIDES, *SESSIONS] for block in blocks(page))
     programs = sorted(set(re.findall(r"examples/c/\w+\.c", text)))
     return "\n".join([text, *((REPOSITORY / program).read_text() for program in programs)])
@@ -31,7 +31,7 @@ CODE = _code()
 
 
 def _helps(*command: str) -> Iterator[tuple[tuple[str, ...], str]]:
-    """A command and all below it, each with its help."""
+    """A command and all its subcommands, each with its help."""
     said = raft_server(*command, "--help").out
     yield command, said
     listed = said.partition("\nCommands:\n")[2].partition("\n\n")[0]

@@ -1,6 +1,6 @@
-"""The pages of the manual: what they show is run and compared. raft_harness/doc_runner.py says how.
+"""Runs the manual's examples and compares their output. raft_harness/doc_runner.py describes the format.
 
-`python -m raft_harness.doc_runner ../docs/http.md`, in python-tests, writes what has changed in a page.
+`python -m raft_harness.doc_runner ../docs/http.md`, in python-tests, updates the output in a page.
 """
 
 from pathlib import Path

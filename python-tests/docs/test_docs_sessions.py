@@ -1,7 +1,4 @@
-"""python-tests/sessions: commands in the form of the manual that would show a reader nothing.
-
-And the harness that runs both.
-"""
+"""Runs python-tests/sessions, which are tests in the manual's format, and tests the runner itself."""
 
 from pathlib import Path
 

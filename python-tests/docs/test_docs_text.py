@@ -9,12 +9,12 @@ from raft_harness.doc_runner import blocks
 from raft_harness.process import REPOSITORY
 
 CHANGELOG = REPOSITORY / "CHANGELOG.md"
-# The pages of earlier releases that are no longer at their place.
+# Pages of earlier releases that have moved.
 MOVED = "chaos demos design formats fuzzing model-checking mutation simulation status tls tokens values"
 
 
 def _files() -> list[Path]:
-    """The files of the repository, without what was built."""
+    """The files of the repository, without build output."""
     listed = run(["git", "ls-files", "-z"], REPOSITORY)
     if listed.code:
         pytest.skip("this is no clone of the repository")

@@ -1,6 +1,6 @@
-"""The documented curl lines and client commands against each documented size of cluster, on ports of its own.
+"""Runs the documented curl and client commands against each documented cluster size, on free ports.
 
-On the default ports, word by word, test_readme.py and test_docs_examples.py run README.md and docs/.
+test_readme.py and test_docs_examples.py run README.md and docs/ verbatim, on the default ports.
 """
 
 import json

@@ -1,6 +1,6 @@
-"""README.md: its commands print what it shows, and it leads to every page.
+"""README.md: its commands print the output that it shows, and it links to every page.
 
-Its Python is run by test_readme_python.py.
+test_readme_python.py runs its Python.
 """
 
 import os
@@ -20,7 +20,7 @@ REASON = why_not()
 
 @pytest.mark.skipif(REASON is not None, reason=str(REASON))
 def test_the_first_screen(tmp_path: Path) -> None:
-    """A cluster with its dashboard, and a first write: what a stranger pastes."""
+    """The commands that a new user pastes: a cluster with its dashboard, and a first write."""
     need("curl")
     (session,) = sessions(README)
     session.parts.append(("!", "curl localhost:8080 | grep '<title>Raft cluster</title>'"))

@@ -1,8 +1,10 @@
-"""The Python that README and docs show runs verbatim: in a network of its own, with the default ports, beside
-those nodes of the default cluster that it does not start itself.
+"""Runs the Python examples of the README and docs verbatim.
 
-RAFT_README_PYTHON names another interpreter to run it with, such as that of a fresh environment after
-`pip install .`. Blocks that begin with the name of a file belong to the commands of their page.
+Each runs in its own network namespace on the default ports, next to the nodes of the default cluster that it
+does not start itself.
+
+RAFT_README_PYTHON selects another interpreter, such as that of a fresh environment after `pip install .`.
+Blocks that begin with a file name belong to the commands of their page.
 """
 
 import os
@@ -16,7 +18,7 @@ from raft_harness.namespaces import why_not
 from raft_harness.process import REPOSITORY
 
 PYTHON = os.environ.get("RAFT_README_PYTHON", sys.executable)
-# What a block prints is shown as `# → …` behind the line that prints it; `…` within stands for any text.
+# Expected output is written as `# → …` after the line that prints it. `…` matches any text.
 SHOWN = re.compile(r"#\s*→ (.*)$", re.MULTILINE)
 PROGRAMS = [
     pytest.param(block.text, block.before, id=f"{page.relative_to(REPOSITORY)}-{number}")

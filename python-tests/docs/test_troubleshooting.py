@@ -1,4 +1,4 @@
-"""docs/troubleshooting.md: what it quotes is what the node says. Each quoted line is provoked."""
+"""Provokes each message that docs/troubleshooting.md quotes, and compares it with the quote."""
 
 import json
 import re
@@ -54,7 +54,7 @@ def quoted() -> dict[str, list[str]]:
 
 
 def general(text: str) -> str:
-    """Without what differs from run to run."""
+    """Masks what differs between runs."""
     text = re.sub(r"\b(?:127\.0\.0\.1|10\.\d+\.\d+\.\d+):\d+", "HOST:PORT", text)
     text = re.sub(r"\b[0-9a-f]{16}\b(?!\.)", "INCARNATION", text)
     text = re.sub(r"\b[0-9a-f]{32}\b", "CLUSTER", text)
@@ -72,7 +72,7 @@ def said_by(why: dict[str, object]) -> str:
 
 
 def why_of(node: Node, code: str) -> str:
-    """What a node gives for an answer once it names a reason of this kind."""
+    """The node's explanation, once it reports a reason of this kind."""
 
     def named() -> bool:
         return any(reason["code"] == code for reason in node.why()["reasons"])
@@ -178,7 +178,7 @@ def wiped(make_cluster: MakeCluster, _: Path) -> str:
     cluster[0].set_eventually("k", 1)
     cluster[2].kill()
     cluster[2].wipe()
-    # With both others there it would be back within a second.
+    # With both other nodes running, it would recover within a second.
     cluster[1].kill()
     cluster[2].start().wait_answering()
     return re.sub(r"node_\d knows it", "node_0 knows it", why_of(cluster[2], "wiped"))
@@ -242,7 +242,7 @@ def only_listed(make_cluster: MakeCluster, _: Path) -> str:
 
 
 def settle(node: Node) -> None:
-    """Waits until a new node has stored what it is, so that the next file it writes to is its log."""
+    """Waits until a new node has stored its identity, so that its next write goes to the log."""
     eventually(lambda: node.status()["level"] == node.status()["latest_level"], "the level is raised")
     node.http.set_key("k", 0).ok()
 
@@ -281,7 +281,7 @@ def disk_full(_: MakeCluster, tmp_path: Path) -> str:
     directory = tmp_path / "raft-data"
     directory.mkdir()
     port = free_ports(1)[0]
-    # A file system of its own for this process alone; the second segment of 16 MiB does not fit.
+    # A private file system for this process, too small for the second 16 MiB segment.
     script = 'mount -t tmpfs -o size=20m tmpfs "$1" && shift && exec "$@"'
     start = ["unshare", "--mount", "sh", "-c", script, "sh", str(directory), str(server_binary())]
     node = ["node_0", str(port), "--peers", f"node_0=127.0.0.1:{port}", "--data-dir", f"{directory}/node_0"]

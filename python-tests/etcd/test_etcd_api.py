@@ -122,7 +122,7 @@ def test_watches_that_share_their_events_each_get_their_own_choice(node: Node, g
         deleted = node.http.post("/v3/kv/deleterange", {"key": b64("k")}).ok()
         deletes.append(int(deleted["header"]["revision"]))
     grpc.send(stream, encode({3: b""}))
-    grpc.until(lambda: grpc.streams[stream].messages[-1].get(2) == [2**64 - 1])  # The progress of all.
+    grpc.until(lambda: grpc.streams[stream].messages[-1].get(2) == [2**64 - 1])  # Progress of all.
     events: list[list[dict[int, list[bytes]]]] = [[] for _ in kinds]
     for response in grpc.streams[stream].messages[:-1]:
         events[response.get(2, [0])[0]] += map(decode, response.get(11, []))
@@ -261,7 +261,7 @@ def test_limits_end_a_call_and_leave_the_others(node: Node) -> None:
         grpc.until(lambda: grpc.streams[unfinished].reset)
         assert grpc.streams[other].headers[":status"] == "505"
         assert node.metrics()['raft_limit_used{limit="request_bytes"}'] == 0
-        # The watch has outlasted the time for a body, and goes on when its client reads again.
+        # The watch has outlived the body timeout, and continues when its client reads again.
         grpc.frame(WINDOW_UPDATE, 0, unread, struct.pack(">I", 10_000))
         assert 11 in grpc.messages(unread, 2)[1]
         grpc.frame(DATA, 0, 0, b"")

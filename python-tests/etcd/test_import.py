@@ -87,7 +87,7 @@ def content(cluster: Cluster) -> dict[bytes, tuple[str, int]]:
 
 
 def leases(cluster: Cluster) -> dict[int, int]:
-    """All leases with their full times."""
+    """All leases with their granted TTLs."""
     listed = [int(lease["ID"]) for lease in call(cluster, "lease/leases", {}).get("leases", [])]
     return {n: int(call(cluster, "lease/timetolive", {"ID": n}).get("grantedTTL", 0)) for n in listed}
 
@@ -197,7 +197,7 @@ def test_it_follows_through_failovers_and_a_compaction(make_cluster: MakeCluster
         become_equal()
         eventually(lambda: revoked not in leases(target), "the lease ends with its source")
 
-        # The import loses its connection, and etcd forgets the changes that it misses.
+        # The import loses its connection, and etcd compacts the changes that it misses.
         source[0].start().wait_healthy()
         importer.send(signal.SIGSTOP)
         source.kill_all()

@@ -1,4 +1,4 @@
-"""Web pages of other servers: those that `--allow-origin` names may use what clients use."""
+"""CORS: pages from the origins in `--allow-origin` may use the client API."""
 
 import http.server
 import threading

@@ -125,7 +125,7 @@ def test_raw_bytes(shared_cluster: Cluster) -> None:
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"])
 def test_json_in_the_encodings_of_windows(shared_cluster: Cluster, encoding: str) -> None:
-    """A byte-order mark is no part of the JSON, and UTF-16 is told by its first bytes. Octets stay octets."""
+    """A byte-order mark is not part of the JSON, and UTF-16 is detected. Binary values stay unchanged."""
     node = shared_cluster[0]
     json_content = {"content-type": "application/json"}
     text = json.dumps({"key": encoding, "value": {"é": "🦀"}}, ensure_ascii=False)

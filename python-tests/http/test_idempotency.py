@@ -1,4 +1,4 @@
-"""A write repeated with the same Idempotency-Key happens once, whichever node and leader meets it."""
+"""A write that is retried with the same Idempotency-Key is applied once, across nodes and leaders."""
 
 import threading
 import uuid
@@ -84,7 +84,7 @@ def test_across_a_restart_of_everything(cluster: Cluster) -> None:
 
 
 def test_repeated_until_it_is_acknowledged_while_leaders_die(cluster: Cluster) -> None:
-    """What a client should do: one key, as many attempts as it takes. Each of 30 writes happens once."""
+    """A client retries with one key until it succeeds. Each of 30 writes is applied once."""
     revisions = []
     for n in range(30):
         headers = key()

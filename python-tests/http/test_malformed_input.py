@@ -1,4 +1,4 @@
-"""Malformed, oversized, slow and hostile input. Each leaves the node up, serving, and its state as it was."""
+"""Malformed, oversized, slow and hostile input leaves the node running, serving and unchanged."""
 
 import contextlib
 import json
@@ -20,7 +20,7 @@ CLUSTER_ARGUMENTS = LONG_ELECTION_TIMEOUTS
 
 @pytest.fixture(params=["leader", "follower"])
 def target(request: pytest.FixtureRequest, shared_cluster: Cluster) -> Iterator[Node]:
-    """A node to be hostile to; afterwards everything has to be as before."""
+    """A node that receives bad input. Afterwards, its state must be unchanged."""
     shared_cluster[0].http.set_key("precious", {"state": "unchanged"}).ok()
     before = shared_cluster.assert_stores_equal()
     leader = shared_cluster.wait_for_leader()
@@ -194,15 +194,15 @@ def test_a_truncated_body(target: Node) -> None:
     ids=lambda d: repr(d[:40]),
 )
 def test_what_is_not_http(target: Node, data: bytes) -> None:
-    # Whoever closes behind a whole request is taken to be gone.
+    # A client that closes after a complete request counts as disconnected.
     answer = send_raw(target, data, wait=1.0, close_write=not data.endswith(b"\r\n\r\n"))
-    # Whoever still sends when he is refused may see the connection reset before he sees the answer.
+    # A client that is still sending when it is rejected may see a reset before the response.
     if answer or len(data) < 1000:
         assert_refused(answer)
 
 
 def assert_refused(answer: bytes) -> None:
-    """A problem with a code and a reason, as for every other error."""
+    """The response is a problem with a code and a reason, like every other error."""
     assert 400 <= (status_of(answer) or 0) < 500, answer[:300]
     head, _, body = answer.partition(b"\r\n\r\n")
     assert b"content-type: application/problem+json" in head
@@ -219,7 +219,7 @@ def test_random_bytes(target: Node) -> None:
 
 
 def stream_head(target: Node, **other: str) -> bytes:
-    """A request to open a stream between nodes; what is named here differs from what would be granted."""
+    """A request to open a peer stream. The arguments override the fields of a valid one."""
     caller = target.cluster.others(target)[0].node_id
     headers = {"version": "3", "level": "5", "node": caller, "to": target.node_id, "incarnation": "7"}
     headers.update(other)
@@ -251,7 +251,7 @@ def test_a_stream_that_is_not_granted(target: Node, other: dict[str, str], statu
 
 
 def test_a_stranger_may_call_and_is_not_heard(target: Node) -> None:
-    """He may be a member of a later configuration; until the log says so, nothing comes of what he sends."""
+    """The sender may belong to a later configuration. Until the log says so, its messages have no effect."""
     before = target.status()
     assert status_of(send_raw(target, stream_head(target, node="stranger"))) == 101
     after = target.status()
@@ -261,7 +261,7 @@ def test_a_stranger_may_call_and_is_not_heard(target: Node) -> None:
 
 
 def test_random_bytes_after_the_upgrade(target: Node) -> None:
-    """On a stream that was granted: it ends, and nothing else does."""
+    """On an accepted stream, only the stream is closed."""
     chance = random.Random(9)
     frames = [chance.randbytes(chance.randrange(1, 3000)) for _ in range(30)]
     frames += [b"\xff" * 100, b"\0" * 100_000, b"\x7f\xff\xff\xff" + b"x" * 100]
@@ -282,11 +282,11 @@ def test_random_bytes_after_the_upgrade(target: Node) -> None:
 
 
 def test_random_bytes_instead_of_calls(target: Node) -> None:
-    """The connection ends, and nothing else does."""
+    """Only the connection is closed."""
     head = b"GET /livez HTTP/1.1\r\nhost: x\r\nconnection: upgrade\r\nupgrade: raft-frames\r\n\r\n"
     chance = random.Random(10)
     frames = [chance.randbytes(chance.randrange(1, 3000)) for _ in range(30)]
-    # A length, the number of the call, and what should be a call.
+    # A length, a call id, and an invalid call.
     frames += [
         length.to_bytes(4, "little") + bytes(8) + filling * 64
         for length in (0, 1, 64, 2**16 + 1, 2**32 - 1)
@@ -305,7 +305,7 @@ def test_random_bytes_instead_of_calls(target: Node) -> None:
 
 
 def test_a_header_sent_one_byte_a_second(target: Node) -> None:
-    """Many of them at a time; all are turned away in words, and nobody else waits for it."""
+    """Many at a time. All are rejected with an error message, and other clients are not delayed."""
     socks = [target.http.connect() for _ in range(20)]
     data = b"GET /health HTTP/1.1\r\nhost: x\r\nx-slow: " + b"a" * 200 + b"\r\n\r\n"
     answers: dict[socket.socket, bytes] = {}
@@ -330,7 +330,7 @@ def test_a_header_sent_one_byte_a_second(target: Node) -> None:
 
 
 def trickle(sock: socket.socket, byte: bytes) -> bytes | None:
-    """Sends a byte; what the other side answered, None while it waits for more."""
+    """Sends a byte. Returns the server's response, or None if it waits for more."""
     sock.setblocking(False)
     try:
         sock.send(byte)
@@ -354,7 +354,7 @@ def test_a_body_sent_slowly(shared_cluster: Cluster) -> None:
 @pytest.mark.deadline(180)
 @pytest.mark.long
 def test_ten_thousand_idle_connections(shared_cluster: Cluster) -> None:
-    """They are held, as long as it may take to open so many; new requests are served all the while."""
+    """They stay open for as long as it may take to open them all. New requests are served throughout."""
     count = 10_000
     health = b"GET /health HTTP/1.1\r\nhost: x\r\n"
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -368,7 +368,7 @@ def test_ten_thousand_idle_connections(shared_cluster: Cluster) -> None:
     try:
         for n in range(count):
             sock = leader.http.connect()
-            sock.sendall(health if n % 10 == 0 else health + b"\r\n")  # every tenth has no end
+            sock.sendall(health if n % 10 == 0 else health + b"\r\n")  # every tenth never ends
             if n % 10:
                 assert sock.recv(4096).startswith(b"HTTP/1.1 200"), "after it, it may be idle for 75 s"
             idle.append(sock)
@@ -410,7 +410,7 @@ def test_a_vote_with_a_huge_term_from_a_stranger(target: Node, term: int) -> Non
 
 @pytest.mark.parametrize("term", [2**64 - 1, 2**64, -1, 1.5, "1", None])
 def test_terms_that_no_member_sends(target: Node, term: Any) -> None:
-    """A member's name can be borrowed; a term that no election could have reached is refused all the same."""
+    """A member's name can be spoofed, but a term that no election could have reached is still rejected."""
     for path, body in [("/api/vote", VOTE), ("/api/append_entries", APPEND)]:
         reply = target.http.post(path, {**body, "term": term})
         assert reply.status in (400, 403), (path, reply.body)
@@ -433,7 +433,7 @@ def test_bad_peer_calls(target: Node) -> None:
 
 
 def test_stale_peer_calls_change_nothing(target: Node) -> None:
-    """A vote and entries of a term long past, with a member's name: refused, as Figure 2 says."""
+    """A vote request and entries from an old term, with a member's name, are rejected as in Figure 2."""
     term = target.status()["term"]
     other = target.cluster.others(target)[0].node_id
     vote = target.http.post("/api/vote", {**VOTE, "candidate_id": other, "term": 0}).ok()
@@ -443,7 +443,7 @@ def test_stale_peer_calls_change_nothing(target: Node) -> None:
 
 
 def test_many_requests_on_one_connection_without_waiting(target: Node) -> None:
-    """Pipelining: answered one after the other, in order."""
+    """Pipelined requests get their responses in order."""
     with target.http.connect() as sock:
         sock.settimeout(10)
         sock.sendall(b"GET /health HTTP/1.1\r\nhost: x\r\n\r\n" * 100)

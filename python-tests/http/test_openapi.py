@@ -1,4 +1,4 @@
-"""`/openapi.json` is a valid OpenAPI 3.1 document, and describes what the nodes really answer."""
+"""`/openapi.json` is a valid OpenAPI 3.1 document, and matches the nodes' actual responses."""
 
 from typing import Any
 
@@ -65,7 +65,7 @@ def test_every_documented_endpoint_is_in_it(document: dict[str, Any]) -> None:
 
 
 def check(document: dict[str, Any], path: str, method: str, reply: Reply) -> None:
-    """Holds an answer against the schema that the document gives for it."""
+    """Validates a response against its schema in the document."""
     responses = document["paths"][path][method]["responses"]
     assert str(reply.status) in responses, f"{method} {path}: {reply.status} is not described"
     content = resolve(document, responses[str(reply.status)])["content"]

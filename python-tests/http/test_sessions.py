@@ -1,4 +1,4 @@
-"""Sessions: many numbered writes under one name, each happening once (dissertation, section 6.3)."""
+"""Sessions: numbered writes under one name, each applied exactly once (dissertation, section 6.3)."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Clients that ask for a lot and read it slowly: the node's memory stays bounded, and others are served."""
+"""Clients that read large responses slowly: the node's memory stays bounded, and others are served."""
 
 import collections
 import contextlib
@@ -37,7 +37,7 @@ class ConfinedCluster(Cluster):
 
 @pytest.fixture
 def many_files() -> None:
-    """Room for a socket for each reader."""
+    """Raises the file descriptor limit, for one socket per reader."""
     needed = sum(READERS.values()) + 500
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard != resource.RLIM_INFINITY and hard < needed:
@@ -46,7 +46,7 @@ def many_files() -> None:
 
 
 def slow_reader(node: Node, target: str) -> socket.socket:
-    """Asks, with room for little of the answer on its own side."""
+    """Sends a request on a socket with a small receive buffer."""
     sock = socket.socket()
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
     sock.settimeout(10)
@@ -57,7 +57,7 @@ def slow_reader(node: Node, target: str) -> socket.socket:
 
 
 def memory(node: Node) -> dict[str, int]:
-    """Mebibytes: what is resident now and was at most, and the address space at most."""
+    """The current and peak resident memory and the peak address space, in MiB."""
     assert node.process is not None
     lines = Path(f"/proc/{node.process.pid}/status").read_text().splitlines()
     found = {line.split(":")[0]: line.split()[1] for line in lines if line.startswith("Vm")}

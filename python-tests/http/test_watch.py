@@ -93,7 +93,7 @@ def test_bad_requests(shared_cluster: Cluster, query: str, headers: dict[str, st
 
 
 class Follower(threading.Thread):
-    """Follows a prefix through faults: it goes on at another node, since the last event."""
+    """Watches a prefix through faults, and resumes at another node from the last event."""
 
     def __init__(self, cluster: Cluster, prefix: str, first: Node) -> None:
         super().__init__(daemon=True)
@@ -122,7 +122,7 @@ class Follower(threading.Thread):
 
 
 def test_no_change_is_lost_or_repeated_through_kills(calm_cluster: Cluster) -> None:
-    """Kills the watched node, then the leader, while writes go on."""
+    """Kills the watched node, then the leader, while writes continue."""
     cluster = calm_cluster
     watched = cluster.followers()[0]
     follower = Follower(cluster, "kill/", watched)
@@ -173,7 +173,7 @@ def test_what_a_restarted_node_has_forgotten(cluster: Cluster) -> None:
     first = cluster[0].http.set_key("a", 1).ok()["revision"]
     for n in range(40):
         cluster[0].http.set_key("a", n).ok()
-    # The answer comes from the leader. The others take their snapshots at the same index, but perhaps later.
+    # The leader responds. The others take their snapshots at the same index, but perhaps later.
     cluster[1].http.post("/api/snapshot", {}, timeout=30).ok()
     eventually(lambda: cluster[1].status()["snapshot_index"] > first, "it has a snapshot")
     cluster[1].kill()
@@ -203,7 +203,7 @@ def test_a_node_says_why_a_watch_ends(cluster: Cluster) -> None:
             other.kill()
         last = watch.last()
         assert (last.kind, last.data["code"]) == ("disconnected", "no_leader"), last
-    # A browser gives up after any other answer.
+    # A browser does not reconnect after any other response.
     with Watch(node, headers={"last-event-id": "1"}, timeout=30) as watch:
         last = watch.last()
         assert (last.kind, last.data["code"]) == ("disconnected", "no_leader"), last

@@ -1,4 +1,4 @@
-"""packaging/monitoring/ fits the nodes: its metrics exist, its alerts fire, and the manual explains each."""
+"""packaging/monitoring/ matches the nodes: its metrics exist, its alerts fire, and each is documented."""
 
 import json
 import re

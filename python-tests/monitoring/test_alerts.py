@@ -1,4 +1,4 @@
-"""The alerts, in a Prometheus: none fires in a healthy cluster, and each fires for its cause.
+"""The alerts in a real Prometheus: none fires in a healthy cluster, and each fires for its cause.
 
 RAFT_ALERTS_SECONDS sets for how long the healthy cluster is watched (20; 1800 for the full proof). In half an
 hour, the rules are as they ship. In less, their periods are shorter.
@@ -28,7 +28,7 @@ needs_prometheus = pytest.mark.skipif(not shutil.which("prometheus"), reason=not
 
 
 def _dashboard() -> Iterator[tuple[str, str]]:
-    """The panels of the dashboard for Grafana with their queries, as Grafana sends them."""
+    """The panels of the Grafana dashboard with their queries, as Grafana sends them."""
     for panel in json.loads(DASHBOARD.read_text())["panels"]:
         for target in panel.get("targets", []):
             query = target["expr"].replace("$instance", ".*").replace("$__rate_interval", "1m")
@@ -36,7 +36,7 @@ def _dashboard() -> Iterator[tuple[str, str]]:
 
 
 class _Callers(threading.Thread):
-    """What asks a cluster beside its clients: a load balancer, a reader, and somebody who looks at it."""
+    """Background traffic besides the writers: a load balancer, a reader and an observer."""
 
     def __init__(self, cluster: Cluster) -> None:
         super().__init__(daemon=True)
@@ -54,7 +54,7 @@ class _Callers(threading.Thread):
 
 
 def _restart_one_after_another(cluster: Cluster) -> None:
-    """As an upgrade does."""
+    """A rolling restart, as in an upgrade."""
     for node in cluster:
         assert node.stop() == 0
         node.start()
@@ -83,7 +83,7 @@ def test_a_healthy_cluster_raises_no_alert(
         Load(cluster.nodes, pace=0.02) as load,
     ):
         callers.start()
-        time.sleep(SECONDS / 2)  # how long is what is tested
+        time.sleep(SECONDS / 2)  # this duration is what is tested
         _restart_one_after_another(cluster)
         time.sleep(max(0.0, SECONDS - (time.monotonic() - prometheus.begun)))
         callers.over.set()
@@ -93,7 +93,7 @@ def test_a_healthy_cluster_raises_no_alert(
         print(f"\n{SECONDS:.0f} s, {load.acked:,} writes, a rolling restart. Fired: {fired or 'nothing'}")
         for alert, seconds in sorted(pending.items()):
             print(f"  {alert} was about to for {seconds:.0f} s in total")
-    # For a few seconds, a busy machine is slow in truth.
+    # A busy host can really be slow for a few seconds.
     of_machine: tuple[str, ...] = () if IS_FULL else ("RaftSlowDisk", "RaftSlowWrites", "RaftBusy")
     assert not [alert for alert in fired if not alert.startswith(of_machine)]
     assert empty <= {"Next certificate expires in", "What is wrong"}, "without TLS and problems"

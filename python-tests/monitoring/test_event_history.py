@@ -1,4 +1,4 @@
-"""What nodes remember: `GET /api/history`, `raft-server client history`, and the dashboard's stream."""
+"""The nodes' event history: `GET /api/history`, `raft-server client history`, and the dashboard's stream."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""The flight recorder: what a node recorded is replayed at a desk, and comes to the same."""
+"""The flight recorder: replaying a node's recording offline reproduces its state."""
 
 import re
 import signal
@@ -23,7 +23,7 @@ def replay(what: Path, *options: str, code: int = 0) -> Done:
 
 
 def standings(done: Done) -> dict[int, str]:
-    """Where the replica stood: the state hash by the last index applied."""
+    """The replica's state hash at each last applied index."""
     return {int(index): digest for index, digest in STANDING.findall(done.out)}
 
 
@@ -63,9 +63,9 @@ def piece_names(node: Node) -> list[str]:
 
 
 def test_a_leader_killed_under_load_is_replayed(cluster: Cluster, tmp_path: Path) -> None:
-    """The recordings of all nodes, that of the killed leader among them, tell of the same states."""
+    """The recordings of all nodes, including the killed leader's, replay to the same states."""
     with Load(cluster.nodes, writers=4) as load:
-        # The last moments before a kill -9 are not in a recording: 20 ms, more where the machine is busy.
+        # A recording lacks the last 20 ms before a kill -9, or more on a busy host.
         load.wait_for_progress(1000)
         victim = cluster.wait_for_leader()
         victim.kill()
@@ -80,12 +80,12 @@ def test_a_leader_killed_under_load_is_replayed(cluster: Cluster, tmp_path: Path
         live = replay(record(node, tmp_path / f"{node.node_id}.raftrec"))
         others = standings(live)
         both = sorted(killed.keys() & others.keys())
-        # The others apply in batches of their own.
+        # The others apply in different batches.
         assert len(both) > 50
         assert index - both[-1] < 50
         assert {at: killed[at] for at in both} == {at: others[at] for at in both}
         assert max(others) > index
-        # Read from its directory, the recording is the same and goes on.
+        # Read from its directory, the recording is the same but longer.
         assert others.items() <= standings(replay(node.data)).items()
     assert "becomes Leader" in done.out
     assert f"from {cluster.others(victim)[0].node_id}: AppendReply" in done.out
@@ -158,7 +158,7 @@ def test_over_http(cluster: Cluster, tmp_path: Path) -> None:
     file.write_bytes(reply.body)
     assert ending(replay(file))[0] > 5
     assert node.http.get("/api/recording?x=1").code == "bad_request"
-    # Without a name it is called after the node, and nothing is written over.
+    # By default the file is named after the node, and nothing is overwritten.
     first = raft_server("client", "record", "--endpoints", node.address, directory=tmp_path)
     assert (first.code, (tmp_path / "node_0.raftrec").exists()) == (0, True)
     again = raft_server("client", "record", "--endpoints", node.address, directory=tmp_path)
@@ -214,8 +214,9 @@ def test_a_node_can_do_without(make_cluster: MakeCluster, tmp_path: Path) -> Non
 
 
 def test_the_ring_is_bounded(make_cluster: MakeCluster, tmp_path: Path) -> None:
-    """Many times as much as fits goes through; what is there at any time is little more than what may be, and
-    is replayed with a log that is longer."""
+    """Records many times the size limit. The recording stays close to the limit, and replays with a longer
+    log.
+    """
     cluster = make_cluster(1, arguments=["--record-mib", "1"]).start()
     node = cluster[0]
     most = 0
@@ -223,7 +224,7 @@ def test_the_ring_is_bounded(make_cluster: MakeCluster, tmp_path: Path) -> None:
         fill(node, 20, size=10_000)
         most = max(most, recorded_bytes(node))
     assert (900 << 10) < most < (1200 << 10)
-    # A fifth is there for a moment, until the oldest is removed.
+    # A fifth exists briefly, until the oldest is removed.
     eventually(lambda: len(piece_names(node)) == 4, "there are four pieces")
     assert int(piece_names(node)[0].removeprefix("piece-")) > 8
     status = node.status()
@@ -242,7 +243,7 @@ def test_a_restart_keeps_the_recording_before(make_cluster: MakeCluster) -> None
         fill(node, 100, size=400)
         status = node.status()
         ends.append((status["last_applied"], status["applied_hash"]))
-        # What is written last is there within a moment.
+        # The latest events are flushed within a moment.
         eventually(lambda: ending(replay(node.data, "--quiet")) == ends[-1], "all of it is recorded")
         node.kill()
         node.start().wait_healthy()
@@ -267,7 +268,7 @@ def test_an_ephemeral_node_records_in_memory(make_cluster: MakeCluster, tmp_path
 
 
 def test_a_failed_node_leaves_its_recording(make_cluster: MakeCluster) -> None:
-    """A directory stands in the way of the next segment: the disk fails. Only so many such files are kept."""
+    """A directory blocks the next segment, which fails the node. The number of saved files is limited."""
     cluster = make_cluster(1).start()
     node = cluster[0]
     for earlier in range(1, 6):

@@ -1,4 +1,4 @@
-"""The packages have what a node needs, and what they say fits the command."""
+"""The packages contain what a node needs, and their files match the server's options."""
 
 import os
 import re
@@ -22,7 +22,7 @@ TOOLS = ["dpkg-deb", "strip", "readelf"]
 
 
 def _build(kind: str) -> Path:
-    """Packs what is being tested."""
+    """Packages the build under test."""
     env = {**os.environ, "BUILT": str(server_binary().parent)}
     done = subprocess.run([PACKAGING / "build", kind], env=env, capture_output=True, text=True, check=True)
     return Path(done.stdout.strip())

@@ -16,7 +16,7 @@ OLDEST, NEWEST = 9, 15
 
 
 def _others() -> dict[str, str]:
-    """The interpreters of other versions that this machine has, one of each."""
+    """One interpreter of each other version on this host."""
     found: dict[str, str] = {}
     for minor in range(OLDEST, NEWEST + 1):
         places = sorted(Path.home().glob(f".pyenv/versions/3.{minor}.*/bin/python3"))
@@ -73,7 +73,7 @@ assert left.get("name") == "Raft Cluster"
 
 
 def _the_readme_runs_with(python: Path) -> None:
-    """The Python of README and of its own pages, verbatim, where it can have a network of its own."""
+    """Runs the Python examples of the README and docs verbatim, if network namespaces are available."""
     if why_not():
         return
     shown = "README.md or /python.md or watch.md"

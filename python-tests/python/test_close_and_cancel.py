@@ -1,4 +1,4 @@
-"""Locks, turns and leases end with their client or node, and waits end when the program wants that."""
+"""Locks, leaderships and leases end with their client or node, and waits can be cancelled."""
 
 import asyncio
 import logging
@@ -221,7 +221,7 @@ def test_resigning_ends_run_also_while_its_function_works(node: RaftNode) -> Non
 def test_an_elected_worker_that_fails_lets_others_work(
     node: RaftNode, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """It asks another cluster, which is away."""
+    """It uses another cluster, which is unavailable."""
     begun: list[float] = []
 
     def fail(_: Election) -> None:

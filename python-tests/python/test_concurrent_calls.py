@@ -1,4 +1,4 @@
-"""Many calls of one client at the same time. They share connections."""
+"""Concurrent calls of one client, which share connections."""
 
 import asyncio
 import threading

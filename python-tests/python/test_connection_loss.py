@@ -12,7 +12,7 @@ from raft_py import Lock, RaftClient, RaftTimeoutError, UnreachableError
 
 @contextmanager
 def endpoints_that_go_away(cluster: Cluster) -> Iterator[list[str]]:
-    """Gives two addresses of nodes that work until the block ends. The members' own addresses go on."""
+    """Yields two node addresses that work until the block ends. The members' own addresses keep working."""
     with ExitStack() as stack:
         proxies = [stack.enter_context(SlowProxy(node.port, 1e9)) for node in cluster.followers()]
         yield [f"127.0.0.1:{proxy.port}" for proxy in proxies]
@@ -68,11 +68,11 @@ def test_a_watch_reports_that_all_nodes_hang(make_cluster: MakeCluster, timed: b
 
 
 def test_a_node_forgets_a_closed_watch_at_once(make_cluster: MakeCluster) -> None:
-    """Each turn of a lock closes two watches. They must not use up the node's connections."""
+    """Each acquisition of a lock closes two watches. They must not exhaust the node's connections."""
     node = make_cluster(1).start()[0]
     with RaftClient([node.address]) as client:
         watch = client.watch("k")
         assert node.metrics()["raft_watchers"] == 1
         watch.close()
-        client.get("k")  # a blocking client attends to its connections only during a call
+        client.get("k")  # a blocking client polls its connections only during a call
         eventually(lambda: node.metrics()["raft_watchers"] == 0, "it is gone before its next event", 2)

@@ -1,4 +1,4 @@
-"""The wheel's `raft-server` and `python -m raft_py` are the command: exit codes, signals, children."""
+"""The wheel's `raft-server` and `python -m raft_py` behave like the binary: exit codes, signals, children."""
 
 import signal
 import subprocess

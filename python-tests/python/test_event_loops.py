@@ -1,4 +1,4 @@
-"""Locks, turns, leases and watches of an `AsyncRaftClient` outlast the event loop in which they began."""
+"""An `AsyncRaftClient`'s locks, leaderships, leases and watches outlive the event loop that created them."""
 
 import asyncio
 import threading

@@ -1,4 +1,4 @@
-"""One hierarchy of errors, with what a program needs to know."""
+"""The exception hierarchy and the exceptions' attributes."""
 
 import pickle
 import socket

@@ -18,7 +18,7 @@ from raft_harness.process import REPOSITORY
 from raft_py import RaftClient
 
 SERVICE = REPOSITORY / "examples/python/service.py"
-# The short form is longer than the time limit that `MAIN` gives to calls.
+# Even the short outage is longer than the timeout that `MAIN` sets for calls.
 OUTAGE = float(os.environ.get("RAFT_OUTAGE_SECONDS", "1.5"))
 # Moves the service to free ports, and shows what ends its jobs.
 MAIN = """
@@ -65,7 +65,7 @@ class Service:
         self.processes[n] = self._start(n)
 
     def visit(self, n: int, name: str) -> Any:
-        """The answer of a process, or None if it has none."""
+        """The response of a process, or None if it does not respond."""
         door = Http("127.0.0.1", self.ports[n])
         try:
             answer = door.request("PUT", f"/users/{name}")
@@ -117,7 +117,7 @@ def test_it_survives_an_outage_of_the_majority(service: Service, survivor: int) 
             service.restart(n)
         assert all_greet("ann", "Welcome back") == first_seen
         all_greet("bob", "Hi")
-    # The places of the killed processes in the lock's queue last as long as their leases.
+    # The killed processes stay in the lock's queue until their leases expire.
     if "RAFT_OUTAGE_SECONDS" in os.environ:
         eventually(partial(service.reports, survivor, 2), "the job runs again", 60)
     assert not [process for process in service.processes if "ended:" in process.output()]

@@ -112,7 +112,7 @@ def test_a_program_that_becomes_a_daemon_is_told_what_to_do() -> None:
 
 @pytest.fixture
 def endless_log(tmp_path: Path) -> str:
-    """A data directory whose log is a pipe that nobody writes to."""
+    """A data directory whose log is a FIFO without a writer, so that reading it blocks."""
     done = run(f"solo(data_dir={str(tmp_path)!r}).start().stop()")
     assert done.returncode == 0, done.stderr
     (log,) = tmp_path.glob("log-*")

@@ -10,11 +10,12 @@ import pytest
 from raft_harness.python_binding import run
 from raft_py import RaftClient, RaftNode
 
-# A machine that is busy with other things may be late once, but not each time.
+# A busy host may be late once, but not every time.
 LIMIT, TRIES = 0.2, 5
 
-# `lone` is one of three nodes and has no leader, `client` asks it; `deaf` asks somebody who never answers.
-# The stop of `stopping` waits for a call under way, a start of `reading` for a log without an end.
+# `lone` is one of three nodes and has no leader, and `client` connects to it. `deaf` connects to a server
+# that never responds. Stopping `stopping` waits for a call in flight, and starting `reading` blocks on its
+# log.
 CALLS = {
     "RaftNode.set": "lone.set('k', 1, timeout=60)",
     "RaftNode.get": "lone.get('k', timeout=60)",
@@ -60,7 +61,7 @@ CALLS = {
     "RaftClient.revoke_token": "deaf.revoke_token('x', timeout=60)",
     "AsyncRaftClient.get": "asyncio.run(AsyncRaftClient([lone.address]).get('k', timeout=60))",
 }
-# These a node answers from what it knows, whatever its cluster does.
+# A node serves these from local state, whatever the state of its cluster.
 AT_ONCE = {"RaftNode.status", "RaftNode.explain", "RaftNode.members"}
 
 PROGRAM = """
@@ -103,7 +104,7 @@ PROGRAM = """
 
 
 def blocking_calls() -> set[str]:
-    """Whatever takes a timeout may take a while."""
+    """Any method that takes a timeout may block."""
     return {
         f"{kind.__name__}.{name}"
         for kind in (RaftNode, RaftClient)
@@ -113,7 +114,7 @@ def blocking_calls() -> set[str]:
 
 
 def test_ctrl_c_is_no_fault_of_a_value() -> None:
-    """It comes while a long list becomes JSON."""
+    """The signal arrives while a long list is serialized to JSON."""
     done = run("""
         import signal
         from raft_py import Key
@@ -136,7 +137,7 @@ def test_each_call_that_may_wait_is_in_the_table() -> None:
 
 @pytest.fixture
 def endless_logs(tmp_path: Path) -> list[str]:
-    """Data directories whose log is a pipe that nobody writes to. Who has given up has not let go of his."""
+    """Data directories whose log is a FIFO without a writer. An abandoned start keeps its directory."""
     first = tmp_path / "0"
     done = run(f"solo(data_dir={str(first)!r}).start().stop()")
     assert done.returncode == 0, done.stderr

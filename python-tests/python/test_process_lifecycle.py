@@ -1,4 +1,4 @@
-"""What the module does to the process it lives in: signals, threads, exits, forks."""
+"""The module's effects on its host process: signals, threads, exits and forks."""
 
 import os
 import re
@@ -15,7 +15,7 @@ from raft_harness.process import PYTHON_TESTS
 from raft_harness.procfs import open_descriptors, thread_names
 from raft_harness.python_binding import run, running, solo
 
-# An election of one takes no longer than it has to.
+# Keeps the election of a single node short.
 QUICK = {"election_timeout_min": 20, "election_timeout_max": 30, "heartbeat_interval": 10}
 
 
@@ -29,7 +29,7 @@ def test_200_rounds_leave_no_thread_and_no_descriptor(tmp_path: Path) -> None:
             client.set("k", 1)
         node.stop()
 
-    one_round(0)  # the thread that passes the log on stays
+    one_round(0)  # the thread that forwards log records stays
     threads, descriptors = thread_names(), open_descriptors()
     for n in range(200):
         one_round(n)
@@ -73,7 +73,7 @@ def test_a_signal_handler_runs_during_a_call_and_its_error_ends_it() -> None:
 
 
 def test_ctrl_c_with_calls_in_other_threads() -> None:
-    """Only the main thread hears of it; a call of another one goes on to its end."""
+    """Only the main thread is interrupted. A call in another thread runs to completion."""
     program = """
         with lonely() as node:
             def wait():
@@ -136,7 +136,7 @@ EXITS = {
 @pytest.mark.deadline(300)
 @pytest.mark.parametrize("way", EXITS, ids=str)
 def test_an_interpreter_with_live_nodes_exits(way: str) -> None:
-    """Five times each way, side by side: no exit hangs, or ends otherwise."""
+    """Five concurrent runs of each way to exit. None hangs or exits differently."""
     program, code = EXITS[way]
     whole = f"""
         node, lone = solo().start(), lonely().start()

@@ -1,4 +1,4 @@
-"""Recipes keep their promises when a fault comes at the worst moment."""
+"""Recipes keep their guarantees when a fault occurs at the worst moment."""
 
 import asyncio
 import contextlib
@@ -126,7 +126,7 @@ def test_a_party_that_is_counted_while_its_time_runs_out_goes_on(node: RaftNode)
 
 @pytest.mark.parametrize("deleted", ["all", "the next"])
 def test_a_waiter_whose_key_is_deleted_queues_again(node: RaftNode, deleted: str) -> None:
-    """Without a key, it would have the lock together with the next one that comes."""
+    """Without a key, it would hold the lock at the same time as the next contender."""
     holder = Lock(node, "lock", TTL)
     waiter = Lock(node, "lock", TTL)
     with holder, ThreadPoolExecutor() as pool:
@@ -145,7 +145,7 @@ def test_a_waiter_whose_key_is_deleted_queues_again(node: RaftNode, deleted: str
 
 
 def test_a_holder_does_not_keep_the_lease_of_another_in_a_new_cluster() -> None:
-    """A node without a data directory begins anew, and numbers everything as before."""
+    """A node without a data directory restarts empty, and reuses the same revisions and ids."""
     with solo() as node, RaftClient([node.address]) as before, RaftClient([node.address]) as after:
         old = Lock(before, "lock", TTL)
         assert old.acquire()

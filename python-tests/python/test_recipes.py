@@ -1,4 +1,4 @@
-"""Recipes and watches with short time limits, without a leader, and when whoever waits is cancelled."""
+"""Recipes and watches with short timeouts, without a leader, and with cancelled waiters."""
 
 import asyncio
 import contextlib
@@ -168,7 +168,7 @@ def test_a_lock_is_released_although_its_release_is_cancelled() -> None:
 
 
 class Noting(RaftClient):
-    """Notes the methods of its requests once they are answered."""
+    """Records the methods of its requests once they complete."""
 
     answered: list[str]
 
@@ -289,7 +289,7 @@ def test_a_turn_that_was_lost_can_be_repeated() -> None:
 
 
 def _lose(lock: Lock | AsyncLock) -> None:
-    """Lets its time run out here. In the cluster, a new leader gives its lease the full time again."""
+    """Lets the lease expire locally. In the cluster, a new leader resets the lease to its full TTL."""
     lease = lock._places[""].lease
     assert lease is not None
     assert lease._kept is not None
@@ -318,7 +318,7 @@ def test_after_an_outage_a_lock_does_not_wait_for_itself(tmp_path: Path) -> None
 
 
 def test_who_waits_goes_on_after_an_outage(tmp_path: Path) -> None:
-    """Whether the cluster comes up later, or goes away meanwhile for longer than `ttl`."""
+    """Whether the cluster starts later, or is unavailable for longer than `ttl` meanwhile."""
 
     async def wait(address: str) -> list[object]:
         async with AsyncRaftClient([address], timeout=0.5) as client:

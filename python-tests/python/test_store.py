@@ -1,4 +1,4 @@
-"""The store through the Python module: a node and a client do the same, and values keep their types."""
+"""The store through raft_py: nodes and clients behave the same, and values keep their types."""
 
 import asyncio
 import enum

@@ -1,4 +1,4 @@
-"""The module's types and examples are true: stubtest, mypy as a user runs it, doctest."""
+"""The module's type stubs and examples are correct: stubtest, mypy as a user runs it, and doctest."""
 
 import doctest
 import importlib

@@ -1,4 +1,4 @@
-"""Loops over watches of the Python module go on after an outage, and end when they should."""
+"""Python watch iterators resume after an outage, and end when they should."""
 
 import asyncio
 import gc
@@ -53,7 +53,7 @@ class Reader(threading.Thread):
 
 
 def _miss_twice(watch: Watch) -> None:
-    """Waits until other readers, which began to wait earlier, have met the outage."""
+    """Waits until other readers, which began to wait earlier, have noticed the outage."""
     for _ in range(2):
         with pytest.raises((NoLeaderError, RaftTimeoutError, UnreachableError)):
             watch.next(timeout=30)
@@ -149,7 +149,7 @@ def test_ctrl_c_ends_a_loop_during_an_outage() -> None:
 
 
 class Door(BaseHTTPRequestHandler):
-    """The address of a node that begins a watch, is away, and is back."""
+    """A fake node that starts a watch, becomes unavailable, and returns."""
 
     away: tuple[int, bytes] | None = None
 

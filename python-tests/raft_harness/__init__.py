@@ -1,8 +1,8 @@
-"""Starts, hurts and watches clusters of the shipped `raft-server`.
+"""Starts `raft-server` clusters, injects faults and observes the result.
 
-`Cluster` is the way in: a temporary directory, free ports, one process a node. `Http` speaks to a node,
-`load` writes with known outcomes, `namespaces` gives every node a network of its own. Nothing here sleeps
-for a fixed time to let something happen: `eventually` polls for a condition up to a deadline.
+`Cluster` is the entry point: a temporary directory, free ports and one process per node. `Http` is a client
+for one node, `load` generates writes with known outcomes, and `namespaces` gives each node its own network
+namespace. Nothing here sleeps to wait for an event: `eventually` polls a condition until a deadline.
 """
 
 from raft_harness.cluster import LONG_ELECTION_TIMEOUTS, Cluster, Joining, MakeCluster, Node

@@ -1,6 +1,6 @@
-"""What each alert is for, made on purpose.
+"""Injects the fault that each Prometheus alert is meant to detect.
 
-Each cause is a generator: it makes the cause until its first `yield`, and goes on with it at each other.
+Each trigger is a generator. It injects the fault before its first `yield`, and sustains it at each later one.
 """
 
 import contextlib
@@ -26,7 +26,7 @@ HAS_MODULE = importlib.util.find_spec("raft_py") is not None
 
 
 class HostedNode(SickNode):
-    """A node in a Python program, which goes on when the node has failed."""
+    """A node embedded in a Python program that keeps running after the node has failed."""
 
     def command(self) -> list[str | Path]:
         program = Path(__file__).with_name("python_node_program.py")
@@ -36,7 +36,7 @@ class HostedNode(SickNode):
 
 
 class HostedCluster(SickCluster):
-    """One of it."""
+    """A cluster of one such node."""
 
     def _make_nodes(self, size: int) -> list[Node]:
         return [HostedNode(self, node.node_id, node.port) for node in super()._make_nodes(size)]
@@ -52,14 +52,14 @@ class StuckNode(Node):
 
 
 class StuckCluster(Cluster):
-    """One of it."""
+    """A cluster of one such node."""
 
     def _make_nodes(self, size: int) -> list[Node]:
         return [StuckNode(self, node.node_id, node.port) for node in super()._make_nodes(size)]
 
 
 class Release(HTTPServer):
-    """What Prometheus sees of a node with an earlier release."""
+    """A fake metrics endpoint of a node that runs an earlier release."""
 
     METRICS = b'# TYPE raft_node_info gauge\nraft_node_info{node_id="old",version="0.1.0"} 1\n'
 
@@ -85,7 +85,7 @@ class _Metrics(BaseHTTPRequestHandler):
 
 
 class Scene:
-    """Where the causes are made."""
+    """The clusters in which the alerts are triggered."""
 
     def __init__(self, directory: Path) -> None:
         self.main = SickCluster(directory / "main", 3)
@@ -153,7 +153,7 @@ def restarts(scene: Scene) -> Generator[None]:
     while True:
         node.stop()
         node.start().wait_healthy()
-        time.sleep(1)  # Prometheus has to see each life
+        time.sleep(1)  # Prometheus must scrape each incarnation
         yield
 
 
@@ -237,7 +237,7 @@ while True:
 
 
 def busy(scene: Scene) -> Generator[None]:
-    """Another process keeps the node's processor for 70 ms at a time. That needs root."""
+    """Another process occupies the node's CPU for 70 ms at a time. This needs root."""
     node = scene.follower()
     assert node.process is not None
     for task in Path(f"/proc/{node.process.pid}/task").iterdir():
@@ -276,7 +276,7 @@ def near_limit(scene: Scene) -> Generator[None]:
 
 
 def certificate(_: Scene) -> Generator[None]:
-    """The certificate of `secure` lasts ten days."""
+    """The certificate of `secure` expires in ten days."""
     while True:
         yield
 
@@ -288,7 +288,7 @@ def mixed_releases(scene: Scene) -> Generator[None]:
 
 
 def lost_data(scene: Scene) -> Generator[None]:
-    """Two of three members have their data, and one of them is away."""
+    """Two of three members have their data, and one of those is unavailable."""
     away, wiped = scene.main.followers()
     away.kill()
     wiped.kill()

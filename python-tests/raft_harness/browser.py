@@ -1,7 +1,7 @@
-"""The dashboard as a person sees it: Debian's Chromium, driven by Playwright.
+"""Drives the dashboard in Debian's Chromium with Playwright.
 
-A `Dashboard` is a page in a context of its own. It keeps what the page asked for, what it complained of, and,
-through `browser_observer.js`, what it showed and when; `assert_clean` says whether all of that was in order.
+A `Dashboard` is a page in its own browser context. It records the page's requests and errors and, through
+`browser_observer.js`, what it displayed and when. `assert_clean` checks these records.
 """
 
 import shutil
@@ -20,7 +20,7 @@ from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY, Process, server_binary
 from raft_harness.waiting import eventually
 
-# The one without windows takes less processor time, and has a package of its own.
+# The headless shell uses less CPU time. It is a separate package.
 BROWSER = "chromium-headless-shell" if shutil.which("chromium-headless-shell") else "chromium"
 ARGUMENTS = (
     "--no-sandbox",
@@ -30,7 +30,7 @@ ARGUMENTS = (
     "--disable-background-networking",
     "--disable-component-update",
     "--disable-sync",
-    # Whatever the page or the browser itself would look for elsewhere is not found.
+    # Blocks name resolution, so that neither the page nor the browser reaches other hosts.
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1",
 )
 OBSERVER = Path(__file__).with_name("browser_observer.js")
@@ -45,7 +45,7 @@ ANSWERED = """before => {
 
 @contextmanager
 def chromium() -> Iterator[Browser]:
-    """The browser that Debian has; none is ever downloaded."""
+    """Launches Debian's Chromium. No browser is ever downloaded."""
     path = shutil.which(BROWSER)
     assert path, "chromium is not installed"
     with sync_playwright() as playwright:
@@ -56,7 +56,7 @@ def chromium() -> Iterator[Browser]:
 
 @dataclass(frozen=True)
 class Moment:
-    """What the page showed from `at` on, which is in seconds of `time.monotonic`."""
+    """What the page displayed from `at` on, in seconds of `time.monotonic`."""
 
     at: float
     link: str
@@ -78,7 +78,7 @@ class Alone:
         self.process: Process | None = None
 
     def start(self) -> Self:
-        """Starts it, and waits until it says that it serves."""
+        """Starts the server and waits until it logs that it is serving."""
         options = ["--port", str(self.port), "--endpoints", self.cluster.endpoints, *self.arguments]
         said = self.log.stat().st_size if self.log.exists() else 0
         process = self.process = Process([server_binary(), "dashboard", *options], self.log)
@@ -92,7 +92,7 @@ class Alone:
 
 
 class Dashboard:
-    """A page of the dashboard at `url`, in a context of its own."""
+    """The dashboard at `url`, in its own browser context."""
 
     def __init__(
         self, browser: Browser, url: str, size: tuple[int, int] = WIDE, theme: str = "light"
@@ -115,7 +115,7 @@ class Dashboard:
         self.page.goto(url)
 
     def _take_console(self, message: ConsoleMessage) -> None:
-        # Chromium logs each request that found nobody or was answered with an error: tests kill nodes.
+        # Chromium logs every failed request, and those are expected because tests kill nodes.
         if message.type in ("error", "warning") and "Failed to load resource" not in message.text:
             self.complaints.append(f"console: {message.text}")
 
@@ -129,7 +129,7 @@ class Dashboard:
         return self.page.locator(f'.card[data-node="{node_id}"]')
 
     def row(self, key: str) -> Locator:
-        """The row of a key that the page of contents shows."""
+        """The row of a key in the key list."""
         return self.page.locator("#rows > li").filter(
             has=self.page.locator(".key").get_by_text(key, exact=True)
         )
@@ -138,13 +138,13 @@ class Dashboard:
         return self.page.locator(selector).inner_text()
 
     def facts(self, node_id: str) -> dict[str, str]:
-        """What a member's card says, by name; narrow spaces in numbers are left out."""
+        """The fields of a member's card by name, without the narrow spaces in numbers."""
         card = self.card(node_id)
         names, values = card.locator("dt").all_inner_texts(), card.locator("dd").all_inner_texts()
         return {name: value.replace("\u202f", "") for name, value in zip(names, values, strict=True)}
 
     def operate(self, what: str, key: str, value: str | None = None, kind: str = "Text") -> str:
-        """Fills the form and presses a button; the title of what came of it."""
+        """Fills in the form, presses a button, and returns the title of the result."""
         self.find("#key").fill(key)
         if value is not None:
             self.page.get_by_role("radio", name=kind, exact=True).check()
@@ -155,13 +155,13 @@ class Dashboard:
         return self.text("#outcome .title")
 
     def timeline(self) -> list[Moment]:
-        """What it has shown since it was opened."""
+        """Everything that the page has displayed since it was opened."""
         zero = self._zero()
         found: list[dict[str, Any]] = self.page.evaluate("() => raftTest.timeline")
         return [Moment(**{**moment, "at": zero + moment["at"] / 1000}) for moment in found]
 
     def _zero(self) -> float:
-        """The page's time origin as `time.monotonic` has it, at most half of the shortest round trip off."""
+        """The page's time origin in `time.monotonic`, accurate to half of the shortest round trip."""
         best = (float("inf"), 0.0)
         for _ in range(8):
             before = time.monotonic()
@@ -171,7 +171,7 @@ class Dashboard:
         return best[1]
 
     def wait_shown(self, shows: Callable[[Moment], bool], what: str, timeout: float = 15) -> Moment:
-        """Waits until it shows something; the first moment since it was opened at which it did."""
+        """Waits for a matching state, and returns the first one since the page was opened."""
 
         def first() -> Moment | None:
             return next((moment for moment in self.timeline() if shows(moment)), None)
@@ -179,12 +179,12 @@ class Dashboard:
         return eventually(first, f"the page shows {what}: {self.find('main').inner_text()}", timeout, 0.05)
 
     def wait_level(self, level: str) -> "Dashboard":
-        """Waits until it says that the cluster is so: ok, degraded, electing, down."""
+        """Waits until the page reports this cluster health: ok, degraded, electing or down."""
         self.page.wait_for_selector(f'#health[data-level="{level}"]')
         return self
 
     def wait_text(self, selector: str, expected: str, whole: bool = True) -> None:
-        """Waits until an element says something, or begins with it."""
+        """Waits until an element's text equals or starts with the given text."""
 
         def says() -> bool:
             found = self.find(selector).first.text_content(timeout=PATIENCE_MS)
@@ -193,14 +193,16 @@ class Dashboard:
         eventually(says, f"{selector} says {expected!r}", 15)
 
     def screenshot(self, name: str, whole: bool = False, directory: Path = SCREENSHOTS) -> Path:
-        """Keeps what it shows as a PNG."""
+        """Saves a screenshot as a PNG."""
         directory.mkdir(parents=True, exist_ok=True)
         path = directory / f"{name}.png"
         self.page.screenshot(path=path, full_page=whole, animations="disabled")
         return path
 
     def assert_clean(self, *origins: str) -> None:
-        """Nothing was executed, refused or uncaught, and no request went anywhere but to these origins."""
+        """Asserts that there was no injected script, CSP violation, uncaught error or request to other
+        origins.
+        """
         assert self.complaints == []
         try:
             found = self.page.evaluate("() => [raftTest.executed, raftTest.violations]")

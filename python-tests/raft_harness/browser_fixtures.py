@@ -1,4 +1,4 @@
-"""Fixtures of the tests that look at the dashboard. conftest.py names this file as a plugin."""
+"""Fixtures for the dashboard tests. conftest.py loads this file as a plugin."""
 
 import re
 from collections.abc import Callable, Iterator
@@ -19,10 +19,10 @@ MakeAlone = Callable[[Cluster], Alone]
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Browser]:
-    """One browser for the tests of a file.
+    """One browser per test file.
 
-    Not for all: while Playwright's synchronous interface is open, asyncio.run does not work in this thread,
-    and other tests use it.
+    It cannot be per session: while Playwright's synchronous API is open, asyncio.run fails in this thread,
+    and other tests need it.
     """
     need(BROWSER)
     with chromium() as found:
@@ -31,10 +31,10 @@ def browser() -> Iterator[Browser]:
 
 @pytest.fixture
 def open_dashboard(browser: Browser, request: pytest.FixtureRequest) -> Iterator[OpenDashboard]:
-    """Opens dashboards: that of a node, or one that is served alone.
+    """Opens the dashboard of a node or of a standalone dashboard server.
 
-    After the test each is photographed, and has to be clean: nothing executed, refused or uncaught, and no
-    request to anywhere but its own origin and, from a node's page, the members.
+    After the test, each page gets a screenshot and must pass `assert_clean`. It may send requests only to its
+    own origin and, if a node serves it, to the members.
     """
     opened: list[tuple[Dashboard, list[str]]] = []
 
@@ -72,7 +72,7 @@ def make_alone(tmp_path: Path) -> Iterator[MakeAlone]:
 
 @pytest.fixture
 def network(make_cluster: Callable[..., Cluster]) -> NamespaceCluster:
-    """Three nodes whose links can be cut."""
+    """Three nodes in network namespaces, so that they can be partitioned."""
     reason = why_not()
     if reason is not None:
         pytest.skip(reason)
@@ -86,7 +86,7 @@ def network(make_cluster: Callable[..., Cluster]) -> NamespaceCluster:
 
 @pytest.fixture
 def browser_inside(browser: Browser, network: NamespaceCluster, tmp_path: Path) -> Iterator[Browser]:
-    """A browser that reaches every node, whatever links between them are cut."""
+    """A browser that reaches every node, however they are partitioned."""
     starter = tmp_path / "chromium"
     starter.write_text(f'#!/bin/sh\nexec ip netns exec {network.hub} {BROWSER} "$@"\n')
     starter.chmod(0o755)

@@ -1,9 +1,9 @@
-"""Calls every function of raft.h as it must not be called. Run as a program, so that a crash is seen:
+"""Calls every function of raft.h with invalid arguments. It runs as a subprocess, to detect crashes:
 
     python -m raft_harness.c_api_misuse LIBRARY PORT one-by-one|eight-threads|wrong-order|fork
 
-`ROWS` has a row for each function, and tells what it is to answer. Each case is printed before it is tried,
-and a function without a row ends the run: a new function cannot be forgotten.
+`ROWS` has the expected results of each function. Each case is printed before it runs. A function without a
+row fails the run, so that a new function cannot be forgotten.
 """
 
 import ctypes
@@ -29,7 +29,7 @@ CONFLICT, NO_LEASE = STATUS["RAFT_CONFLICT"], STATUS["RAFT_LEASE_NOT_FOUND"]
 PANIC, FORKED = STATUS["RAFT_PANIC"], STATUS["RAFT_FORKED"]
 
 GARBAGE = 0xA5A5_A5A5_A5A5_A5A5
-WILD = 1  # not NULL, and nobody's memory
+WILD = 1  # not NULL, but an invalid address
 HUGE = [2**64 - 1, 2**63, 2**63 - 1, 2**32, 8 * 2**20 + 1]
 MAXIMA = {
     "uint8_t": 2**8 - 1,
@@ -46,7 +46,7 @@ TOO_LONG = b"a" * (2**24 + 1)
 
 @dataclass(frozen=True)
 class Row:
-    """What a function answers: to good arguments, and to texts that are not."""
+    """A function's expected statuses for valid arguments and for invalid strings."""
 
     good: int = OK
     # The result for NULL, if it is no status.
@@ -88,7 +88,7 @@ _STORE = {
     "range": _read("query"),
     "watch": _read("query"),
     "lease_grant": Row(),
-    # Of a lease that does not exist.
+    # These get a lease that does not exist.
     "lease_keep": Row(good=NO_LEASE),
     "lease_revoke": Row(good=NO_LEASE, optional=frozenset({"count"})),
     "get": _read("key", empty=BAD),
@@ -103,7 +103,7 @@ _STORE = {
         not_utf8={"node_id": UTF8},
     ),
     "members": Row(),
-    # Of the one member there is.
+    # These get the only member.
     "add_member": Row(
         good=CONFLICT,
         empty={"node_id": BAD, "address": BAD},
@@ -184,7 +184,7 @@ ROWS: dict[str, Row] = {
     "raft_client_stop": Row(),
     "raft_client_free": Row(),
     **{f"raft_client_{name}": row for name, row in _STORE.items()},
-    # Of a node that has stopped.
+    # These get a stopped node.
     "raft_watch_next": Row(good=DOWN),
     "raft_watch_stop": Row(),
     "raft_watch_free": Row(),
@@ -239,7 +239,7 @@ class Options(ctypes.Structure):
 
 
 class Slot:
-    """An out-parameter, with garbage in it until somebody writes there."""
+    """An out-parameter, initialised with garbage."""
 
     def __init__(self, type_name: str) -> None:
         self.type = type_name
@@ -250,12 +250,12 @@ class Slot:
         return ctypes.addressof(self.place)
 
     def value(self) -> int:
-        """What stands there, of the width of its type."""
+        """Its value, read with the width of its type."""
         return self.place.value & 0xFF if self.type == "bool *" else self.place.value
 
 
 class Abuse:
-    """A node, a client of it, and one of everything they hand out, to call functions with."""
+    """A node, a client, and one handle of each kind, to use as arguments."""
 
     def __init__(self, library: Path, port: int) -> None:
         self.raft, self.port = Library(library), port
@@ -279,7 +279,7 @@ class Abuse:
         self.unterminated = _unterminated(1 << 25)
 
     def _ended_watch(self) -> int:
-        """A watch that has nothing to wait for."""
+        """A watch that has ended, so that calls on it do not block."""
         node = self.raft.node(free_ports(1)[0])
         watch = self.raft.made("raft_node_watch", node, b"", 30_000)
         self.raft.ok("raft_node_stop", node, 30_000)
@@ -293,7 +293,7 @@ class Abuse:
         return self.raft.made("raft_node_config_new", b"node_0", 12000)
 
     def fresh(self, function: Function) -> int | None:
-        """Something of its own for a function that frees it."""
+        """A new handle for a function that frees it."""
         raft, kind = self.raft, function.parameters[0].type.removesuffix(" *")
         if kind in ("raft_node_config", "raft_client_config"):
             return self.config(kind)
@@ -301,7 +301,7 @@ class Abuse:
             return raft.made("raft_node_open", self.handles["raft_node_config"])
         if kind == "raft_client":
             return raft.made("raft_client_open", self.handles["raft_client_config"])
-        # NULL where other threads have stopped the node just now.
+        # NULL if another thread has just stopped the node.
         place = ctypes.c_void_p()
         address = ctypes.addressof(place)
         if kind == "raft_value":
@@ -316,14 +316,14 @@ class Abuse:
         return place.value
 
     def good(self, function: Function, parameter: Parameter) -> Any:
-        """An argument that can be used."""
+        """A valid argument."""
         if function.name.endswith("_free"):
             return self.fresh(function)
         kind = parameter.type.removeprefix("const ").removesuffix(" *")
         if parameter.type.endswith("**") or parameter.type in ("bool *", "uint64_t *", "int64_t *"):
             return Slot(parameter.type)
         if kind in ("raft_node_config", "raft_client_config"):
-            # Of its own: a hostile value set on one must not be met by the next call.
+            # A new one, so that an invalid value set by one call does not affect the next.
             return self.handles[kind] if function.name.endswith("_open") else self.config(kind)
         if kind in self.handles:
             return self.handles[kind]
@@ -341,7 +341,7 @@ class Abuse:
         return [self.good(function, parameter) for parameter in function.parameters]
 
     def call(self, function: Function, arguments: list[Any]) -> Any:
-        """Calls, takes back what is handed out, and checks that a failure left everything in a safe state."""
+        """Calls the function, frees its results, and checks that a failure left a safe state."""
         plain = [argument.address if isinstance(argument, Slot) else argument for argument in arguments]
         answer = getattr(self.raft, function.name)(*plain)
         if function.result == "raft_status":
@@ -366,7 +366,7 @@ class Abuse:
 
 
 def _unterminated(size: int) -> int:
-    """The address of so many bytes of text with no NUL behind them, but memory that must not be touched."""
+    """The address of a string that is followed by a guard page instead of a NUL."""
     libc = ctypes.CDLL(None, use_errno=True)
     libc.mmap.restype = ctypes.c_void_p
     libc.mmap.argtypes = [ctypes.c_void_p, ctypes.c_size_t, *[ctypes.c_int] * 3, ctypes.c_long]
@@ -383,7 +383,7 @@ Case = tuple[str, list[Any], int | None]
 
 
 def cases(abuse: Abuse, function: Function) -> Iterator[Case]:
-    """A name for each case, its arguments, and what is to be answered; None for whatever is no crash."""
+    """The name, arguments and expected status of each case. None accepts anything but a crash."""
     row = ROWS[function.name]
     status = function.result == "raft_status"
     yield "as it should be", abuse.arguments(function), row.good if status else None
@@ -463,8 +463,8 @@ def one_by_one(abuse: Abuse) -> None:
 
 
 def eight_threads(abuse: Abuse) -> None:
-    """Half of the cases on each thread, on one node and one client, which stop and start meanwhile."""
-    # A client does not start again.
+    """Each thread runs half of the cases on a shared node and client, which stop and start meanwhile."""
+    # A client cannot be restarted.
     functions = [f for f in abuse.raft.functions.values() if f.name != "raft_client_stop"]
     plan = [(function, case) for function in functions for case in _count(abuse, function)]
     failures: list[str] = []
@@ -502,7 +502,7 @@ def _count(abuse: Abuse, function: Function) -> range:
 
 
 def _short(function: Function, arguments: list[Any]) -> list[Any]:
-    """With a timeout that lets calls on a node that is just being stopped end soon."""
+    """Sets a short timeout, so that calls on a stopping node return soon."""
     names = [parameter.name for parameter in function.parameters]
     if "timeout_ms" in names and function.name != "raft_node_stop":
         arguments[names.index("timeout_ms")] = 300
@@ -510,7 +510,7 @@ def _short(function: Function, arguments: list[Any]) -> list[Any]:
 
 
 def wrong_order(abuse: Abuse) -> None:
-    """What is called too early, too late or twice."""
+    """Calls functions too early, too late or twice."""
     raft, node = abuse.raft, abuse.node
     raft.ok("raft_node_start", node)
     raft.ok("raft_node_set_text", node, b"started", b"twice", 30_000, None)
@@ -537,7 +537,7 @@ def wrong_order(abuse: Abuse) -> None:
 
 
 def fork(abuse: Abuse) -> None:
-    """A child is told so by every handle of its parent; its own work, and the parent's go on."""
+    """Inherited handles return an error in a forked child. Its new handles and the parent's still work."""
     child = os.fork()
     if child == 0:
         code = 1

@@ -1,4 +1,4 @@
-"""What include/raft.h declares, read from the regular way in which it is written."""
+"""Parses the declarations of include/raft.h, relying on its regular formatting."""
 
 import re
 from dataclasses import dataclass
@@ -30,7 +30,7 @@ class Function:
 
 
 def functions(header: Path = HEADER) -> list[Function]:
-    """All of them, in the header's order."""
+    """All functions, in the header's order."""
     text = header.read_text()
     found = [_function(match) for match in _DECLARATION.finditer(text)]
     assert [function.name for function in found] == _ANY_FUNCTION.findall(text), "the header is not regular"

@@ -1,4 +1,4 @@
-"""A host process of libraft as a C program is one: SIGPIPE is at its default, and ends whoever raises it.
+"""Hosts libraft as a C program would: SIGPIPE has its default action, which kills the process.
 
 python -m raft_harness.c_host_program LIBRARY PORT server-side|client-side|stop-during-start|leaks
 """
@@ -21,7 +21,7 @@ REQUESTS = b"GET /api/get/large HTTP/1.1\r\nHost: x\r\n\r\n" * 50
 
 
 def server_side(raft: Library, port: int) -> None:
-    """HTTP clients ask for much and go away, politely or not, while the node answers."""
+    """HTTP clients request large responses, and close or reset the connection while the node sends them."""
     node = raft.node(port)
     raft.ok("raft_node_set", node, b"large", VALUE, len(VALUE), 30_000, None)
     for n in range(60):
@@ -36,7 +36,7 @@ def server_side(raft: Library, port: int) -> None:
 
 
 def client_side(raft: Library, _port: int) -> None:
-    """The client writes much to an endpoint that goes away in the middle of it."""
+    """The client sends a large request to an endpoint that disconnects in the middle of it."""
     endpoint = socket.create_server(("127.0.0.1", 0))
 
     def go_away() -> None:
@@ -45,7 +45,7 @@ def client_side(raft: Library, _port: int) -> None:
             connection.recv(100)
             connection.sendall(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}")
             connection.recv(100)
-            # First the end of the stream, then a reset: what makes a further write raise SIGPIPE.
+            # EOF followed by a reset makes the next write raise SIGPIPE.
             connection.shutdown(socket.SHUT_WR)
             connection.close()
 
@@ -60,7 +60,7 @@ def client_side(raft: Library, _port: int) -> None:
 
 
 def stop_during_start(raft: Library, port: int) -> None:
-    """A thread that waits for SIGTERM stops the node while another one reads a log that is a pipe."""
+    """A thread that waits for SIGTERM stops the node while another one is blocked on a log that is a FIFO."""
 
     def interrupt_a_start() -> None:
         for file in files():
@@ -91,12 +91,12 @@ def stop_during_start(raft: Library, port: int) -> None:
         node = raft.made("raft_node_open", config)
         raft.ok("raft_node_start", node)
         raft.ok("raft_node_stop", node, 0)
-        # The stop does not wait for a log without an end. The next start does.
+        # Stopping does not wait for the blocked read of the log. The next start does.
         interrupt_a_start()
         threading.Timer(0.3, end_the_log).start()
         raft.ok("raft_node_start", node)
         raft.ok("raft_node_stop", node, 0)
-        # The stop waits for a start that ends soon.
+        # Stopping waits for a start that finishes soon.
         threading.Timer(0.5, end_the_log).start()
         interrupt_a_start()
         socket.create_server(("127.0.0.1", port)).close()
@@ -105,7 +105,7 @@ def stop_during_start(raft: Library, port: int) -> None:
 
 
 def leaks(raft: Library, port: int) -> None:
-    """Forty rounds of everything leave no thread and no descriptor behind."""
+    """Forty rounds of all calls leak no thread and no file descriptor."""
 
     threads = count("task")
 
@@ -117,7 +117,7 @@ def leaks(raft: Library, port: int) -> None:
             raft.ok("raft_node_stop", node, 0)
         raft.raft_node_free(node)
         raft.raft_client_free(client)
-        # The kernel lists a thread for a moment after somebody has waited for its end.
+        # The kernel still lists a thread for a moment after it was joined.
         for _ in range(100):
             if count("task") == threads:
                 break

@@ -13,7 +13,7 @@ from raft_harness.waiting import eventually
 
 
 class CNode(Node):
-    """A node in a C program, which also does what it reads on stdin."""
+    """A node in a C program that also executes commands from stdin."""
 
     def command(self) -> list[str | Path]:
         return [program("node"), self.node_id, str(self.port), self.cluster.peers, self.data]
@@ -28,7 +28,7 @@ class CNode(Node):
         return self
 
     def ask(self, command: str) -> str:
-        """The line that a command on its stdin is answered with."""
+        """Sends a command on stdin and returns the response line."""
         assert self.process
         assert self.process.child.stdin
         said = len(self.said().splitlines())
@@ -39,18 +39,18 @@ class CNode(Node):
         return lines[0]
 
     def _lines(self) -> list[str]:
-        """Whole lines it has said."""
+        """The complete lines of its output."""
         whole, _, _ = self.said().rpartition("\n")
         return whole.splitlines()
 
     def set_by_c(self, key: str, value: Any) -> bool:
-        """Sets a key by the C API; whether that was acknowledged."""
+        """Sets a key through the C API, and returns whether the write was acknowledged."""
         answer = self.ask(f"set {key} {json.dumps(value)}")
         assert answer.startswith(("ok ", "error no_leader ", "error outcome_unknown ")), answer
         return answer.startswith("ok ")
 
     def get_by_c(self, key: str) -> Any:
-        """What the C API reads, which has to be there."""
+        """Reads a key through the C API. The key must exist."""
         answer = self.ask(f"get {key}")
         assert answer.startswith("value "), answer
         return json.loads(answer.removeprefix("value "))

@@ -33,7 +33,7 @@ QUICK_START_SAYS = re.compile(
 
 
 def run_quick_start(executable: Path, directory: Path, *before: str, timeout: float = 60) -> None:
-    """Runs it as a cluster of its own; it has to say what it is documented to say."""
+    """Runs the quick start as a single-node cluster, and checks that it prints the documented output."""
     (port,) = free_ports(1)
     arguments = ["node_0", str(port), f"node_0=127.0.0.1:{port}"]
     said = run(*before, executable, *arguments, cwd=directory, timeout=timeout)

@@ -1,4 +1,4 @@
-"""The C library as a user has it: installed under a prefix, found by pkg-config."""
+"""Installs the C library under a prefix, and compiles programs against it with pkg-config."""
 
 import atexit
 import functools
@@ -27,14 +27,14 @@ VALGRIND = [
 
 
 def need(*tools: str) -> None:
-    """Skips where a tool is missing."""
+    """Skips the test if a tool is missing."""
     missing = [tool for tool in tools if shutil.which(tool) is None]
     if missing:
         pytest.skip(not_installed(missing))
 
 
 def run(*command: str | Path, timeout: float = 60, **options: object) -> str:
-    """Runs a command that has to succeed; what it said on stdout."""
+    """Runs a command that must succeed, and returns its stdout."""
     done = subprocess.run(
         list(map(str, command)), capture_output=True, text=True, timeout=timeout, check=False, **options
     )  # type: ignore[call-overload]

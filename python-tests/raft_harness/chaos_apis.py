@@ -21,7 +21,7 @@ Message = dict[int, list[Any]]
 
 
 class Unavailable(Exception):
-    """A fault kept a call from succeeding."""
+    """A fault made the call fail."""
 
     def __init__(self, outcome: Outcome = Outcome.UNKNOWN) -> None:
         self.outcome = outcome

@@ -1,4 +1,4 @@
-"""Clients of several kinds, each a thread in the driver's namespace, that record all they ask and hear."""
+"""Client threads of several kinds for the chaos test, which record their requests and responses."""
 
 import asyncio
 import uuid
@@ -17,7 +17,7 @@ EXPECTED_CODES = {"no_leader", "unreachable", "timeout", "outcome_unknown", "ove
 
 
 class HttpClient(Client):
-    """Speaks to one node, and asks for each thing once."""
+    """Sends each request once, to one node."""
 
     def __init__(
         self, label: str, cluster: NamespaceCluster, history: History, seed: int, nodes: Sequence[HostNode]
@@ -36,7 +36,7 @@ class HttpClient(Client):
 
 
 class ReadingClient(HttpClient):
-    """Only reads, from one node and often: a deposed leader has little time to answer from the past."""
+    """Reads from one node at a high rate, because a deposed leader can serve stale reads only briefly."""
 
     PACE = 0.01
 
@@ -45,8 +45,10 @@ class ReadingClient(HttpClient):
 
 
 class PersistentClient(HttpClient):
-    """Prefers one node; repeats its writes under one Idempotency-Key, through any, until they are
-    acknowledged, and some after that."""
+    """Prefers one node, and retries each write through any node until it is acknowledged.
+
+    Retries use the same Idempotency-Key. Some writes are also retried after their acknowledgement.
+    """
 
     def ask(self, operation: Operation) -> None:
         if not operation.is_write:
@@ -67,7 +69,7 @@ class PersistentClient(HttpClient):
 
 
 class ModuleClient(Client):
-    """`raft_py.RaftClient`, which knows all nodes and repeats by itself what is safe to repeat."""
+    """`raft_py.RaftClient`, which knows all nodes and retries by itself when that is safe."""
 
     def __init__(
         self, label: str, cluster: NamespaceCluster, history: History, seed: int, endpoints: list[str]
@@ -102,14 +104,14 @@ def take_item(operation: Operation, item: Any) -> None:
 
 
 def judge_error(error: RaftError) -> Outcome:
-    """What an exception means for a write; one that a fault does not explain goes on."""
+    """The outcome of a write that raised this exception. Re-raises one that no fault explains."""
     if error.code not in EXPECTED_CODES:
         raise error
     return Outcome.UNKNOWN if error.maybe_happened else Outcome.REFUSED
 
 
 class AsyncClient(Client):
-    """`raft_py.AsyncRaftClient`: several calls at a time, some of which are cancelled."""
+    """`raft_py.AsyncRaftClient` with concurrent calls, some of which are cancelled."""
 
     TASKS = 3
 
@@ -138,7 +140,7 @@ class AsyncClient(Client):
                     await self._call(client, operation)
             except RaftError as error:
                 self.history.end(operation, judge_error(error))
-            except TimeoutError:  # asyncio's: the call is cancelled under way
+            except TimeoutError:  # asyncio's timeout cancels the call in flight
                 self.history.end(operation, Outcome.UNKNOWN)
             else:
                 self.history.end(operation, Outcome.ACKED)

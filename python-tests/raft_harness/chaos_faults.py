@@ -1,4 +1,4 @@
-"""Faults for a cluster in network namespaces, drawn from a seed."""
+"""Injects random faults, determined by a seed, into a cluster in network namespaces."""
 
 import itertools
 import random
@@ -16,7 +16,7 @@ from raft_harness.namespaces import NamespaceCluster
 
 @dataclass(frozen=True)
 class Episode:
-    """A fault, from before its first effect until all of it was mended."""
+    """A fault, from before its first effect until it is completely healed."""
 
     kind: str
     begin: int
@@ -24,22 +24,22 @@ class Episode:
 
 
 class Arena:
-    """A cluster, what is wrong with it at the moment, and since when a majority of it can work."""
+    """Injects faults into a cluster, and tracks the periods in which a quorum is available."""
 
     def __init__(self, cluster: NamespaceCluster) -> None:
         self.cluster = cluster
         self.down: set[Node] = set()
         """Not running, or paused."""
         self.deaf: set[tuple[Node, Node]] = set()
-        """Who does not hear, or not all of it, and whom."""
+        """The (receiver, sender) pairs whose packets are dropped, entirely or in part."""
         self.majority_spells: list[tuple[int, int]] = []
-        """From when until when a majority was alive, each of them connected with each other, both ways."""
+        """The start and end of each period in which a quorum was available."""
         self._since: int | None = time.monotonic_ns()
 
     def change(
         self, action: Callable[[], object], down: Collection[Node], deaf: Collection[tuple[Node, Node]]
     ) -> None:
-        """Does something that leaves these nodes down and these deaf."""
+        """Runs an action, and records which nodes are down and which links are dropped afterwards."""
         can_work = self.can_work(down, deaf)
         if not can_work:
             self._note(False)
@@ -48,7 +48,7 @@ class Arena:
         self._note(can_work)
 
     def can_work(self, down: Collection[Node], deaf: Collection[tuple[Node, Node]]) -> bool:
-        """Whether a majority is alive with each of it connected with each other, both ways."""
+        """Whether a majority of the nodes is alive and fully connected in both directions."""
         alive = [node for node in self.cluster.nodes if node not in down]
         groups = itertools.combinations(alive, self.cluster.majority)
         return any(not any(pair in deaf for pair in itertools.permutations(group, 2)) for group in groups)
@@ -61,14 +61,14 @@ class Arena:
             self._since = None
 
     def finish(self) -> None:
-        """Ends the last spell."""
+        """Ends the last period of availability."""
         self._note(False)
 
     def alive(self) -> list[Node]:
         return [node for node in self.cluster.nodes if node not in self.down]
 
     def leader(self) -> Node | None:
-        """Whoever takes itself for the leader of the latest term, if anybody does."""
+        """The node that claims to lead the latest term, if any."""
         leaders = []
         for node in self.alive():
             try:
@@ -92,7 +92,7 @@ class Arena:
         self.change(action, self.down | set(nodes), self.deaf)
 
     def stop(self, nodes: Sequence[Node]) -> None:
-        """SIGTERM, all at once; each has to end in good order."""
+        """SIGTERM, all at once. Each node must exit cleanly."""
 
         def action() -> None:
             for node in nodes:
@@ -102,7 +102,7 @@ class Arena:
             for node in nodes:
                 assert node.process is not None
                 code = node.process.wait(20)
-                # Whoever has only just been started may not handle the signal yet.
+                # A process that has just started may not have its signal handler yet.
                 is_early = code == -signal.SIGTERM and not node.said()
                 assert code == 0 or is_early, f"{node} was stopped and ended with {code}"
 
@@ -131,7 +131,7 @@ class Arena:
         self.change(self.cluster.heal, self.down, set())
 
     def mend_processes(self) -> None:
-        """Wakes whoever is paused, and starts whoever does not run."""
+        """Resumes the paused nodes and starts the stopped ones."""
 
         def action() -> None:
             for node in self.cluster:
@@ -161,14 +161,14 @@ def some(arena: Arena, chance: random.Random, count: int) -> list[Node]:
 
 
 def the_leader(arena: Arena, chance: random.Random) -> list[Node]:
-    """The leader, or where there is none anybody; the draws are the same."""
+    """The leader, or a random node if there is none. Both cases consume the same random numbers."""
     anybody = one(arena, chance)
     leader = arena.leader()
     return anybody if leader is None else [leader]
 
 
 def one_way(arena: Arena, chance: random.Random) -> None:
-    """A node hears the others and is not heard, or the reverse."""
+    """An asymmetric partition: a node can receive but not send, or the reverse."""
     node = chance.choice([one, the_leader])(arena, chance)
     is_heard = chance.random() < 0.5
     for victim in node:
@@ -186,7 +186,7 @@ def halves(arena: Arena, chance: random.Random) -> None:
 
 
 def bridge(arena: Arena, chance: random.Random) -> None:
-    """Two halves that share one node, which alone sees all."""
+    """Two halves that share one node, which is the only one to reach all others."""
     nodes = chance.sample(arena.cluster.nodes, len(arena.cluster))
     middle = len(nodes) // 2
     left, right = nodes[: middle + 1], nodes[middle:]
@@ -194,7 +194,7 @@ def bridge(arena: Arena, chance: random.Random) -> None:
 
 
 def chain(arena: Arena, chance: random.Random) -> None:
-    """Each node sees the one before it and the one after it."""
+    """Each node reaches only its two neighbours."""
     nodes = chance.sample(arena.cluster.nodes, len(arena.cluster))
     arena.allow(list(itertools.pairwise(nodes)))
 
@@ -212,7 +212,7 @@ def loss(arena: Arena, chance: random.Random) -> None:
 
 
 def loss_at_one(arena: Arena, chance: random.Random) -> None:
-    """One node, the leader as often as not, loses much of what it is sent."""
+    """One node, the leader half of the time, loses many of its incoming packets."""
     share = chance.uniform(0.3, 0.9)
     for node in chance.choice([one, the_leader])(arena, chance):
         arena.deafen(node, arena.cluster.others(node), share)
@@ -243,14 +243,14 @@ MIX = "mix"
 
 
 def mix(arena: Arena, chance: random.Random) -> None:
-    """Up to four at a time; in between the network or the processes may be mended, and not the rest."""
+    """Up to four faults at a time. In between, either the network or the processes may be healed."""
     for _ in range(chance.randrange(2, 5)):
         if chance.random() < 0.25:
             chance.choice([arena.mend_network, arena.mend_processes])()
         kind = chance.choice(sorted(STRIKES))
         if len(arena.alive()) > 1 or "stop" not in kind:
             STRIKES[kind](arena, chance)
-        time.sleep(chance.uniform(0.05, 0.6))  # how long it is so: part of what is drawn
+        time.sleep(chance.uniform(0.05, 0.6))  # the fault's duration is random too
 
 
 def wipe(arena: Arena, node: Node) -> None:
@@ -266,7 +266,7 @@ def replace(arena: Arena, node: Node) -> None:
 
 def remove_and_add(arena: Arena, node: Node) -> None:
     chaos_members.remove(arena.cluster, node)
-    time.sleep(1)  # Clients meet a removed member.
+    time.sleep(1)  # Lets clients send requests to the removed member.
     chaos_members.add(arena.cluster, node)
 
 
@@ -292,7 +292,7 @@ KINDS = [*STRIKES, *[MIX] * (len(STRIKES) // 2), *MEMBER_FAULTS, *MEMBER_FAULTS]
 
 
 class Deck:
-    """All of `KINDS` in random order, then again in another."""
+    """Yields all of `KINDS` in random order, then reshuffles."""
 
     def __init__(self, chance: random.Random) -> None:
         self._chance = chance
@@ -305,12 +305,12 @@ class Deck:
 
 
 def strike(kind: str, arena: Arena, chance: random.Random) -> Episode:
-    """One fault, held for a while, and all of it mended."""
+    """Injects one fault, holds it for a while, and heals it."""
     begin = time.monotonic_ns()
     if kind in MEMBER_FAULTS:
         member_fault(kind, arena, chance)
     else:
         (mix if kind == MIX else STRIKES[kind])(arena, chance)
-    time.sleep(chance.uniform(0.2, 2.0))  # how long it lasts: part of what is drawn
+    time.sleep(chance.uniform(0.2, 2.0))  # the fault's duration is random too
     arena.mend()
     return Episode(kind, begin, time.monotonic_ns())

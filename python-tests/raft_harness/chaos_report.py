@@ -1,4 +1,4 @@
-"""What a run of chaos came to, in figures."""
+"""Summarises a chaos run as tables."""
 
 import bisect
 import itertools
@@ -15,7 +15,7 @@ Gap = tuple[int, int]
 
 
 def gaps(acked: Sequence[int], spells: Iterable[tuple[int, int]]) -> list[Gap]:
-    """From one acknowledged write to the next, within each spell; its ends count as ends of gaps too."""
+    """The intervals between acknowledged writes in each period of availability, including at its edges."""
     found: list[Gap] = []
     for begin, end in spells:
         within = acked[bisect.bisect_right(acked, begin) : bisect.bisect_left(acked, end)]
@@ -40,7 +40,7 @@ def ms(nanoseconds: float) -> str:
 
 
 def elections(cluster: Cluster) -> tuple[int, int]:
-    """How many terms had a leader, and the latest of them, as the nodes' logs say."""
+    """The number of terms that had a leader, and the latest of them, according to the nodes' logs."""
     terms: set[int] = set()
     for node in cluster:
         text = node.log.read_text(errors="replace")
@@ -49,7 +49,7 @@ def elections(cluster: Cluster) -> tuple[int, int]:
 
 
 def table(rows: Sequence[Sequence[object]]) -> list[str]:
-    """Rows of Markdown, the first of which is the head."""
+    """Formats a Markdown table. The first row is the header."""
     head, *body = ["| " + " | ".join(map(str, row)) + " |" for row in rows]
     return [head, "| " + " | ".join(["---"] * len(rows[0])) + " |", *body]
 
@@ -80,7 +80,7 @@ def faults(episodes: Sequence[Episode], all_gaps: Sequence[Gap], connected: Sequ
 def report(
     history: History, arena: Arena, episodes: Sequence[Episode], recoveries: Sequence[float]
 ) -> list[str]:
-    """The figures of a run that is over."""
+    """The statistics of a finished run."""
     acked = sorted(history.acked_writes)
     begin, end = arena.majority_spells[0][0], arena.majority_spells[-1][1]
     all_gaps = gaps(acked, [(begin, end)])

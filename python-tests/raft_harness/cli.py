@@ -1,4 +1,4 @@
-"""Runs the command as a person would, and keeps what it said."""
+"""Runs the CLI and captures its output."""
 
 import subprocess
 from collections.abc import Mapping, Sequence
@@ -10,14 +10,14 @@ from raft_harness.process import clean_environment, server_binary
 
 @dataclass(frozen=True)
 class Done:
-    """What became of a command."""
+    """The exit code and output of a command."""
 
     code: int
     out: str
     err: str
 
     def one_line_error(self) -> str:
-        """The one clear line of a usage or configuration error."""
+        """Checks that this is a one-line usage or configuration error, and returns the line."""
         assert self.code == 2, self
         assert self.out == "", self
         lines = [line for line in self.err.splitlines() if line.strip()]
@@ -32,7 +32,7 @@ def run(
     stdin: str = "",
     timeout: float = 30,
 ) -> Done:
-    """A command line, to its end."""
+    """Runs a command to completion."""
     done = subprocess.run(
         command,
         input=stdin,
@@ -53,5 +53,5 @@ def raft_server(
     stdin: str = "",
     timeout: float = 30,
 ) -> Done:
-    """`raft-server ARGUMENTS…`, to its end."""
+    """Runs `raft-server ARGUMENTS…` to completion."""
     return run([server_binary(), *arguments], directory, env, stdin, timeout)

@@ -1,4 +1,4 @@
-"""Writers that are clients of the shipped command: they repeat what is safe to repeat."""
+"""Writers that use the CLI, which retries when that is safe."""
 
 import subprocess
 import threading
@@ -11,7 +11,7 @@ from raft_harness.process import clean_environment, server_binary
 
 
 class ShellWriter(threading.Thread):
-    """`raft-server client`, fed one `set` after another through a pipe, until told to stop."""
+    """Pipes `set` commands into `raft-server client` until it is stopped."""
 
     def __init__(self, endpoints: str, label: str) -> None:
         super().__init__(daemon=True)
@@ -55,7 +55,7 @@ class ShellWriter(threading.Thread):
 
 
 class ShellWriters:
-    """Some of them; a context manager that stops them."""
+    """Several writers, as a context manager that stops them."""
 
     def __init__(self, cluster: Cluster, count: int) -> None:
         self.writers = [ShellWriter(cluster.endpoints, f"w{n}") for n in range(count)]
@@ -84,5 +84,5 @@ class ShellWriters:
         return max(writer.slowest for writer in self.writers)
 
     def expected(self) -> dict[str, str]:
-        """All that was acknowledged."""
+        """All acknowledged writes."""
         return {f"{w.label}/{n}": f"number-{n}" for w in self.writers for n in range(w.written)}

@@ -1,4 +1,4 @@
-"""A cluster of the shipped command, in a temporary directory."""
+"""A cluster of `raft-server` processes in a temporary directory."""
 
 import os
 import shutil
@@ -23,7 +23,7 @@ MakeCluster = Callable[..., "Cluster"]
 
 
 class Node:
-    """One member: its process comes and goes, its directory stays."""
+    """One member. Its data directory persists across restarts of its process."""
 
     def __init__(self, cluster: "Cluster", node_id: str, port: int) -> None:
         self.cluster, self.node_id, self.port = cluster, node_id, port
@@ -51,7 +51,7 @@ class Node:
         return [server_binary(), self.node_id, str(self.port), *peers, *self.cluster.arguments]
 
     def start(self) -> "Node":
-        """Starts the process; does not wait for it to answer."""
+        """Starts the process without waiting for it to respond."""
         assert not self.running, f"{self} runs already"
         self.http.close()
         self.http.headers = self.cluster.headers
@@ -61,7 +61,7 @@ class Node:
         return self
 
     def said(self) -> str:
-        """What it has logged since its last start."""
+        """Its log output since the last start."""
         return self.log.read_bytes()[self._log_start :].decode(errors="replace")
 
     def kill(self) -> None:
@@ -71,7 +71,7 @@ class Node:
         self.http.close()
 
     def stop(self) -> int:
-        """SIGTERM; the exit code."""
+        """Sends SIGTERM and returns the exit code."""
         assert self.process is not None
         self.process.send(signal.SIGTERM)
         self.http.close()
@@ -80,7 +80,7 @@ class Node:
     def pause(self) -> None:
         assert self.process is not None
         self.process.send(signal.SIGSTOP)
-        # On a busy machine, its threads run on for a while.
+        # On a busy host, its threads keep running for a while.
         os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
         self.paused = True
 
@@ -133,7 +133,7 @@ class Node:
         return {member["node_id"]: member["role"] for member in members}
 
     def metrics(self) -> dict[str, float]:
-        """Its metrics by name and labels, as they are written."""
+        """Its metrics, keyed by name and labels in the exposition format."""
         lines = self.http.get("/metrics").body.decode().splitlines()
         pairs = (line.rsplit(" ", 1) for line in lines if line and not line.startswith("#"))
         return {name: float(value) for name, value in pairs}
@@ -147,7 +147,7 @@ class Node:
         return self
 
     def wait_without_leader(self, timeout: float = 30.0) -> None:
-        """Waits until it says that it knows no leader."""
+        """Waits until it reports that it has no leader."""
         eventually(
             lambda: _reached(lambda: self.http.get("/health").status == 503),
             f"{self} knows no leader",
@@ -155,12 +155,12 @@ class Node:
         )
 
     def wait_answering(self, timeout: float = 30.0) -> "Node":
-        """Waits until it answers at all."""
+        """Waits until it responds to HTTP, whether or not it is healthy."""
         eventually(lambda: self.running and _reached(self.status), f"{self} answers", timeout)
         return self
 
     def set_eventually(self, key: str, value: Any, timeout: float = 30.0) -> None:
-        """Writes again and again until it is acknowledged."""
+        """Retries a write until it is acknowledged."""
         eventually(
             lambda: _reached(lambda: self.http.set_key(key, value).status == 200),
             f"{self} writes {key}",
@@ -168,7 +168,7 @@ class Node:
         )
 
     def store(self) -> dict[str, Any]:
-        """Its own store, all of it, page by page; stale, so that it is this node's."""
+        """The node's own store, read page by page with stale reads."""
         found: dict[str, Any] = {}
         after = ""
         while True:
@@ -182,7 +182,7 @@ class Node:
 
 
 class Joining(Node):
-    """A node without a log, which asks the others to be taken in."""
+    """A node that starts with `--join` instead of `--peers`."""
 
     def command(self) -> list[str | Path]:
         join = ["--join", self.cluster.endpoints]
@@ -197,7 +197,7 @@ def _reached(attempt: Any) -> Any:
 
 
 class Cluster:
-    """Members that know each other; a context manager that leaves no process behind."""
+    """The nodes of one cluster, as a context manager that kills their processes."""
 
     def __init__(
         self,
@@ -209,7 +209,7 @@ class Cluster:
         self.directory = directory
         self.arguments = list(arguments)
         self.env = {"RAFT_LOG_LEVEL": "info", **(env or {})}
-        # What the nodes' `http` sends with each request, from their next start on.
+        # The headers that the nodes' `http` clients send, from their next start on.
         self.headers: Mapping[str, str] = {}
         directory.mkdir(parents=True, exist_ok=True)
         self.nodes = self._make_nodes(size)
@@ -255,7 +255,7 @@ class Cluster:
         return [node for node in self.nodes if node not in but]
 
     def start(self, timeout: float = 30.0) -> Self:
-        """Starts what does not run, and waits until all are healthy."""
+        """Starts the nodes that are not running, and waits until all are healthy."""
         for node in self.nodes:
             if not node.running:
                 node.start()
@@ -281,7 +281,7 @@ class Cluster:
             node.http.close()
 
     def leader(self) -> Node | None:
-        """The node that a majority, itself among them, takes for the leader of one term."""
+        """The node that a quorum, including itself, recognises as the leader of the same term."""
         views: dict[tuple[str, int], set[str]] = {}
         leads: set[tuple[str, int]] = set()
         for node in self.alive:
@@ -307,10 +307,10 @@ class Cluster:
         return self.others(self.wait_for_leader())
 
     def wait_settled(self, timeout: float = 30.0) -> None:
-        """Waits until every running node has applied the last entry of one log.
+        """Waits until every running node has applied the last entry of the same log.
 
-        That all have applied the same is not enough: a new leader commits what its log has with the first
-        entry of its own term only.
+        Equal applied indexes are not enough: a new leader commits earlier entries only together with the
+        first entry of its own term.
         """
 
         def applied() -> bool:

@@ -1,4 +1,4 @@
-"""Nodes whose disks can be made sick while they run: hung, failing, full."""
+"""Nodes with disk fault injection: hangs, I/O errors and full disks."""
 
 import errno
 import resource
@@ -12,7 +12,7 @@ from raft_harness.preload import Control
 
 
 class SickNode(Node):
-    """A node with a disk that does as it is told."""
+    """A node whose disk faults are injected by a preloaded library."""
 
     def __init__(self, cluster: Cluster, node_id: str, port: int) -> None:
         super().__init__(cluster, node_id, port)
@@ -22,14 +22,14 @@ class SickNode(Node):
         return self._control.before(super().command())
 
     def disk(self, sickness: str) -> None:
-        """A word that `sick_disk.c` explains, from now on."""
+        """Sets the fault mode. `sick_disk.c` lists the modes."""
         self._control.tell(sickness)
 
     def disk_recovers(self) -> None:
         self._control.withdraw()
 
     def codes(self) -> list[str]:
-        """What `/api/why` names, the most important first."""
+        """The codes in `/api/why`, the most important first."""
         return [reason["code"] for reason in self.why()["reasons"]]
 
 
@@ -50,10 +50,10 @@ class SickCluster(Cluster):
 
 
 class OwnDisk:
-    """A file system in a mount namespace that goes away with the process that holds it."""
+    """A file system in a private mount namespace, which disappears with the process that holds it."""
 
     def __init__(self, directory: Path, mount: str) -> None:
-        """`mount` is a command of the shell that mounts it at `$1`."""
+        """`mount` is a shell command that mounts it at `$1`."""
         directory.mkdir(parents=True)
         script = f"{mount} && echo ready && exec sleep infinity"
         command = ["unshare", "--mount", "sh", "-c", script, "sh", str(directory)]
@@ -64,13 +64,13 @@ class OwnDisk:
         self.seen = Path(f"/proc/{self._holder.pid}/root{directory}")
 
     def entered(self, working_directory: Path) -> list[str]:
-        """What starts a command within."""
+        """The prefix that runs a command inside the namespace."""
         enter = ["nsenter", f"--target={self._holder.pid}", "--mount"]
-        # A directory that was open before the file system was entered would be the one below it.
+        # A directory opened before entering the namespace would be the one under the mount point.
         return [*enter, "sh", "-c", 'cd "$1" && shift && exec "$@"', "sh", str(working_directory)]
 
     def mounted(self) -> list[str]:
-        """The device, the directory, the kind and the options, as in /proc/mounts."""
+        """The device, directory, type and options, as in /proc/mounts."""
         lines = Path(f"/proc/{self._holder.pid}/mounts").read_text().splitlines()
         return lines[-1].split()
 
@@ -80,14 +80,14 @@ class OwnDisk:
 
 
 class SmallDisk(OwnDisk):
-    """A file system that is soon full."""
+    """A small file system that is easy to fill."""
 
     def __init__(self, directory: Path, mebibytes: int) -> None:
         super().__init__(directory, f'mount -t tmpfs -o size={mebibytes}m tmpfs "$1"')
         self._filler = self.seen / "filler"
 
     def fill(self) -> None:
-        """Leaves no room at all."""
+        """Uses up all free space."""
         with self._filler.open("ab", buffering=0) as file:
             for size in (1 << 20, 4096):
                 try:
@@ -111,31 +111,31 @@ class FragileDisk(OwnDisk):
         super().__init__(directory, f"{make} && {self._mount}")
 
     def fail(self) -> None:
-        """The kernel finds an error in the file system."""
+        """Makes the kernel detect a file system error."""
         device = Path(self.mounted()[0]).name
         Path(f"/sys/fs/ext4/{device}/trigger_fs_error").write_text("a test")
 
     def repair(self) -> None:
-        """What an operator does, once the node has stopped."""
-        # e2fsck ends with 1 if it has mended something.
+        """Repairs the file system, as an operator would after the node has stopped."""
+        # e2fsck exits with 1 if it has corrected errors.
         script = f'umount "$1" && {{ e2fsck -fp {self._image} >&2 || [ $? = 1 ]; }} && {self._mount}'
         directory = str(self._directory)
         subprocess.run([*self.entered(Path("/")), "sh", "-c", script, "sh", directory], check=True)
 
 
 class SmallDiskNode(Node):
-    """A node with such a disk for its data directory."""
+    """A node whose data directory is on a small file system."""
 
     def __init__(self, cluster: Cluster, node_id: str, port: int) -> None:
         super().__init__(cluster, node_id, port)
-        # Room for what the tests write, and for the segment and the reserve that are prepared.
+        # Enough for the tests' writes, the preallocated segment and the reserve.
         self.disk = SmallDisk(self.data, mebibytes=120)
 
     def command(self) -> list[str | Path]:
         return [*self.disk.entered(self.cluster.directory), *super().command()]
 
     def codes(self) -> list[str]:
-        """What `/api/why` names, the most important first."""
+        """The codes in `/api/why`, the most important first."""
         return [reason["code"] for reason in self.why()["reasons"]]
 
     def has_reserve(self) -> bool:
@@ -186,7 +186,7 @@ class FragileCluster(Cluster):
 
 
 def limit_descriptors(node: Node, count: int) -> None:
-    """How many files the running node may have open: fewer than it has, and it can open no other."""
+    """Sets the running node's limit of open files. Below its current count, it can open no more."""
     assert node.process is not None
     _, most = resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE)
     resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, (count, most))

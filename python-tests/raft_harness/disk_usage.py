@@ -1,10 +1,10 @@
-"""The files of a node that runs: it removes some while others look at them."""
+"""Measures the files of a running node, which may delete some of them meanwhile."""
 
 from pathlib import Path
 
 
 def bytes_in(directory: Path) -> int:
-    """What the files of a directory hold together. One that is removed meanwhile counts as nothing."""
+    """The total size of a directory's files. A file that is deleted meanwhile counts as 0."""
     return sum(size(path) for path in directory.iterdir())
 
 

@@ -1,20 +1,20 @@
-"""What a page of the documentation shows, run: each command, and what it prints.
+"""Runs the commands of a documentation page, and compares their output with the page.
 
-A heading of the second level begins a session: an empty directory, which is HOME, and a network and processes
-of its own, so that the documented ports are free. In it
+A second-level heading begins a session. It has an empty directory as HOME, and its own network and PID
+namespaces, so that the documented ports are free. In a session:
 
-- each line of a `sh` block runs in a terminal of its own, until the session ends;
-- each `$` line of a `console` block runs in one shell, one after the other; what it prints stands below it;
-- a block that begins with a comment of a file's name is that file;
-- a comment `<!-- test COMMANDS -->`, which readers do not see, runs in that shell too. It prepares the next
+- each line of a `sh` block runs in its own terminal, until the session ends;
+- each `$` line of a `console` block runs in one shell, in order, and is followed by its expected output;
+- a block that begins with a file name in a comment creates that file;
+- a comment `<!-- test COMMANDS -->`, which readers do not see, also runs in that shell. It prepares the next
   block, may use the commands of `HELPERS`, and must succeed.
 
-Any other `python` block is a program with a session of its own, to which a comment right above it belongs.
-What would show a reader nothing stands in python-tests/sessions, in the same form.
+Any other `python` block is a program with its own session, which includes a comment right above it. Sessions
+that are of no use to readers are in python-tests/sessions, in the same format.
 
-The binaries are those that were built: `cargo run` and `raft-ffi/install` build nothing here.
+Sessions use the prebuilt binaries: `cargo run` and `raft-ffi/install` compile nothing here.
 
-    python -m raft_harness.doc_runner PAGE     runs a page, and writes what it prints where that has changed
+    python -m raft_harness.doc_runner PAGE     runs a page, and updates the output that has changed
 """
 
 import os
@@ -30,7 +30,7 @@ from raft_harness.process import REPOSITORY, Process, build_directory, server_bi
 
 PAGES = sorted((REPOSITORY / "docs").rglob("*.md"))
 SESSIONS = sorted((REPOSITORY / "python-tests/sessions").glob("*.md"))
-# What a session finds of the repository.
+# The parts of the repository that a session can see.
 LINKED = ["Cargo.toml", "LICENSE", "check", "examples", "include", "raft-ffi"]
 # ./test compiles them with the Rust tests.
 EXAMPLES = build_directory() / "examples"
@@ -73,7 +73,7 @@ VARIES = re.compile(
 
 @dataclass
 class Step:
-    """A command, and the lines it is said to print; `first` to `last` are their numbers in the page."""
+    """A command and its expected output, which is on the lines `first` to `last` of the page."""
 
     command: str
     first: int
@@ -86,7 +86,7 @@ class Step:
 
 @dataclass
 class Session:
-    """What runs in one network."""
+    """The steps that share a network namespace."""
 
     title: str
     parts: list[tuple[str, str]] = field(default_factory=list)
@@ -149,7 +149,7 @@ def _until_fence(lines: Iterator[tuple[int, str]], indent: str) -> Iterator[str]
 
 
 def sessions(page: Path) -> list[Session]:
-    """The sessions of a page. A page without a `console` block has none: its `sh` blocks are not for here."""
+    """The sessions of a page. A page without a `console` block has none, and its `sh` blocks do not run."""
     found: dict[str, Session] = {}
     for block in blocks(page):
         _take(found.setdefault(block.title, Session(block.title)), block)
@@ -193,7 +193,7 @@ def matches(shown: list[str], printed: list[str]) -> bool:
 
 
 def _alike(line: str) -> str:
-    """Without what differs from run to run. The width of a column differs with its numbers."""
+    """Masks what differs between runs, including column widths, which depend on the numbers."""
     return re.sub(r"  +", "  ", VARIES.sub(lambda found: (found[1] or "") + "#", line))
 
 
@@ -206,13 +206,13 @@ def _same(shown: list[str], printed: list[str]) -> bool:
 
 
 def differences(session: Session, printed: list[list[str]]) -> list[tuple[Step, list[str]]]:
-    """The steps that printed something else than they are said to."""
+    """The steps whose output differs from the page."""
     pairs = zip(session.steps, printed, strict=True)
     return [(step, lines) for step, lines in pairs if not matches(step.shown, lines)]
 
 
 def told(found: list[tuple[Step, list[str]]]) -> str:
-    """Differences, for people."""
+    """Formats the differences for a failure message."""
     parts = []
     for step, printed in found:
         parts += [f"line {step.first}: $ {step.command}", "-- is said to print", *step.shown]
@@ -221,7 +221,7 @@ def told(found: list[tuple[Step, list[str]]]) -> str:
 
 
 def run(session: Session, directory: Path, timeout: float = 100) -> list[list[str]]:
-    """Runs a session; what each of its steps printed."""
+    """Runs a session, and returns the output of each step."""
     home, answers = directory / "home", directory / "printed"
     for path in (home, answers, directory / "bin"):
         path.mkdir(parents=True)
@@ -274,20 +274,20 @@ def _script(session: Session, directory: Path) -> str:
 
 
 def _runs(command: str, terminal: int) -> str:
-    """Waits as a reader does: until the node answers, or the cluster says that it runs."""
+    """Waits as a reader would, until the node responds or the cluster reports that it is running."""
     if port := re.search(r" [^-\s]\S* (\d{4,5})\b", command):
         return f"eventually curl -s -o /dev/null localhost:{port[1]}/health"
     return f"eventually grep -qs 'Ctrl-C stops' ../terminal{terminal}"
 
 
 def check(session: Session, directory: Path) -> None:
-    """Runs a session, and fails if a step prints something else than it is said to."""
+    """Runs a session, and fails if the output of a step differs from the page."""
     found = differences(session, run(session, directory))
     assert not found, told(found)
 
 
 def rewrite(page: Path) -> int:
-    """Runs a page, and puts what was printed where something else stands; how many places that were."""
+    """Runs a page, updates the output that differs, and returns the number of updates."""
     lines, count = page.read_text().splitlines(), 0
     changed: list[tuple[Step, list[str]]] = []
     for session in sessions(page):

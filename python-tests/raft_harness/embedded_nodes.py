@@ -150,7 +150,7 @@ class InC(Embedded):
         return ctypes.string_at(self.raft.raft_status_name(status)).decode()
 
     def _out(self, free: str) -> Any:
-        """Returns the place for a result, which is freed with the node."""
+        """Returns an out-parameter, whose result is freed with the node."""
         self._result = ctypes.c_void_p()
         self.resources.callback(getattr(self.raft, free), self._result)
         return ctypes.byref(self._result)

@@ -1,4 +1,4 @@
-"""Speaks etcd's API: JSON over HTTP, `etcdctl`, and gRPC frame by frame."""
+"""Clients for etcd's API: the JSON gateway, `etcdctl`, and gRPC at the level of HTTP/2 frames."""
 
 import base64
 import json
@@ -41,7 +41,7 @@ def etcdctl(endpoints: str, *arguments: str | Path) -> subprocess.CompletedProce
 
 
 class Chunks:
-    """A call of the JSON gateway whose answer is read chunk by chunk."""
+    """A streaming call of the JSON gateway, whose response is read chunk by chunk."""
 
     def __init__(self, node: Node, path: str, body: object, headers: str = "") -> None:
         data = json.dumps(body)
@@ -69,7 +69,7 @@ def varint(number: int) -> bytes:
 
 
 def encode(fields: Mapping[int, int | bytes]) -> bytes:
-    """Encodes a message of protobuf."""
+    """Encodes a protobuf message."""
     return b"".join(
         varint(n << 3) + varint(value)
         if isinstance(value, int)
@@ -99,7 +99,7 @@ def decode(message: bytes) -> dict[int, list[Any]]:
 
 @dataclass
 class Stream:
-    """What has arrived for a call."""
+    """What has been received on a call's stream."""
 
     headers: dict[str, str] = field(default_factory=dict)
     messages: list[dict[int, list[Any]]] = field(default_factory=list)
@@ -110,7 +110,7 @@ class Stream:
 
 
 class Grpc:
-    """A connection of gRPC. `window` is how much it accepts on each stream."""
+    """A gRPC connection. `window` is the flow-control window of each stream."""
 
     def __init__(self, node: Node, window: int = 1 << 30) -> None:
         self.socket: socket.socket = node.http.connect()
@@ -153,7 +153,7 @@ class Grpc:
         return int(headers["grpc-status"]), unquote(headers.get("grpc-message", ""))
 
     def messages(self, stream: int, count: int) -> list[dict[int, list[Any]]]:
-        """Waits until so many messages have arrived."""
+        """Waits until the given number of messages has arrived."""
         self.until(lambda: len(self.streams[stream].messages) >= count)
         return self.streams[stream].messages
 
@@ -190,7 +190,7 @@ class Grpc:
 
 
 def _literal_headers(block: bytes) -> dict[str, str]:
-    """Reads the headers that a node writes out in full. Values have fewer than 255 bytes."""
+    """Parses the literal headers that a node sends. Values must be shorter than 255 bytes."""
     texts: list[str] = []
     at = block.find(b"\0") if b"\0" in block else len(block)
     while at < len(block):

@@ -1,7 +1,7 @@
-"""A program with a node in it, as test_repeated_restarts.py starts it again and again: `PORT exit|return`.
+"""A program with an embedded node, which test_repeated_restarts.py starts: `PORT exit|return`.
 
-It logs, forks workers that live on, changes its directory, and writes until SIGTERM comes. Its handler stops
-the node, and ends the program or returns. The data directory is the default one, below where it starts.
+It logs, forks workers that outlive it, changes its directory, and writes until SIGTERM. The handler stops the
+node, then exits or returns. The data directory is the default one, under the initial directory.
 """
 
 import contextlib
@@ -16,7 +16,7 @@ from raft_py import ForkedError, RaftClient, RaftError, RaftNode
 
 
 def work(node: RaftNode) -> None:
-    """A worker has no part in the node, may have a client, and outlives the program."""
+    """A worker does not use the node, may create a client, and outlives the program."""
     try:
         node.set("k", "v")
         print("failed: the worker writes through its parent's node", flush=True)

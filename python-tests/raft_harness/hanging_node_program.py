@@ -12,7 +12,7 @@ from raft_py import RaftNode
 
 
 class Waits:
-    """Comes back from a command once its file is gone."""
+    """Blocks in a command until the command's file is deleted."""
 
     def apply(self, file: str) -> None:
         while Path(file).exists():

@@ -1,4 +1,4 @@
-"""Nodes that are far from each other."""
+"""A cluster with high network latency between its nodes."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""What clients asked for and heard, in the form that `raft-sim --history` checks."""
+"""Records client operations in the format of the linearizability checker, `raft-sim --history`."""
 
 import json
 import os
@@ -16,7 +16,7 @@ _WORDS = {Outcome.ACKED: "ok", Outcome.REFUSED: "failed", Outcome.UNKNOWN: "unkn
 
 @dataclass(slots=True)
 class Operation:
-    """One operation, from when it was first asked for to when it was answered or given up."""
+    """One operation, from its first invocation until its response, or until the client gave up."""
 
     client: str
     kind: str
@@ -28,7 +28,7 @@ class Operation:
     outcome: Outcome = Outcome.UNKNOWN
     revisions: list[int] = field(default_factory=list)
     once: str | None = None
-    """The Idempotency-Key under which it may be repeated."""
+    """The Idempotency-Key for its retries."""
 
     @property
     def is_write(self) -> bool:
@@ -77,20 +77,20 @@ class History:
 
 
 def sim_binary() -> Path:
-    """The simulator, whose checker this is: RAFT_SIM_BIN, or what `.ci/build` left."""
+    """The simulator, which contains the checker: RAFT_SIM_BIN, or the one that `.ci/build` built."""
     path = Path(os.environ.get("RAFT_SIM_BIN", build_directory() / "raft-sim")).resolve()
     assert path.exists(), f"{path} is not there: run .ci/build, or set RAFT_SIM_BIN"
     return path
 
 
 def check(path: Path, timeout: float = 300) -> "subprocess.CompletedProcess[str]":
-    """Runs the checker over a file: exit code 0 where the history can be right, 1 where it cannot."""
+    """Runs the checker on a file. It exits with 0 if the history is linearizable, and 1 if not."""
     command: Iterable[str | Path] = [sim_binary(), "--history", path]
     return subprocess.run([*command], capture_output=True, text=True, timeout=timeout, check=False)
 
 
 def with_a_stale_read(history: History) -> History:
-    """The same, but for the last read, which finds what the first write of its key wrote."""
+    """A copy of the history whose last read returns the value of the first write to its key."""
     tampered = History()
     tampered.operations = list(history.operations)
     read = tampered.operations.pop()
@@ -105,7 +105,7 @@ def with_a_stale_read(history: History) -> History:
 
 
 def assert_it_bites(history: History, path: Path) -> None:
-    """The checker does not take everything: with a read in the end that is stale, it is not this history."""
+    """Checks the checker: it must reject the history once its last read is made stale."""
     tampered = with_a_stale_read(history)
     tampered.write(path)
     verdict, key = check(path), tampered.operations[-1].key

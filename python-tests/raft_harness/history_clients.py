@@ -1,4 +1,4 @@
-"""Clients that record all they ask and hear, so that it can be checked for linearizability."""
+"""Clients that record their operations for the linearizability checker."""
 
 import random
 from contextlib import nullcontext
@@ -15,10 +15,10 @@ DEADLINES_MS = (200, 500, 1000, 2000)
 
 
 class Client(Worker):
-    """Asks for one thing after another until told to stop."""
+    """Sends one operation at a time until it is stopped."""
 
     PACE = 0.03
-    """Seconds between an answer and the next question, half as many up to half as many again."""
+    """The mean seconds between a response and the next request, with a jitter of ±50 %."""
 
     def __init__(self, label: str, cluster: Cluster, history: History, seed: int) -> None:
         super().__init__(label)
@@ -28,7 +28,7 @@ class Client(Worker):
         self._numbers = 0
 
     def work(self) -> None:
-        # For as long as the thread lives: native clients dial from it too.
+        # For the thread's whole lifetime, because native clients also connect from it.
         with inside(self.hub) if self.hub is not None else nullcontext():
             self.keep_asking()
 
@@ -55,11 +55,11 @@ class Client(Worker):
         raise NotImplementedError
 
     def close(self) -> None:
-        """Lets go of connections."""
+        """Closes its connections."""
 
 
 def send(door: Http, operation: Operation, deadline_ms: int) -> Outcome:
-    """Sends an operation once, and takes what an answer says into it."""
+    """Sends an operation once, and records the response in it."""
     headers = {} if operation.once is None else {"idempotency-key": operation.once}
     try:
         reply = _request(door, operation, deadline_ms, headers)
@@ -94,7 +94,7 @@ def _take(operation: Operation, answer: dict[str, Any]) -> None:
 
 
 class RoamingClient(Client):
-    """Asks whatever node runs now, each thing once: nodes come and go."""
+    """Sends each operation once, to any node that is currently running."""
 
     def __init__(self, label: str, cluster: Cluster, history: History, seed: int) -> None:
         super().__init__(label, cluster, history, seed)

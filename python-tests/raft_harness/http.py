@@ -1,4 +1,4 @@
-"""A small HTTP client: one connection, kept alive, every outcome told apart."""
+"""A small HTTP client with one keep-alive connection, which distinguishes all outcomes of a request."""
 
 import http.client
 import json
@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 
 class Unreachable(Exception):
-    """No answer came. `sent` tells whether the request may have reached the server."""
+    """No response arrived. `sent` says whether the request may have reached the server."""
 
     def __init__(self, why: str, sent: bool) -> None:
         super().__init__(why)
@@ -19,7 +19,7 @@ class Unreachable(Exception):
 
 @dataclass(frozen=True)
 class Reply:
-    """An answer."""
+    """An HTTP response."""
 
     status: int
     headers: Mapping[str, str]
@@ -30,7 +30,7 @@ class Reply:
 
     @property
     def code(self) -> str | None:
-        """The stable code of a problem, None where the answer is not a problem."""
+        """The stable error code, or None if the response is not an error."""
         if not self.headers.get("content-type", "").startswith("application/problem+json"):
             return None
         problem = self.json()
@@ -39,13 +39,13 @@ class Reply:
         return str(problem["code"])
 
     def ok(self) -> Any:
-        """The JSON of an answer that has to be 200."""
+        """Asserts status 200 and returns the JSON body."""
         assert self.status == 200, f"{self.status}: {self.body[:1000]!r}"
         return self.json()
 
 
 class Http:
-    """Speaks to one address."""
+    """A client for one address."""
 
     def __init__(self, host: str, port: int, timeout: float = 10.0) -> None:
         self.host, self.port, self.timeout = host, port, timeout
@@ -58,7 +58,7 @@ class Http:
             self._connection = None
 
     def connect(self) -> socket.socket:
-        """A raw connection to the same place."""
+        """Opens a raw connection to the same address."""
         return socket.create_connection((self.host, self.port), timeout=self.timeout)
 
     def request(

@@ -1,4 +1,4 @@
-"""The picture of elections in a browser: what it shows, and whether everybody can use it."""
+"""Reads the dashboard's incident diagram in a browser, and checks its layout and accessibility."""
 
 from dataclasses import dataclass
 from importlib.resources import files
@@ -10,7 +10,7 @@ MESSAGES = """rows => rows.map(row => [
   row.dataset.kind, row.dataset.from, row.dataset.to, row.cells[0].textContent,
   row.cells[2].dataset.at === undefined ? null : Number(row.cells[2].dataset.at),
 ])"""
-# Labels that cover each other, or leave their drawing.
+# Finds labels that overlap or overflow their drawing.
 MISPLACED = """drawings => drawings.flatMap(drawing => {
   const frame = drawing.getBoundingClientRect();
   const texts = [...drawing.querySelectorAll("text")];
@@ -36,7 +36,7 @@ class Message:
 
 @dataclass(frozen=True)
 class Told:
-    """What the picture tells of the incident that it shows. The steps are without their times."""
+    """The text of the displayed incident. The steps are without their timestamps."""
 
     cause: str
     title: str
@@ -59,13 +59,13 @@ def told(page: Page) -> Told:
 
 
 def assert_fits(page: Page) -> None:
-    """The page is no wider than its window, and each label of the drawings can be read."""
+    """Asserts that the page is no wider than its window, and that every label is readable."""
     assert page.evaluate("() => document.documentElement.scrollWidth - innerWidth") <= 0
     assert page.locator(".picture svg").evaluate_all(MISPLACED) == []
 
 
 def assert_accessible(page: Page) -> None:
-    """axe finds nothing."""
+    """Asserts that axe finds no violations."""
     if not page.evaluate("() => 'axe' in window"):
         page.evaluate(files("axe_playwright_python").joinpath("axe.min.js").read_text())
     found = page.evaluate("() => axe.run({ resultTypes: ['violations'], preload: false })")["violations"]

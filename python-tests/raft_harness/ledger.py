@@ -18,7 +18,7 @@ from raft_harness.waiting import eventually
 
 
 class Ledger(Database):
-    """No constraint keeps a payment from entering twice."""
+    """Has no uniqueness constraint, so that a payment that is applied twice shows."""
 
     tables = "CREATE TABLE payments (number INTEGER, name TEXT, amount INTEGER)"
     applied = 0

@@ -1,4 +1,4 @@
-"""libraft.so by ctypes: each function of the header with the types it declares. Needs nothing but Python."""
+"""ctypes bindings for libraft.so, with the types from its header. Needs only the standard library."""
 
 import ctypes
 from collections.abc import Callable
@@ -39,7 +39,7 @@ class Event(ctypes.Structure):
 
 
 def ctype(text: str) -> Any:
-    """The type for ctypes; every pointer is a plain address."""
+    """The ctypes type for a C type. Every pointer is a plain address."""
     is_address = text.endswith(("*", "_callback"))
     return ctypes.c_void_p if is_address else SCALARS[text]
 
@@ -63,28 +63,28 @@ class Library:
         return symbol
 
     def ok(self, name: str, *arguments: Any) -> None:
-        """A call that has to succeed."""
+        """Makes a call that must succeed."""
         status = getattr(self, name)(*arguments)
         assert status == STATUS["RAFT_OK"], f"{name}: {status} {self.message()}"
 
     def made(self, name: str, *arguments: Any) -> int:
-        """What a call hands over through its last parameter."""
+        """Makes a call, and returns the value of its last parameter, an out-parameter."""
         place = ctypes.c_void_p()
         self.ok(name, *arguments, ctypes.addressof(place))
         assert place.value
         return place.value
 
     def message(self) -> str:
-        """The last error's message, of this thread."""
+        """This thread's last error message."""
         text = ctypes.string_at(self.raft_last_error_message())
         return text.decode()
 
     def node(self, port: int, node_id: bytes = b"n", start: bool = True) -> int:
-        """A node that is a cluster of its own, in memory."""
+        """A single-node cluster in memory."""
         config = self.made("raft_node_config_new", node_id, port)
         self.ok("raft_node_config_set_peers", config, node_id + b"=127.0.0.1:%d" % port)
         self.ok("raft_node_config_set_ephemeral", config, True)
-        # Nobody else stands for election: there is nothing to wait for.
+        # There is no other candidate, so the election timeout can be short.
         self.ok("raft_node_config_set_heartbeat_interval_ms", config, 10)
         self.ok("raft_node_config_set_election_timeout_ms", config, 20, 30)
         node = self.made("raft_node_open", config)

@@ -1,7 +1,7 @@
-"""Writers whose every outcome is known, and the exact check of what must be there afterwards.
+"""Writers that record the outcome of every write, and an exact check of the store afterwards.
 
-Each writer owns its keys, so that what a key may hold follows from this writer's own history: one key for
-each write (`u/<writer>/<n>`), and one that counts up (`c/<writer>`).
+Each writer has its own keys, so that their allowed values follow from its history alone: one key per write
+(`u/<writer>/<n>`), and one counter (`c/<writer>`).
 """
 
 import itertools
@@ -20,7 +20,7 @@ from raft_harness.waiting import eventually
 
 
 class Outcome(Enum):
-    """What a writer knows of a write."""
+    """The outcome of a write, as far as its writer knows."""
 
     ACKED = "acked"
     UNKNOWN = "unknown"
@@ -31,7 +31,7 @@ REFUSALS = {(429, "overloaded"), (503, "no_leader"), (503, "shutting_down")}
 
 
 def judge(reply: Reply) -> Outcome:
-    """What an answer to a write means; anything the contract does not name is an error."""
+    """Maps a response to an outcome. Any response that the API does not document is an error."""
     if reply.status == 200:
         return Outcome.ACKED
     if (reply.status, reply.code) == (504, "timeout"):
@@ -43,7 +43,7 @@ def judge(reply: Reply) -> Outcome:
 
 @dataclass
 class Write:
-    """One write and what became of it."""
+    """One write and its outcome."""
 
     key: str
     value: Any
@@ -53,7 +53,7 @@ class Write:
 
 @dataclass
 class Tally:
-    """What the writers saw, and what was found afterwards."""
+    """The counts of outcomes, and the problems that the check found."""
 
     acked: int = 0
     unknown: int = 0
@@ -81,7 +81,7 @@ class Worker(threading.Thread):
     def run(self) -> None:
         try:
             self.work()
-        except BaseException as error:  # shown by Crowd.raise_errors
+        except BaseException as error:  # reported by Crowd.raise_errors
             self.error = error
 
     def work(self) -> None:
@@ -92,7 +92,7 @@ class Worker(threading.Thread):
 
 
 class Crowd:
-    """Threads that work for as long as the block lasts."""
+    """A context manager that runs worker threads."""
 
     def __init__(self, threads: Sequence[Worker]) -> None:
         self.threads = list(threads)
@@ -116,14 +116,14 @@ class Crowd:
             assert not hanging, f"these hang: {hanging}"
 
     def raise_errors(self) -> None:
-        """Fails if a thread has met something that the contract does not allow."""
+        """Fails if a thread has seen a response that the API does not allow."""
         for thread in self.threads:
             if thread.error is not None:
                 raise AssertionError(f"{thread.label} failed") from thread.error
 
 
 class Writer(Worker):
-    """Writes one thing after another through nodes chosen at random, until told to stop."""
+    """Sends one write at a time to random nodes, until it is stopped."""
 
     def __init__(
         self, name: str, nodes: Sequence[Node], seed: int, pace: float, timeout: float, query: str
@@ -160,7 +160,7 @@ class Writer(Worker):
         self.writes.append(Write(key, value, outcome, revision))
 
     def speak_to(self, nodes: Sequence[Node]) -> None:
-        """From its next write on, through these nodes."""
+        """Uses these nodes from the next write on."""
         self._doors = [Http(node.host, node.port, self.timeout) for node in nodes]
 
 
@@ -181,7 +181,7 @@ class Load(Crowd):
         super().__init__(self.writers)
 
     def speak_to(self, nodes: Sequence[Node]) -> None:
-        """The members have changed."""
+        """Redirects the writers after a membership change."""
         for writer in self.writers:
             writer.speak_to(nodes)
 
@@ -190,12 +190,12 @@ class Load(Crowd):
         return sum(writer.acked for writer in self.writers)
 
     def wait_for_progress(self, acks: int = 20, timeout: float = 20.0) -> None:
-        """Waits until so many more writes were acknowledged."""
+        """Waits until the given number of further writes is acknowledged."""
         before = self.acked
         eventually(lambda: self.acked >= before + acks, f"{acks} more writes are acknowledged", timeout)
 
     def check(self, store: dict[str, Any]) -> Tally:
-        """Holds a store against all that was written."""
+        """Checks a store against all writes."""
         tally = Tally()
         written: dict[str, list[Write]] = {}
         for write in itertools.chain.from_iterable(writer.writes for writer in self.writers):
@@ -216,8 +216,11 @@ class Load(Crowd):
 
 
 def _check_key(tally: Tally, key: str, writes: list[Write], store: dict[str, Any]) -> None:
-    """The key holds its last acknowledged write, or one of unknown outcome: an unknown write may still have
-    happened after a later one, since nobody was told that it had not."""
+    """The key must hold its last acknowledged write, or one with an unknown outcome.
+
+    A write with an unknown outcome may take effect even after a later one, because it was never reported as
+    failed.
+    """
     count = {outcome: sum(w.outcome is outcome for w in writes) for outcome in Outcome}
     tally.acked += count[Outcome.ACKED]
     tally.unknown += count[Outcome.UNKNOWN]

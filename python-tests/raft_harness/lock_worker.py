@@ -1,6 +1,6 @@
-"""A program that takes a lock again and again, and writes under it. It prints its events in JSON, one a line.
+"""A program that repeatedly acquires a lock and writes under it. It prints events as JSON lines.
 
-Arguments: `work` or `watch`, the time of a lease in seconds, and the nodes.
+Arguments: `work` or `watch`, the lease's TTL in seconds, and the endpoints.
 """
 
 import json
@@ -19,7 +19,7 @@ def tell(event: str, at: float, number: int, revision: int = 0) -> None:
 
 
 def work(client: RaftClient, ttl: float) -> None:
-    """Holds the lock for a moment, and writes its token as often as it can."""
+    """Holds the lock briefly, and writes its fencing token as often as it can."""
     lock = Lock(client, NAME, ttl)
     try:
         if not lock.acquire(30):
@@ -29,7 +29,7 @@ def work(client: RaftClient, ttl: float) -> None:
         while (began := time.monotonic()) < until:
             if lock.is_held:
                 tell("held", began, lock.token)
-            # Written in any case: the guard alone must keep out what comes too late.
+            # Written unconditionally: the guard alone must reject writes of a former holder.
             written = client.txn([lock.guard], [Key(RESOURCE).set(lock.token)])
             tell("wrote" if written else "refused", time.monotonic(), lock.token, written.revision)
             time.sleep(0.01)
@@ -40,7 +40,7 @@ def work(client: RaftClient, ttl: float) -> None:
 
 
 def watch(node: str) -> None:
-    """Tells each term that this node leads."""
+    """Prints each term in which this node is the leader."""
     told = 0
     with RaftClient([node], timeout=1) as client:
         while True:

@@ -1,4 +1,4 @@
-"""Members of every kind in one cluster: the command, a Python program, a C program, this process itself."""
+"""A cluster that mixes `raft-server`, Python programs, C programs and nodes in the test process."""
 
 import sys
 from collections.abc import Sequence
@@ -13,7 +13,7 @@ from raft_harness.ports import free_ports
 
 
 class PythonNode(CNode):
-    """A node in a Python program, which answers on stdin and stdout as a C program's does."""
+    """A node in a Python program, with the same commands on stdin as the C program."""
 
     def command(self) -> list[str | Path]:
         host = Path(__file__).with_name("python_node_program.py")
@@ -70,7 +70,7 @@ class MixedCluster(Cluster):
 
 
 def set_through(node: Node, key: str, value: Any) -> bool:
-    """Sets a key through the node's own door; whether that was acknowledged."""
+    """Sets a key through the node's native API, and returns whether the write was acknowledged."""
     if isinstance(node, ModuleNode):
         assert node.module is not None
         return node.module.set(key, value, timeout=10) > 0
@@ -80,7 +80,7 @@ def set_through(node: Node, key: str, value: Any) -> bool:
 
 
 def get_through(node: Node, key: str) -> Any:
-    """Reads a key through the node's own door."""
+    """Reads a key through the node's native API."""
     if isinstance(node, ModuleNode):
         assert node.module is not None
         return node.module.get(key, timeout=10)

@@ -1,6 +1,6 @@
-"""Every node on a host of its own: network namespaces joined by a bridge, so that links can be cut.
+"""Puts each node in a network namespace, joined by a bridge, so that nodes can be partitioned.
 
-The test speaks to the nodes from the namespace of the bridge; nothing leaves the namespaces. Needs root,
+The test connects to the nodes from the bridge's namespace, and no traffic leaves the namespaces. Needs root,
 iproute2 and iptables.
 """
 
@@ -25,7 +25,7 @@ _numbers = itertools.count()
 
 
 def why_not() -> str | None:
-    """What keeps this machine from having namespaces; None where they work."""
+    """The reason why network namespaces are unavailable on this host, or None if they work."""
     if os.geteuid() != 0:
         return "network namespaces need root"
     if missing := [tool for tool in ("ip", "iptables") if shutil.which(tool) is None]:
@@ -49,7 +49,7 @@ def run(*command: str) -> None:
 
 @contextmanager
 def inside(namespace: str) -> Iterator[None]:
-    """This thread's new sockets belong to the namespace; they stay there for good."""
+    """Creates this thread's sockets in the namespace. They stay in it after the block ends."""
     with Path("/proc/thread-self/ns/net").open() as home, Path(f"/run/netns/{namespace}").open() as there:
         _enter(there.fileno())
         try:
@@ -64,7 +64,7 @@ def _enter(descriptor: int) -> None:
 
 
 class HttpInside(Http):
-    """Speaks from within a namespace."""
+    """An HTTP client that connects from inside a namespace."""
 
     def __init__(self, namespace: str, host: str, port: int, timeout: float = 10.0) -> None:
         super().__init__(host, port, timeout)
@@ -76,7 +76,7 @@ class HttpInside(Http):
 
 
 class HostNode(Node):
-    """A node in a namespace of its own."""
+    """A node in its own network namespace."""
 
     def __init__(self, cluster: "NamespaceCluster", n: int) -> None:
         super().__init__(cluster, f"node_{n}", PORT)
@@ -94,7 +94,7 @@ class HostNode(Node):
 
 
 class NamespaceCluster(Cluster):
-    """A cluster whose links can be cut."""
+    """A cluster that can be partitioned."""
 
     def __init__(
         self,
@@ -131,22 +131,22 @@ class NamespaceCluster(Cluster):
         return [node for node in self.nodes if isinstance(node, HostNode)]
 
     def cut(self, one: Node, other: Node) -> None:
-        """Drops every packet between the two from now on. Connections stay open: nobody is told."""
+        """Drops all packets between the two nodes. Connections stay open, and neither side is notified."""
         self.split([one], [other])
 
     def cut_off(self, node: Node) -> None:
-        """Cuts a node off from all others; the test still reaches it."""
+        """Isolates a node from all others. The test can still reach it."""
         self.split([node], self.others(node))
 
     def split(self, left: Sequence[Node], right: Sequence[Node]) -> None:
-        """Cuts all of these off from all of those."""
+        """Partitions the two groups from each other."""
         for here, there in ((left, right), (right, left)):
             for node in here:
                 self.deafen(node, there)
 
     @staticmethod
     def deafen(node: Node, sources: Sequence[Node], share: float = 1.0) -> None:
-        """The node no longer hears the sources: of their packets this share, drawn at random, is dropped."""
+        """Drops this share of the packets from the sources to the node, at random."""
         assert isinstance(node, HostNode)
         rule = ["-s", ",".join(source.host for source in sources), "-j", "DROP"]
         if share < 1:
@@ -154,7 +154,7 @@ class NamespaceCluster(Cluster):
         run("ip", "netns", "exec", node.namespace, "iptables", "-w", "-A", "INPUT", *rule)
 
     def heal(self) -> None:
-        """Undoes every cut."""
+        """Removes all partitions."""
         for node in self._hosts():
             run("ip", "netns", "exec", node.namespace, "iptables", "-w", "-F", "INPUT")
 

@@ -1,4 +1,4 @@
-"""What node_1 sends to node_0 as a member."""
+"""Valid peer protocol messages from node_1 to node_0."""
 
 STREAM = {
     "connection": "upgrade",

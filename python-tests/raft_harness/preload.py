@@ -1,4 +1,4 @@
-"""Libraries that are loaded into a node before all others, to change what the machine does to it."""
+"""LD_PRELOAD libraries that inject faults into a node's system calls."""
 
 import shutil
 import subprocess
@@ -11,7 +11,7 @@ from raft_harness.cluster import Node
 
 @cache
 def library(name: str) -> Path:
-    """`NAME.c` beside this file, compiled once a run."""
+    """Compiles `NAME.c` from this folder, once per run."""
     compiler = shutil.which("cc")
     assert compiler, "a C compiler is needed"
     source = Path(__file__).with_name(f"{name}.c")
@@ -22,18 +22,18 @@ def library(name: str) -> Path:
 
 
 class Control:
-    """A file that tells such a library what to do to one node."""
+    """The file that controls such a library in one node."""
 
     def __init__(self, node: Node, name: str) -> None:
         self._name, self._file = name, node.cluster.directory / f"{node.node_id}.{name}"
 
     def before(self, command: list[str | Path]) -> list[str | Path]:
-        """The command with the library, which finds the file in a variable with its own name."""
+        """Adds LD_PRELOAD, and the file's path in a variable that is named after the library."""
         preload = [f"LD_PRELOAD={library(self._name)}", f"{self._name.upper()}={self._file}"]
         return ["env", *preload, *command]
 
     def tell(self, text: str) -> None:
-        """From now on."""
+        """Replaces the file's content atomically."""
         unfinished = self._file.with_suffix(".new")
         unfinished.write_text(text)
         unfinished.rename(self._file)

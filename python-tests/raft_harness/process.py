@@ -19,7 +19,7 @@ def build_directory() -> Path:
 
 
 def server_binary() -> Path:
-    """The shipped command: RAFT_SERVER_BIN, or the one in the build directory."""
+    """The server binary: RAFT_SERVER_BIN, or the one in the build directory."""
     path = Path(os.environ.get("RAFT_SERVER_BIN", build_directory() / "raft-server")).resolve()
     assert path.exists(), (
         f"{path} is not there: RAFT_PROFILE={build_directory().name} .ci/build, or set RAFT_SERVER_BIN"
@@ -28,10 +28,10 @@ def server_binary() -> Path:
 
 
 def clean_environment() -> dict[str, str]:
-    """This process's environment without what would configure a node or a client.
+    """This process's environment without the variables that configure a node or a client.
 
-    A child that is given none gets the C library's, and that also holds what was set behind Python's back, as
-    readline sets COLUMNS.
+    A child without an explicit environment inherits the C library's, which also has variables that are
+    missing from os.environ, such as readline's COLUMNS.
     """
     return {name: value for name, value in os.environ.items() if not name.startswith("RAFT_")}
 
@@ -40,10 +40,10 @@ _alive: "weakref.WeakSet[Process]" = weakref.WeakSet()
 
 
 class Process:
-    """A command in a session of its own, its output in a file.
+    """A child process in its own session, with its output in a file.
 
-    The kernel kills it when the thread that started it ends (setpriv --pdeathsig), so start it from the main
-    thread. Whatever still runs when Python exits, by Ctrl-C too, is killed.
+    The kernel kills it when the thread that started it exits (setpriv --pdeathsig), so start it from the main
+    thread. Any that still run when Python exits, also on Ctrl-C, are killed.
     """
 
     def __init__(
@@ -83,16 +83,16 @@ class Process:
             os.kill(self.pid, number)
 
     def kill(self) -> None:
-        """kill -9, and waits for the kernel to have done it."""
+        """Sends SIGKILL and waits for the process to exit."""
         self.send(signal.SIGKILL)
         self.child.wait(timeout=30)
 
     def wait(self, timeout: float = 10.0) -> int:
-        """The exit code."""
+        """Waits for the process to exit, and returns its exit code."""
         return self.child.wait(timeout=timeout)
 
     def output(self, since: int = 0) -> str:
-        """All it has said on stdout and stderr."""
+        """Its stdout and stderr so far."""
         return self.log.read_bytes()[since:].decode(errors="replace")
 
 

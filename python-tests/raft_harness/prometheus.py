@@ -25,7 +25,7 @@ def _seconds(text: str) -> float:
 
 
 def hurried(rules: str, times: float, patience: float = float("inf")) -> str:
-    """The rules with periods that are so many times shorter. None waits longer than `patience` seconds."""
+    """The rules with their periods divided by the factor, and no wait longer than `patience` seconds."""
 
     def window(found: re.Match[str]) -> str:
         return f"[{max(1000, round(_seconds(found[1]) * 1000 / times))}ms]"
@@ -88,7 +88,7 @@ class Prometheus:
             return False
 
     def ask(self, question: str) -> list[dict[str, Any]]:
-        """The answer to a query: labels and values."""
+        """Runs a query, and returns labels and values."""
         address = f"http://127.0.0.1:{self.port}/api/v1/query?query={urllib.parse.quote(question)}"
         with urllib.request.urlopen(address, timeout=30) as answer:
             found: list[dict[str, Any]] = json.load(answer)["data"]["result"]
@@ -108,7 +108,7 @@ class Prometheus:
         return found
 
     def fires(self, alert: str) -> bool:
-        """Whether it does so now."""
+        """Whether the alert is firing now."""
         return bool(self.ask(f'ALERTS{{alertstate="firing", alertname="{alert}"}}'))
 
     def __enter__(self) -> Self:

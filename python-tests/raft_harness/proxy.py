@@ -1,4 +1,4 @@
-"""TCP proxies that make a network slow: few bytes a second, or a long way."""
+"""TCP proxies that limit bandwidth or add latency."""
 
 import contextlib
 import queue
@@ -12,9 +12,9 @@ PIECE = 16 << 10
 
 
 class SlowProxy:
-    """Stands before one address of this machine; a context manager.
+    """A proxy that limits the bandwidth to one local address, as a context manager.
 
-    What goes to that address is slowed down, all connections together; what comes back is not.
+    The limit applies to all connections together. The return direction is not limited.
     """
 
     def __init__(self, target: int, bytes_per_second: float) -> None:
@@ -35,15 +35,15 @@ class SlowProxy:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self._closed = True
-        _close(self._listener)  # without the shutdown, a thread that waits would accept one more
+        _close(self._listener)  # without the shutdown, a blocked thread would accept one more
         self.cut()
 
     def limit(self, bytes_per_second: float) -> None:
-        """So much passes from now on."""
+        """Sets the bandwidth limit."""
         self._seconds_per_byte = 1 / bytes_per_second
 
     def cut(self) -> None:
-        """Closes every connection; what was under way is lost."""
+        """Closes every connection. Data in flight is lost."""
         with self._lock:
             cut, self._open = self._open, []
         for end in cut:
@@ -87,10 +87,7 @@ class SlowProxy:
 
 
 class FarProxy(SlowProxy):
-    """Stands before one address of this machine as if that were far away.
-
-    Whatever passes, in either direction, arrives this many seconds later.
-    """
+    """A proxy that delays all data to and from one local address by the given seconds."""
 
     def __init__(self, target: int, seconds: float) -> None:
         self.seconds = seconds
@@ -124,7 +121,7 @@ class FarProxy(SlowProxy):
 
 
 def _close(end: socket.socket) -> None:
-    # Another thread may be reading from it: shutting it down wakes that.
+    # The shutdown wakes any other thread that is blocked reading from it.
     with contextlib.suppress(OSError):
         end.shutdown(socket.SHUT_RDWR)
     end.close()

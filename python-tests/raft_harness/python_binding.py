@@ -1,4 +1,4 @@
-"""The Python module in tests: a node alone in this process, and Python programs that use the module."""
+"""Helpers for testing raft_py: nodes in the test process, and Python subprocesses that use it."""
 
 import os
 import subprocess
@@ -15,14 +15,14 @@ from raft_harness.ports import free_ports
 
 
 def solo(**settings: object) -> RaftNode:
-    """A cluster of one, in memory unless told otherwise; not started."""
+    """A single-node cluster, in memory by default. It is not started."""
     port = free_ports(1)[0]
     settings = {"ephemeral": "data_dir" not in settings, **settings}
     return RaftNode("solo", port, peers={"solo": f"127.0.0.1:{port}"}, **settings)  # type: ignore[arg-type]
 
 
 def lonely(**settings: Any) -> RaftNode:
-    """One of three nodes, the others of which are not there: it has no leader; not started."""
+    """One node of three whose peers do not exist, so that it never has a leader. It is not started."""
     ports = free_ports(3)
     peers = {f"n{n}": f"127.0.0.1:{port}" for n, port in enumerate(ports)}
     return RaftNode("n0", ports[0], peers=peers, ephemeral=True, **settings)
@@ -37,18 +37,18 @@ from raft_harness.python_binding import lonely, solo
 
 
 def environment() -> dict[str, str]:
-    """For a Python program that finds the harness."""
+    """The environment for a Python subprocess that imports the harness."""
     harness = str(Path(__file__).resolve().parents[1])
     return {**os.environ, "PYTHONPATH": harness, "PYTHONDONTWRITEBYTECODE": "1"}
 
 
 def command(program: str) -> list[str]:
-    """A Python program after `PRELUDE`."""
+    """The command that runs `PRELUDE` and then the program."""
     return [sys.executable, "-u", "-X", "faulthandler", "-c", PRELUDE + textwrap.dedent(program)]
 
 
 def run(program: str, timeout: float = 60) -> "subprocess.CompletedProcess[str]":
-    """Runs a Python program to its end, which has to come in time."""
+    """Runs a Python program to completion, within the timeout."""
     return subprocess.run(
         command(program), capture_output=True, text=True, timeout=timeout, check=False, env=environment()
     )
@@ -56,7 +56,7 @@ def run(program: str, timeout: float = 60) -> "subprocess.CompletedProcess[str]"
 
 @contextmanager
 def running(program: str) -> Iterator["subprocess.Popen[str]"]:
-    """A Python program that runs until it has ended or the test has."""
+    """Runs a Python program in the background, and kills it when the block ends."""
     with subprocess.Popen(
         command(program), stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env=environment()
     ) as process:

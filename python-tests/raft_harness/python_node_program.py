@@ -1,6 +1,6 @@
-"""A Python program with a node in it, which does what it reads on stdin: `NODE_ID PORT PEERS DATA_DIR`.
+"""A Python program with an embedded node that executes commands from stdin: `NODE_ID PORT PEERS DATA_DIR`.
 
-Its words are those of examples/c/node.c. It is run as a program of its own, by raft_harness.mixed_cluster.
+The commands are those of examples/c/node.c. raft_harness.mixed_cluster runs it as a subprocess.
 """
 
 import json

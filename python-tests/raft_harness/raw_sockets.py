@@ -1,4 +1,4 @@
-"""Raw sockets: what no HTTP client would send."""
+"""Sends malformed or slow requests over raw sockets."""
 
 import contextlib
 import socket
@@ -11,11 +11,11 @@ from raft_harness.cluster import Node
 def send_raw(
     node: Node, data: bytes | Iterable[bytes], wait: float = 5.0, close_write: bool = False
 ) -> bytes:
-    """Sends bytes as they are; returns what comes back until the other side closes or is silent so long."""
+    """Sends the bytes, and returns what arrives until the server closes or the wait times out."""
     answer = b""
     with node.http.connect() as sock:
         sock.settimeout(wait)
-        # Whoever has heard enough answers and closes; what he said is there to be read all the same.
+        # A server may respond and close before the request is complete. The response is still readable.
         with contextlib.suppress(OSError):
             for piece in [data] if isinstance(data, bytes) else data:
                 sock.sendall(piece)
@@ -30,7 +30,7 @@ def send_raw(
 
 
 def is_whole(answer: bytes) -> bool:
-    """Whether a whole HTTP answer with a length is there."""
+    """Whether this is a complete HTTP response with a Content-Length."""
     head, separator, body = answer.partition(b"\r\n\r\n")
     if not separator:
         return False
@@ -42,13 +42,13 @@ def is_whole(answer: bytes) -> bool:
 
 
 def status_of(answer: bytes) -> int | None:
-    """The HTTP status of raw bytes; None where there is none."""
+    """The HTTP status in a raw response, or None if there is none."""
     parts = answer.split(b" ", 2)
     return int(parts[1]) if answer.startswith(b"HTTP/1.1 ") and parts[1].isdigit() else None
 
 
 def drip(sock: socket.socket, data: bytes, interval: float, most: float) -> float:
-    """Sends one byte at a time until the other side has had enough; how long that took."""
+    """Sends one byte at a time until the server responds or disconnects, and returns how long that took."""
     began = time.monotonic()
     sock.settimeout(interval)
     for n in range(len(data)):
@@ -58,7 +58,7 @@ def drip(sock: socket.socket, data: bytes, interval: float, most: float) -> floa
             sock.sendall(data[n : n + 1])
             if not sock.recv(65536):
                 break
-            break  # an answer: it has had enough
+            break  # the server has responded
         except TimeoutError:
             continue
         except OSError:

@@ -1,11 +1,11 @@
-/* A disk that can be made sick while a node runs on it: preloaded into the node, it looks at the word in the file
+/* Injects disk faults into a running node. Preloaded into the node, it reads the fault mode from the file
  * that SICK_DISK names before each flush and each write.
  *
- *   hang  flushes do not return until the word is gone
+ *   hang  flushes do not return until the mode is cleared
  *   eio   flushes fail
- *   cow   a write into a segment finds no room, as on a file system that copies on write
- *   thin  the flush of a segment finds no room, as on a thin volume
- *   snap  the flush of a snapshot finds no room
+ *   cow   a write to a segment fails with ENOSPC, as on a copy-on-write file system
+ *   thin  the flush of a segment fails with ENOSPC, as on a thin-provisioned volume
+ *   snap  the flush of a snapshot fails with ENOSPC
  *   slow  each flush takes 0.6 s
  *
  * After a failed flush the kernel may have dropped what it could not write. A node that flushes the same open file

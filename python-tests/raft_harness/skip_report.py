@@ -1,4 +1,4 @@
-"""Tests that did not run: which, why, and what to install so that they do.
+"""A pytest plugin that reports which tests were skipped, why, and what to install to run them.
 
 CI installs every program, so there a test that is skipped for a missing one fails.
 """
@@ -38,7 +38,7 @@ def packages(reason: str) -> set[str]:
 
 
 def told(left_out: dict[str, list[str]]) -> Iterator[str]:
-    """Lines about tests by the reason why they did not run, the most frequent first."""
+    """Formats the skipped tests by reason, the most frequent first."""
     if not left_out:
         return
     count = sum(map(len, left_out.values()))
@@ -69,7 +69,7 @@ def _fail_in_ci(report):
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Names them behind the results."""
+    """Lists the skipped tests after the results."""
     left_out: dict[str, list[str]] = {}
     for report in terminalreporter.stats.get("skipped", []):
         if isinstance(report.longrepr, tuple):

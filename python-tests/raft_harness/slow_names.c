@@ -1,5 +1,5 @@
-/* A name server that does not answer: preloaded into a node, it makes each lookup of a name take as many
- * seconds as the file says that SLOW_NAMES names.
+/* Simulates an unresponsive DNS server. Preloaded into a node, it delays each lookup by the number of
+ * seconds in the file that SLOW_NAMES names.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>

@@ -1,4 +1,4 @@
-"""Nodes that speak TLS, and the certificates for them."""
+"""Nodes that use TLS, and their certificates."""
 
 import shutil
 import socket
@@ -14,7 +14,7 @@ from raft_harness.http import Http
 from raft_harness.ports import free_ports
 from raft_harness.process import server_binary
 
-# What `openssl ca` needs to know. Unlike `openssl x509`, it takes the second at which a certificate ends.
+# The configuration of `openssl ca`. Unlike `openssl x509`, it can set the expiry to the second.
 OPENSSL_CA = """
 [ca]
 default_ca = default
@@ -52,12 +52,12 @@ class Certificates:
         return self.directory / "ca.crt"
 
     def options(self, name: str) -> list[str | Path]:
-        """The options of a node."""
+        """The TLS flags for a node."""
         cert, key = (self.directory / f"{name}.{kind}" for kind in ("crt", "key"))
         return ["--tls-ca", self.authority, "--tls-cert", cert, "--tls-key", key]
 
     def expire(self, seconds: int = 0) -> None:
-        """Makes the certificate `expired`, which is over after so many seconds."""
+        """Creates the certificate `expired`, which expires after the given seconds."""
         run = partial(subprocess.run, cwd=self.directory, check=True, capture_output=True)
         run(["openssl", "req", "-new", "-key", "client.key", "-subj", "/CN=client", "-out", "expired.csr"])
         (self.directory / "expired.cnf").write_text(OPENSSL_CA)
@@ -69,7 +69,7 @@ class Certificates:
         shutil.copy(self.directory / "client.key", self.directory / "expired.key")
 
     def context(self, name: str | None = None) -> ssl.SSLContext:
-        """What a client needs that trusts this authority, and has this certificate."""
+        """A client's SSL context that trusts this CA and presents the named certificate."""
         context = ssl.create_default_context(cafile=self.authority)
         if name is not None:
             context.load_cert_chain(self.directory / f"{name}.crt", self.directory / f"{name}.key")
@@ -77,7 +77,7 @@ class Certificates:
 
 
 class SecureHttp(Http):
-    """Speaks TLS to one address."""
+    """An HTTPS client for one address."""
 
     def __init__(self, host: str, port: int, context: ssl.SSLContext) -> None:
         super().__init__(host, port)
@@ -110,7 +110,7 @@ class SecureNode(Node):
 
 
 class SecureCluster(Cluster):
-    """Nodes with certificates of one authority."""
+    """Nodes whose certificates come from one certificate authority."""
 
     certificates: Certificates
 

@@ -8,13 +8,13 @@ T = TypeVar("T")
 
 
 class Missed(AssertionError):
-    """A condition did not come true before its deadline."""
+    """A condition did not become true before its deadline."""
 
 
 def eventually(
     attempt: Callable[[], T | None], what: str, timeout: float = 30.0, interval: float = 0.02
 ) -> T:
-    """Repeats `attempt` until it returns something true; an AssertionError counts as not yet."""
+    """Retries `attempt` until it returns a true value. An AssertionError also causes a retry."""
     deadline = time.monotonic() + timeout
     last: object = None
     while True:

@@ -44,7 +44,7 @@ class Watch:
         assert self._answer.status == 200, self._answer.read()
         assert self._answer.getheader("content-type") == "text/event-stream"
         assert self._answer.getheader("x-accel-buffering") == "no"
-        # The last id: a later watch can go on from there.
+        # The id of the last event, from which a later watch can resume.
         self.since: int | None = None
 
     def __enter__(self) -> Self:

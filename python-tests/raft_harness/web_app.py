@@ -35,7 +35,7 @@ def record(line: str) -> None:
 
 
 def work() -> None:
-    """Writes a new name to the store and to the shared object, while it has the lock."""
+    """Writes a new name to the store and to the shared object while holding the lock."""
     name = uuid.uuid4().hex
     try:
         with Lock(client, "lock", ttl=3) as lock:

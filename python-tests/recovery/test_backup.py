@@ -1,4 +1,4 @@
-"""A cluster restored from a backup of another: the state of one log index, whatever is written then."""
+"""A cluster restored from a backup has the state of one log index, despite concurrent writes."""
 
 import json
 import re
@@ -15,7 +15,7 @@ from raft_harness.process import server_binary
 
 
 class Writer:
-    """Writes keys of its own until it is told to stop, and remembers at which revision each was written."""
+    """Writes its own keys until it is stopped, and records the revision of each."""
 
     def __init__(self, node: Node) -> None:
         self.node, self.revisions = node, dict[str, int]()
@@ -93,7 +93,7 @@ def test_restored_elsewhere_it_is_the_state_at_one_index(make_cluster: MakeClust
 
 
 def test_one_backup_on_three_machines(make_cluster: MakeCluster, tmp_path: Path) -> None:
-    """Each directory would be a cluster of its own, and all would say that they are well."""
+    """Each directory would become a separate cluster, and all would report that they are healthy."""
     old = make_cluster(1).start()
     old[0].set_eventually("k", "v")
     backup = tmp_path / "backup"

@@ -1,4 +1,4 @@
-"""A member's disk goes back in time, or a copy of its data directory is started: the others notice."""
+"""The cluster detects a member's disk rollback, and a second node on a copy of its data directory."""
 
 from pathlib import Path
 
@@ -20,12 +20,12 @@ def test_a_member_whose_disk_went_back_catches_up_and_votes_again(cluster: Clust
     gone_back.restore_disk_image()
     gone_back.start().wait_answering()
     eventually(lambda: "disk went back in time" in gone_back.said(), "it says so")
-    # For a moment, the leader still takes it for the member that it was.
+    # For a moment, the leader still treats it as a voter.
     eventually(lambda: "the node may vote" in gone_back.said(), "it is admitted again", 20)
     eventually(lambda: leader.member_roles()[gone_back.node_id] == "voter", "it votes again", 20)
     eventually(lambda: gone_back.why()["ok"] and not leader.problem_codes(), "all is well again")
 
-    # Now it is needed: two of three elect, and two of three acknowledge.
+    # Now the quorum needs it, both for elections and for writes.
     other.kill()
     leader.http.set_key("again", 1).ok()
     other.start().wait_healthy()

@@ -1,4 +1,4 @@
-"""Backups of clusters that run: fetched while clients write, cut off, damaged, and restored elsewhere."""
+"""Online backups: taken during writes, interrupted, corrupted, and restored elsewhere."""
 
 import json
 import re
@@ -27,7 +27,7 @@ TOLD = re.compile(
 
 @dataclass
 class Backup:
-    """A backup, and what was said of it."""
+    """A backup file, and what the command printed about it."""
 
     file: Path
     endpoint: str
@@ -54,7 +54,7 @@ def restore(backup: Backup | Path, node: Node) -> Done:
 
 
 def state_at(load: Load, index: int) -> dict[str, Any]:
-    """What the keys hold at a log index, by what the writers were told."""
+    """The store at a log index, derived from the writers' acknowledgements."""
     latest: dict[str, tuple[int, Any]] = {}
     for writer in load.writers:
         for write in writer.writes:
@@ -65,14 +65,17 @@ def state_at(load: Load, index: int) -> dict[str, Any]:
 
 
 def acknowledged(load: Load) -> int:
-    """A revision of a write that was acknowledged before this call, the highest that is known."""
+    """The highest known revision that was acknowledged before this call."""
     return max(write.revision for writer in load.writers for write in list(writer.writes))
 
 
 @pytest.mark.deadline(120)
 def test_under_load_it_is_the_state_at_one_index(make_cluster: MakeCluster, tmp_path: Path) -> None:
-    """Backups through each node while clients write: each holds every write up to one log index, among them
-    all that were acknowledged before it was asked for, and none after; restored, the state is that one."""
+    """Takes backups through each node while clients write.
+
+    Each backup contains exactly the writes up to one log index, including all that were acknowledged before
+    it was requested. Restoring it gives that state.
+    """
     old = make_cluster(3).start()
     backups, files = list[Backup](), dict[int, bytes]()
     with Load(old.nodes, writers=8, pace=0) as load:
@@ -81,7 +84,7 @@ def test_under_load_it_is_the_state_at_one_index(make_cluster: MakeCluster, tmp_
             before = acknowledged(load)
             backup = fetch(node, tmp_path / f"backup-{node.node_id}")
             assert backup.index > before
-            # The same file is on all nodes, byte by byte, but for one that was still busy with another.
+            # All nodes have an identical file, except one that was still busy with another snapshot.
             name = f"snapshot-{backup.index:020}"
             eventually(lambda: sum((node.data / name).exists() for node in old) > 1, f"all have {name}")  # noqa: B023
             files[backup.index] = backup.file.read_bytes()
@@ -91,7 +94,7 @@ def test_under_load_it_is_the_state_at_one_index(make_cluster: MakeCluster, tmp_
             backups.append(backup)
             load.wait_for_progress(200)
     written = len(old.assert_stores_equal())
-    # Nobody writes any more: the hash is the one that all nodes show.
+    # Writes have stopped, so the hash is the one that all nodes report.
     last = fetch(old[1], tmp_path / "last")
     for node in old:
         shown = eventually(lambda: _at(node, last.index), f"{node} is at the snapshot's index")  # noqa: B023
@@ -115,7 +118,7 @@ def _at(node: Node, index: int) -> str | None:
 
 
 def test_no_old_revision_comes_again(make_cluster: MakeCluster, tmp_path: Path) -> None:
-    """Watchers, fencing tokens and conditions go by revisions, and clients remember those of lost writes."""
+    """Watchers, fencing tokens and conditions use revisions, and clients remember those of lost writes."""
     old = make_cluster(1).start()
     kept = old[0].http.set_key("kept", 1).ok()["revision"]
     backup = fetch(old[0], tmp_path / "backup")
@@ -211,14 +214,14 @@ def test_to_stdout_and_not_to_a_terminal(calm_cluster: Cluster, tmp_path: Path) 
 
 
 def answers(body: bytes) -> bytes:
-    """A whole answer of one chunk."""
+    """A complete response with one chunk."""
     head = b"HTTP/1.1 200 OK\r\ncontent-type: application/octet-stream\r\ntransfer-encoding: chunked\r\n\r\n"
     return head + f"{len(body):x}\r\n".encode() + body + b"\r\n0\r\n\r\n"
 
 
 @contextmanager
 def node_that_sends(answer: bytes) -> Iterator[str]:
-    """Answers one request with these bytes, and closes the connection."""
+    """Responds to one request with these bytes, and closes the connection."""
     with socket.create_server(("127.0.0.1", 0)) as server:
 
         def serve() -> None:
@@ -234,7 +237,7 @@ def node_that_sends(answer: bytes) -> Iterator[str]:
 
 
 def test_what_is_not_whole_passes_for_nothing(calm_cluster: Cluster, tmp_path: Path) -> None:
-    """Cut off within the answer, an answer that ends too early, and a byte that was changed on the way."""
+    """A connection that closes mid-response, a truncated response, and a byte corrupted in transit."""
     calm_cluster[0].set_eventually("large", "x" * 100_000)
     whole = fetch(calm_cluster[0], tmp_path / "backup").file.read_bytes()
     changed = bytearray(whole)

@@ -1,4 +1,4 @@
-"""Recovery from a lost majority: `raft-server recover`, on the directories of real clusters."""
+"""Disaster recovery after quorum loss: `raft-server recover` on the directories of real clusters."""
 
 import json
 import re
@@ -44,7 +44,7 @@ def members(node: Node) -> list[dict[str, Any]]:
 
 
 def files(directory: Path) -> dict[Path, bytes]:
-    """Everything in it; the lock says who looked last."""
+    """All its files except the lock file, which records the last process that opened it."""
     return {
         path: path.read_bytes() for path in directory.rglob("*") if path.is_file() and path.name != "lock"
     }
@@ -56,7 +56,7 @@ def cluster_id(node: Node) -> str:
 
 
 def test_one_of_three_goes_on_alone(make_cluster: MakeCluster) -> None:
-    """All that the survivor has is there; nothing is done before it was told and asked for."""
+    """All of the survivor's data is kept, and nothing changes until the plan was shown and confirmed."""
     old = make_cluster(3).start()
     written = fill(old[0], 150)
     old.wait_stored()
@@ -97,8 +97,10 @@ def test_one_of_three_goes_on_alone(make_cluster: MakeCluster) -> None:
 
 
 def test_the_better_log_of_two_out_of_five(make_cluster: MakeCluster) -> None:
-    """One of the survivors has missed the last writes: both start with the log of the other. What comes back
-    of the old cluster is not let in."""
+    """One survivor has missed the last writes, so both start with the other's log.
+
+    Members of the old cluster that return are rejected.
+    """
     old = make_cluster(5).start()
     written = fill(old[0], 40)
     old.wait_stored()
@@ -141,7 +143,7 @@ def test_the_better_log_of_two_out_of_five(make_cluster: MakeCluster) -> None:
 
 
 def test_machines_that_met_the_old_cluster_join_the_new_one(make_cluster: MakeCluster) -> None:
-    """The others were started with empty directories before anybody thought of `recover`."""
+    """The others were started with empty directories before `recover` was run."""
     old = make_cluster(3).start()
     written = fill(old[0], 10)
     old.wait_stored()
@@ -169,13 +171,13 @@ def test_machines_that_met_the_old_cluster_join_the_new_one(make_cluster: MakeCl
         assert len(members(new[0])) == 3
         assert new.assert_stores_equal() == written
         assert new[0].why()["reasons"] == []
-        # Any two of them go on.
+        # Any two of them form a quorum.
         new[0].kill()
         eventually(new.leader, "another leads")
 
 
 def test_old_data_does_not_join_the_new_cluster(make_cluster: MakeCluster) -> None:
-    """It says that the directory has to go, and once it is gone the machine joins."""
+    """It reports that the directory must be removed, and joins once that is done."""
     old = make_cluster(3).start()
     fill(old[0], 5)
     old.wait_stored()
@@ -195,7 +197,7 @@ def test_old_data_does_not_join_the_new_cluster(make_cluster: MakeCluster) -> No
         back.start()
         back.wait_healthy()
         eventually(lambda: [m["role"] for m in members(new[0])] == ["voter"] * 2, "it is a member")
-        # A member of a cluster that lives stays in it, wherever --join leads.
+        # A member of a live cluster stays in it, whatever --join points to.
         back.kill()
         moved = Joining(make_cluster(1).start(), back.node_id, back.port)
         back.data.rename(moved.data)

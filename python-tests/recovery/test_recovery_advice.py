@@ -81,11 +81,11 @@ def assert_recovered(cluster: Cluster, value: object = 0) -> None:
 
 
 def write(cluster: Cluster, value: object) -> None:
-    """Writes until the members have stored how far each other's disks have come."""
+    """Writes until the members have persisted each other's durable log positions."""
     for _ in range(4):
         cluster[0].set_eventually("k", value)
         cluster.wait_stored()
-        # No interface shows this knowledge, which spreads with heartbeats.
+        # No API exposes these positions, which spread with heartbeats.
         time.sleep(0.1)
 
 
@@ -238,7 +238,7 @@ def test_the_peer_lists_differ(make_cluster: MakeCluster) -> None:
 
 
 def start_corrupt(node: Node, files: str) -> str:
-    """Corrupts these files, and returns what the node says about it."""
+    """Corrupts these files, and returns the node's error message."""
     node.kill()
     for path in node.data.glob(files):
         with path.open("r+b") as file:

@@ -1,7 +1,9 @@
-"""A member whose data directory was wiped comes back. It may have forgotten a vote, so it must not vote until
-the others have made a learner of it, it has caught up, and a change of the configuration lets it.
+"""A member returns with a wiped data directory.
 
-RAFT_WIPES sets at how many moments (4; 20 for the full proof).
+It may have forgotten a vote, so it must not vote until the others have demoted it to a learner, it has caught
+up, and a configuration change has promoted it.
+
+RAFT_WIPES sets the number of wipes (4; 20 for the full proof).
 """
 
 import os
@@ -16,7 +18,7 @@ WIPES = int(os.environ.get("RAFT_WIPES", "4"))
 SEED = int(os.environ.get("RAFT_SEED", "0")) or random.randrange(1, 1 << 30)
 
 
-# What is wrong, what it must not do, and both ways out.
+# The message says what is wrong, what the node must not do, and both remedies.
 WORDS = ["lost its data", "must not vote", "wait: it gets the data", "put its original data directory back"]
 
 
@@ -38,7 +40,7 @@ def assert_equal(nodes: list[Node]) -> None:
 
 
 def assert_no_vote(wiped: Node) -> None:
-    """Never leads, and has no vote of its own."""
+    """It never leads and never votes."""
     for _ in range(20):
         try:
             status = wiped.status()
@@ -50,14 +52,14 @@ def assert_no_vote(wiped: Node) -> None:
 
 def wait_vote(wiped: Node) -> None:
     def votes() -> bool:
-        # Before it is known for a learner it takes itself for a follower that may not take part.
+        # Until it is known as a learner, it reports itself as a follower that may not participate.
         return wiped.why()["ok"] and wiped.status()["state"] in ("follower", "leader")
 
     eventually(votes, f"{wiped} is no learner any more")
 
 
 def wait_voting(wiped: Node, leader: Node) -> None:
-    """It votes again, and the change that lets it is behind all of them."""
+    """Waits until it is a voter again, and all nodes have applied its promotion."""
     wait_vote(wiped)
     for value in (1, 2):
         leader.set_eventually("since", value)
@@ -76,7 +78,7 @@ def test_a_wiped_member_comes_back_by_itself(cluster: Cluster) -> None:
     wait_voting(wiped, leader)
     assert_equal([wiped, survivor])
 
-    # The survivor needs it: two of three elect, and two of three acknowledge.
+    # The survivor needs it for a quorum, both for elections and for writes.
     leader.kill()
     survivor.set_eventually("again", 1)
     assert_equal([wiped, survivor])
@@ -92,7 +94,7 @@ def test_a_wiped_member_does_not_vote_without_the_others_and_says_why(cluster: C
     wiped, survivor = cluster.followers()
     wiped.kill()
     wiped.wipe()
-    # The survivor has everything; with the wiped one's vote it would have a majority. It must not get it.
+    # The survivor has all data, and the wiped node's vote would give it a quorum. It must not get that vote.
     term = survivor.status()["term"]
     leader.kill()
     wiped.start().wait_answering()
@@ -123,9 +125,11 @@ def test_a_wiped_member_does_not_vote_without_the_others_and_says_why(cluster: C
 def test_wiped_at_many_moments_under_load(
     make_cluster: MakeCluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Each moment in a cluster of its own: under load, a random member (now and then the leader) is killed,
-    wiped and restarted after a random while; sometimes one of the others is killed while it comes back,
-    always one once it is back."""
+    """Each case has its own cluster under load.
+
+    A random member, sometimes the leader, is killed, wiped and restarted after a random delay. Another member
+    is sometimes killed while it rejoins, and always once it has rejoined.
+    """
     chance = random.Random(SEED)
     figures = []
     for _ in range(WIPES):

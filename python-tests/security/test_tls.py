@@ -1,4 +1,4 @@
-"""TLS: who may do what, and how a cluster begins to use it while it works."""
+"""TLS: authorization by certificate, and enabling TLS in a running cluster."""
 
 import itertools
 import json
@@ -27,7 +27,7 @@ ROUTES = {
     "append": ("POST", "/api/append_entries", APPEND, {}),
     "stream": ("GET", "/raft/stream", None, STREAM),
 }
-# What the node answers to each route, or None if there is no connection.
+# The node's response status for each route, or None if the connection fails.
 CLIENT = [200, 200, 200, 403, 403, 403]
 MEMBER = [200, 200, 200, 200, 200, 101]
 NOBODY = [None] * 6
@@ -61,7 +61,7 @@ def test_who_may_do_what(make_cluster: MakeCluster, tmp_path: Path, client_auth:
     node, ours = cluster[0], cluster.certificates
     ours.expire()
     strangers = Certificates.make(tmp_path / "strangers", "node_1")
-    time.sleep(1.1)  # until the one is over
+    time.sleep(1.1)  # until that certificate expires
     contexts = {
         "anonymous": ours.context(),
         "node_1 of another authority": strangers.context("node_1"),
@@ -121,7 +121,7 @@ def test_a_cluster_begins_to_use_tls_while_it_is_used(
 
     plain, plain_ended = writing("plain")
     restart_all("optional")
-    # Once all nodes can speak TLS, the clients begin to.
+    # Once all nodes accept TLS, the clients switch to it.
     monkeypatch.setenv("RAFT_TLS_CA", str(cluster.certificates.authority))
     secure, secure_ended = writing("secure")
     plain_ended.set()
@@ -192,7 +192,7 @@ def test_an_expired_certificate_resumes_no_session(make_cluster: MakeCluster) ->
     session: ssl.SSLSession | None = None
 
     def asks() -> bool:
-        """Whether the node answers. The session goes on from the last answer."""
+        """Whether the node responds. The TLS session is resumed from the last response."""
         nonlocal session
         with socket.create_connection((node.host, node.port), 5) as plain:
             secure = context.wrap_socket(plain, server_hostname=node.host, session=session)
@@ -207,7 +207,7 @@ def test_an_expired_certificate_resumes_no_session(make_cluster: MakeCluster) ->
 
     assert asks()
     assert asks(), "a session is resumed while the certificate is valid"
-    time.sleep(4.1)  # until it is over
+    time.sleep(4.1)  # until it expires
     assert not asks()
 
 

@@ -1,4 +1,4 @@
-"""Access tokens as each client uses them: the shell, Python, C and the dashboard."""
+"""Access tokens in each client: the CLI, Python, C and the dashboard."""
 
 import asyncio
 import ctypes
@@ -19,7 +19,7 @@ ROOT = "the-token-of-all-nodes"
 
 @pytest.fixture(scope="module")
 def root(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The file with the token that may do everything, as Windows saves it."""
+    """The file with the root token, as Windows saves it."""
     path = tmp_path_factory.mktemp("tokens") / "root"
     path.write_text(f"\ufeff{ROOT}\r\n")
     return path
@@ -35,7 +35,7 @@ def guarded(root: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cl
 
 @pytest.fixture
 def admin(guarded: Cluster) -> Iterator[RaftClient]:
-    """A client that may do everything. It revokes the tokens of the test."""
+    """A client with the root token. It revokes the test's tokens afterwards."""
     with RaftClient(guarded.endpoints.split(","), timeout=20, token=ROOT) as client:
         yield client
         for token in client.tokens()["tokens"]:

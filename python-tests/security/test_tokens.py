@@ -1,4 +1,4 @@
-"""Access tokens: who may do what, at the leader and at a follower, and how a cluster begins to use them."""
+"""Access tokens: authorization at the leader and at a follower, and enabling tokens in a running cluster."""
 
 import contextlib
 import itertools
@@ -124,7 +124,7 @@ def add_token(http: Http, name: str, role: str, *prefixes: str) -> dict[str, str
 
 
 def answers(http: Http, headers: dict[str, str]) -> dict[str, set[int | None]]:
-    """The statuses of all answers to this caller."""
+    """The statuses of all responses to this caller."""
     found: dict[str, set[int | None]] = {}
     for need, requests in ROUTES.items():
         for method, path, body in requests:
@@ -145,7 +145,7 @@ def answers(http: Http, headers: dict[str, str]) -> dict[str, set[int | None]]:
 
 
 def first_status(http: Http, path: str, headers: dict[str, str]) -> int:
-    """The status of an answer that does not end."""
+    """The status of a streaming response."""
     lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
     with http.connect() as connection:
         connection.sendall(f"GET {path} HTTP/1.1\r\nhost: localhost\r\n{lines}\r\n".encode())
@@ -153,7 +153,7 @@ def first_status(http: Http, path: str, headers: dict[str, str]) -> int:
 
 
 def state(http: Http) -> Any:
-    """All that requests could change."""
+    """All state that requests could change."""
     paths = ["/api/keys", "/api/leases", "/api/members", "/api/tokens"]
     state = [http.request("GET", path, None, ADMIN).ok() for path in paths]
     for lease in state[1]["leases"]:
@@ -192,7 +192,7 @@ def test_who_may_do_what(secure: SecureCluster, tmp_path: Path) -> None:
     }
     tokens["reader with a certificate"] = tokens["reader"]
     leader.http.request("DELETE", "/api/tokens/revoked", None, ADMIN).ok()
-    time.sleep(1.1)  # until the certificate is over
+    time.sleep(1.1)  # until the certificate expires
     certificates = {
         "client certificate": ours.context("client"),
         "reader with a certificate": ours.context("client"),
@@ -328,7 +328,7 @@ def test_a_mode_without_a_file_is_no_protection(make_cluster: MakeCluster) -> No
 
 
 def test_a_member_without_the_file_is_missed(make_cluster: MakeCluster, tmp_path: Path) -> None:
-    """It hears the leader, but the leader does not let it answer."""
+    """It receives the leader's messages, but the leader rejects its own."""
     cluster = with_tokens(make_cluster, tmp_path)
     leader, forgetful = cluster.wait_for_leader(), cluster.followers()[0]
     eventually(lambda: leader.status()["peers"][forgetful.node_id]["agreed_index"] > 2, "tokens are required")
@@ -352,7 +352,7 @@ def test_a_node_with_the_file_can_join(make_cluster: MakeCluster, tmp_path: Path
 
 
 class Writer:
-    """Writes a key again and again, through all nodes, and repeats what may have failed."""
+    """Writes a key repeatedly through all nodes, and retries writes that may have failed."""
 
     def __init__(self, cluster: Cluster, key: str, headers: Mapping[str, str]) -> None:
         self.speakers = itertools.cycle([Http(node.host, node.port) for node in cluster])
@@ -431,7 +431,7 @@ def test_the_token_in_the_file_is_replaced_while_the_cluster_is_used(
 
 
 def ready(node: Node) -> bool:
-    """Whether an upgrade may go on with the next node."""
+    """Whether a rolling upgrade may continue with the next node."""
     try:
         return Http(node.host, node.port).get("/readyz").status == 200
     except Unreachable:

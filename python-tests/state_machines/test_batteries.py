@@ -1,4 +1,4 @@
-"""The batteries on simulated clusters. Whatever is called, all servers answer the same, snapshots or not."""
+"""The batteries on simulated clusters: all servers return the same results, with or without snapshots."""
 
 import copy
 import pickle

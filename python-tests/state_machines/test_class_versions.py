@@ -1,4 +1,4 @@
-"""A class gets a new version, while its nodes are restarted one by one."""
+"""Upgrading a replicated class with a rolling restart."""
 
 from functools import partial
 from pathlib import Path
@@ -23,7 +23,7 @@ class Till:
 
 
 class Later(Till):
-    """Counts in cents, and can give money back."""
+    """Counts in cents, and supports refunds."""
 
     name, version = "Till", 2
 

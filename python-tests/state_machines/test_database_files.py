@@ -1,4 +1,4 @@
-"""The files of a `Database` on real nodes: restarts, damage, a full disk, new members and backups."""
+"""The files of a `Database` on real nodes: restarts, corruption, a full disk, new members and backups."""
 
 import contextlib
 import random
@@ -84,13 +84,13 @@ def test_a_folder_that_is_gone_or_damaged_is_made_anew(tmp_path: Path) -> None:
         with node:
             assert latest(blobs).seeds() == [1, 2]
 
-    _overwrite(file, 2 * 4096)  # The first page of the table: only a command finds that.
+    _overwrite(file, 2 * 4096)  # The first page of the table: only a command detects this.
     with node:
         assert "was damaged: database disk image is malformed. Restart the node" in _failure(node)
     with node:
         assert latest(blobs).seeds() == [1, 2]
 
-    _overwrite(file, 10 * 4096)  # Within the first blob: no command finds that.
+    _overwrite(file, 10 * 4096)  # Within the first blob: no command detects this.
     with node, pytest.raises(RaftError, match="cannot be copied"):
         node.snapshot()
     with node:
@@ -99,7 +99,7 @@ def test_a_folder_that_is_gone_or_damaged_is_made_anew(tmp_path: Path) -> None:
 
 def test_damage_that_a_read_finds_stops_the_node(tmp_path: Path) -> None:
     node, blobs, file = _filled(tmp_path, 100_000)
-    _overwrite(file, 10 * 4096)  # Within the first blob: no command finds that.
+    _overwrite(file, 10 * 4096)  # Within the first blob: no command detects this.
     with node:
         with pytest.raises(sqlite3.DatabaseError, match="malformed"):
             latest(blobs).seeds()

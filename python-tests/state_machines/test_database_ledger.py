@@ -1,7 +1,7 @@
 """Ledgers in SQLite under kill -9: each payment is there once, and a restart needs only the latest log.
 
 RAFT_LEDGER_KILLS sets how many kills (4; 100 for the full proof), with 10,000 payments for each. RAFT_SEED
-repeats a run's choices.
+reproduces a run's random choices.
 """
 
 import contextlib
@@ -101,7 +101,7 @@ def test_a_restart_needs_only_the_log(make_cluster: MakeCluster, capsys: pytest.
         for size in (IN_A_COMMAND, PAYMENTS):
             _pay(client, paid, size - paid)
             client.snapshot()
-            client.snapshot()  # A node keeps the log after its last snapshot but one.
+            client.snapshot()  # A node keeps the log after its second-to-last snapshot.
             _pay(client, size, IN_A_COMMAND)  # Now the log has a durable record of the snapshot.
             short = _restart(node, IN_A_COMMAND)
             _pay(client, size + IN_A_COMMAND, log - IN_A_COMMAND)

@@ -22,7 +22,7 @@ class Job:
 
 
 class Jobs:
-    """Commands and answers contain the dataclass, too."""
+    """Commands and results contain the dataclass, too."""
 
     types: Any = (Job,)
     version = 1
@@ -81,7 +81,7 @@ def test_a_field_is_added_in_a_rolling_restart(tmp_path: Path) -> None:
     nodes = {name: start(name, Jobs) for name in peers}
     try:
         use()
-        # The first new node goes back to the earlier code, with a snapshot of the new code.
+        # The first upgraded node is downgraded again, with a snapshot written by the new code.
         for name, kind in [("n0", later), ("n0", Jobs), ("n0", later), ("n1", later), ("n2", later)]:
             nodes[name].stop()
             nodes[name] = start(name, kind)

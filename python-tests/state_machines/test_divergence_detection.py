@@ -1,4 +1,4 @@
-"""Nodes compare what commands do to their objects. What is the same is never taken for a difference."""
+"""Nodes compare the effects of commands on their objects to detect divergence, without false positives."""
 
 import json
 import subprocess
@@ -28,7 +28,7 @@ class Job:
 
 
 class Jobs:
-    """What programs usually do, and nothing that differs between nodes."""
+    """Typical deterministic code."""
 
     def __init__(self) -> None:
         self.reads = 0
@@ -119,13 +119,13 @@ def reports(host: Host) -> Iterator[bytes]:
 
 
 def content(report: bytes) -> dict[str, Any]:
-    """Returns what a report says, without the process that it is from."""
+    """Returns the content of a report, without the process that sent it."""
     found = json.loads(report.partition(b"\n")[2])
     return {**found, "program": found["program"][1:]}
 
 
 def tell() -> None:
-    """Prints what a node has to report. One that is restarted half way has restored a snapshot."""
+    """Prints a node's reports. A node that is restarted halfway has restored a snapshot."""
     host: Any = made()
     found = []
     for number, (on, name, arguments) in enumerate(CALLS * 2):
@@ -229,7 +229,7 @@ def test_a_difference_between_processes_stops_nobody_and_is_named() -> None:
 
 
 def serve(name: str, *ports: str) -> None:
-    """Runs a node of a program that stores the time, until it says that the copies differ."""
+    """Runs a node of a program that stores the time, until it reports that the replicas have diverged."""
     peers = {f"n{n}": f"127.0.0.1:{port}" for n, port in enumerate(ports)}
     careless, port = Careless(), int(peers[name].rpartition(":")[2])
     with RaftNode(

@@ -1,4 +1,4 @@
-"""The store and named objects in one cluster: from Python, over HTTP and in the shell."""
+"""The store and named objects in one cluster: from Python, over HTTP and in the CLI."""
 
 import asyncio
 import socket
@@ -61,7 +61,7 @@ class Ledger(Database):
 
 
 class Stuck:
-    """Its commands wait for the test."""
+    """Its commands block until the test releases them."""
 
     may_go: ClassVar[threading.Event] = threading.Event()
 
@@ -265,7 +265,7 @@ def test_objects_need_a_token_for_all_keys(tmp_path: Path) -> None:
 
 
 class Meddler:
-    """Uses another part, which each node has at another place in the log."""
+    """Accesses another object, which is at a different log index on each node."""
 
     meddle: ClassVar[Callable[[], object]]
 

@@ -492,7 +492,7 @@ def test_an_object_that_no_node_has_says_so() -> None:
 
 
 def test_a_leader_whose_method_hangs_makes_way() -> None:
-    """The others go on, the node says what hangs, and all is well once the method returns."""
+    """The others keep working, the node reports what hangs, and it recovers once the method returns."""
     stuck: list[object] = []
     made: list[object] = []
 

@@ -1,4 +1,4 @@
-"""The bank of docs/rust.md survives what its machines do."""
+"""The bank example of docs/rust.md survives node failures."""
 
 from pathlib import Path
 

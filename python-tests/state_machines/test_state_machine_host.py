@@ -42,7 +42,7 @@ class Bank:
 
 
 def applied(host: Host, *commands: Any) -> Any:
-    """Applies commands, and returns the answer of the last or raises it."""
+    """Applies commands, and returns or raises the result of the last one."""
     batch = [(host.index + n, json.dumps(command).encode()) for n, command in enumerate(commands, 1)]
     return host.messages.read_answer(host.apply(batch)[-1])
 

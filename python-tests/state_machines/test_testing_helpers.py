@@ -1,4 +1,4 @@
-"""raft_py.testing finds classes that differ between servers, and starts clusters for tests."""
+"""raft_py.testing detects nondeterministic classes, and starts clusters for tests."""
 
 import contextlib
 import pickle
@@ -117,7 +117,7 @@ def test_without_a_class_it_has_the_store(raft_cluster: Callable[..., RaftCluste
 
 
 def test_running_nodes_notice_it_too(raft_cluster: Callable[..., RaftCluster]) -> None:
-    """The leader compares the state hashes. The node that differs stops, and says why."""
+    """The leader compares the state hashes. The node that has diverged stops, and reports why."""
     cluster = raft_cluster(Clock)
 
     def stopped() -> str | None:

@@ -1,4 +1,4 @@
-"""Commands, answers and states as JSON: every value keeps its type, and equal states give equal bytes."""
+"""Commands, results and states as JSON: every value keeps its type, and equal states give equal bytes."""
 
 import datetime as dt
 import enum

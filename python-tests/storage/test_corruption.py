@@ -1,4 +1,4 @@
-"""Torn and damaged files: a tail that a crash may leave is cut off and told; all else stops the start."""
+"""Torn writes and corruption: a torn tail is truncated and reported, and anything else prevents startup."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -23,7 +23,7 @@ def segment(node: Node) -> Path:
 
 
 def used_bytes(path: Path) -> int:
-    """Where the zeros of the preallocated rest begin."""
+    """The offset at which the preallocated zeros begin."""
     return len(path.read_bytes().rstrip(b"\0"))
 
 
@@ -76,10 +76,12 @@ def test_the_others_are_not_disturbed_and_the_file_is_left_as_it_was(cluster: Cl
 
 @pytest.mark.parametrize("lost", [1, 9, 40])
 def test_a_torn_tail_is_cut_off_and_told(cluster: Cluster, lost: int) -> None:
-    """The last bytes of one node's last record are gone, as after a power cut in the middle of a write: it
-    starts, says what it cut off and where, and gets it from the others."""
+    """One node's last record is torn, as after a power failure during a write.
+
+    The node starts, reports what it truncated and where, and gets the entries from the others.
+    """
     fill(cluster)
-    # All of them have all of it: what two have and one of those loses may be gone.
+    # Every node must have all entries: one that only two have may be lost if one of them loses it.
     assert len(cluster.assert_stores_equal()) == 60
     victim = cluster.followers()[0]
     cluster.kill_all()
@@ -120,7 +122,7 @@ def test_a_missing_segment_stops_the_start(cluster: Cluster) -> None:
 
 
 def test_a_truncated_segment_is_handled(cluster: Cluster) -> None:
-    """A file cut short inside its records, as by a copy that broke off, is damage, told by name."""
+    """A file truncated within its records, as by an interrupted copy, is reported as corrupt by name."""
     fill(cluster)
     victim = cluster.followers()[0]
     victim.kill()

@@ -31,7 +31,7 @@ def _delete_segments(data: Path) -> None:
 
 @pytest.mark.parametrize("patience", ["300", "2000"])
 def test_the_last_copy_can_be_saved(make_cluster: MakeCluster, tmp_path: Path, patience: str) -> None:
-    """With the longer election timeout, each attempt of the leader to hand over takes long."""
+    """With the longer election timeout, each attempt to transfer leadership takes long."""
     old = make_cluster(3, arguments=("--election-timeout-max", patience)).start()
     old[0].set_eventually("before", 1)
     old.wait_settled()

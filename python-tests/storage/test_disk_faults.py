@@ -1,4 +1,4 @@
-"""Disks that hang, fail and fill up under a leader: others go on, and it says so."""
+"""The leader's disk hangs, fails or fills up: the others keep serving, and the node reports the fault."""
 
 import re
 import resource
@@ -47,7 +47,7 @@ def _until_another_leads(cluster: Cluster, leader: Node) -> float:
 
 
 def test_a_hung_disk_hands_over(make_cluster: MakeCluster, timed: bool) -> None:
-    """The leader's fsync is held back for ten seconds."""
+    """The leader's fsync is blocked for ten seconds."""
     cluster, leader = _start(make_cluster)
     with Load(cluster.nodes, timeout=5.0) as load:
         load.wait_for_progress(50)
@@ -63,7 +63,7 @@ def test_a_hung_disk_hands_over(make_cluster: MakeCluster, timed: bool) -> None:
         )
         assert why[0]["node_id"] == leader.node_id
         assert "disk has not answered" in leader.said()
-        # Writes to the node itself go on through the new leader.
+        # Writes sent to the node itself are forwarded to the new leader.
         leader.http.set_key("by the node with the hung disk", 1).ok()
         load.wait_for_progress(200)
         term = cluster.wait_for_leader().status()["term"]
@@ -95,9 +95,9 @@ def test_a_follower_with_a_hung_disk_does_not_stand(make_cluster: MakeCluster) -
 
 
 def test_a_failing_disk_makes_way(make_cluster: MakeCluster, timed: bool) -> None:
-    """A flush fails: the leader stops for good, and the others know at once."""
+    """A flush fails: the leader stops permanently, and the others notice at once."""
     cluster, leader = _start(make_cluster)
-    # A node that has failed says so (503 `failed`), and what became of a write to it nobody knows.
+    # A failed node responds with 503 `failed`, and the outcome of a write to it is unknown.
     with Load(cluster.others(leader), timeout=5.0) as load:
         load.wait_for_progress(50)
         leader.disk("eio")
@@ -118,7 +118,7 @@ def test_a_failing_disk_makes_way(make_cluster: MakeCluster, timed: bool) -> Non
 def _outlives_want_of_room(
     cluster: Cluster, leader: Node, take_room: Callable[[], None], make_room: Callable[[], None], timed: bool
 ) -> None:
-    """The leader hands over while the segment in use takes nothing, and is back by itself."""
+    """The leader transfers leadership while its active segment rejects writes, and recovers by itself."""
     process = leader.process
     with Load(cluster.nodes, timeout=8.0) as load:
         load.wait_for_progress(50)
@@ -135,7 +135,7 @@ def _outlives_want_of_room(
         load.wait_for_progress(50)
     assert leader.process is process, "it was never started again"
     _assert_nothing_lost(cluster, load)
-    # What it says is stored is in its files.
+    # Everything that it reports as stored is in its files.
     leader.kill()
     leader.start().wait_healthy()
     cluster.assert_stores_equal()
@@ -143,13 +143,13 @@ def _outlives_want_of_room(
 
 @pytest.mark.parametrize("sickness", ["cow", "thin"])
 def test_a_prepared_segment_may_have_no_room(make_cluster: MakeCluster, sickness: str, timed: bool) -> None:
-    """File systems that copy on write need room to overwrite: the write or the flush says so."""
+    """Copy-on-write file systems need free space to overwrite, so the write or the flush fails."""
     cluster, leader = _start(make_cluster)
     _outlives_want_of_room(cluster, leader, lambda: leader.disk(sickness), leader.disk_recovers, timed)
 
 
 def test_a_limit_on_the_size_of_files_is_a_full_disk(make_cluster: MakeCluster, timed: bool) -> None:
-    """`ulimit -f`, which ends a process that does not expect SIGXFSZ."""
+    """`ulimit -f`, which kills a process that does not handle SIGXFSZ."""
     cluster = make_cluster(arguments=RECORD_LITTLE).start()
     leader = cluster.wait_for_leader()
     _write_mebibytes(leader, 2)
@@ -180,12 +180,12 @@ def _write_mebibytes(node: Node, many: float) -> None:
 
 
 def _codes(node: Node) -> list[str]:
-    """What `/api/why` names, the most important first."""
+    """The codes in `/api/why`, the most important first."""
     return [reason["code"] for reason in node.why()["reasons"]]
 
 
 def _is_well(node: SmallDiskNode) -> bool:
-    # A snapshot that had no room is taken as soon as there is room.
+    # A snapshot that failed for lack of disk space is taken as soon as there is space.
     return not node.codes()
 
 
@@ -212,14 +212,14 @@ def test_a_full_disk_hands_over_and_comes_back(make_cluster: MakeCluster, timed:
             assert took < 1.0
         assert "Writes go on only if another node can lead" in leader.said()
         leader.http.set_key("by the node with the full disk", 1).ok()
-        # It follows: in what is left of its segment, then in what the reserve had taken.
+        # It keeps replicating: into the rest of its segment, then into the space of the reserve.
         other = cluster.others(leader)[0]
         _write_mebibytes(other, 9)
         eventually(lambda: not leader.has_reserve(), "it uses the reserve")
         index = cluster.wait_for_leader().status()["commit_index"]
         eventually(lambda: leader.status()["commit_index"] >= index, "it still follows")
-        # Then it cannot, and the others go on.
-        # If a snapshot still fitted on the disk, it has made room for one more segment.
+        # Then it runs out, and the others continue. If a snapshot still fitted, it has freed space for one
+        # more segment.
         _write_mebibytes(other, 40)
         eventually(lambda: "disk_hung" in leader.codes(), "nothing more can be written")
         load.wait_for_progress(50)

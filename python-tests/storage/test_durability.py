@@ -1,7 +1,7 @@
 """Rounds of: writes through all nodes, kill -9 of one node or of all, restart. Nothing acknowledged may be
 lost.
 
-RAFT_ROUNDS sets how many rounds (12; 100 for the full proof). RAFT_SEED repeats a run's choices.
+RAFT_ROUNDS sets how many rounds (12; 100 for the full proof). RAFT_SEED reproduces a run's random choices.
 """
 
 import os

@@ -1,6 +1,6 @@
-"""Data directories of every version there has been: the command starts from a copy, and has what was in it.
+"""The server starts from a data directory of every past format version, and has its data.
 
-They are kept in `raft-core/tests/golden`, with what they hold in `content.txt`.
+The directories are in `raft-core/tests/golden`, and `content.txt` lists their content.
 """
 
 import base64
@@ -22,7 +22,7 @@ def binary(hexadecimal: str) -> dict[str, str]:
 
 
 def expected(directory: Path) -> dict[str, Any]:
-    """The keys that its part of `content.txt` tells of, as the API shows them."""
+    """The keys in its section of `content.txt`, as the API returns them."""
     text = (directory.parent / "content.txt").read_text(encoding="utf-8")
     part = next(part for part in text.split("\n\n") if part.startswith(f"{directory.name}/\n"))
     found: dict[str, Any] = {}
@@ -48,12 +48,12 @@ def test_the_command_starts_from_it(directory: Path, make_cluster: MakeCluster) 
     assert node.store() == keys
     assert node.http.get_key("name").json()["value"] == "Raft Cluster", "it reads, not only shows"
 
-    # A command that was given before the copy was made is known: the key was deleted since, and stays so.
+    # A retry of a command from before the copy is deduplicated: the key was deleted since, and stays deleted.
     repeated = node.http.set_key("order", 17, headers={"Idempotency-Key": "order-17"}).ok()
     assert repeated["revision"] == 9, repeated
     assert node.store() == keys
 
-    # It goes on as the only voter, where it is reached now.
+    # It continues as the only voter, at its new address.
     node.http.set_key("new", 1).ok()
     members = node.status()["members"]
     assert [(member["node_id"], member["role"]) for member in members] == [("node_0", "voter")]

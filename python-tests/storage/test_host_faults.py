@@ -1,5 +1,7 @@
-"""What a user sees where the machine lets a node down: the wall clock jumps, names cannot be looked up, file
-descriptors run out, the file system becomes read-only. docs/troubleshooting.md says what to do."""
+"""Host faults: clock jumps, DNS failures, exhausted file descriptors and a read-only file system.
+
+docs/troubleshooting.md gives the remedies.
+"""
 
 import email.utils
 import time
@@ -25,7 +27,7 @@ class ClockNode(Node):
         return self._control.before(super().command())
 
     def move_clock(self, seconds: int) -> None:
-        """By so much from the true time, and waits until the node's answers show it."""
+        """Offsets the clock from the real time, and waits until the node's responses show it."""
         self._control.tell(str(seconds))
         eventually(lambda: abs(self._ahead() - seconds) < 60, f"the clock of {self} is moved")
 
@@ -35,7 +37,7 @@ class ClockNode(Node):
 
 
 class NamedNode(Node):
-    """A node with a name as its address, which takes long to look up."""
+    """A node whose address is a host name that is slow to resolve."""
 
     def __init__(self, cluster: Cluster, node_id: str, port: int) -> None:
         super().__init__(cluster, node_id, port)
@@ -65,7 +67,7 @@ class ClockCluster(Cluster):
 
 
 def test_a_wall_clock_that_jumps_an_hour_changes_nothing(make_cluster: MakeCluster) -> None:
-    """Neither elections nor leases follow it."""
+    """Neither elections nor leases depend on the wall clock."""
     cluster = make_cluster(kind=ClockCluster, arguments=LONG_ELECTION_TIMEOUTS).start()
     leader = cluster.wait_for_leader()
     term = leader.status()["term"]
@@ -92,7 +94,7 @@ def test_members_find_each_other_with_a_name_server_down(make_cluster: MakeClust
 
 
 def test_without_free_descriptors_a_node_waits(make_cluster: MakeCluster) -> None:
-    """It accepts no connections, and cannot make the next file of its log."""
+    """It accepts no connections, and cannot create its next log segment."""
     cluster = make_cluster(arguments=("--record-mib", "0")).start()
     leader = cluster.wait_for_leader()
     process, others = leader.process, cluster.others(leader)
@@ -100,7 +102,7 @@ def test_without_free_descriptors_a_node_waits(make_cluster: MakeCluster) -> Non
     with pytest.raises(Unreachable):
         Http(leader.host, leader.port).get("/livez", timeout=1)
     eventually(lambda: "cannot accept connections for now" in leader.said(), "it says so")
-    # The next file is made when half of the present one, of 16 MiB, is used.
+    # The next segment is created when half of the current one, of 16 MiB, is used.
     for n in range(50):
         others[0].set_eventually(f"large/{n % 8}", "x" * 200_000)
     # Connections that were open before are still served.
@@ -114,7 +116,7 @@ def test_without_free_descriptors_a_node_waits(make_cluster: MakeCluster) -> Non
 
 
 def test_a_read_only_disk_makes_way(make_cluster: MakeCluster) -> None:
-    """The node stops, the others go on, and it comes back once the file system is repaired."""
+    """The node stops, the others continue, and it rejoins once the file system is repaired."""
     cluster = make_cluster(kind=FragileCluster, arguments=("--record-mib", "4")).start()
     assert isinstance(cluster, FragileCluster)
     leader = cluster.fragile(cluster.wait_for_leader())

@@ -1,7 +1,7 @@
-"""A snapshot on its way to a node that lacks the log: cut off at random points, it goes on where it was.
+"""A snapshot transfer to a lagging node is interrupted at random points, and resumes where it stopped.
 
-Half way all take a later snapshot, and at last one after the other: the one that is being sent, and the log
-after it, are kept by whoever sends it.
+Halfway through, all nodes take a later snapshot, and at the end several in a row. The sender must keep the
+snapshot that it is sending, and the log after it.
 """
 
 import random
@@ -15,14 +15,15 @@ from raft_harness.ports import free_ports
 from raft_harness.proxy import SlowProxy
 
 MIB = 1 << 20
-# So many values of half a MiB are in the snapshot.
+# The number of half-MiB values in the snapshot.
 VALUES = 24
-# With the last ones the same server leads on: only it keeps what is older than the latest two.
+# The leader stays the same during the last cuts, because only it keeps more than the latest two snapshots.
 CUTS = ["sender"] * 7 + ["receiver"] * 4 + ["connection"] * 3
 LAST_CUTS = ["receiver", "connection"] * 3
-# Bytes a second while a point is waited for, and else: a cut takes its time, and leaves the next something.
+# Bytes per second while waiting for a cut point, and otherwise. A cut takes time, and must leave data for the
+# next one.
 SPEED, SLOWLY = 4 * MIB, MIB // 5
-# What a process had not handed to the kernel yet when it was killed, and the chunk that this cut in two.
+# What a killed process had not yet written to the kernel, plus the chunk that was torn.
 UNWRITTEN = MIB
 SENDS = re.compile(r"sends a snapshot, from this byte on.*\bindex=(\d+).*\bbytes=(\d+)")
 RECEIVES = re.compile(r"receives a snapshot, from this byte on.*\bindex=(\d+).*\bbytes=(\d+)")
@@ -42,7 +43,7 @@ class BehindProxy(Joining):
 
 @dataclass
 class Transfer:
-    """A cluster that sends a snapshot to a newcomer."""
+    """A cluster that sends a snapshot to a joining node."""
 
     cluster: Cluster
     receiver: BehindProxy
@@ -51,13 +52,13 @@ class Transfer:
     _seen: list[tuple[int, int]] = field(default_factory=list)
 
     def received(self) -> int:
-        """So much of the snapshot is at the receiver."""
+        """The bytes of the snapshot that the receiver has."""
         found = metric(self.receiver, "raft_snapshot_receiving_bytes")
         assert found is not None
         return int(found)
 
     def wait_for_point(self, left: int) -> None:
-        """A random one, so that about as much is left for each of so many to come."""
+        """Waits for a random offset that leaves a similar share for each of the remaining cuts."""
         there = self.received()
         point = there + self.dice.uniform(1, 1.5) * (VALUES * MIB / 2 - there) / (left + 2)
         self.receiver.proxy.limit(SPEED)
@@ -65,7 +66,7 @@ class Transfer:
         self.receiver.proxy.limit(SLOWLY)
 
     def sent_from(self) -> list[tuple[int, int]]:
-        """Where it began, and where it went on, as the senders have logged it: index and byte."""
+        """The index and byte offset of each start and resumption, from the senders' logs."""
         logs = (node.log.read_text(errors="replace") for node in self.cluster)
         return [(int(index), int(byte)) for log in logs for index, byte in SENDS.findall(log)]
 
@@ -110,13 +111,13 @@ def hashes(cluster: Cluster) -> set[tuple[int, str]]:
 
 
 def write(cluster: Cluster, dice: random.Random, keys: range) -> None:
-    """Values of half a MiB, of which no compressor makes less."""
+    """Writes incompressible values of half a MiB."""
     for n in keys:
         cluster[0].http.set_key(f"large/{n}", f"{dice.getrandbits(2 * MIB):x}").ok()
 
 
 def fill(cluster: Cluster, dice: random.Random) -> None:
-    """All have a snapshot of some MiB, and no log from its start."""
+    """Gives all nodes a snapshot of several MiB and a compacted log."""
     take_another(cluster, dice)
     write(cluster, dice, range(1, VALUES))
     take_another(cluster, dice)
@@ -124,7 +125,7 @@ def fill(cluster: Cluster, dice: random.Random) -> None:
 
 
 def take_another(cluster: Cluster, dice: random.Random) -> None:
-    """All take a later snapshot: so little is written that none is taken without being asked for."""
+    """Makes all nodes take a later snapshot. The writes are too few to trigger an automatic one."""
     write(cluster, dice, range(1))
     taken = cluster.wait_for_leader().http.post("/api/snapshot", {}).ok()
 
@@ -166,7 +167,7 @@ def test_a_transfer_that_is_cut_off_goes_on_where_it_was(make_cluster: MakeClust
 
 
 def kept_by_sender(cluster: Cluster, index: int) -> None:
-    """The server that sends a snapshot keeps the log after it; the others have let go of that."""
+    """The sender of a snapshot keeps the log after it, while the others have compacted it."""
     leader = cluster.wait_for_leader()
     assert leader.status()["first_log_index"] <= index + 1 < leader.status()["snapshot_index"]
 

@@ -1,4 +1,4 @@
-"""The whole cluster dies and comes back."""
+"""All nodes crash and restart."""
 
 import pytest
 from raft_harness import Cluster, MakeCluster, Process
@@ -53,7 +53,7 @@ def test_other_sizes(make_cluster: MakeCluster, size: int) -> None:
 
 
 def test_a_node_knows_its_own_directory(cluster: Cluster) -> None:
-    """Files of one node do not serve another: it says so and exits with 2."""
+    """A node refuses another node's files, reports it, and exits with 2."""
     first, second = cluster[0], cluster[1]
     cluster.kill_all()
     second.data.rename(second.data.with_name("aside"))

@@ -1,4 +1,4 @@
-"""Snapshots of real nodes: the log is let go of while clients write; what is left is enough for a restart."""
+"""Snapshots on real nodes: the log is compacted while clients write, and the rest suffices for a restart."""
 
 import random
 from functools import partial
@@ -8,12 +8,12 @@ from raft_harness import Cluster, MakeCluster, Node, eventually
 from raft_harness.load import Load
 
 MIB = 1 << 20
-# Two snapshots of four values, the log after the first of them, and a segment made ahead.
+# Two snapshots of four values, the log after the first of them, and a preallocated segment.
 DISK = 80 * MIB
 
 
 def disk_use(node: Node) -> int:
-    """Bytes in the data directory, but for the recording."""
+    """The size of the data directory, without the recording."""
     files = (path for path in node.data.rglob("*") if "recording" not in path.parts)
     return sum(_size(path) for path in files)
 
@@ -26,7 +26,7 @@ def _size(path: Path) -> int:
 
 
 def write_values(cluster: Cluster, count: int, dice: random.Random) -> dict[str, str]:
-    """Values of almost a MiB, by turns through all nodes; what must be there then."""
+    """Writes values of almost a MiB through all nodes in turn, and returns the expected store."""
     expected = {}
     for n in range(count):
         key, value = f"large/{n % 4}", f"{dice.getrandbits(4 * (MIB - 100)):x}"

@@ -1,4 +1,4 @@
-"""The plan and the pictures of testing/bench/compare.py. testing/bench/tests/ runs the load generator."""
+"""The plan and the charts of testing/bench/compare.py. testing/bench/tests/ runs the load generator."""
 
 import sys
 

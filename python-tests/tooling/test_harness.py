@@ -1,4 +1,4 @@
-"""The checks of the harness find what they are there to find."""
+"""The harness's checks detect the violations that they are meant to detect."""
 
 import ctypes
 import os
@@ -91,7 +91,7 @@ def test_a_command_has_the_environment_that_python_sees(
 
 
 def test_what_was_left_out_is_named_with_what_to_install(tmp_path: Path) -> None:
-    """A run of its own, on a machine that seems to have no browser and no compiler."""
+    """Runs pytest in a subprocess that finds no browser and no compiler."""
     (tmp_path / "test_x.py").write_text(
         "from raft_harness.c_toolchain import need\n"
         "def test_page(): need('no-browser')\n"

@@ -1,4 +1,4 @@
-"""testing/mutants/weave.py: every mutant is where it belongs, whatever the source looks like."""
+"""testing/mutants/weave.py inserts every mutant in the right place, however the source is formatted."""
 
 from at_once import is_explained
 from weave import Mutant, Place, weave

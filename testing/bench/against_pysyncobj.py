@@ -1,8 +1,8 @@
-"""Compares raft_py with PySyncObj in one run: calls of a replicated method from one thread, and how long the
-next call takes after `kill -9` of the leader. Each cluster has three processes. The measurements alternate.
+"""Compares raft_py with PySyncObj: calls of a replicated method from one thread, and failover time.
 
-Also measures the least that a durable call can take: a round trip to another process, while both write and
-sync a file.
+Failover is the duration of the next call after `kill -9` of the leader. Each cluster has three processes, and
+the measurements alternate. It also measures the lower bound for a durable call: a round trip to another
+process, while both write and sync a file.
 
 Needs both packages: `pip install . pysyncobj`.
 """
@@ -64,7 +64,7 @@ def serve_pysyncobj(node_id: str, ports: list[int]) -> tuple[Callable[[], Any], 
     addresses = [f"127.0.0.1:{port}" for port in ports]
     own = addresses.pop(IDS.index(node_id))
     counter = Counter(own, addresses)
-    # A call that was sent to a dead leader gets no answer, so it is soon sent again.
+    # A call to a dead leader gets no response, so it is retried after a short timeout.
     return lambda: counter.add(sync=True, timeout=0.2), lambda: str(counter._getLeader()) == own
 
 
@@ -72,7 +72,7 @@ SERVERS = {"raft_py": serve_raft_py, "PySyncObj": serve_pysyncobj}
 
 
 def work(library: str, node_id: str, ports: list[int]) -> None:
-    """Runs a node, and does what each line of stdin says."""
+    """Runs a node, and executes the commands on stdin."""
     call, leads = SERVERS[library](node_id, ports)
 
     def done() -> bool:
@@ -136,7 +136,7 @@ class Cluster:
                     return node_id
 
     def failover(self) -> float:
-        """Kills the leader, and starts it again. Returns the seconds until another node answers a call."""
+        """Kills the leader and restarts it. Returns the seconds until another node completes a call."""
         leader = self.leader()
         other = next(node_id for node_id in IDS if node_id != leader)
         begun = time.monotonic()
@@ -153,7 +153,7 @@ class Cluster:
 
 
 class Log:
-    """A file whose blocks exist already, as those of a node's log do."""
+    """A preallocated file, like a node's log segment."""
 
     def __init__(self, path: Path) -> None:
         self.file = os.open(path, os.O_RDWR | os.O_CREAT)
@@ -166,7 +166,7 @@ class Log:
 
 
 def follow(port: int) -> None:
-    """Answers each message once it is on disk."""
+    """Acknowledges each message once it is on disk."""
     log = Log(Path("follower"))
     with socket.create_connection(("127.0.0.1", port)) as leader:
         leader.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -176,7 +176,7 @@ def follow(port: int) -> None:
 
 
 class Bare:
-    """Two processes that do nothing but send and sync."""
+    """A baseline of two processes that only replicate and fsync."""
 
     def __init__(self, directory: Path) -> None:
         self.log = Log(directory / "leader")

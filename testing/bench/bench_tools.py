@@ -139,7 +139,7 @@ def processes_of(cluster: Cluster) -> list[Process]:
 
 
 def processor_time(processes: Iterable[Process | subprocess.Popen[str]]) -> float:
-    """Returns the seconds of processor time that these processes have used."""
+    """Returns the CPU seconds that these processes have used."""
     stats = (Path(f"/proc/{process.pid}/stat").read_text() for process in processes)
     ticks = (stat.rpartition(")")[2].split()[11:13] for stat in stats)
     return sum(int(user) + int(system) for user, system in ticks) / os.sysconf("SC_CLK_TCK")

@@ -2,7 +2,7 @@
 """Compares writes and linearizable reads of raft-server and etcd, on the same machine in the same run.
 
 The clusters run all the time, and are asked in turn (A B A B). The output has the medians of the rounds.
-"Ratio" is the throughput of the first target over that of each other one. "Nodes µs" is the processor time of
+"Ratio" is the throughput of the first target over that of each other one. "Nodes µs" is the CPU time of
 all nodes for one operation, "client µs" that of the load generator, with the nodes in its process.
 
   raft       raft-server over HTTP; each connection has one call under way
@@ -89,7 +89,7 @@ def usual(given: list[int], value: int) -> int:
 
 
 def plan(options: argparse.Namespace) -> list[Load]:
-    """Returns what to measure, each kind of cluster at a stretch."""
+    """Returns the measurements to run, grouped by kind of cluster."""
     nodes, size = usual(options.nodes, 3), usual(options.value_bytes, 256)
     calls = usual(options.connections, 64)
     points: list[tuple[int, int, int, float | None]] = []
@@ -108,7 +108,7 @@ def group(load: Load) -> tuple[bool, int]:
 
 
 def measure_all(options: argparse.Namespace, notes: list[str]) -> Results:
-    """Adds to `notes` what it has measured."""
+    """Runs the measurements and adds the results to `notes`."""
     results: Results = {}
     for (calls_objects, size), loads in groupby(plan(options), group):
         targets = [name for name in options.targets if TARGETS[name].is_object == calls_objects]
@@ -172,7 +172,7 @@ def median(found: list[Figures], name: str) -> float:
 def main() -> None:
     options = arguments()
     if options.plot:
-        plot.library()  # Say now if it is missing.
+        plot.library()  # Fail early if it is missing.
     notes = machine_notes()
     results = measure_all(options, notes)
     runs = [run for by_target in results.values() for found in by_target.values() for run in found]

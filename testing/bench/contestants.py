@@ -1,4 +1,4 @@
-"""What `compare.py` compares: starts the servers, and puts the same load on each."""
+"""The targets of `compare.py`: starts each server, and puts the same load on it."""
 
 import argparse
 import platform
@@ -34,7 +34,7 @@ Figures = dict[str, Any]
 
 @dataclass(frozen=True)
 class Load:
-    """What is measured. So many `calls` are under way at the same time. `rate` is for an open loop."""
+    """The workload. `calls` is the number of requests in flight. `rate` makes it an open loop."""
 
     operation: str
     nodes: int
@@ -54,7 +54,7 @@ class Server:
         """Is called before each measurement."""
 
     def ask(self, load: Load, options: argparse.Namespace, shares: bool) -> Figures:
-        """Puts load on the cluster. The calls that a client `shares` go over the same connection."""
+        """Puts load on the cluster. With `shares`, all calls use one multiplexed connection."""
         raise NotImplementedError
 
 
@@ -91,7 +91,7 @@ class Served(Server):
 
 
 class Etcd(Served):
-    """Members of etcd with its defaults."""
+    """An etcd cluster with default settings."""
 
     def __init__(self, cluster: EtcdCluster, binary: Path) -> None:
         self.api, self.extra, self.note = "etcd", {}, f"etcd: {version(binary)}, its defaults"
@@ -102,7 +102,7 @@ class Etcd(Served):
 
 
 class Bare(Served):
-    """Nodes that only do what no replicated write can do without: `src/bin/bare.rs`."""
+    """A minimal replicate-and-fsync baseline: `src/bin/bare.rs`."""
 
     generator = "raft-bench-bare"
 
@@ -135,7 +135,7 @@ class Within(Server):
     def __init__(self, library: str, note: str) -> None:
         self.generator = f"raft-bench-{library}"
         self.note = f"{library}: three nodes in one process, nothing on disk; {note}"
-        load_generator(self.generator)  # Say now if it is missing.
+        load_generator(self.generator)  # Fail early if it is missing.
 
     def ask(self, load: Load, options: argparse.Namespace, shares: bool) -> Figures:
         assert shares, "the calls have no connections"
@@ -164,7 +164,7 @@ class Objects(Server):
         assert not shares, "an object has no client"
         self.cluster.ask(self.leader, str(WARMUP))
         count = self.cluster.ask(self.leader, str(options.seconds))
-        # One call follows the other, so the mean time follows from their number.
+        # The calls are sequential, so their mean latency follows from their number.
         mean = 1e6 * options.seconds / max(1, count)
         return {
             "operation": load.operation,
@@ -271,8 +271,10 @@ TARGETS = {
 
 
 def measure(server: Server, target: Target, load: Load, options: argparse.Namespace) -> Figures:
-    """Puts load on a server once. Adds the processor time of all nodes, and of the load generator, for one
-    operation. That of nodes within the load generator is part of its own."""
+    """Runs one measurement, and adds the CPU time per operation of the nodes and of the load generator.
+
+    The time of nodes that are embedded in the load generator counts as the generator's.
+    """
     server.prepare()
     nodes, client = processor_time(server.processes), children_time()
     figures = server.ask(load, options, target.shares)
@@ -284,7 +286,7 @@ def measure(server: Server, target: Target, load: Load, options: argparse.Namesp
 
 
 def children_time() -> float:
-    """Returns the seconds of processor time of all child processes that have ended."""
+    """Returns the CPU seconds of all child processes that have exited."""
     usage = resource.getrusage(resource.RUSAGE_CHILDREN)
     return usage.ru_utime + usage.ru_stime
 

@@ -23,7 +23,7 @@ NAME = "lock"
 
 
 class Held(Protocol):
-    """A lock that one client can take and give back."""
+    """A lock that one client can acquire and release."""
 
     def take(self) -> None: ...
 
@@ -64,8 +64,7 @@ class EtcdLock:
 
 
 def pass_lock(make: Callable[[str], Held], endpoints: str, seconds: float) -> list[float]:
-    """Two clients always want the same lock. Returns how long it took each time, from when one began
-    to give it back until the other had it, in seconds."""
+    """Two clients contend for one lock. Returns the seconds from each release until the other has it."""
     given = 0.0
     passed: list[float] = []
     end = time.monotonic() + seconds

@@ -22,7 +22,7 @@ THEIRS = "grpc"
 
 @dataclass(frozen=True)
 class Audience:
-    """Those who watch, and what is written for them."""
+    """The watchers, and the writes that they receive."""
 
     connections: int
     # How many watches of one key they have in all. Without these, each watches all keys.

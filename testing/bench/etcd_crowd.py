@@ -35,7 +35,7 @@ WARMUP = 0.3
 
 
 def write(cluster: Cluster, options: argparse.Namespace) -> tuple[float, float]:
-    """Returns the writes a second, and the microseconds of the nodes' processor time for each."""
+    """Returns the writes per second, and the nodes' CPU time per write in microseconds."""
     before = processor_time(processes_of(cluster))
     load = {"in_flight": options.in_flight, "keys": options.watches, "seconds": options.seconds}
     figures = run_load(

@@ -26,8 +26,7 @@ from raft_harness import Cluster, Node
 
 
 class Probe:
-    """Connections to some nodes. Each has at most one write under way, and more are opened when all are in
-    use."""
+    """Connections to some nodes, with at most one write in flight each. More open when all are busy."""
 
     MOST = 1000
 
@@ -88,7 +87,7 @@ def connect(node: Node) -> socket.socket:
 
 
 def wait_until_still(pid: int) -> None:
-    """Waits until the kernel has stopped or ended the process, so that it cannot answer the first write."""
+    """Waits until the kernel has stopped or killed the process, so that it cannot serve the first write."""
     while True:
         try:
             state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]

@@ -22,7 +22,7 @@ REPOSITORY = Path(__file__).parents[2]
 RECORD = Path(__file__).with_suffix(".json")
 TARGET = REPOSITORY / "target/paths"
 
-# The path, how many entries come together, and the entries before those that are counted.
+# The code path, the batch size, and the number of warm-up entries that are not counted.
 PATHS = [
     ("replicas", 1, 2_000),
     ("replicas", 64, 6_400),
@@ -39,7 +39,7 @@ def build() -> Path:
     """Compiles without the library that testing/bench/core compares with. Returns the program."""
     manifest = REPOSITORY / "testing/bench/core/Cargo.toml"
     command = ["cargo", "build", "--quiet", "--locked", "--release", "--no-default-features", "--bin", "path"]
-    # Not in the place of the other builds, nor with their settings.
+    # A separate target directory and separate settings from the other builds.
     settings = {
         name: value for name, value in os.environ.items() if not name.startswith(("CARGO_", "RUSTFLAGS"))
     }
@@ -59,14 +59,14 @@ def collected(program: Path, path: str, batch: int, entries: int) -> int:
 
 
 def count(program: Path, path: str, batch: int, before: int) -> int:
-    """Returns the instructions for an entry. A run without the counted entries shows what else there is."""
+    """Returns the instructions per entry. A run without the counted entries gives the fixed overhead."""
     counted = max(2_000, 2 * batch)
     runs = [collected(program, path, batch, entries) for entries in (before, before + counted)]
     return round((runs[1] - runs[0]) / counted)
 
 
 def dearer(known: Mapping[str, int], counts: Mapping[str, int]) -> list[str]:
-    """Returns the paths that need many more instructions than recorded."""
+    """Returns the paths whose instruction count has regressed."""
     return [name for name, now in counts.items() if now > MORE * known.get(name, now)]
 
 

@@ -30,7 +30,7 @@ class Turn(NamedTuple):
 
 
 def take_turns(endpoints: list[str], options: argparse.Namespace) -> list[Turn]:
-    """Lets the threads of one process take the lock again and again."""
+    """Lets the threads of one process acquire the lock repeatedly."""
     turns = []
 
     def work(lock: Lock) -> None:
@@ -86,7 +86,8 @@ def main() -> None:
         cluster.start()
         for _ in range(options.rounds):
             leader = cluster.wait_for_leader()
-            # All nodes come first: a follower that has forwarded a write hears of commits sooner for a while.
+            # All nodes come first: a follower that has forwarded a write learns of commits sooner for a
+            # while.
             choices = {"all nodes": cluster.nodes, "the leader": [leader]}
             choices |= {f"follower {n}": [node] for n, node in enumerate(cluster.others(leader), 1)}
             for name, nodes in choices.items():

@@ -88,7 +88,7 @@ def measure(
 
 
 def table(courses: Courses, saturation: int) -> tuple[list[str], bool]:
-    """Returns the lines of a table, and whether the throughput stays."""
+    """Returns the lines of a table, and whether the throughput is stable."""
     lines = ["| | connections | per second | of the best | p99 ms | CPU µs | memory, MiB | errors |"]
     lines.append("| --- " * 8 + "|")
     stays = True

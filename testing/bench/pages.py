@@ -56,7 +56,7 @@ def open_pages(cluster: Cluster, count: int, listing: bool) -> Iterator[list[int
 
         def read() -> None:
             listed = 0.0
-            # Reading only now and then leaves the processors to the nodes.
+            # Infrequent reads leave the CPUs to the nodes.
             while not over.wait(0.1):
                 received[0] += sum(len(key.data.recv(1 << 20)) for key, _ in selector.select(0))
                 if time.monotonic() > listed + LIST_EVERY:
@@ -76,8 +76,8 @@ def open_pages(cluster: Cluster, count: int, listing: bool) -> Iterator[list[int
 
 
 def measure(options: argparse.Namespace, cluster: Cluster, with_pages: bool) -> tuple[float, float]:
-    """Returns the writes a second, and the nodes' microseconds of processor time for each."""
-    # The nodes stop asking each other soon after the last page has closed.
+    """Returns the writes per second, and the nodes' CPU time per write in microseconds."""
+    # The nodes stop polling each other soon after the last page has closed.
     time.sleep(0 if with_pages else 0.7)
     with open_pages(cluster, options.pages, listing=True) if with_pages else nullcontext():
         before = processor_time(processes_of(cluster))
@@ -108,7 +108,7 @@ def main() -> None:
     print(
         f"writes a second with {options.pages} pages : without = {statistics.median(rates):.3f}"
         f" (rounds {min(rates):.3f} to {max(rates):.3f});"
-        f" the nodes' processor time for a write: {statistics.median(costs):.3f}"
+        f" the nodes' CPU time for a write: {statistics.median(costs):.3f}"
     )
 
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Draws what `compare.py --json FILE` has measured: `plot.py FILE DIR`. Needs matplotlib.
+"""Plots the results of `compare.py --json FILE`: `plot.py FILE DIR`. Needs matplotlib.
 
-Each list of the measurement gives a picture. Points are medians of the rounds.
+Each list of parameter values gives one chart. Points are medians of the rounds.
 """
 
 import argparse
@@ -24,7 +24,7 @@ STYLES = {
     "raft_py": ("raft_py", "#1f5fa8", "-"),
     "pysyncobj": ("PySyncObj", "#d1570a", "-"),
 }
-"""The name, colour and line of each target. Products differ in colour, ways to ask them in the line."""
+"""The name, colour and line of each target. Products differ in colour, their APIs in line style."""
 
 SERIES = {
     "in_flight": ("connections", "calls at the same time"),
@@ -32,7 +32,7 @@ SERIES = {
     "nodes": ("nodes", "nodes in the cluster"),
     "rate": ("rates", "calls due each second"),
 }
-"""What can vary, with the name of its picture and of its axis."""
+"""What can vary, with the name of its chart and of its axis."""
 
 OPERATIONS = {"put": "Writes", "get": "Linearizable reads", "txn": "Transactions"}
 
@@ -120,7 +120,7 @@ def draw_calls(pyplot: Any, runs: Sequence[Run]) -> Any:
 
 
 def draw(runs: Sequence[Run], directory: Path) -> list[Path]:
-    """Draws all pictures for which there are measurements. Returns their files."""
+    """Draws all charts for which there are measurements, and returns their files."""
     pyplot = library()
     figures = {}
     for what, (name, _) in SERIES.items():

@@ -5,7 +5,7 @@ not.
 Both clusters run all the time on the same disk. The load generator uses them in turn (A B, B A, A B …), so
 that slow changes of the machine affect both. Each round results in a ratio. The output has the median of
 these, and how much the runs of one cluster differ from each other. Smaller differences between the clusters
-mean nothing. It also has the processor time that the nodes need for an operation, which depends less on what
+mean nothing. It also has the CPU time that the nodes need for an operation, which depends less on what
 else the machine does.
 """
 
@@ -41,7 +41,7 @@ def arguments() -> argparse.Namespace:
 
 
 def cpu_seconds(cluster: Cluster) -> float:
-    """Returns the processor time that the nodes have used so far."""
+    """Returns the CPU time that the nodes have used so far."""
     ticks = 0
     for node in cluster:
         assert node.process is not None

@@ -59,7 +59,7 @@ def cluster(directory: Path, has_object: bool) -> Iterator[RaftClient]:
 
 @contextmanager
 def kept_busy(endpoints: list[str], options: argparse.Namespace) -> Iterator[None]:
-    """Lets callers send one command after the other to the slow object."""
+    """Lets callers send a continuous stream of commands to the slow object."""
     has_ended = threading.Event()
 
     def call() -> None:

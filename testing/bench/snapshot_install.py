@@ -62,13 +62,13 @@ class Probe:
 
 
 class Pauses:
-    """Measures the turns of a node's replica from now on, by the buckets of its histogram."""
+    """Measures the event-loop iterations of a node from now on, by the buckets of their histogram."""
 
     def __init__(self, node: Node) -> None:
         self.node, self.before = node, node.metrics()
 
     def text(self) -> str:
-        """Returns the number of long turns since the start, and the longest since the node was started."""
+        """Returns the number of slow iterations measured, and the longest since the node started."""
         after = self.node.metrics()
         counts = {
             bound: after[name] - self.before.get(name, 0)

@@ -37,7 +37,7 @@ INTERVAL = 2.0
 
 @dataclass(frozen=True)
 class Sample:
-    """What a node uses at one moment."""
+    """A node's resource usage at one moment."""
 
     at: float
     """Seconds since the start."""
@@ -55,7 +55,7 @@ MEASURES: dict[str, tuple[Callable[[Sample], float], float]] = {
     "descriptors": (lambda sample: sample.descriptors, 4),
     "disk, MiB": (lambda sample: sample.disk / 1024, 16),
 }
-"""What is judged, and how much more is always allowed: one buffer, a few reconnections, one log segment."""
+"""The checked resources and their tolerances: one buffer, a few reconnections, one log segment."""
 
 
 def arguments() -> argparse.Namespace:
@@ -158,16 +158,16 @@ def start_load(cluster: NamespaceCluster, operation: str, options: argparse.Name
 
 
 def torment(arena: Arena, chance: random.Random, until: float) -> dict[str, int]:
-    """Strikes one node after another, and returns how often each fault happened."""
+    """Injects faults into one node at a time, and returns how often each fault occurred."""
     counts = dict.fromkeys(STRIKES, 0)
     while time.monotonic() < until:
         kind = chance.choice(list(STRIKES))
         nodes: Sequence[Node] = arena.cluster.nodes
         STRIKES[kind](arena, chance.choice(nodes[1:] if kind == "kill -9" else nodes))
         counts[kind] += 1
-        time.sleep(chance.uniform(0.2, 2))  # how long it lasts
+        time.sleep(chance.uniform(0.2, 2))  # the fault's duration
         arena.mend()
-        time.sleep(chance.uniform(1, 8))  # calm
+        time.sleep(chance.uniform(1, 8))  # a period without faults
     return counts
 
 

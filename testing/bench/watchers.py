@@ -2,7 +2,7 @@
 """Measures what 1,000 watchers cost writers, and how much memory each of them takes.
 
 Rounds take turns: without watchers, with watchers of keys that nobody writes, and with watchers each of which
-gets its share of all writes. It prints the writes per second and the processor time of all nodes for each
+gets its share of all writes. It prints the writes per second and the CPU time of all nodes for each
 write.
 """
 
@@ -17,7 +17,7 @@ from pathlib import Path
 from bench_tools import machine_notes, run_load, scratch_directory
 from raft_harness import Cluster, Node
 
-# Reads the events of many watchers, in a process of its own, as clients would.
+# Reads the events of many watchers in a separate process, as clients would.
 READER = """
 import selectors, socket, sys
 host, port, prefix, count = sys.argv[1], int(sys.argv[2]), sys.argv[3], int(sys.argv[4])
@@ -39,7 +39,7 @@ while True:
 
 
 def ticks(node: Node) -> int:
-    """The processor time that a node has used."""
+    """The CPU time that a node has used."""
     assert node.process is not None
     fields = Path(f"/proc/{node.process.pid}/stat").read_text().rpartition(")")[2].split()
     return int(fields[11]) + int(fields[12])

@@ -29,18 +29,18 @@ import weave
 ROOT = Path(__file__).parents[2]
 MISSED = Path(__file__).with_name("missed.txt")
 WOVEN = ROOT / "target/mutants.woven"
-# Two to three times what all tests take: what is slower, does not end.
+# Two to three times the duration of all tests. Anything slower is assumed to hang.
 TIMEOUT = 25.0
-# Of memory that a test may ask for: a mutant may ask for ever more.
+# A test's memory limit, because a mutant may allocate without bound.
 MEMORY = 4 << 30
-# A test that takes longer is run after those that do not, and alone.
+# A test that takes longer runs after the faster ones, and alone.
 SLOW = 0.15
 ALONE = ["--test-threads=1", "-Z", "unstable-options", "--fail-fast"]
 
 
 @dataclass
 class Program:
-    """The woven crate, built: its test programs, and what is in them."""
+    """The crate built with all mutants: its test executables and their tests."""
 
     mutants: dict[int, weave.Mutant]
     directory: Path
@@ -50,7 +50,7 @@ class Program:
     programs: dict[str, Path] = field(default_factory=dict)
 
     def build(self) -> None:
-        """Weaves and compiles, without the mutants that do not compile, until all of the rest do."""
+        """Inserts the mutants and compiles, dropping those that fail to compile until the build succeeds."""
         while True:
             lines = self._weave()
             built = self._cargo("test", "--no-run")
@@ -69,7 +69,7 @@ class Program:
             self.invalid |= rejected
 
     def run(self, command: Sequence[str], **environment: str) -> bool | None:
-        """Whether these tests passed; None where they did not end."""
+        """Whether these tests passed, or None if they timed out."""
         try:
             done = subprocess.run(
                 command,
@@ -115,7 +115,7 @@ class Program:
 
 @dataclass
 class Tests:
-    """What there is to run, how long it takes, and which functions it reaches."""
+    """The tests, their durations, and the functions that each covers."""
 
     program: Program
     seconds: dict[tuple[str, str], float] = field(default_factory=dict)
@@ -131,7 +131,7 @@ class Tests:
                     self.reaching[function].add(test)
 
     def outcome(self, mutant: int) -> str:
-        """How it goes with this mutant: caught, timeout, missed, or unreached."""
+        """Runs the tests against this mutant. Returns caught, timeout, missed or unreached."""
         reaching = self.reaching[self.program.woven[mutant]]
         if not reaching:
             return "unreached"
@@ -170,7 +170,7 @@ def is_explained(name: str) -> bool:
 
 
 def _environment() -> dict[str, str]:
-    # The harness of Rust's tests takes --fail-fast from those who say that they are nightly.
+    # Rust's test harness accepts --fail-fast only on nightly, which this pretends to be.
     return os.environ | {"RUSTC_BOOTSTRAP": "1", "PROPTEST_MAX_SHRINK_ITERS": "0", "RUST_BACKTRACE": "0"}
 
 
@@ -204,7 +204,7 @@ def _copy(directory: Path) -> None:
     for file in map(Path, files.splitlines()):
         if (ROOT / file).exists():
             (directory / file).parent.mkdir(parents=True, exist_ok=True)
-            # Copied as new: cargo goes by the time, and what stood there was woven otherwise.
+            # A fresh mtime, because cargo relies on it, and the previous file had other mutants.
             shutil.copyfile(ROOT / file, directory / file)
 
 

@@ -25,7 +25,7 @@ COPY = TARGET / "planted"
 
 @dataclass
 class Hook:
-    """A right text in a file, and the text that replaces it. `line` is its place in hooks.txt."""
+    """The correct text in a file, and its replacement. `line` is its position in hooks.txt."""
 
     file: str
     line: int
@@ -56,7 +56,7 @@ def read_hooks(text: str) -> list[Hook]:
 
 
 def weave(source: str, hooks: list[Hook]) -> str:
-    """Replaces the right texts of one file. Exits unless each occurs once, apart from the others."""
+    """Applies the hooks of one file. Exits unless each text occurs once and overlaps no other."""
     places = []
     for hook in hooks:
         found = list(re.finditer(r"\s*".join(map(re.escape, hook.right.split())), source))
@@ -80,7 +80,7 @@ def weave(source: str, hooks: list[Hook]) -> str:
 
 
 def woven_files() -> dict[str, bytes]:
-    """The files that have hooks, as the copy has them. Exits unless bugs and hooks name each other."""
+    """The patched content of the files that have hooks. Exits unless bugs and hooks refer to each other."""
     hooks = read_hooks(HOOKS.read_text("utf-8"))
     bugs = set(re.findall(r"^    (\w+),$", BUGS.read_text("utf-8"), re.MULTILINE))
     hooked = {bug for hook in hooks for bug in re.findall(r"Bug::(\w+)", hook.woven)}
@@ -93,7 +93,7 @@ def woven_files() -> dict[str, bytes]:
 
 
 def update(directory: Path, files: dict[str, bytes]) -> None:
-    """Makes the directory hold exactly these files. Unchanged files keep their time, which cargo goes by."""
+    """Makes the directory hold exactly these files. Unchanged files keep their mtime, for cargo."""
     for path in list(directory.rglob("*")):
         if path.is_file() and str(path.relative_to(directory)) not in files:
             path.unlink()
@@ -112,7 +112,7 @@ def sources() -> dict[str, bytes]:
 
 
 def main() -> None:
-    """Weaves the copy, and becomes cargo."""
+    """Patches the copy, and execs cargo."""
     match sys.argv[1:]:
         case ["--check"]:
             woven_files()

@@ -1,4 +1,4 @@
-"""Puts all mutants of a Rust file into one text: each function in as many versions as it has mutants."""
+"""Builds mutant schemata: a Rust file in which each function has one switchable version per mutant."""
 
 import re
 from collections import defaultdict
@@ -11,7 +11,7 @@ LITERAL = re.compile(
     r"""|b?'(?:\\.[^']*|[^\\'])'""",
     re.DOTALL,
 )
-# What the versions of a function differ in has to be of one type, and known when the program runs.
+# The versions of a function must have the same type, and be selectable at run time.
 NOT_AT_RUN_TIME = re.compile(r"\bconst\s+fn\b|->[^{]*\bimpl\b")
 
 MODULE = """
@@ -59,7 +59,7 @@ class Place:
 
 @dataclass(frozen=True)
 class Mutant:
-    """One of `cargo mutants --list --json`. `number` is what MUTANT names it by, from 1."""
+    """An item of `cargo mutants --list --json`. `number`, from 1, is the value of MUTANT that selects it."""
 
     number: int
     name: str
@@ -86,7 +86,7 @@ class Mutant:
 
 @dataclass
 class Woven:
-    """A file with its mutants in it: where each stands (`lines`), and in which function."""
+    """A file with its mutants inserted, with the `lines` and the function of each."""
 
     text: str = ""
     lines: dict[int, range] = field(default_factory=dict)
@@ -100,7 +100,7 @@ def _span(span: object) -> tuple[Place, Place]:
 
 
 def weave(source: str, mutants: Sequence[Mutant], first_function: int) -> Woven:
-    """Weaves the mutants of one file. Who cannot be chosen at run time is left out and in `apart`."""
+    """Inserts the mutants of one file. Those that cannot be selected at run time are listed in `apart`."""
     woven = Woven()
     starts = [0]
     for line in source.split("\n"):
@@ -126,7 +126,7 @@ def weave(source: str, mutants: Sequence[Mutant], first_function: int) -> Woven:
         function = first_function + len(set(woven.functions.values()))
         woven.text += source[done:opens] + f"{{ match crate::mutation::active({function}) {{\n"
         for mutant in versions:
-            # The body's braces are in what is replaced where nothing stands between them.
+            # If the body is empty, the replaced text includes its braces.
             first, last = max(at(mutant.start), opens + 1), min(at(mutant.end), closes - 1)
             version = source[opens:first] + mutant.replacement + source[last:closes]
             begins = woven.text.count("\n") + 1
