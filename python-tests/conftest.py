@@ -25,13 +25,13 @@ def pytest_configure(config: pytest.Config) -> None:
     for number in (signal.SIGHUP, signal.SIGQUIT):
         signal.signal(number, signal.SIG_DFL)
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    if _one_of_several(config):
+    if _is_xdist_worker(config):
         # Inherited from the parent process, where readline set them without updating os.environ.
         for name in ("COLUMNS", "LINES"):
             os.environ.pop(name, None)
 
 
-def _one_of_several(config: pytest.Config) -> bool:
+def _is_xdist_worker(config: pytest.Config) -> bool:
     """Whether this process is one of several pytest-xdist workers."""
     return hasattr(config, "workerinput")
 
@@ -40,11 +40,11 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Runs the files with the longest deadlines first, so that the workers finish at about the same time."""
     longest: dict[Path, int] = {}
     for item in items:
-        longest[item.path] = max(longest.get(item.path, 0), _seconds(item))
+        longest[item.path] = max(longest.get(item.path, 0), _timeout_seconds(item))
     items.sort(key=lambda item: -longest[item.path])
 
 
-def _seconds(item: pytest.Item) -> int:
+def _timeout_seconds(item: pytest.Item) -> int:
     """The test's timeout in seconds."""
     marker = item.get_closest_marker("deadline")
     return int(marker.args[0]) if marker else 180
@@ -53,7 +53,7 @@ def _seconds(item: pytest.Item) -> int:
 @pytest.fixture(autouse=True)
 def _deadline(request: pytest.FixtureRequest) -> Iterator[None]:
     """Fails a test that exceeds its timeout, and dumps the stacks of all threads."""
-    seconds = _seconds(request.node)
+    seconds = _timeout_seconds(request.node)
 
     def expired(_signal: int, _frame: FrameType | None) -> None:
         faulthandler.dump_traceback(sys.__stderr__ or sys.stderr)
@@ -104,7 +104,7 @@ def cluster(make_cluster: MakeCluster) -> Cluster:
 
 
 @pytest.fixture
-def calm_cluster(make_cluster: MakeCluster) -> Cluster:
+def stable_cluster(make_cluster: MakeCluster) -> Cluster:
     """Like `cluster`, with long election timeouts."""
     return make_cluster(arguments=LONG_ELECTION_TIMEOUTS).start()
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from raft_harness import Cluster, eventually
-from raft_harness.browser import Alone, Dashboard, chromium
+from raft_harness.browser import Dashboard, DashboardServer, chromium
 from raft_harness.cluster import Node
 from raft_harness.namespaces import NamespaceCluster, inside
 from raft_harness.process import REPOSITORY
@@ -36,24 +36,24 @@ STORE: dict[str, Any] = {
 }
 
 
-class Documented(Cluster):
+class DefaultPortsCluster(Cluster):
     """A cluster on the documented ports."""
 
     def _make_nodes(self, size: int) -> list[Node]:
         return [Node(self, f"node_{n}", 12000 + n) for n in range(size)]
 
 
-def photograph() -> None:
+def capture_dashboard() -> None:
     """Captures a healthy cluster in both themes, after a first write through the page."""
-    with tempfile.TemporaryDirectory() as directory, Documented(Path(directory)) as cluster:
+    with tempfile.TemporaryDirectory() as directory, DefaultPortsCluster(Path(directory)) as cluster:
         cluster.start()
         for key, value in STORE.items():
             cluster[0].http.set_key(key, value).ok()
         with chromium() as browser:
             for theme in ("light", "dark"):
-                dashboard = Dashboard(browser, f"http://{cluster[0].address}/", theme=theme).wait_level("ok")
+                dashboard = Dashboard(browser, f"http://{cluster[0].address}/", theme=theme).wait_health("ok")
                 dashboard.find("#happened > summary").click()
-                dashboard.operate("set", "app/name", "Raft you can embed")
+                dashboard.submit("set", "app/name", "Raft you can embed")
                 revision = cluster[0].http.get_key("app/name").ok()["revision"]
                 dashboard.wait_text("#fact-commit", str(revision))
                 dashboard.row("app/name").get_by_text("embed").wait_for()
@@ -71,22 +71,22 @@ def write(cluster: Cluster, seconds: float) -> None:
         time.sleep(0.02 if elapsed // 10 == 1 else 0.04)
 
 
-def photograph_election() -> None:
+def capture_election() -> None:
     """Captures the incident diagram in both themes, for a partitioned leader with an uncommitted write."""
     with (
         tempfile.TemporaryDirectory() as directory,
         NamespaceCluster(Path(directory), 3, TIMEOUTS) as cluster,
     ):
         write(cluster.start(), 28)
-        alone = Alone(cluster, Path(directory) / "dashboard.log")
+        alone = DashboardServer(cluster, Path(directory) / "dashboard.log")
         with inside(cluster.hub), chromium() as browser:
             try:
-                dashboard = Dashboard(browser, alone.start().url).wait_level("ok")
+                dashboard = Dashboard(browser, alone.start().url).wait_health("ok")
                 old = cluster.wait_for_leader()
                 for key, value in (("x", 1), ("y", 2), ("x", 3)):
                     old.http.set_key(key, value).ok()
                 time.sleep(0.3)
-                cluster.cut_off(old)
+                cluster.isolate(old)
                 old.http.post("/api/set?timeout_ms=100", {"key": "x", "value": 9})
                 new = eventually(lambda: None if (node := cluster.leader()) is old else node, "a new leader")
                 for key, value in (("y", 4), ("z", 5)):
@@ -104,8 +104,8 @@ def photograph_election() -> None:
 
 if __name__ == "__main__":
     if INSIDE in sys.argv:
-        photograph()
-        photograph_election()
+        capture_dashboard()
+        capture_election()
     else:
         script = f'ip link set lo up && exec "$0" "$1" {INSIDE}'
         command = ["unshare", "--net", "sh", "-c", script, sys.executable, __file__]

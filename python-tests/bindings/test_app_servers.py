@@ -35,7 +35,7 @@ class ProgramNode(Node):
         return [*self.cluster.arguments, self.node_id, str(self.port), self.cluster.peers]
 
 
-class Programs(Cluster):
+class ProgramCluster(Cluster):
     """Nodes embedded in the program that `arguments` starts."""
 
     def _make_nodes(self, size: int) -> list[Node]:
@@ -57,7 +57,7 @@ class Programs(Cluster):
         eventually(lambda: {line[0] for line in self.recorded("wrote")[before:]} >= {*hosts}, "all work", 40)
 
 
-def go_through_outages(cluster: Programs, hosts: Sequence[str]) -> None:
+def run_outages(cluster: ProgramCluster, hosts: Sequence[str]) -> None:
     for number in range(ROUNDS):
         cluster.wait_for_work(hosts)
         for node in cluster.others(cluster[number % 3]):
@@ -87,7 +87,7 @@ def go_through_outages(cluster: Programs, hosts: Sequence[str]) -> None:
 
 
 @contextmanager
-def visited(ports: Sequence[int]) -> Iterator[None]:
+def web_traffic(ports: Sequence[int]) -> Iterator[None]:
     """Sends requests to web servers, three at a time to each."""
     over = threading.Event()
 
@@ -112,8 +112,10 @@ def visited(ports: Sequence[int]) -> Iterator[None]:
 
 @pytest.mark.filterwarnings("error::pytest.PytestUnhandledThreadExceptionWarning")
 def test_python_hosts(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(kind=Programs, arguments=[sys.executable, "-m", "raft_harness.web_app"]).start()
-    assert isinstance(cluster, Programs)
+    cluster = make_cluster(
+        kind=ProgramCluster, arguments=[sys.executable, "-m", "raft_harness.web_app"]
+    ).start()
+    assert isinstance(cluster, ProgramCluster)
     (cluster.directory / "tasks").mkdir()
     ports = free_ports(2)
     hosts = {
@@ -131,8 +133,8 @@ def test_python_hosts(make_cluster: MakeCluster) -> None:
         for host, arguments in hosts.items()
     ]
     try:
-        with visited(ports):
-            go_through_outages(cluster, list(hosts))
+        with web_traffic(ports):
+            run_outages(cluster, list(hosts))
         assert not [process.log for process in processes if "Traceback" in process.output()]
     finally:
         for process in processes:
@@ -141,6 +143,6 @@ def test_python_hosts(make_cluster: MakeCluster) -> None:
 
 def test_c_daemons(make_cluster: MakeCluster, tmp_path: Path) -> None:
     daemon = prefix().compile(PYTHON_TESTS / "data/daemon.c", tmp_path / "daemon", "cc", "-std=c11")
-    cluster = make_cluster(kind=Programs, arguments=[str(daemon)]).start()
-    assert isinstance(cluster, Programs)
-    go_through_outages(cluster, [node.node_id for node in cluster])
+    cluster = make_cluster(kind=ProgramCluster, arguments=[str(daemon)]).start()
+    assert isinstance(cluster, ProgramCluster)
+    run_outages(cluster, [node.node_id for node in cluster])

@@ -15,8 +15,8 @@ from types import SimpleNamespace
 
 import pytest
 from raft_harness import Http, eventually
-from raft_harness.c_toolchain import need, prefix
-from raft_harness.etcd_api import Chunks, b64
+from raft_harness.c_toolchain import prefix, require_tools
+from raft_harness.etcd_api import ChunkedResponse, b64
 from raft_harness.libraft import Library
 from raft_harness.process import clean_environment, server_binary
 from raft_harness.python_binding import run, solo
@@ -143,7 +143,7 @@ def assert_waits(waiter, node, name):
 
 @pytest.mark.parametrize("first", INTERFACES)
 def test_every_pair_excludes_each_other(shared_cluster, first):
-    need("etcdctl")
+    require_tools("etcdctl")
     libraft()
     here, there, _ = shared_cluster
 
@@ -167,7 +167,7 @@ def test_an_etcd_call_that_is_retried_at_another_node_keeps_its_position(shared_
     call = etcd_call(here, name, elect)
     with ThreadPoolExecutor() as pool:
         with python(here, name, elect):
-            with closing(Chunks(here, *call)):
+            with closing(ChunkedResponse(here, *call)):
                 eventually(lambda: len(queue(here, name)) == 2, "the first call is queued", TIMEOUT)
                 token = max(item["created"] for item in queue(here, name))
                 retry = pool.submit(etcd_post, there, *call)

@@ -18,10 +18,10 @@ from raft_harness.ports import free_ports
 from raft_harness.process import PYTHON_TESTS
 from raft_harness.python_binding import environment
 
-LIVES = int(os.environ.get("RAFT_LIVES", "12"))
+RUNS = int(os.environ.get("RAFT_LIVES", "12"))
 SEED = int(os.environ.get("RAFT_SEED", random.randrange(1 << 32)))
 # Stopping transfers leadership, flushes and joins threads, and the host may be busy.
-PATIENCE = 20
+STOP_TIMEOUT = 20
 
 
 def command(language: str, directory: Path, life: int) -> list[str]:
@@ -34,16 +34,16 @@ def command(language: str, directory: Path, life: int) -> list[str]:
     return [str(program), "PORT"]
 
 
-def one_life(arguments: list[str], directory: Path, word: str, delay: float) -> tuple[int, list[str]]:
+def run_once(arguments: list[str], directory: Path, word: str, delay: float) -> tuple[int, list[str]]:
     """Runs the program, and sends SIGTERM a while after it prints a word. Returns exit code and output."""
     said = directory / "said"
     with said.open("w") as out, (directory / "log").open("w") as log:
         process = subprocess.Popen(arguments, cwd=directory, env=environment(), stdout=out, stderr=log)
         try:
-            eventually(lambda: word in said.read_text() or process.poll() is not None, word, PATIENCE)
+            eventually(lambda: word in said.read_text() or process.poll() is not None, word, STOP_TIMEOUT)
             time.sleep(delay)
             process.send_signal(signal.SIGTERM)
-            code = process.wait(PATIENCE)
+            code = process.wait(STOP_TIMEOUT)
         finally:
             process.kill()
     return code, said.read_text().splitlines()
@@ -54,15 +54,15 @@ def numbers(word: str, said: list[str]) -> list[int]:
     return [int(line.split()[1]) for line in said if line.startswith(word) and line.split()[1:]]
 
 
-@pytest.mark.deadline(60 + LIVES * 5)
+@pytest.mark.deadline(60 + RUNS * 5)
 @pytest.mark.parametrize("language", ["Python", "C"])
 def test_nothing_hangs_nothing_is_lost_and_no_port_stays_taken(language: str, tmp_path: Path) -> None:
     chance, port, last = random.Random(SEED), free_ports(1)[0], 0
-    for life in range(LIVES):
+    for life in range(RUNS):
         arguments = [str(port) if word == "PORT" else word for word in command(language, tmp_path, life)]
         # While it starts, while it has no leader yet, and while it writes.
         word, delay = ("", "ready", "found", "wrote")[life % 4], chance.uniform(0, 0.4)
-        code, said = one_life(arguments, tmp_path, word, delay)
+        code, said = run_once(arguments, tmp_path, word, delay)
         log = (tmp_path / "log").read_text()
         where = f"seed {SEED}, life {life}, {delay:.3f} s after {word!r}: {said[-3:]}\n{log[-3000:]}"
         # Until it reports that it is ready, the signal has its default action.
@@ -73,4 +73,4 @@ def test_nothing_hangs_nothing_is_lost_and_no_port_stays_taken(language: str, tm
         assert all(last <= n <= last + 1 for n in found), f"{last} was acknowledged, {where}"
         last = max([last, *found, *numbers("wrote", said)])
     assert last > 0
-    print(f"{language}: {LIVES} lives, {last} writes, seed {SEED}")
+    print(f"{language}: {RUNS} lives, {last} writes, seed {SEED}")

@@ -16,7 +16,7 @@ from raft_harness.process import server_binary
 from raft_harness.python_binding import solo
 from raft_py import RaftNode, Tls
 
-OF_THE_PROGRAM = {"log_level", "log_format", "config"}
+CLI_ONLY = {"log_level", "log_format", "config"}
 ORIGIN = "http://localhost:5173"
 
 
@@ -24,7 +24,7 @@ def settings() -> set[str]:
     """The node settings, from the CLI's help."""
     found = {name.lower() for name in re.findall(r"\[env:\s+RAFT_(\w+)\]", run(server_binary(), "--help"))}
     assert len(found) > 30
-    return found - OF_THE_PROGRAM
+    return found - CLI_ONLY
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 from raft_harness import c_api_misuse, c_header
-from raft_harness.c_api_misuse import BAD, LARGE, OK, UTF8, Abuse, Row
+from raft_harness.c_api_misuse import BAD, LARGE, OK, UTF8, Expectation, MisuseDriver
 from raft_harness.c_toolchain import prefix
 from raft_harness.libraft import STATUS, Event
 from raft_harness.ports import free_ports
@@ -23,14 +23,14 @@ from raft_harness.process import PYTHON_TESTS
 
 pytestmark = pytest.mark.deadline(300)
 
-REQUEST = Row(optional=frozenset({"command", "question", "user_data"}))
+REQUEST = Expectation(optional=frozenset({"command", "question", "user_data"}))
 OTHER_STATE_MACHINE = 31
 
 
-def _named(empty: int) -> Row:
+def _named(empty: int) -> Expectation:
     """A client checks the name of an object, and a node looks it up."""
     optional = REQUEST.optional | {"on"}
-    return Row(optional=optional, empty={"on": empty}, too_long={"on": BAD}, not_utf8={"on": UTF8})
+    return Expectation(optional=optional, empty={"on": empty}, too_long={"on": BAD}, not_utf8={"on": UTF8})
 
 
 REQUESTS = {
@@ -48,28 +48,31 @@ REQUESTS = {
     "raft_client_query_async": REQUEST,
 }
 # They need a callback that is running: raft-ffi/tests/machine.c calls them.
-REPLIES = {"raft_reply_write": Row(), "raft_reply_fail": Row()}
-SETTERS = {"raft_node_config_set_state_machine": Row(), "raft_node_config_add_state_machine": Row()}
+REPLIES = {"raft_reply_write": Expectation(), "raft_reply_fail": Expectation()}
+SETTERS = {
+    "raft_node_config_set_state_machine": Expectation(),
+    "raft_node_config_add_state_machine": Expectation(),
+}
 c_api_misuse.ROWS.update({**SETTERS, **REQUESTS, **REPLIES})
 
 
-def _queued(text: str = "", empty: int = BAD) -> Row:
+def _queued(text: str = "", empty: int = BAD) -> Expectation:
     """A call of a queue that has at most one text."""
     optional = frozenset({"on", "data", "command", "question", "user_data"})
-    return Row(optional=optional, empty={text: empty}, too_long={text: BAD}, not_utf8={text: UTF8})
+    return Expectation(optional=optional, empty={text: empty}, too_long={text: BAD}, not_utf8={text: UTF8})
 
 
 c_api_misuse.ROWS.update(
     {
-        "raft_node_queue": Row(),
-        "raft_client_queue": Row(),
-        "raft_queue_fd": Row(for_null=-1),
-        "raft_queue_next": Row(),
+        "raft_node_queue": Expectation(),
+        "raft_client_queue": Expectation(),
+        "raft_queue_fd": Expectation(for_null=-1),
+        "raft_queue_next": Expectation(),
         "raft_queue_set": _queued("key"),
         "raft_queue_get": _queued("key"),
         "raft_queue_propose": _queued("on"),
         "raft_queue_query": _queued("on"),
-        "raft_queue_request": Row(
+        "raft_queue_request": Expectation(
             optional=frozenset({"json", "user_data"}),
             empty={"request": BAD, "json": OK},
             too_long={"request": BAD, "json": LARGE},
@@ -78,14 +81,14 @@ c_api_misuse.ROWS.update(
         "raft_queue_watch": _queued("query", empty=OK),
         "raft_queue_leadership": _queued(),
         "raft_queue_unwatch": _queued(),
-        "raft_queue_free": Row(),
+        "raft_queue_free": Expectation(),
     }
 )
 
 
-def _of_lock(good: int = OK) -> Row:
+def _of_lock(good: int = OK) -> Expectation:
     """A call with the name of a lock, the text of a leader, or both."""
-    return Row(
+    return Expectation(
         good=good,
         empty={"name": BAD, "text": good},
         too_long={"name": BAD, "text": LARGE},
@@ -102,15 +105,15 @@ c_api_misuse.ROWS.update(
     {
         **LOCKS,
         # These get a lock that was released.
-        **{f"raft_lock_{call}": Row() for call in ("token", "guard", "is_held", "release", "free")},
-        "raft_lock_wait_lost": Row(good=STATUS["RAFT_INTERRUPTED"]),
+        **{f"raft_lock_{call}": Expectation() for call in ("token", "guard", "is_held", "release", "free")},
+        "raft_lock_wait_lost": Expectation(good=STATUS["RAFT_INTERRUPTED"]),
         "raft_lock_proclaim": _of_lock(c_api_misuse.NO_LEASE),
     }
 )
 c_api_misuse.GOOD_TEXTS.update({"on": b"nothing", "request": b"POST /api/txn"})
 
 
-class Machine(ctypes.Structure):
+class StateMachineCallbacks(ctypes.Structure):
     """raft_state_machine."""
 
     _fields_ = (
@@ -122,7 +125,7 @@ class Machine(ctypes.Structure):
     )
 
 
-class AbuseWithMachine(Abuse):
+class StateMachineMisuseDriver(MisuseDriver):
     """Also has a node with a state machine that does nothing, a client of it, and a queue."""
 
     def __init__(self, library: Path, port: int) -> None:
@@ -133,8 +136,10 @@ class AbuseWithMachine(Abuse):
         # The callbacks ignore their arguments, so one fits all.
         self._nothing = ctypes.CFUNCTYPE(None)(lambda: None)
         nothing = ctypes.cast(self._nothing, ctypes.c_void_p).value
-        size = ctypes.sizeof(Machine)
-        self._machine = Machine(size, b"nothing", 1, None, nothing, nothing, nothing, nothing, None, None)
+        size = ctypes.sizeof(StateMachineCallbacks)
+        self._machine = StateMachineCallbacks(
+            size, b"nothing", 1, None, nothing, nothing, nothing, nothing, None, None
+        )
         self.handles["raft_state_machine"] = ctypes.addressof(self._machine)
         done = ctypes.CFUNCTYPE(None, ctypes.c_int32, ctypes.c_void_p, ctypes.c_void_p)
         self._done = done(lambda _status, answer, _data: raft.raft_value_free(answer))
@@ -174,7 +179,7 @@ class AbuseWithMachine(Abuse):
         return super().good(function, parameter)
 
 
-def abuse(mode: str, timeout: float = 240) -> str:
+def run_misuse(mode: str, timeout: float = 240) -> str:
     """Runs one of the modes. After a crash, the last line of output names the case."""
     port = next(port for port in free_ports(40) if port % 2 == 0)
     command = [sys.executable, "-X", "faulthandler", __file__]
@@ -205,25 +210,25 @@ def test_what_each_function_says_about_threads_and_pointers() -> None:
 
 
 def test_one_bad_argument_at_a_time() -> None:
-    said = abuse("one-by-one")
+    said = run_misuse("one-by-one")
     assert re.search(r"^1[1-6]\d\d cases, 1[2-5]\d functions$", said, re.MULTILINE), said[-200:]
 
 
 @pytest.mark.long
 def test_from_eight_threads() -> None:
-    assert "8 threads, " in abuse("eight-threads")
+    assert "8 threads, " in run_misuse("eight-threads")
 
 
 def test_in_the_wrong_order() -> None:
-    assert "in order" in abuse("wrong-order")
+    assert "in order" in run_misuse("wrong-order")
 
 
 def test_after_a_fork() -> None:
-    assert "forked" in abuse("fork")
+    assert "forked" in run_misuse("fork")
 
 
 if __name__ == "__main__":
-    c_api_misuse.MODES[sys.argv[3]](AbuseWithMachine(Path(sys.argv[1]), int(sys.argv[2])))
+    c_api_misuse.MODES[sys.argv[3]](StateMachineMisuseDriver(Path(sys.argv[1]), int(sys.argv[2])))
     # A callback during interpreter shutdown would abort the process.
     sys.stdout.flush()
     os._exit(0)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from raft_harness import c_header
 from raft_harness.c_quick_start import build_with_cmake, run_quick_start
-from raft_harness.c_toolchain import EXAMPLES, STRICT, install, need, prefix, program, run
+from raft_harness.c_toolchain import EXAMPLES, STRICT, install, prefix, program, require_tools, run
 from raft_harness.ports import free_ports
 from raft_harness.process import PYTHON_TESTS, REPOSITORY
 
@@ -45,7 +45,7 @@ def test_the_quick_start_linked_statically(compiler: str, tmp_path: Path) -> Non
 
 def test_programs_that_need_no_shared_library(tmp_path: Path) -> None:
     """With both libraries installed, as they always are."""
-    need("cc", "readelf")
+    require_tools("cc", "readelf")
     source = EXAMPLES / "quickstart.c"
     for name, options in {"raft-static": [], "raft": ["-static"]}.items():
         flags = prefix().pkg_config("--cflags", "--libs", *(["--static"] if options else []), package=name)
@@ -62,7 +62,7 @@ def test_cmake_finds_the_installed_library(tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_ldconfig_takes_the_version_that_was_installed_last(tmp_path: Path) -> None:
-    need("ldconfig")
+    require_tools("ldconfig")
     installed = install(tmp_path / "prefix")
     (current,) = (path for path in installed.lib.glob("libraft.so.1.*") if not path.is_symlink())
     for older in ("libraft.so.1.1.0", "libraft.so.1.99.0"):
@@ -76,7 +76,7 @@ def test_ldconfig_takes_the_version_that_was_installed_last(tmp_path: Path) -> N
 
 
 def test_the_command_in_the_quick_starts_comment(tmp_path: Path) -> None:
-    need("cc", "pkg-config")
+    require_tools("cc", "pkg-config")
     source = (EXAMPLES / "quickstart.c").read_text()
     command = re.search(r"^ \* +(cc .*)$", source, re.MULTILINE)
     assert command, "the comment says how to compile it"
@@ -95,7 +95,7 @@ def test_the_node_program_and_the_header_alone(compiler: str, tmp_path: Path) ->
 
 def test_what_the_shared_library_shows() -> None:
     """It exports exactly the header's functions, and its soname has the ABI version."""
-    need("nm", "readelf")
+    require_tools("nm", "readelf")
     ours = {function.name for function in c_header.functions()}
     for options, library in (["-D"], prefix().library), (["-g"], prefix().lib / "libraft.a"):
         found = run("nm", "--defined-only", *options, library).splitlines()
@@ -172,7 +172,7 @@ def test_the_installer_refuses_what_it_cannot_use() -> None:
         assert done.stderr.startswith("install: ")
 
 
-def test_a_port_that_is_taken_is_told_in_words(tmp_path: Path) -> None:
+def test_a_port_that_is_taken_is_reported(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     first = subprocess.Popen(
         [program("node"), "n", str(port), f"n=127.0.0.1:{port}", tmp_path / "a"],

@@ -15,7 +15,7 @@ from raft_harness.process import PYTHON_TESTS
 
 
 @pytest.mark.parametrize("mode", ["server-side", "client-side", "stop-during-start", "leaks"])
-def test_the_host_lives_on(mode: str) -> None:
+def test_the_host_process_survives(mode: str) -> None:
     """No SIGPIPE from peers that disconnect, no signal handler, and no leaked thread or file descriptor."""
     (port,) = free_ports(1)
     command = [sys.executable, "-m", "raft_harness.c_host_program", str(prefix().library), str(port), mode]
@@ -70,7 +70,7 @@ STAGES = [
 
 @pytest.fixture(scope="module")
 def stages(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    source = PYTHON_TESTS / "data/stages.c"
+    source = PYTHON_TESTS / "data/process_lifecycle.c"
     return prefix().compile(
         source, tmp_path_factory.mktemp("stages") / "stages", "cc", "-std=gnu11", "-pthread"
     )

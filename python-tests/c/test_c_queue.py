@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from raft_harness import MakeCluster
 from raft_harness.c_node import CNode
-from raft_harness.c_toolchain import VALGRIND, need, prefix, program, run
+from raft_harness.c_toolchain import VALGRIND, prefix, program, require_tools, run
 from raft_harness.cluster import Cluster, Node
 from raft_harness.libraft import STATUS, Event, Library
 from raft_harness.ports import free_ports
@@ -27,13 +27,13 @@ BASE = 1_000_000
     "under", [[], pytest.param(VALGRIND, marks=pytest.mark.long)], ids=["plain", "valgrind"]
 )
 def test_every_use(under: list[str], tmp_path: Path) -> None:
-    need(*under[:1])
+    require_tools(*under[:1])
     source = REPOSITORY / "raft-ffi/tests/queue.c"
     executable = prefix().compile(source, tmp_path / "queue", "cc", "-std=c11", "-g")
     assert run(*under, executable, *map(str, free_ports(2)), cwd=tmp_path, timeout=500) == "every use\n"
 
 
-class Adder(CNode):
+class EventLoopNode(CNode):
     """A node that runs examples/c/event_loop.c."""
 
     @property
@@ -58,16 +58,16 @@ class Adder(CNode):
         assert len(set(counts)) == len(counts)
 
 
-class Adders(Cluster):
+class EventLoopCluster(Cluster):
     """A cluster of them."""
 
     def _make_nodes(self, size: int) -> list[Node]:
-        return [Adder(self, f"node_{n}", port) for n, port in enumerate(free_ports(size))]
+        return [EventLoopNode(self, f"node_{n}", port) for n, port in enumerate(free_ports(size))]
 
 
 def test_the_example_applies_each_command_once_when_the_leader_is_killed(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(kind=Adders).start()
-    adders = [node for node in cluster if isinstance(node, Adder)]
+    cluster = make_cluster(kind=EventLoopCluster).start()
+    adders = [node for node in cluster if isinstance(node, EventLoopNode)]
     for adder in adders:
         adder.check(10)
     # Commands pile up at the leader, so that some are certain to be in flight.
@@ -98,7 +98,7 @@ def _events(raft: Library, queue: int) -> Iterator[tuple[str, Any]]:
         yield names[event.status], value
 
 
-def test_watches_go_on_after_an_outage(make_cluster: MakeCluster) -> None:
+def test_watches_continue_after_an_outage(make_cluster: MakeCluster) -> None:
     """Those of a client, and those of a node in this process that is the third member."""
     cluster = make_cluster()
     first, second, third = cluster

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from raft_harness import MakeCluster
 from raft_harness.c_node import CNode
-from raft_harness.c_toolchain import VALGRIND, need, prefix, program, run
+from raft_harness.c_toolchain import VALGRIND, prefix, program, require_tools, run
 from raft_harness.cluster import Cluster, Node
 from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY
@@ -17,10 +17,10 @@ USES = REPOSITORY / "raft-ffi/tests/machine.c"
 OCTETS = {"content-type": "application/octet-stream"}
 
 
-class Bank(CNode):
+class BankNode(CNode):
     """A node that runs examples/c/bank.c."""
 
-    cluster: "Banks"
+    cluster: "BankCluster"
 
     def command(self) -> list[str | Path]:
         return [program("bank"), self.node_id, str(self.port), self.cluster.peers]
@@ -46,22 +46,22 @@ class Bank(CNode):
         return [int(balance) for balance in reply.body.split()]
 
 
-class JoiningBank(Bank):
+class JoiningBankNode(BankNode):
     """A node that joins later."""
 
     def command(self) -> list[str | Path]:
         return [program("bank"), self.node_id, str(self.port), self.cluster[0].address]
 
 
-class Banks(Cluster):
+class BankCluster(Cluster):
     """A cluster of banks."""
 
     def _make_nodes(self, size: int) -> list[Node]:
-        return [Bank(self, f"node_{n}", port) for n, port in enumerate(free_ports(size))]
+        return [BankNode(self, f"node_{n}", port) for n, port in enumerate(free_ports(size))]
 
     @property
-    def banks(self) -> list[Bank]:
-        return [node for node in self.nodes if isinstance(node, Bank)]
+    def banks(self) -> list[BankNode]:
+        return [node for node in self.nodes if isinstance(node, BankNode)]
 
     def check(self, wanted: list[int]) -> None:
         """Every node has applied the same transfers, and no money is lost."""
@@ -73,8 +73,8 @@ class Banks(Cluster):
 
 def test_money_is_conserved(make_cluster: MakeCluster) -> None:
     """While each node is killed in turn, over a snapshot and restarts, and on a node that joins later."""
-    cluster = make_cluster(kind=Banks).start()
-    assert isinstance(cluster, Banks)
+    cluster = make_cluster(kind=BankCluster).start()
+    assert isinstance(cluster, BankCluster)
     wanted = [100] * 10
     cluster.banks[0].move("0 1 101", "not enough money")
     cluster.banks[1].move("0 10 1", "not a transfer: write FROM TO AMOUNT")
@@ -95,7 +95,7 @@ def test_money_is_conserved(make_cluster: MakeCluster) -> None:
     cluster.start()
     cluster.check(wanted)
 
-    newcomer = JoiningBank(cluster, "node_3", free_ports(1)[0])
+    newcomer = JoiningBankNode(cluster, "node_3", free_ports(1)[0])
     newcomer.start()
     cluster.nodes.append(newcomer)
     newcomer.wait_healthy(30)
@@ -106,7 +106,7 @@ def test_money_is_conserved(make_cluster: MakeCluster) -> None:
 
 
 def test_the_store_stands_beside_it(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(1, kind=Banks).start()
+    cluster = make_cluster(1, kind=BankCluster).start()
     cluster[0].http.set_key("k", "v").ok()
     assert cluster[0].http.get_key("k").ok()["value"] == "v"
 
@@ -136,7 +136,7 @@ def test_state_on_disk(tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_most_uses_under_valgrind(tmp_path: Path) -> None:
-    need("valgrind")
+    require_tools("valgrind")
     (port,) = free_ports(1)
     executable = prefix().compile(USES, tmp_path / "machine", "gcc", "-std=c99", "-g")
     assert run(*VALGRIND, executable, str(port), tmp_path, "fewer", timeout=500) == "every use\n"

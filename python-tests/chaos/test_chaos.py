@@ -24,38 +24,47 @@ from pathlib import Path
 
 import pytest
 from raft_harness import Cluster, MakeCluster, chaos_checks, chaos_report, eventually
-from raft_harness.chaos_clients import Clients
-from raft_harness.chaos_faults import KINDS, MEMBER_FAULTS, Arena, Deck, Episode, strike
+from raft_harness.chaos_clients import ChaosClients
+from raft_harness.chaos_faults import (
+    KINDS,
+    MEMBER_FAULTS,
+    FaultInjector,
+    FaultPeriod,
+    FaultSchedule,
+    inject_fault,
+)
 from raft_harness.chaos_members import wait_until_all_vote
 from raft_harness.chaos_workloads import Workloads
-from raft_harness.history import History, Operation, assert_it_bites, check
+from raft_harness.history import History, Operation, assert_checker_rejects_stale_read, check
 from raft_harness.history_clients import KEYS, send
 from raft_harness.load import Outcome
-from raft_harness.namespaces import HostNode, HttpInside, NamespaceCluster, why_not
+from raft_harness.namespaces import NamespaceCluster, NamespaceHttp, NamespaceNode, unavailable_reason
 
 SECONDS = float(os.environ.get("RAFT_CHAOS_SECONDS", "15"))
 SEED = int(os.environ.get("RAFT_SEED", "0")) or random.randrange(1, 1 << 30)
-BOUND = 60.0
+RECOVERY_TIMEOUT = 60.0
 """Seconds after which a cluster without faults counts as stuck."""
-REPEATED = min(2000, int(10 * SECONDS))
+RETRIED_WRITES = min(2000, int(10 * SECONDS))
 """How many acknowledged writes are retried at the end, and as many with an unknown outcome."""
-REASON = why_not()
+REASON = unavailable_reason()
 
 
 def wait_for_a_write(history: History) -> float:
     """Returns the seconds until the next write is acknowledged."""
     begin, before = time.monotonic(), len(history.acked_writes)
-    eventually(lambda: len(history.acked_writes) > before, "a write is acknowledged", BOUND, 0.001)
+    eventually(lambda: len(history.acked_writes) > before, "a write is acknowledged", RECOVERY_TIMEOUT, 0.001)
     return time.monotonic() - begin
 
 
-def turmoil(arena: Arena, history: History, workloads: Workloads) -> tuple[list[Episode], list[float]]:
+def inject_faults(
+    arena: FaultInjector, history: History, workloads: Workloads
+) -> tuple[list[FaultPeriod], list[float]]:
     """Alternates faults and quiet periods until the time is up."""
     chance = random.Random(SEED)
-    deck = Deck(chance)
-    episodes: list[Episode] = []
+    deck = FaultSchedule(chance)
+    episodes: list[FaultPeriod] = []
     recoveries: list[float] = []
-    with Clients(arena.cluster, history, SEED) as clients, workloads:
+    with ChaosClients(arena.cluster, history, SEED) as clients, workloads:
         wait_for_a_write(history)
         end = time.monotonic() + SECONDS
         # These always run, however short the test or slow the host.
@@ -63,31 +72,33 @@ def turmoil(arena: Arena, history: History, workloads: Workloads) -> tuple[list[
         while required or time.monotonic() < end:
             kind = required.pop() if required else deck.draw()
             print(time.strftime("%T"), kind)
-            episodes.append(strike(kind, arena, chance))
+            episodes.append(inject_fault(kind, arena, chance))
             recoveries.append(wait_for_a_write(history))
             clients.raise_errors()
             workloads.raise_errors()
             time.sleep(chance.uniform(0.2, 1.2))  # a quiet period of random length
         wait_until_all_vote(arena.cluster)
-        eventually(lambda: len(history.acked_writes) > 300, "every key has had several values", BOUND)
+        eventually(
+            lambda: len(history.acked_writes) > 300, "every key has had several values", RECOVERY_TIMEOUT
+        )
         workloads.finish()
         arena.finish()
     return episodes, recoveries
 
 
-def doors(cluster: NamespaceCluster) -> list[HttpInside]:
-    nodes = [node for node in cluster.nodes if isinstance(node, HostNode)]
-    return [HttpInside(cluster.hub, node.host, node.port) for node in nodes]
+def http_clients(cluster: NamespaceCluster) -> list[NamespaceHttp]:
+    nodes = [node for node in cluster.nodes if isinstance(node, NamespaceNode)]
+    return [NamespaceHttp(cluster.hub, node.host, node.port) for node in nodes]
 
 
-def send_until_acknowledged(door: HttpInside, operation: Operation) -> None:
+def send_until_acknowledged(door: NamespaceHttp, operation: Operation) -> None:
     """A busy host can cause an election even without a fault."""
-    deadline = time.monotonic() + BOUND
+    deadline = time.monotonic() + RECOVERY_TIMEOUT
     while send(door, operation, 5000) is not Outcome.ACKED:
         assert time.monotonic() < deadline, operation
 
 
-def repeat_under_the_same_keys(cluster: NamespaceCluster, history: History) -> int:
+def retry_with_the_same_keys(cluster: NamespaceCluster, history: History) -> int:
     """Retries writes through any node with their original Idempotency-Keys.
 
     Acknowledged writes must return their original revision. Writes with an unknown outcome return some
@@ -95,10 +106,10 @@ def repeat_under_the_same_keys(cluster: NamespaceCluster, history: History) -> i
     otherwise still treats their outcome as unknown, because no response arrived in time.
     """
     chance = random.Random(SEED)
-    through, repeated = doors(cluster), 0
+    through, repeated = http_clients(cluster), 0
     for outcome in (Outcome.ACKED, Outcome.UNKNOWN):
         writes = [op for op in history.operations if op.once is not None and op.outcome is outcome]
-        for operation in chance.sample(writes, min(len(writes), REPEATED)):
+        for operation in chance.sample(writes, min(len(writes), RETRIED_WRITES)):
             send_until_acknowledged(chance.choice(through), operation)
             repeated += 1
     for door in through:
@@ -108,7 +119,7 @@ def repeat_under_the_same_keys(cluster: NamespaceCluster, history: History) -> i
 
 def read_all(cluster: NamespaceCluster, history: History) -> None:
     """Reads every key through every node. All acknowledged writes must be visible."""
-    for n, door in enumerate(doors(cluster)):
+    for n, door in enumerate(http_clients(cluster)):
         for key in KEYS:
             operation = history.begin(Operation(f"end-{n}", "get", key))
             send_until_acknowledged(door, operation)
@@ -130,7 +141,7 @@ def assert_equal(cluster: NamespaceCluster) -> None:
 def test_a_seed_draws_the_same_faults() -> None:
     """Every kind of fault occurs before any is repeated."""
     count = len(KINDS)
-    decks = [Deck(random.Random(seed)) for seed in (1, 1, 2)]
+    decks = [FaultSchedule(random.Random(seed)) for seed in (1, 1, 2)]
     first, same, other = [[deck.draw() for _ in range(2 * count)] for deck in decks]
     assert first == same != other
     for half in (first[:count], first[count:]):
@@ -141,24 +152,24 @@ def test_gaps_are_counted_within_spells() -> None:
     acked = [10, 11, 30, 31, 60]
     assert chaos_report.gaps(acked, [(0, 20), (40, 70)]) == [(0, 10), (10, 11), (11, 20), (40, 60), (60, 70)]
     assert chaos_report.worst(chaos_report.gaps([], [(5, 9)])) == 4, "nothing at all is a gap"
-    episode = Episode("kill one", 12, 14)
+    episode = FaultPeriod("kill one", 12, 14)
     found = chaos_report.gaps(acked, [(0, 70)])
     assert chaos_report.overlapping(found, episode) == [(11, 30)]
 
 
 def test_who_is_a_majority(tmp_path: Path) -> None:
     """A quorum is three of five nodes that are alive and can reach each other."""
-    arena = Arena(Cluster(tmp_path, 5))  # type: ignore[arg-type] # no link of it is cut in truth
+    arena = FaultInjector(Cluster(tmp_path, 5))  # type: ignore[arg-type] # no link of it is cut in truth
     a, b, c, d, e = arena.cluster.nodes
-    assert arena.can_work([d, e], [])
-    assert not arena.can_work([c, d, e], [])
-    assert arena.can_work([], [(a, b), (d, e)])
-    assert arena.can_work([], [(a, other) for other in (b, c, d, e)])
-    assert not arena.can_work([d, e], [(a, b)]), "one way is not connected"
+    assert arena.has_quorum([d, e], [])
+    assert not arena.has_quorum([c, d, e], [])
+    assert arena.has_quorum([], [(a, b), (d, e)])
+    assert arena.has_quorum([], [(a, other) for other in (b, c, d, e)])
+    assert not arena.has_quorum([d, e], [(a, b)]), "one way is not connected"
     chained = [(a, b), (b, c), (c, d), (d, e)]
     deaf = [(x, y) for x in (a, b, c, d, e) for y in (a, b, c, d, e) if x is not y]
     deaf = [pair for pair in deaf if pair not in chained and pair[::-1] not in chained]
-    assert not arena.can_work([], deaf)
+    assert not arena.has_quorum([], deaf)
 
 
 @pytest.mark.skipif(REASON is not None, reason=str(REASON))
@@ -168,7 +179,7 @@ def test_chaos(make_cluster: MakeCluster, tmp_path: Path, capsys: pytest.Capture
     assert isinstance(cluster, NamespaceCluster)
     cluster.start()
     cluster.wait_for_leader()
-    arena, history, file = Arena(cluster), History(), tmp_path / "history.jsonl"
+    arena, history, file = FaultInjector(cluster), History(), tmp_path / "history.jsonl"
     with capsys.disabled():
         print(
             f"\nchaos: RAFT_SEED={SEED} RAFT_CHAOS_SECONDS={SECONDS:.0f} "
@@ -177,8 +188,8 @@ def test_chaos(make_cluster: MakeCluster, tmp_path: Path, capsys: pytest.Capture
     seen = chaos_checks.Observations()
     workloads = Workloads(cluster, seen, SEED)
     try:
-        episodes, recoveries = turmoil(arena, history, workloads)
-        repeated = repeat_under_the_same_keys(cluster, history)
+        episodes, recoveries = inject_faults(arena, history, workloads)
+        repeated = retry_with_the_same_keys(cluster, history)
         read_all(cluster, history)
         assert_equal(cluster)
     finally:
@@ -194,4 +205,4 @@ def test_chaos(make_cluster: MakeCluster, tmp_path: Path, capsys: pytest.Capture
     assert verdict.returncode == 0, f"{file}: {verdict.stdout[-5000:]}{verdict.stderr}"
     chaos_checks.check(seen)
 
-    assert_it_bites(history, tmp_path / "tampered.jsonl")
+    assert_checker_rejects_stale_read(history, tmp_path / "tampered.jsonl")

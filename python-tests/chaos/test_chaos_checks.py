@@ -7,10 +7,10 @@ from raft_harness.chaos_checks import (
     Change,
     Condition,
     Entry,
-    Feed,
     Observations,
     Read,
     Txn,
+    WatchFeed,
     check,
 )
 from raft_harness.load import Outcome
@@ -22,7 +22,7 @@ def valid():
     listing = Read(0, 1, "", 2, {HOLDER: Entry(0, 1, 1), WAITER: Entry(0, 2, 2)})
     txn = Txn(2, [Condition(HOLDER, "created", 1)], {"k": 7, LAST_TXN: 1}, 3, Outcome.ACKED, 3)
     changes = [Change(3, "k", 7), Change(3, LAST_TXN, 1), Change(4, HOLDER, None), Change(5, WAITER, None)]
-    feeds = [Feed(name, listing, list(changes)) for name in ("first", "second")]
+    feeds = [WatchFeed(name, listing, list(changes)) for name in ("first", "second")]
     return Observations([Read(4, 5, "k", 4, {"k": Entry(7, 3, 3)})], [txn], feeds, [1, 2])
 
 

@@ -19,21 +19,21 @@ from pathlib import Path
 
 import pytest
 from raft_harness import Cluster, MakeCluster, Node, Process, eventually
-from raft_harness.namespaces import NamespaceCluster, why_not
+from raft_harness.namespaces import NamespaceCluster, unavailable_reason
 from raft_harness.process import PYTHON_TESTS
 from raft_harness.python_binding import environment
 
 SECONDS = float(os.environ.get("RAFT_LOCKS_SECONDS", "12"))
 SEED = int(os.environ.get("RAFT_SEED", "0")) or random.randrange(1, 1 << 30)
 TTL = 1.5
-LATEST = 1.0
+MAX_EXPIRY_DELAY = 1.0
 """How late a lease may expire, in seconds."""
 WORKERS = 4
 PROGRAM = PYTHON_TESTS / "raft_harness/lock_worker.py"
 
 
 @dataclass(frozen=True, order=True)
-class Event:
+class WorkerEvent:
     """An event that a worker has printed."""
 
     at: float
@@ -44,7 +44,7 @@ class Event:
     worker: int
 
 
-class Workers:
+class LockWorkers:
     """The processes that share the lock, and one that watches who leads."""
 
     def __init__(self, cluster: Cluster, directory: Path) -> None:
@@ -59,14 +59,14 @@ class Workers:
         command = [*where, sys.executable, str(PROGRAM), task, str(TTL), *nodes]
         return Process(command, self.directory / f"worker{n}", env=environment())
 
-    def events(self) -> list[Event]:
+    def events(self) -> list[WorkerEvent]:
         """All events so far, in order."""
         found = []
         for n in range(WORKERS + 1):
             for line in (self.directory / f"worker{n}").read_text().splitlines(keepends=True):
                 if line.startswith("[") and line.endswith("]\n"):  # a killed worker may not finish its line
                     what, at, number, revision = json.loads(line)
-                    found.append(Event(at, what, number, revision, n))
+                    found.append(WorkerEvent(at, what, number, revision, n))
         return sorted(found)
 
     def holder(self) -> int:
@@ -74,7 +74,7 @@ class Workers:
         began = time.monotonic()
         return eventually(lambda: self._got_after(began), "a worker gets the lock", 15).worker
 
-    def _got_after(self, moment: float) -> Event | None:
+    def _got_after(self, moment: float) -> WorkerEvent | None:
         return next((event for event in self.events() if event.what == "got" and event.at > moment), None)
 
     def kill(self, n: int) -> None:
@@ -89,7 +89,7 @@ class Workers:
             process.kill()
 
 
-def _kill_holder(workers: Workers) -> float:
+def _kill_holder(workers: LockWorkers) -> float:
     holder = workers.holder()
     workers.kill(holder)
     at = time.monotonic()
@@ -98,7 +98,7 @@ def _kill_holder(workers: Workers) -> float:
     return at
 
 
-def _pause_holder(workers: Workers) -> float:
+def _pause_holder(workers: LockWorkers) -> float:
     holder = workers.holder()
     workers.processes[holder].send(signal.SIGSTOP)
     at = time.monotonic()
@@ -110,8 +110,8 @@ def _pause_holder(workers: Workers) -> float:
 
 def _to_leader(
     strike: Callable[[Cluster, Node], object], heal: Callable[[Cluster, Node], object]
-) -> Callable[[Workers], float]:
-    def fault(workers: Workers) -> float:
+) -> Callable[[LockWorkers], float]:
+    def fault(workers: LockWorkers) -> float:
         leader = workers.cluster.wait_for_leader()
         workers.holder()
         strike(workers.cluster, leader)
@@ -123,9 +123,9 @@ def _to_leader(
     return fault
 
 
-def _cut_off(cluster: Cluster, node: Node) -> None:
+def _isolate(cluster: Cluster, node: Node) -> None:
     assert isinstance(cluster, NamespaceCluster)
-    cluster.cut_off(node)
+    cluster.isolate(node)
 
 
 def _heal(cluster: Cluster, _node: Node) -> None:
@@ -133,16 +133,16 @@ def _heal(cluster: Cluster, _node: Node) -> None:
     cluster.heal()
 
 
-FAULTS: dict[str, Callable[[Workers], float]] = {
+FAULTS: dict[str, Callable[[LockWorkers], float]] = {
     "holder killed": _kill_holder,
     "holder paused": _pause_holder,
     "leader killed": _to_leader(lambda _, node: node.kill(), lambda _, node: node.start()),
     "leader paused": _to_leader(lambda _, node: node.pause(), lambda _, node: node.resume()),
-    "leader cut off": _to_leader(_cut_off, _heal),
+    "leader cut off": _to_leader(_isolate, _heal),
 }
 
 
-def _check_order(events: list[Event]) -> None:
+def _check_order(events: list[WorkerEvent]) -> None:
     """Holders do not overlap, and neither do their writes."""
     got = sorted((event.number, event.at) for event in events if event.what == "got")
     tokens = [token for token, _ in got]
@@ -155,7 +155,7 @@ def _check_order(events: list[Event]) -> None:
     assert not late, f"written under an old token: {late[:3]}"
 
 
-def _longest_wait(events: list[Event], faults: list[tuple[str, float]]) -> float:
+def _longest_wait(events: list[WorkerEvent], faults: list[tuple[str, float]]) -> float:
     """Seconds until the lock had its next holder after a fault, or after the last change of leader before."""
     got = [event.at for event in events if event.what == "got"]
     leads = [event.at for event in events if event.what == "leads"]
@@ -169,11 +169,11 @@ def _longest_wait(events: list[Event], faults: list[tuple[str, float]]) -> float
 
 @pytest.mark.deadline(int(SECONDS * 1.2) + 90)
 def test_a_lock_has_one_holder_whatever_fails(make_cluster: MakeCluster, tmp_path: Path, timed: bool) -> None:
-    can_cut = why_not() is None
+    can_cut = unavailable_reason() is None
     cluster = make_cluster(3, kind=NamespaceCluster if can_cut else Cluster).start()
     names = [name for name in FAULTS if can_cut or "cut" not in name]
     chance = random.Random(SEED)
-    workers = Workers(cluster, tmp_path)
+    workers = LockWorkers(cluster, tmp_path)
     struck: list[tuple[str, float]] = []
     try:
         workers.holder()
@@ -190,7 +190,7 @@ def test_a_lock_has_one_holder_whatever_fails(make_cluster: MakeCluster, tmp_pat
     _check_order(events)
     longest = _longest_wait(events, struck)
     if timed:
-        assert longest <= TTL + LATEST
+        assert longest <= TTL + MAX_EXPIRY_DELAY
     told = Counter(event.what for event in events)
     assert told["wrote"] > 0
     print(f"\nseed {SEED}, faults {dict(Counter(name for name, _ in struck))}, {dict(told)},")

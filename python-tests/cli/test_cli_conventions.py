@@ -51,13 +51,13 @@ def test_status_shows_all_members(shared_cluster: Cluster) -> None:
     assert (len(status["nodes"]), len(status["other_members"])) == (1, 2)
 
 
-def test_a_transfer_is_no_failure_after_both_leaders_restart(calm_cluster: Cluster) -> None:
-    old, new = calm_cluster.wait_for_leader(), calm_cluster.followers()[0]
-    term = json.loads(client(calm_cluster.endpoints, "transfer", new.node_id, "-o", "json"))["term"]
-    client(calm_cluster.endpoints, "set", "a", "1")
+def test_a_transfer_is_no_failure_after_both_leaders_restart(stable_cluster: Cluster) -> None:
+    old, new = stable_cluster.wait_for_leader(), stable_cluster.followers()[0]
+    term = json.loads(client(stable_cluster.endpoints, "transfer", new.node_id, "-o", "json"))["term"]
+    client(stable_cluster.endpoints, "set", "a", "1")
     for node in (old, new):
         node.stop()
         node.start().wait_healthy()
-    outages = json.loads(client(calm_cluster.endpoints, "history", "-o", "json"))["outages"]
+    outages = json.loads(client(stable_cluster.endpoints, "history", "-o", "json"))["outages"]
     (cause,) = (outage["cause"] for outage in outages if outage["term"] == term)
     assert cause in ("handed over", "was stopped")

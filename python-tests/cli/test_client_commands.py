@@ -4,7 +4,7 @@ import json
 
 import pytest
 from raft_harness import Cluster
-from raft_harness.cli import Done, raft_server
+from raft_harness.cli import CommandResult, raft_server
 from raft_harness.ports import free_ports
 
 
@@ -13,7 +13,7 @@ def endpoints(shared_cluster: Cluster) -> str:
     return shared_cluster.endpoints
 
 
-def client(endpoints: str, *arguments: str, stdin: str = "") -> Done:
+def client(endpoints: str, *arguments: str, stdin: str = "") -> CommandResult:
     return raft_server("client", "--endpoints", endpoints, *arguments, stdin=stdin)
 
 

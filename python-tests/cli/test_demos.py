@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from raft_harness import Process, eventually, server_binary
-from raft_harness.cli import Done, raft_server
+from raft_harness.cli import CommandResult, raft_server
 from raft_harness.ports import free_ports
 from regenerate_demos import DEMOS, run, saved
 
@@ -46,19 +46,19 @@ def scratch(tmp_path: Path) -> Iterator[Path]:
     assert list(directory.iterdir()) == []
 
 
-def demo(scratch: Path, *arguments: str, **variables: str) -> Done:
+def demo(scratch: Path, *arguments: str, **variables: str) -> CommandResult:
     env = {"TMPDIR": str(scratch), **variables}
     return raft_server("demo", *arguments, directory=scratch.parent, env=env, timeout=100)
 
 
-class Running:
+class RunningDemo:
     """A running demo."""
 
     def __init__(self, scratch: Path, *arguments: str) -> None:
         env = {"TMPDIR": str(scratch)}
         self.process = Process([server_binary(), "demo", *arguments], scratch.parent / "out", env=env)
 
-    def says(self, text: str) -> "Running":
+    def says(self, text: str) -> "RunningDemo":
         eventually(lambda: text in self.process.output(), f"it says {text!r}", 30)
         return self
 
@@ -131,7 +131,7 @@ def test_the_users_settings_are_not_for_the_servers_of_a_demo(scratch: Path) -> 
 
 
 def test_a_server_that_somebody_else_kills_spoils_it(scratch: Path) -> None:
-    running = Running(scratch, "consistency").says("1. Reads")
+    running = RunningDemo(scratch, "consistency").says("1. Reads")
     victim = running.servers()[0]
     os.kill(victim, signal.SIGKILL)
     assert "was killed by signal 9, but not because of this demo" in running.ends_badly()
@@ -139,7 +139,7 @@ def test_a_server_that_somebody_else_kills_spoils_it(scratch: Path) -> None:
 
 @pytest.mark.long
 def test_a_killed_server_spoils_a_failover_too(scratch: Path) -> None:
-    running = Running(scratch, "failover", "--rounds", "100").says("1. The leader")
+    running = RunningDemo(scratch, "failover", "--rounds", "100").says("1. The leader")
 
     def spoil() -> bool:
         # The demo kills servers too: one that it was about to kill is not missed.
@@ -153,7 +153,7 @@ def test_a_killed_server_spoils_a_failover_too(scratch: Path) -> None:
 
 @pytest.mark.parametrize("name", ["failover", pytest.param("consistency", marks=pytest.mark.long)])
 def test_without_a_majority_nothing_is_claimed(scratch: Path, name: str) -> None:
-    running = Running(scratch, name).says("1. ")
+    running = RunningDemo(scratch, name).says("1. ")
     for victim in running.servers()[:2]:
         os.kill(victim, signal.SIGSTOP)
     assert running.ends_badly()
@@ -162,7 +162,7 @@ def test_without_a_majority_nothing_is_claimed(scratch: Path, name: str) -> None
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 @pytest.mark.parametrize("name", ["failover", pytest.param("consistency", marks=pytest.mark.long)])
 def test_an_interrupt_clears_up(scratch: Path, name: str, number: signal.Signals) -> None:
-    running = Running(scratch, name).says("1. ")
+    running = RunningDemo(scratch, name).says("1. ")
     assert len(running.servers()) >= 2
     running.process.send(number)
     assert running.process.wait(20) == 130
@@ -170,13 +170,13 @@ def test_an_interrupt_clears_up(scratch: Path, name: str, number: signal.Signals
 
 
 def test_kill_9_leaves_no_server(tmp_path: Path) -> None:
-    running = Running(tmp_path, "consistency").says("1. ")
+    running = RunningDemo(tmp_path, "consistency").says("1. ")
     running.process.kill()
     eventually(lambda: not running_in(tmp_path), "its servers end with it", 20)
 
 
 def test_kill_9_leaves_no_paused_server(tmp_path: Path) -> None:
-    running = Running(tmp_path, "failover", "--rounds", "3").says("2. The leader is paused")
+    running = RunningDemo(tmp_path, "failover", "--rounds", "3").says("2. The leader is paused")
 
     def a_paused_server() -> bool:
         assert running.process.running, running.process.output()

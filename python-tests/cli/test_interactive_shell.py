@@ -11,7 +11,7 @@ from pathlib import Path
 import pexpect
 import pytest
 from raft_harness import Cluster, eventually, server_binary
-from raft_harness.cli import Done, raft_server
+from raft_harness.cli import CommandResult, raft_server
 from raft_harness.ports import free_ports
 
 PROMPT = "raft> "
@@ -80,7 +80,7 @@ def terminal(shared_cluster: Cluster, tmp_path: Path) -> Iterator[MakeTerminal]:
         one.child.close(force=True)
 
 
-def piped(endpoints: str, lines: str, *arguments: str) -> Done:
+def piped(endpoints: str, lines: str, *arguments: str) -> CommandResult:
     return raft_server("client", "--endpoints", endpoints, *arguments, stdin=lines)
 
 
@@ -102,7 +102,7 @@ def test_a_session(terminal: MakeTerminal) -> None:
     assert shell.leave() == 0
 
 
-def test_what_it_cannot_understand_is_told_and_it_goes_on(terminal: MakeTerminal) -> None:
+def test_what_it_cannot_understand_is_reported_and_it_continues(terminal: MakeTerminal) -> None:
     shell = terminal()
     assert "similar" in shell.line("gett name")
     assert "help set" in shell.line("set only-a-key")

@@ -48,7 +48,7 @@ def consecutive_ports(count: int) -> int:
     raise AssertionError("no free ports in a row")
 
 
-class Local:
+class LocalClusterProcess:
     """A running `raft-server cluster`."""
 
     def __init__(self, directory: Path, size: int) -> None:
@@ -70,21 +70,21 @@ class Local:
         """Whether its output contains one of these."""
         return any(word in self.process.output() for word in words)
 
-    def wait(self) -> "Local":
+    def wait(self) -> "LocalClusterProcess":
         eventually(self.ready, "every node of the cluster is healthy", 20)
         return self
 
 
 @pytest.fixture
-def local(tmp_path: Path) -> Iterator[Local]:
-    one = Local(tmp_path, 3).wait()
+def local(tmp_path: Path) -> Iterator[LocalClusterProcess]:
+    one = LocalClusterProcess(tmp_path, 3).wait()
     yield one
     left = children(one.process.pid)
     one.process.kill()
     eventually(lambda: not any(map(is_alive, left)), "its nodes ended with it", 10)
 
 
-def test_it_serves_and_tells_what_to_try(local: Local) -> None:
+def test_it_serves_and_tells_what_to_try(local: LocalClusterProcess) -> None:
     for port in local.ports:
         Http("127.0.0.1", port).set_key("k", port).ok()
         eventually(partial(local.says, f":{port}"), "it names every address")
@@ -93,7 +93,7 @@ def test_it_serves_and_tells_what_to_try(local: Local) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_ctrl_c_stops_all(local: Local, number: signal.Signals) -> None:
+def test_ctrl_c_stops_all(local: LocalClusterProcess, number: signal.Signals) -> None:
     nodes = children(local.process.pid)
     assert len(nodes) == 3
     local.process.send(number)
@@ -101,14 +101,14 @@ def test_ctrl_c_stops_all(local: Local, number: signal.Signals) -> None:
     assert not any(map(is_alive, nodes))
 
 
-def test_kill_9_of_the_command_leaves_no_orphans(local: Local) -> None:
+def test_kill_9_of_the_command_leaves_no_orphans(local: LocalClusterProcess) -> None:
     nodes = children(local.process.pid)
     os.kill(local.process.pid, signal.SIGKILL)
     eventually(lambda: not any(map(is_alive, nodes)), "no orphans", 10)
 
 
 def test_what_was_written_is_there_the_next_time(tmp_path: Path) -> None:
-    first = Local(tmp_path, 3).wait()
+    first = LocalClusterProcess(tmp_path, 3).wait()
     Http("127.0.0.1", first.ports[0]).set_key("k", "v").ok()
     first.process.send(signal.SIGINT)
     assert first.process.wait(15) == 0
@@ -129,19 +129,19 @@ def test_what_was_written_is_there_the_next_time(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("size", [1, 5])
 def test_other_sizes(tmp_path: Path, size: int) -> None:
-    one = Local(tmp_path, size).wait()
+    one = LocalClusterProcess(tmp_path, size).wait()
     assert len(children(one.process.pid)) == size
     one.process.send(signal.SIGINT)
     assert one.process.wait(15) == 0
 
 
-def test_a_node_that_dies_is_told(local: Local) -> None:
+def test_a_node_that_dies_is_reported(local: LocalClusterProcess) -> None:
     victim = children(local.process.pid)[0]
     os.kill(victim, signal.SIGKILL)
     eventually(partial(local.says, "stopped", "ended", "killed", "died"), "it says that a node ended")
 
 
-def test_it_tells_who_leads_after_a_pause_of_the_leader(local: Local, tmp_path: Path) -> None:
+def test_it_tells_who_leads_after_a_pause_of_the_leader(local: LocalClusterProcess, tmp_path: Path) -> None:
     eventually(partial(local.says, "Try, in another terminal"), "it says what to try")
     health = Http("127.0.0.1", local.first).get("/health").json()
     leader = int((tmp_path / "raft-data" / health["leader_id"] / "lock").read_text())

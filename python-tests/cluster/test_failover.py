@@ -25,8 +25,8 @@ def test_the_leader_dies_and_another_takes_over(cluster: Cluster) -> None:
     assert len(store) == 52
 
 
-def test_a_follower_dies_and_nobody_notices(calm_cluster: Cluster) -> None:
-    cluster = calm_cluster
+def test_a_follower_dies_and_nobody_notices(stable_cluster: Cluster) -> None:
+    cluster = stable_cluster
     leader = cluster.wait_for_leader()
     term = leader.status()["term"]
     follower, other = cluster.followers()

@@ -4,11 +4,11 @@ import re
 from functools import partial
 
 from raft_harness import MakeCluster, Node, eventually
-from raft_harness.high_latency import FarCluster
+from raft_harness.high_latency import HighLatencyCluster
 
 
 def test_the_timeouts_are_named_and_the_suggested_ones_work(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(kind=FarCluster)
+    cluster = make_cluster(kind=HighLatencyCluster)
     for node in cluster:
         node.start()
 
@@ -16,7 +16,7 @@ def test_the_timeouts_are_named_and_the_suggested_ones_work(make_cluster: MakeCl
         return next((r["advice"] for r in node.why()["reasons"] if r["code"] == "votes_late"), None)
 
     for node in cluster:
-        node.wait_answering()
+        node.wait_responding()
     advice = [eventually(partial(late, node), f"{node} says why", 30) for node in cluster]
     assert cluster.leader() is None
     why = cluster[0].why()

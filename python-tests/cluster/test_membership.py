@@ -11,34 +11,29 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, Joining, MakeCluster, Unreachable, eventually
+from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, JoiningNode, MakeCluster, Unreachable, eventually
 from raft_harness.cli import raft_server
 from raft_harness.cluster import Node
-from raft_harness.history import History, Operation, assert_it_bites, check
+from raft_harness.history import History, Operation, assert_checker_rejects_stale_read, check
 from raft_harness.history_clients import KEYS, RoamingClient, send
 from raft_harness.http import Http
-from raft_harness.load import Crowd, Load, Outcome
+from raft_harness.load import Load, Outcome, WorkerGroup
 from raft_harness.ports import free_ports
 from raft_harness.process import clean_environment, server_binary
 
 
-def newcomer(cluster: Cluster, node_id: str) -> Joining:
+def start_joining_node(cluster: Cluster, node_id: str) -> JoiningNode:
     """Starts a node that joins through the running members."""
-    node = Joining(cluster, node_id, free_ports(1)[0])
+    node = JoiningNode(cluster, node_id, free_ports(1)[0])
     node.start()
     cluster.nodes.append(node)
     return node
 
 
-def roles(node: Node) -> dict[str, str]:
-    members: list[dict[str, Any]] = node.http.get("/api/members").ok()["members"]
-    return {member["node_id"]: member["role"] for member in members}
-
-
 def wait_for_roles(node: Node, wanted: dict[str, str]) -> None:
     def as_wanted() -> bool:
         try:
-            return roles(node) == wanted
+            return node.member_roles() == wanted
         except (Unreachable, AssertionError):
             return False
 
@@ -56,7 +51,7 @@ def test_a_node_that_was_only_listed_is_told_how_to_join(cluster: Cluster) -> No
     for node in cluster.nodes[:3]:
         node.kill()
         node.start().wait_healthy()
-    listed.start().wait_answering()
+    listed.start().wait_responding()
 
     def told() -> dict[str, Any] | None:
         return next((r for r in listed.why()["reasons"] if r["code"] == "not_added"), None)
@@ -70,7 +65,7 @@ def test_a_node_that_was_only_listed_is_told_how_to_join(cluster: Cluster) -> No
     join = re.search(r"--join (\S+) instead of --peers", reason["advice"])
     assert join, reason
     listed.kill()
-    joining = Joining(cluster, listed.node_id, listed.port)
+    joining = JoiningNode(cluster, listed.node_id, listed.port)
     assert join[1] in cluster.endpoints
     cluster.nodes[3] = joining
     joining.start()
@@ -79,11 +74,11 @@ def test_a_node_that_was_only_listed_is_told_how_to_join(cluster: Cluster) -> No
     assert "removed" not in listed.log.read_text()
 
 
-def test_a_node_joins_and_a_member_leaves(calm_cluster: Cluster) -> None:
-    cluster = calm_cluster
+def test_a_node_joins_and_a_member_leaves(stable_cluster: Cluster) -> None:
+    cluster = stable_cluster
     leader = cluster.wait_for_leader()
     cluster[0].http.set_key("before", 1).ok()
-    node = newcomer(cluster, "node_3")
+    node = start_joining_node(cluster, "node_3")
     for member in cluster:
         wait_for_roles(member, voters("node_0", "node_1", "node_2", "node_3"))
     assert node.wait_healthy().http.get_key("before").ok()["value"] == 1
@@ -106,15 +101,15 @@ def test_a_node_joins_and_a_member_leaves(calm_cluster: Cluster) -> None:
     wait_for_roles(node, voters(*(other.node_id for other in rest)))
 
 
-def test_who_was_removed_while_it_was_away_is_told(calm_cluster: Cluster) -> None:
+def test_a_node_that_was_removed_while_it_was_down_is_told(stable_cluster: Cluster) -> None:
     """Also long after the others have stopped contacting it."""
-    cluster = calm_cluster
+    cluster = stable_cluster
     leader = cluster.wait_for_leader()
     away = next(member for member in cluster if member is not leader)
     away.kill()
     leader.http.request("DELETE", f"/api/members/{away.node_id}").ok()
     eventually(lambda: away.node_id not in leader.status()["peers"], "the leader has let go of it")
-    away.start().wait_answering()
+    away.start().wait_responding()
 
     def told() -> bool:
         return [reason["code"] for reason in away.why()["reasons"]] == ["removed"]
@@ -125,9 +120,9 @@ def test_who_was_removed_while_it_was_away_is_told(calm_cluster: Cluster) -> Non
     assert leader.status()["term"] == term
 
 
-def test_what_cannot_be_is_declined(calm_cluster: Cluster) -> None:
-    leader = calm_cluster.wait_for_leader()
-    http = calm_cluster.others(leader)[0].http
+def test_what_cannot_be_is_declined(stable_cluster: Cluster) -> None:
+    leader = stable_cluster.wait_for_leader()
+    http = stable_cluster.others(leader)[0].http
     for body in [
         {},
         {"node_id": "x"},
@@ -146,28 +141,28 @@ def test_what_cannot_be_is_declined(calm_cluster: Cluster) -> None:
         reply = http.post("/api/members", body)
         assert (reply.status, reply.code, reply.json()["reason"]) == (409, "conflict", reason), reply.body
     assert http.request("DELETE", "/api/members/nobody").json()["reason"] == "no_such_member"
-    assert roles(leader) == voters("node_0", "node_1", "node_2")
+    assert leader.member_roles() == voters("node_0", "node_1", "node_2")
 
 
-def test_one_that_does_not_come_holds_up_nobody(calm_cluster: Cluster) -> None:
+def test_one_that_does_not_come_holds_up_nobody(stable_cluster: Cluster) -> None:
     """It stays a learner until it starts or is removed. Other members can be added meanwhile."""
-    leader = calm_cluster.wait_for_leader()
+    leader = stable_cluster.wait_for_leader()
     http = leader.http
     nobody = f"127.0.0.1:{free_ports(1)[0]}"
     late = http.post("/api/members?timeout_ms=500", {"node_id": "late", "address": nobody})
     assert late.code == "timeout", late.body
     before = voters("node_0", "node_1", "node_2")
     wait_for_roles(leader, {**before, "late": "learner"})
-    newcomer(calm_cluster, "second")
+    start_joining_node(stable_cluster, "second")
     wait_for_roles(leader, {**before, "late": "learner", "second": "voter"})
     # Until the previous change is committed, this is a conflict.
     eventually(lambda: http.request("DELETE", "/api/members/late").ok(), "the change before to be committed")
     wait_for_roles(leader, {**before, "second": "voter"})
 
 
-def test_two_cannot_take_the_place_of_one(calm_cluster: Cluster) -> None:
-    calm_cluster.wait_for_leader()
-    http = calm_cluster[0].http
+def test_two_cannot_take_the_place_of_one(stable_cluster: Cluster) -> None:
+    stable_cluster.wait_for_leader()
+    http = stable_cluster[0].http
     new, other = (f"127.0.0.1:{port}" for port in free_ports(2))
     first = {"node_id": "new", "address": new, "replaces": "node_2"}
     assert http.post("/api/members?timeout_ms=500", first).code == "timeout"
@@ -176,9 +171,9 @@ def test_two_cannot_take_the_place_of_one(calm_cluster: Cluster) -> None:
     assert "new takes the place of node_2 once it has caught up" in second.json()["detail"]
 
 
-def test_no_change_loses_the_quorum_by_accident(calm_cluster: Cluster) -> None:
-    leader = calm_cluster.wait_for_leader()
-    gone, other = calm_cluster.others(leader)
+def test_no_change_loses_the_quorum_by_accident(stable_cluster: Cluster) -> None:
+    leader = stable_cluster.wait_for_leader()
+    gone, other = stable_cluster.others(leader)
     gone.kill()
 
     def declined() -> bool:
@@ -186,14 +181,14 @@ def test_no_change_loses_the_quorum_by_accident(calm_cluster: Cluster) -> None:
         return bool(reply.status == 409 and reply.json()["reason"] == "would_lose_quorum")
 
     eventually(declined, "it would lose the quorum")
-    assert roles(leader) == voters("node_0", "node_1", "node_2")
+    assert leader.member_roles() == voters("node_0", "node_1", "node_2")
     leader.http.request("DELETE", f"/api/members/{gone.node_id}").ok()
     wait_for_roles(other, voters(leader.node_id, other.node_id))
 
 
-def test_a_leader_that_removes_itself(calm_cluster: Cluster) -> None:
-    leader = calm_cluster.wait_for_leader()
-    others = calm_cluster.others(leader)
+def test_a_leader_that_removes_itself(stable_cluster: Cluster) -> None:
+    leader = stable_cluster.wait_for_leader()
+    others = stable_cluster.others(leader)
     leader.http.request("DELETE", f"/api/members/{leader.node_id}").ok()
     for other in others:
         wait_for_roles(other, voters(*(member.node_id for member in others)))
@@ -201,13 +196,13 @@ def test_a_leader_that_removes_itself(calm_cluster: Cluster) -> None:
     assert leader.stop() == 0
 
 
-def test_the_shell(calm_cluster: Cluster) -> None:
-    calm_cluster.wait_for_leader()
-    endpoints = ["--endpoints", calm_cluster.endpoints]
+def test_the_cli(stable_cluster: Cluster) -> None:
+    stable_cluster.wait_for_leader()
+    endpoints = ["--endpoints", stable_cluster.endpoints]
     table = raft_server("client", "members", *endpoints).out.split()
     assert table[:4] == ["NODE", "ADDRESS", "ROLE", "PRIORITY"]
-    assert table[4:8] == ["node_0", calm_cluster[0].address, "voter", "0"]
-    node = newcomer(calm_cluster, "node_3")
+    assert table[4:8] == ["node_0", stable_cluster[0].address, "voter", "0"]
+    node = start_joining_node(stable_cluster, "node_3")
     wait_for_roles(node, voters("node_0", "node_1", "node_2", "node_3"))
 
     def has_priority() -> bool:
@@ -223,10 +218,10 @@ def test_the_shell(calm_cluster: Cluster) -> None:
     assert (said.code, "node_3 is not a member" in said.one_line_error()) == (2, True), said
 
 
-def test_a_member_moves(calm_cluster: Cluster) -> None:
+def test_a_member_moves(stable_cluster: Cluster) -> None:
     """A node that starts at a new address announces it, and the address is then stored in the log."""
-    leader = calm_cluster.wait_for_leader()
-    moved, other = calm_cluster.others(leader)
+    leader = stable_cluster.wait_for_leader()
+    moved, other = stable_cluster.others(leader)
     assert moved.stop() == 0
     moved.port = free_ports(1)[0]
     moved.http = Http(moved.host, moved.port)
@@ -240,10 +235,10 @@ def test_a_member_moves(calm_cluster: Cluster) -> None:
     moved.http.set_key("from the new address", 1).ok()
 
 
-def test_a_member_moves_while_there_is_no_leader(calm_cluster: Cluster) -> None:
+def test_a_member_moves_while_there_is_no_leader(stable_cluster: Cluster) -> None:
     """The new address cannot be committed, because the quorum needs the node that has moved."""
-    stays = calm_cluster.wait_for_leader()
-    moved, gone = calm_cluster.others(stays)
+    stays = stable_cluster.wait_for_leader()
+    moved, gone = stable_cluster.others(stays)
     gone.kill()
     assert moved.stop() == 0
     stays.wait_without_leader()
@@ -258,10 +253,10 @@ def test_the_first_member_of_a_grown_cluster_loses_its_disk(make_cluster: MakeCl
     cluster = make_cluster(1, arguments=LONG_ELECTION_TIMEOUTS).start()
     first = cluster[0]
     first.http.set_key("k", "kept").ok()
-    joined = [newcomer(cluster, name) for name in ("node_1", "node_2")]
+    joined = [start_joining_node(cluster, name) for name in ("node_1", "node_2")]
     everyone = voters("node_0", "node_1", "node_2")
     # Until then, the cluster may need the first member.
-    eventually(lambda: all("has added this node" in node.said() for node in joined), "both are members")
+    eventually(lambda: all("has added this node" in node.log_text() for node in joined), "both are members")
     first.kill()
     first.wipe()
     cluster.nodes[:] = [first]
@@ -272,12 +267,12 @@ def test_the_first_member_of_a_grown_cluster_loses_its_disk(make_cluster: MakeCl
     wait_for_roles(first, everyone)
 
 
-def test_a_client_outlives_the_nodes_it_was_made_with(calm_cluster: Cluster) -> None:
-    calm_cluster.wait_for_leader()
-    given = calm_cluster.nodes[:2]
+def test_a_client_outlives_the_nodes_it_was_made_with(stable_cluster: Cluster) -> None:
+    stable_cluster.wait_for_leader()
+    given = stable_cluster.nodes[:2]
     for name in ("node_3", "node_4"):
-        node = newcomer(calm_cluster, name)
-        eventually(partial(voting, calm_cluster, node), f"{node} votes", 60)
+        node = start_joining_node(stable_cluster, name)
+        eventually(partial(voting, stable_cluster, node), f"{node} votes", 60)
     command = [str(server_binary()), "client", "--endpoints", ",".join(node.address for node in given)]
     shell = subprocess.Popen(
         command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=clean_environment()
@@ -297,15 +292,15 @@ def test_a_client_outlives_the_nodes_it_was_made_with(calm_cluster: Cluster) -> 
         while time.monotonic() - began < 5:
             assert say("set k before").startswith("set, revision ")
         for old in given:
-            leave(calm_cluster, old)
-            calm_cluster.nodes.remove(old)
+            leave(stable_cluster, old)
+            stable_cluster.nodes.remove(old)
             old.stop()
-        calm_cluster.wait_for_leader()
+        stable_cluster.wait_for_leader()
         assert say("set k after --timeout 20000").startswith("set, revision ")
     finally:
         asks.close()
         shell.wait(20)
-    assert calm_cluster[0].http.get_key("k").ok()["value"] == "after"
+    assert stable_cluster[0].http.get_key("k").ok()["value"] == "after"
 
 
 def read_all(cluster: Cluster, history: History) -> None:
@@ -318,7 +313,7 @@ def read_all(cluster: Cluster, history: History) -> None:
 
 
 @pytest.mark.deadline(300)
-def test_every_machine_is_replaced_under_load(
+def test_every_member_is_replaced_under_load(
     make_cluster: MakeCluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """3 → 5 → 3 members: all original members are replaced, and no acknowledged write is lost.
@@ -328,25 +323,25 @@ def test_every_machine_is_replaced_under_load(
     cluster = make_cluster().start()
     cluster.wait_for_leader()
     original = list(cluster.nodes)
-    gaps = Gaps(cluster)
+    gaps = WriteGapProbe(cluster)
     dice = random.Random(7)
     history, file = History(), tmp_path / "history.jsonl"
-    clients = Crowd([RoamingClient(f"roaming-{n}", cluster, history, 7) for n in range(6)])
+    clients = WorkerGroup([RoamingClient(f"roaming-{n}", cluster, history, 7) for n in range(6)])
     with Load(cluster.nodes) as load, gaps, clients:
         load.wait_for_progress(30)
         for number in (3, 4):
-            node = newcomer(cluster, f"node_{number}")
+            node = start_joining_node(cluster, f"node_{number}")
             eventually(partial(voting, cluster, node), f"{node} votes", 60)
             kill_one(cluster, dice)
         everybody = list(cluster.nodes)
         for away, another in zip(original, (5, None, None), strict=True):
             if another is not None:
-                node = newcomer(cluster, f"node_{another}")
+                node = start_joining_node(cluster, f"node_{another}")
                 eventually(partial(voting, cluster, node), f"{node} votes", 60)
                 everybody.append(node)
             leave(cluster, away)
             cluster.nodes.remove(away)
-            load.speak_to(cluster.nodes)
+            load.set_targets(cluster.nodes)
             if away.running:
                 away.stop()
             kill_one(cluster, dice)
@@ -364,13 +359,15 @@ def test_every_machine_is_replaced_under_load(
         print(f"history of {len(history.operations):,} operations: {verdict.stdout.strip()[-1000:]}")
     assert verdict.returncode == 0, f"{file}: {verdict.stdout[-5000:]}{verdict.stderr}"
     assert len(history.acked_writes) > 100, "too little was acknowledged to say anything"
-    assert_it_bites(history, tmp_path / "tampered.jsonl")
+    assert_checker_rejects_stale_read(history, tmp_path / "tampered.jsonl")
 
 
 def voting(cluster: Cluster, node: Node) -> bool:
     try:
         return any(
-            roles(member).get(node.node_id) == "voter" for member in cluster.alive if member is not node
+            member.member_roles().get(node.node_id) == "voter"
+            for member in cluster.alive
+            if member is not node
         )
     except (Unreachable, AssertionError):
         return False
@@ -396,7 +393,7 @@ def kill_one(cluster: Cluster, dice: random.Random) -> None:
     node.start().wait_healthy()
 
 
-class Gaps:
+class WriteGapProbe:
     """Writes continuously to any node that responds, and measures the gaps between acknowledgements."""
 
     def __init__(self, cluster: Cluster) -> None:
@@ -404,7 +401,7 @@ class Gaps:
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._write)
 
-    def __enter__(self) -> "Gaps":
+    def __enter__(self) -> "WriteGapProbe":
         self._thread.start()
         return self
 

@@ -8,7 +8,7 @@ import threading
 
 import pytest
 from raft_harness import MakeCluster, eventually
-from raft_harness.c_toolchain import need
+from raft_harness.c_toolchain import require_tools
 from raft_harness.load import Load
 from raft_harness.mixed_cluster import MixedCluster, get_through, set_through
 
@@ -26,7 +26,7 @@ MIXES = [
 @pytest.fixture(params=MIXES, ids="-".join)
 def cluster(request: pytest.FixtureRequest, make_cluster: MakeCluster) -> MixedCluster:
     if "c" in request.param:
-        need("cc", "pkg-config")
+        require_tools("cc", "pkg-config")
     made = make_cluster(kind=MixedCluster, kinds=request.param).start()
     assert isinstance(made, MixedCluster)
     return made
@@ -64,7 +64,7 @@ def test_a_read_is_as_new_as_the_last_write_through_any(cluster: MixedCluster) -
         assert get_through(chance.choice(cluster.nodes), "counter") == n
 
 
-def test_writers_through_all_doors_leave_one_store(cluster: MixedCluster) -> None:
+def test_writers_through_all_apis_leave_one_store(cluster: MixedCluster) -> None:
     def write(n: int) -> None:
         for i in range(40):
             set_through(cluster[n], f"hot/{i % 5}", [n, i])
@@ -96,7 +96,7 @@ def test_each_kind_of_process_is_killed_while_the_others_write(make_cluster: Mak
     All nodes take HTTP writes throughout. After each kill, the survivors also write through their native
     APIs.
     """
-    need("cc", "pkg-config")
+    require_tools("cc", "pkg-config")
     cluster = make_cluster(kind=MixedCluster, kinds=["process", "python", "c"]).start()
     own: dict[str, list[int]] = {}
     unknown = 0

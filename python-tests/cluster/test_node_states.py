@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 from raft_harness import Cluster, Http, MakeCluster, Node, eventually
-from raft_harness.c_toolchain import need
+from raft_harness.c_toolchain import require_tools
 from raft_harness.cli import raft_server
-from raft_harness.embedded_nodes import InC, InPython
-from raft_harness.etcd_api import Chunks, Grpc, b64, encode, etcdctl
+from raft_harness.embedded_nodes import CEmbeddedNode, PythonEmbeddedNode
+from raft_harness.etcd_api import ChunkedResponse, GrpcConnection, b64, encode, etcdctl
 from raft_harness.ports import free_ports
 from raft_harness.watch_stream import Watch
 from raft_py import RaftClient
@@ -22,7 +22,7 @@ UNAVAILABLE = 14
 WATCH = {"create_request": {"key": b64("quiet")}}
 
 
-class Scene:
+class EmbeddedCluster:
     """Three embedded nodes with a key and a lease. `streams` wait for the end of what is open at `node`."""
 
     def __init__(self, directory: Path, host: Any, resources: ExitStack) -> None:
@@ -42,8 +42,8 @@ class Scene:
 
     def open_etcd_streams(self) -> None:
         """These need no leader."""
-        chunks = self.resources.enter_context(closing(Chunks(self.node, "/v3/watch", WATCH)))
-        grpc = self.resources.enter_context(closing(Grpc(self.node)))
+        chunks = self.resources.enter_context(closing(ChunkedResponse(self.node, "/v3/watch", WATCH)))
+        grpc = self.resources.enter_context(closing(GrpcConnection(self.node)))
         keeping = grpc.begin("/etcdserverpb.Lease/LeaseKeepAlive")
         watching = grpc.begin("/etcdserverpb.Watch/Watch")
         grpc.send(watching, encode({1: encode({1: b"quiet"})}))
@@ -90,7 +90,7 @@ def _http(node: Node, path: str, body: object = None) -> object:
 
 def _grpc_connection(node: Node) -> object:
     """A client sends no call before it has the server's settings."""
-    with suppress(ConnectionError), closing(Grpc(node)) as grpc:
+    with suppress(ConnectionError), closing(GrpcConnection(node)) as grpc:
         if grpc.socket.recv(1):
             return "ok"
     return UNAVAILABLE
@@ -123,16 +123,16 @@ def _requests(node: Any, lease: int) -> dict[str, Callable[[], object]]:
     }
 
 
-def removed(scene: Scene) -> None:
+def removed(scene: EmbeddedCluster) -> None:
     scene.open_all_streams()
     _remove(scene.cluster, scene.node)
 
 
-def wiped(scene: Scene) -> None:
+def wiped(scene: EmbeddedCluster) -> None:
     scene.restart_without_a_quorum(scene.node.wipe)
 
 
-def rolled_back(scene: Scene) -> None:
+def rolled_back(scene: EmbeddedCluster) -> None:
     image = shutil.copytree(scene.node.data, scene.cluster.directory / "image")
     for n in range(5):
         scene.leader.set_eventually("k", n)
@@ -140,7 +140,7 @@ def rolled_back(scene: Scene) -> None:
     scene.restart_without_a_quorum(lambda: (scene.node.wipe(), image.rename(scene.node.data)))
 
 
-def joining(scene: Scene) -> None:
+def joining(scene: EmbeddedCluster) -> None:
     scene.node.kill()
     scene.other.kill()
     scene.leader.wait_without_leader()
@@ -149,13 +149,13 @@ def joining(scene: Scene) -> None:
     scene.resources.callback(scene.node.start().kill)
 
 
-def diverged(scene: Scene) -> None:
+def diverged(scene: EmbeddedCluster) -> None:
     scene.open_all_streams()
     scene.node.response = "different"
     eventually(lambda: scene.leader.propose() == "ok", "a command is applied")
 
 
-def directory_gone(scene: Scene) -> None:
+def directory_gone(scene: EmbeddedCluster) -> None:
     scene.open_all_streams()
     scene.node.data.rename(scene.cluster.directory / "moved")
 
@@ -177,10 +177,10 @@ STATES = {
 }
 
 
-@pytest.fixture(params=[InPython, InC])
-def scene(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Scene]:
+@pytest.fixture(params=[PythonEmbeddedNode, CEmbeddedNode])
+def scene(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[EmbeddedCluster]:
     with ExitStack() as resources:
-        yield Scene(tmp_path, request.param, resources)
+        yield EmbeddedCluster(tmp_path, request.param, resources)
 
 
 def _wait_for_reason(node: Node, code: str) -> None:
@@ -195,7 +195,7 @@ def _remove(cluster: Cluster, node: Node) -> None:
 
 
 @pytest.mark.parametrize("enter", STATES)
-def test_each_request_in_each_state(scene: Scene, enter: Any) -> None:
+def test_each_request_in_each_state(scene: EmbeddedCluster, enter: Any) -> None:
     reason, error, exceptions = STATES[enter]
     enter(scene)
     _wait_for_reason(scene.node, reason)
@@ -215,7 +215,7 @@ def _move_directory(cluster: Cluster, node: Node) -> None:
 
 @pytest.mark.parametrize("harm", [_remove, _move_directory])
 def test_clients_fail_over(cluster: Cluster, harm: Callable[[Cluster, Node], None]) -> None:
-    need("etcdctl")
+    require_tools("etcdctl")
     node = cluster.followers()[0]
     endpoints = [member.address for member in (node, *cluster.others(node))]
     with RaftClient(endpoints) as client, client.watch("k") as watch:
@@ -239,7 +239,7 @@ def test_a_client_does_not_read_the_empty_store_of_a_wiped_node(cluster: Cluster
     cluster[2].kill()
     cluster[0].kill()
     cluster[0].wipe()
-    _wait_for_reason(cluster[0].start().wait_answering(), "wiped")
+    _wait_for_reason(cluster[0].start().wait_responding(), "wiped")
     with RaftClient([node.address for node in cluster]) as client:
         assert client.get("k", consistency="stale") == 1
     cluster.start()
@@ -250,7 +250,7 @@ def test_a_removed_node_ends_the_wait_for_a_lock(cluster: Cluster) -> None:
     node = cluster.followers()[0]
     leases = [node.http.post("/v3/lease/grant", {"TTL": 600}).ok()["ID"] for _ in range(2)]
     node.http.post("/v3/lock/lock", {"name": b64("l"), "lease": leases[0]}).ok()
-    with closing(Grpc(node)) as grpc:
+    with closing(GrpcConnection(node)) as grpc:
         waiting = grpc.begin("/v3lockpb.Lock/Lock")
         grpc.send(waiting, encode({1: b"l", 2: int(leases[1])}), is_last=True)
         eventually(lambda: len(node.store()) == 2, "the second client waits")

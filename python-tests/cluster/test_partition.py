@@ -8,9 +8,9 @@ import time
 
 import pytest
 from raft_harness import LONG_ELECTION_TIMEOUTS, MakeCluster, Node, Unreachable, eventually
-from raft_harness.namespaces import HostNode, HttpInside, NamespaceCluster, why_not
+from raft_harness.namespaces import NamespaceCluster, NamespaceHttp, NamespaceNode, unavailable_reason
 
-REASON = why_not()
+REASON = unavailable_reason()
 pytestmark = pytest.mark.skipif(REASON is not None, reason=str(REASON))
 
 
@@ -25,10 +25,10 @@ def network(request: pytest.FixtureRequest, make_cluster: MakeCluster) -> Namesp
 
 def outcome(node: Node, kind: str, timeout_ms: int = 400) -> tuple[int, object]:
     """The status and value of a read or write. The status is 0 if there was no response."""
-    assert isinstance(node, HostNode)
+    assert isinstance(node, NamespaceNode)
     cluster = node.cluster
     assert isinstance(cluster, NamespaceCluster)
-    door = HttpInside(cluster.hub, node.host, node.port, timeout=3)
+    door = NamespaceHttp(cluster.hub, node.host, node.port, timeout=3)
     try:
         if kind == "read":
             reply = door.get(f"/api/get/k?timeout_ms={timeout_ms}")
@@ -42,12 +42,12 @@ def outcome(node: Node, kind: str, timeout_ms: int = 400) -> tuple[int, object]:
 
 
 @pytest.mark.parametrize("network", [(), LONG_ELECTION_TIMEOUTS], indirect=True, ids=["default", "calm"])
-def test_a_leader_cut_off_from_its_majority(network: NamespaceCluster) -> None:
+def test_a_leader_partitioned_from_the_quorum(network: NamespaceCluster) -> None:
     leader = network.wait_for_leader()
     term = leader.status()["term"]
     leader.http.set_key("k", "old").ok()
     majority = network.others(leader)
-    network.cut_off(leader)
+    network.isolate(leader)
 
     # It serves nothing from the start, even while it still believes that it is the leader.
     early = [outcome(leader, kind) for kind in ("read", "write", "read", "write")]
@@ -88,7 +88,7 @@ def test_reads_at_the_moment_of_the_cut(network: NamespaceCluster) -> None:
         leader = network.wait_for_leader()
         leader.http.set_key("k", f"old {n}").ok()
         majority = network.others(leader)
-        network.cut_off(leader)
+        network.isolate(leader)
         majority[0].set_eventually("k", f"new {n}")
         for _ in range(5):
             status, value = outcome(leader, "read", 200)
@@ -99,11 +99,11 @@ def test_reads_at_the_moment_of_the_cut(network: NamespaceCluster) -> None:
 
 
 @pytest.mark.parametrize("network", [LONG_ELECTION_TIMEOUTS], indirect=True, ids=["calm"])
-def test_a_follower_cut_off_and_back_disturbs_nobody(network: NamespaceCluster) -> None:
+def test_a_follower_that_was_partitioned_disturbs_nobody(network: NamespaceCluster) -> None:
     leader = network.wait_for_leader()
     term = leader.status()["term"]
     follower, other = network.followers()
-    network.cut_off(follower)
+    network.isolate(follower)
     follower.wait_without_leader()
     for n in range(100):
         (leader, other)[n % 2].http.set_key(f"k/{n}", n).ok()

@@ -3,7 +3,7 @@
 import threading
 import time
 
-from raft_harness import Cluster, Http, Reply, Unreachable, eventually
+from raft_harness import Cluster, Http, Response, Unreachable, eventually
 from raft_harness.load import Load
 
 
@@ -16,7 +16,7 @@ def test_a_paused_leader_never_answers_from_the_past(cluster: Cluster) -> None:
     term = leader.status()["term"]
     leader.http.set_key("k", "old").ok()
     leader.pause()
-    answers: list[tuple[str, Reply | None]] = []
+    answers: list[tuple[str, Response | None]] = []
 
     def ask(kind: str) -> None:
         door = Http(leader.host, leader.port, timeout=20)
@@ -53,8 +53,8 @@ def test_a_paused_leader_never_answers_from_the_past(cluster: Cluster) -> None:
         assert store["written-to-the-old-leader"] in [kind for kind in kinds if kind.startswith("write")]
 
 
-def test_the_old_leader_follows_when_it_comes_back(calm_cluster: Cluster) -> None:
-    cluster = calm_cluster
+def test_the_old_leader_follows_when_it_comes_back(stable_cluster: Cluster) -> None:
+    cluster = stable_cluster
     leader = cluster.wait_for_leader()
     leader.pause()
     new = eventually(cluster.leader, "another leader", 10)
@@ -80,11 +80,11 @@ def test_a_paused_node_does_not_blame_its_disk(cluster: Cluster) -> None:
             time.sleep(1)
             node.resume()
         load.wait_for_progress(50)
-    assert not [node for node in cluster if "disk has not answered" in node.said()]
+    assert not [node for node in cluster if "disk has not answered" in node.log_text()]
 
 
-def test_a_paused_follower_is_missed_and_catches_up(calm_cluster: Cluster) -> None:
-    cluster = calm_cluster
+def test_a_paused_follower_is_missed_and_catches_up(stable_cluster: Cluster) -> None:
+    cluster = stable_cluster
     leader = cluster.wait_for_leader()
     term = leader.status()["term"]
     follower, other = cluster.followers()

@@ -6,16 +6,16 @@ import time
 
 import pytest
 from raft_harness import Cluster, Http, Node, Unreachable, eventually
-from raft_harness.cli_writers import ShellWriters
+from raft_harness.cli_writers import CliWriters
 
 
-def _progress(load: ShellWriters, more: int) -> None:
+def _progress(load: CliWriters, more: int) -> None:
     goal = load.written + more
     eventually(lambda: load.written >= goal, f"{more} more writes are acknowledged", 30)
 
 
 def test_a_rolling_restart_fails_no_request(cluster: Cluster) -> None:
-    with ShellWriters(cluster, 4) as load:
+    with CliWriters(cluster, 4) as load:
         for _ in range(2):
             for node in cluster:
                 _progress(load, 50)

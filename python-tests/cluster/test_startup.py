@@ -218,7 +218,7 @@ def test_two_clusters_do_not_mix(make_cluster: MakeCluster) -> None:
     intruder.port = moved.port
     intruder.http = type(intruder.http)("127.0.0.1", moved.port)
     second.nodes[0].port, second.nodes[1].port = first[0].port, first[1].port
-    intruder.start().wait_answering()
+    intruder.start().wait_responding()
 
     def refused() -> bool:
         return not intruder.is_healthy() and bool(intruder.why()["reasons"])

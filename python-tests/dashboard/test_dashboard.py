@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Error
 from raft_harness import Cluster, eventually
-from raft_harness.browser import NARROW, WIDE, Alone, Dashboard
-from raft_harness.browser_fixtures import MakeAlone, OpenDashboard
+from raft_harness.browser import NARROW, WIDE, Dashboard, DashboardServer
+from raft_harness.browser_fixtures import MakeDashboardServer, OpenDashboard
 from raft_harness.cluster import Node
 from raft_harness.process import REPOSITORY
 
@@ -28,7 +28,7 @@ HOSTILE = [
 
 
 @pytest.fixture
-def well(shared_cluster: Cluster) -> Iterator[Cluster]:
+def empty_cluster(shared_cluster: Cluster) -> Iterator[Cluster]:
     """This file's cluster, empty before and after the test."""
     yield shared_cluster
     node = shared_cluster.wait_for_leader()
@@ -37,9 +37,11 @@ def well(shared_cluster: Cluster) -> Iterator[Cluster]:
 
 
 @pytest.fixture(params=SERVERS)
-def server(request: pytest.FixtureRequest, well: Cluster, make_alone: MakeAlone) -> Node | Alone:
+def server(
+    request: pytest.FixtureRequest, empty_cluster: Cluster, make_dashboard_server: MakeDashboardServer
+) -> Node | DashboardServer:
     """The server of the page: a follower, or `raft-server dashboard`."""
-    return well.followers()[0] if request.param == "node" else make_alone(well)
+    return empty_cluster.followers()[0] if request.param == "node" else make_dashboard_server(empty_cluster)
 
 
 def shape_of(dashboard: Dashboard, node_id: str) -> str | None:
@@ -57,14 +59,14 @@ def keys(dashboard: Dashboard) -> list[str]:
 
 
 def test_it_shows_each_member_as_it_is(
-    well: Cluster, server: Node | Alone, open_dashboard: OpenDashboard
+    empty_cluster: Cluster, server: Node | DashboardServer, open_dashboard: OpenDashboard
 ) -> None:
     for n in range(12):
-        well[n % 3].http.set_key(f"key/{n}", n).ok()
-    well.wait_settled()
-    dashboard = open_dashboard(server).wait_level("ok")
-    leader = well.wait_for_leader()
-    for node in well:
+        empty_cluster[n % 3].http.set_key(f"key/{n}", n).ok()
+    empty_cluster.wait_settled()
+    dashboard = open_dashboard(server).wait_health("ok")
+    leader = empty_cluster.wait_for_leader()
+    for node in empty_cluster:
         status = node.status()
         shown = {
             "Term": status["term"],
@@ -81,7 +83,7 @@ def test_it_shows_each_member_as_it_is(
         assert shape_of(dashboard, node.node_id) == f"#shape-{role}"
         lag = "Leads 2 others" if node is leader else "In step with the leader"
         assert dashboard.card(node.node_id).locator(".lag").inner_text() == lag
-    follower, other = (node.node_id for node in well.others(leader))
+    follower, other = (node.node_id for node in empty_cluster.others(leader))
     assert (
         colour_of(dashboard, follower) == colour_of(dashboard, other) != colour_of(dashboard, leader.node_id)
     )
@@ -98,11 +100,13 @@ def test_it_shows_each_member_as_it_is(
     assert not dashboard.find("#reasons").is_visible()
 
 
-def test_it_is_live_by_one_stream(well: Cluster, server: Node | Alone, open_dashboard: OpenDashboard) -> None:
-    dashboard = open_dashboard(server).wait_level("ok")
+def test_it_is_live_by_one_stream(
+    empty_cluster: Cluster, server: Node | DashboardServer, open_dashboard: OpenDashboard
+) -> None:
+    dashboard = open_dashboard(server).wait_health("ok")
     dashboard.page.wait_for_selector("#empty-title")
     assert dashboard.text("#empty-title") == "The store is empty"
-    leader = well.wait_for_leader()
+    leader = empty_cluster.wait_for_leader()
     for n in range(2):
         revision = leader.http.set_key("live", n).ok()["revision"]
         dashboard.wait_text("#fact-commit", str(revision))
@@ -114,28 +118,30 @@ def test_it_is_live_by_one_stream(well: Cluster, server: Node | Alone, open_dash
     assert asked == {"api/dashboard/events", "api/dashboard/contents"}, "it asks for nothing again and again"
 
 
-def test_it_sets_gets_and_deletes(well: Cluster, server: Node | Alone, open_dashboard: OpenDashboard) -> None:
-    dashboard = open_dashboard(server).wait_level("ok")
-    http = well[0].http
-    assert dashboard.operate("get", "greeting") == "“greeting” is not set"
-    assert dashboard.operate("set", "greeting", "héllo “you”") == "Set “greeting”"
+def test_it_sets_gets_and_deletes(
+    empty_cluster: Cluster, server: Node | DashboardServer, open_dashboard: OpenDashboard
+) -> None:
+    dashboard = open_dashboard(server).wait_health("ok")
+    http = empty_cluster[0].http
+    assert dashboard.submit("get", "greeting") == "“greeting” is not set"
+    assert dashboard.submit("set", "greeting", "héllo “you”") == "Set “greeting”"
     assert "a majority has it on disk" in dashboard.text("#outcome")
     assert http.get_key("greeting").ok()["value"] == "héllo “you”"
-    assert dashboard.operate("get", "greeting") == "“greeting” is a string"
+    assert dashboard.submit("get", "greeting") == "“greeting” is a string"
     assert dashboard.find("#value").input_value() == "héllo “you”"
     exact = '{"b": 1.0, "a": 12345678901234567890}'
-    assert dashboard.operate("set", "exact", exact, "JSON") == "Set “exact”"
+    assert dashboard.submit("set", "exact", exact, "JSON") == "Set “exact”"
     assert http.get("/api/raw/exact").body.decode() == exact
-    assert dashboard.operate("get", "exact") == "“exact” is an object"
+    assert dashboard.submit("get", "exact") == "“exact” is an object"
     assert dashboard.find("#value").input_value() == exact
-    assert dashboard.operate("set", "bytes", "3q2+7w==", "Base64") == "Set “bytes”"
+    assert dashboard.submit("set", "bytes", "3q2+7w==", "Base64") == "Set “bytes”"
     assert http.get("/api/raw/bytes").body == b"\xde\xad\xbe\xef"
-    assert dashboard.operate("get", "bytes") == "“bytes” is bytes"
-    assert dashboard.operate("set", "broken", "{", "JSON").startswith("Not JSON")
+    assert dashboard.submit("get", "bytes") == "“bytes” is bytes"
+    assert dashboard.submit("set", "broken", "{", "JSON").startswith("Not JSON")
     assert http.get_key("broken").ok()["found"] is False
-    assert dashboard.operate("delete", "greeting") == "Deleted “greeting”"
-    assert dashboard.operate("delete", "greeting") == "“greeting” was not there"
-    assert dashboard.operate("get", "").startswith("A key is needed")
+    assert dashboard.submit("delete", "greeting") == "Deleted “greeting”"
+    assert dashboard.submit("delete", "greeting") == "“greeting” was not there"
+    assert dashboard.submit("get", "").startswith("A key is needed")
     eventually(lambda: keys(dashboard) == ["bytes", "exact"], "the contents are what is left")
     assert dashboard.row("exact").locator(".value").inner_text() == exact
     assert dashboard.row("bytes").locator(".kind").inner_text() == "4 bytes"
@@ -145,11 +151,11 @@ def test_it_sets_gets_and_deletes(well: Cluster, server: Node | Alone, open_dash
     eventually(lambda: dashboard.row("exact").locator(".kind").inner_text() == details, "its lease is shown")
 
 
-def test_the_contents_are_paged(well: Cluster, open_dashboard: OpenDashboard) -> None:
+def test_the_contents_are_paged(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
     expected = sorted([f"page/{n:02}" for n in range(42)] + ["other/é"], key=str.encode)
     for key in expected:
-        well[0].http.set_key(key, f"value of {key}").ok()
-    dashboard = open_dashboard(well[0])
+        empty_cluster[0].http.set_key(key, f"value of {key}").ok()
+    dashboard = open_dashboard(empty_cluster[0])
     dashboard.page.wait_for_selector("#rows > li")
     seen: list[str] = []
     for first, last in ((1, 20), (21, 40), (41, 43)):
@@ -170,9 +176,9 @@ def test_the_contents_are_paged(well: Cluster, open_dashboard: OpenDashboard) ->
     eventually(lambda: keys(dashboard) == expected[:20], "the first page again")
 
 
-def test_a_row_is_edited_and_deleted(well: Cluster, open_dashboard: OpenDashboard) -> None:
-    well[0].http.set_key("row", {"n": 1}).ok()
-    dashboard = open_dashboard(well[0])
+def test_a_row_is_edited_and_deleted(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
+    empty_cluster[0].http.set_key("row", {"n": 1}).ok()
+    dashboard = open_dashboard(empty_cluster[0])
     row = dashboard.row("row")
     row.get_by_role("button", name="Edit row").click()
     assert dashboard.find("#key").input_value() == "row"
@@ -185,35 +191,37 @@ def test_a_row_is_edited_and_deleted(well: Cluster, open_dashboard: OpenDashboar
     assert delete.inner_text() == "Really?"
     dashboard.find("#key").focus()
     eventually(lambda: delete.inner_text() == "Delete", "whoever goes elsewhere does not mean it")
-    assert well[0].http.get_key("row").ok()["found"] is True
+    assert empty_cluster[0].http.get_key("row").ok()["found"] is True
     delete.click()
     delete.click()
     row.get_by_role("button", name="Undo").wait_for()
-    assert well[0].http.get_key("row").ok()["found"] is False
+    assert empty_cluster[0].http.get_key("row").ok()["found"] is False
 
 
-def test_what_a_field_cannot_hold_is_edited_as_it_is(well: Cluster, open_dashboard: OpenDashboard) -> None:
+def test_what_a_field_cannot_hold_is_edited_as_it_is(
+    empty_cluster: Cluster, open_dashboard: OpenDashboard
+) -> None:
     """Input fields drop line breaks from keys, and normalise those in values."""
     key, value = "two\nlines", "carriage\r\nreturn"
-    well[0].http.set_key(key, value).ok()
-    dashboard = open_dashboard(well[0])
+    empty_cluster[0].http.set_key(key, value).ok()
+    dashboard = open_dashboard(empty_cluster[0])
     dashboard.find("#rows").get_by_role("button", name="Edit").click()
     eventually(lambda: "\\r" in dashboard.find("#value").input_value(), "a line break that a field has not")
     dashboard.find("#do-set").click()
     dashboard.wait_text("#outcome .title", "Set “two\\u000alines”")
-    assert well[0].http.get_key(key).ok()["value"] == value
-    assert well[0].http.get_key("twolines").ok()["found"] is False
-    dashboard.operate("set", "twolines", "another key")
-    assert well[0].http.get_key("twolines").ok()["value"] == "another key"
+    assert empty_cluster[0].http.get_key(key).ok()["value"] == value
+    assert empty_cluster[0].http.get_key("twolines").ok()["found"] is False
+    dashboard.submit("set", "twolines", "another key")
+    assert empty_cluster[0].http.get_key("twolines").ok()["value"] == "another key"
 
 
-def test_hostile_text_stays_text(well: Cluster, open_dashboard: OpenDashboard) -> None:
-    http = well[0].http
+def test_hostile_text_stays_text(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
+    http = empty_cluster[0].http
     others = ["\u202egnirts\u202c", "nul\0and\ttab", "ends in \U0001f680", "k" * 4096]
     for text in HOSTILE + others:
         http.set_key(text, text).ok()
         http.set_key(f"z{text}"[:4000], {text[:500]: [text]}).ok()
-    dashboard = open_dashboard(well[0])
+    dashboard = open_dashboard(empty_cluster[0])
     seen: dict[str, str] = {}
     for first in ("1–20", "21–24"):
         dashboard.wait_text("#as-of", first, whole=False)
@@ -229,10 +237,10 @@ def test_hostile_text_stays_text(well: Cluster, open_dashboard: OpenDashboard) -
         assert json.loads(seen[f"z{text}"]) == {text: [text]}
     assert "\\u202egnirts\\u202c" in seen
     for text in HOSTILE[::3] + others:
-        title = dashboard.operate("get", text)
+        title = dashboard.submit("get", text)
         assert title.endswith("is a string"), title
     for text in HOSTILE[:2]:
-        assert dashboard.operate("set", text, text).startswith("Set “")
+        assert dashboard.submit("set", text, text).startswith("Set “")
         dashboard.find("#prefix").fill(text)
         dashboard.wait_text("#rows .key", text)
         dashboard.find("#prefix").fill(f"no {text}")
@@ -241,23 +249,25 @@ def test_hostile_text_stays_text(well: Cluster, open_dashboard: OpenDashboard) -
     assert dashboard.find(made).count() == 0
 
 
-def test_text_is_legible_however_it_was_written(well: Cluster, open_dashboard: OpenDashboard) -> None:
+def test_text_is_legible_however_it_was_written(
+    empty_cluster: Cluster, open_dashboard: OpenDashboard
+) -> None:
     """Many clients, Python's json among them, write é as an escape."""
     body = b'{"key":"escaped","value":"\\u00e9\\u4e16 \\ud83d\\ude80 \\u0022 \\\\u0041 \\u202e"}'
-    well[0].http.request("POST", "/api/set", body, {"content-type": "application/json"}).ok()
-    dashboard = open_dashboard(well[0])
+    empty_cluster[0].http.request("POST", "/api/set", body, {"content-type": "application/json"}).ok()
+    dashboard = open_dashboard(empty_cluster[0])
     value = dashboard.row("escaped").locator(".value")
     shown = '"é世 🚀 \\u0022 \\\\u0041 \\u202e"'
     assert value.inner_text() == shown
 
 
 def test_nothing_but_the_pages_own_files_may_run(
-    well: Cluster, server: Node | Alone, open_dashboard: OpenDashboard
+    empty_cluster: Cluster, server: Node | DashboardServer, open_dashboard: OpenDashboard
 ) -> None:
-    dashboard = open_dashboard(server).wait_level("ok")
+    dashboard = open_dashboard(server).wait_health("ok")
     answer = dashboard.page.request.get(dashboard.url)
     policy = dict(part.partition(" ")[::2] for part in answer.headers["content-security-policy"].split("; "))
-    members = " ".join(node.address for node in well)
+    members = " ".join(node.address for node in empty_cluster)
     sources = f"'self' {members}" if isinstance(server, Node) else "'self'"
     assert re.fullmatch(r"'self' 'sha256-[\w+/=]{44}'", policy.pop("script-src")), "and the one in the page"
     assert policy == {
@@ -279,16 +289,16 @@ def test_nothing_but_the_pages_own_files_may_run(
         dashboard.page.evaluate("() => document.body.setAttribute('onclick', 'raftTest.run(2)')")
     dashboard.page.evaluate("() => document.body.append(document.createElement('style'))")
     with pytest.raises(AssertionError):
-        dashboard.assert_clean(*(f"http://{node.address}" for node in well))
+        dashboard.assert_clean(*(f"http://{node.address}" for node in empty_cluster))
     executed: list[str] = dashboard.page.evaluate("() => raftTest.executed")
     assert executed == []
     dashboard.page.reload()
     dashboard.complaints.clear()
 
 
-def test_it_is_used_by_keyboard_alone(well: Cluster, open_dashboard: OpenDashboard) -> None:
-    well[0].http.set_key("first", 1).ok()
-    dashboard = open_dashboard(well[0])
+def test_it_is_used_by_keyboard_alone(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
+    empty_cluster[0].http.set_key("first", 1).ok()
+    dashboard = open_dashboard(empty_cluster[0])
     dashboard.page.wait_for_selector("#rows > li")
     keyboard = dashboard.page.keyboard
     visited: list[str] = []
@@ -311,7 +321,7 @@ def test_it_is_used_by_keyboard_alone(well: Cluster, open_dashboard: OpenDashboa
     keyboard.type("[1, 2]")
     keyboard.press("Control+Enter")
     eventually(lambda: dashboard.text("#outcome .title") == "Set “typed”", "Ctrl+Enter sets")
-    assert well[0].http.get_key("typed").ok()["value"] == [1, 2]
+    assert empty_cluster[0].http.get_key("typed").ok()["value"] == [1, 2]
     dashboard.find("#key").focus()
     dashboard.requests.clear()
     with dashboard.page.expect_response("**/api/set*"):
@@ -323,10 +333,10 @@ def test_it_is_used_by_keyboard_alone(well: Cluster, open_dashboard: OpenDashboa
 
 
 def test_everything_has_its_name_and_changes_are_announced(
-    well: Cluster, open_dashboard: OpenDashboard
+    empty_cluster: Cluster, open_dashboard: OpenDashboard
 ) -> None:
-    well[0].http.set_key("named", 1).ok()
-    dashboard = open_dashboard(well[0]).wait_level("ok")
+    empty_cluster[0].http.set_key("named", 1).ok()
+    dashboard = open_dashboard(empty_cluster[0]).wait_health("ok")
     dashboard.page.wait_for_selector("#rows > li")
     page = dashboard.page
     for role, names in {
@@ -335,7 +345,7 @@ def test_everything_has_its_name_and_changes_are_announced(
         "searchbox": ["Keys that start with"],
         "radio": ["Text", "JSON", "Base64"],
         "heading": [dashboard.text("#sentence"), "Contents", "Use the store", "Recent events", "node_0"],
-        "article": [f"{node.node_id}: " for node in well],
+        "article": [f"{node.node_id}: " for node in empty_cluster],
         "region": ["Members", "Contents", "Use the store", "Recent events"],
     }.items():
         for name in names:
@@ -356,9 +366,9 @@ def brightness(dashboard: Dashboard) -> int:
     return sum(map(int, colour.removeprefix("rgb(").removesuffix(")").split(",")))
 
 
-def test_both_themes(well: Cluster, open_dashboard: OpenDashboard) -> None:
-    well[0].http.set_key("name", "Raft").ok()
-    dashboard = open_dashboard(well[0], theme="dark").wait_level("ok")
+def test_both_themes(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
+    empty_cluster[0].http.set_key("name", "Raft").ok()
+    dashboard = open_dashboard(empty_cluster[0], theme="dark").wait_health("ok")
     dashboard.page.wait_for_selector("#rows > li")
     assert brightness(dashboard) < 150, "as the system has it"
     dashboard.screenshot("theme-dark")
@@ -368,16 +378,16 @@ def test_both_themes(well: Cluster, open_dashboard: OpenDashboard) -> None:
     dashboard.find("#theme").click()
     assert brightness(dashboard) < 150, "as it was chosen"
     dashboard.page.reload()
-    dashboard.wait_level("ok")
+    dashboard.wait_health("ok")
     assert brightness(dashboard) < 150, "it is remembered"
     dashboard.find("#theme").click()
     assert brightness(dashboard) > 600
 
 
-def test_the_picture_stays_folded_until_an_event_is_chosen(
-    well: Cluster, open_dashboard: OpenDashboard
+def test_the_diagram_stays_folded_until_an_event_is_chosen(
+    empty_cluster: Cluster, open_dashboard: OpenDashboard
 ) -> None:
-    dashboard = open_dashboard(well[0]).wait_level("ok")
+    dashboard = open_dashboard(empty_cluster[0]).wait_health("ok")
     dashboard.find("#happened > summary").click()
     dashboard.page.wait_for_function("() => localStorage.getItem('raft-picture-folded') === 'true'")
     dashboard.page.reload()
@@ -388,15 +398,15 @@ def test_the_picture_stays_folded_until_an_event_is_chosen(
     dashboard.find("#picture .headline").get_by_text("won the election of term").wait_for()
 
 
-def test_long_keys_and_values_fit(well: Cluster, open_dashboard: OpenDashboard) -> None:
+def test_long_keys_and_values_fit(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
     for n in range(6):
-        well[0].http.set_key(f"{n}{'long-' * n * 20}", "x" * n * 400).ok()
-        well[0].http.set_key(f"{n}b{'k' * n * 100}", {"a" * n * 90: [n] * n * 30}).ok()
-    dashboard = open_dashboard(well[0])
+        empty_cluster[0].http.set_key(f"{n}{'long-' * n * 20}", "x" * n * 400).ok()
+        empty_cluster[0].http.set_key(f"{n}b{'k' * n * 100}", {"a" * n * 90: [n] * n * 30}).ok()
+    dashboard = open_dashboard(empty_cluster[0])
     dashboard.page.wait_for_selector("#rows > li")
     for more in dashboard.find("#rows .more").all():
         more.click()
-    dashboard.operate("get", keys(dashboard)[-1])
+    dashboard.submit("get", keys(dashboard)[-1])
     wide = "es => es.filter(e => e.getBoundingClientRect().right > innerWidth + 1).map(e => e.outerHTML)"
     cut = "es => es.filter(e => e.scrollWidth > e.clientWidth + 1).map(e => e.outerHTML)"
     texts = dashboard.find("button, dt, dd, h1, h2, .state, .lag, .hint, .as-of, .key, .value")
@@ -407,7 +417,7 @@ def test_long_keys_and_values_fit(well: Cluster, open_dashboard: OpenDashboard) 
         assert texts.evaluate_all(cut) == []
 
 
-def test_the_documented_pictures_are_there_and_light() -> None:
+def test_the_documented_screenshots_exist_and_are_small() -> None:
     """python-tests/regenerate_images.py creates them."""
     for name in ("dashboard-light", "dashboard-dark", "picture-light", "picture-dark"):
         picture = REPOSITORY / f"docs/images/{name}.png"

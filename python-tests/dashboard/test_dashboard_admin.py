@@ -5,9 +5,9 @@ import os
 import shlex
 from pathlib import Path
 
-from raft_harness import Cluster, Joining, eventually
+from raft_harness import Cluster, JoiningNode, eventually
 from raft_harness.browser import NARROW, Dashboard
-from raft_harness.browser_fixtures import MakeAlone, OpenDashboard
+from raft_harness.browser_fixtures import MakeDashboardServer, OpenDashboard
 from raft_harness.cli import raft_server, run
 from raft_harness.incident_diagram import assert_accessible
 from raft_harness.ports import free_ports
@@ -31,11 +31,11 @@ def confirm(dashboard: Dashboard) -> None:
     dashboard.page.get_by_role("button", name="Confirm").click()
 
 
-def told(dashboard: Dashboard, beginning: str) -> None:
+def wait_for_result(dashboard: Dashboard, beginning: str) -> None:
     dashboard.wait_text("#manage-outcome:visible .title", beginning, whole=False)
 
 
-def figures(dashboard: Dashboard) -> list[str]:
+def quorum_figures(dashboard: Dashboard) -> list[str]:
     """The voters, healthy voters, quorum and fault tolerance, before and after the change."""
     return [" ".join(row.split()) for row in dashboard.find("#manage-preview tbody tr").all_inner_texts()]
 
@@ -49,13 +49,16 @@ def members(cluster: Cluster) -> list[str]:
 
 
 def test_transfer_snapshot_and_backup(
-    shared_cluster: Cluster, open_dashboard: OpenDashboard, make_alone: MakeAlone, tmp_path: Path
+    shared_cluster: Cluster,
+    open_dashboard: OpenDashboard,
+    make_dashboard_server: MakeDashboardServer,
+    tmp_path: Path,
 ) -> None:
     shared_cluster[0].http.set_key("saved", 1).ok()
-    for number, server in enumerate([shared_cluster[0], make_alone(shared_cluster)]):
+    for number, server in enumerate([shared_cluster[0], make_dashboard_server(shared_cluster)]):
         old = shared_cluster.wait_for_leader()
         new = shared_cluster.others(old)[0]
-        dashboard = open_dashboard(server).wait_level("ok")
+        dashboard = open_dashboard(server).wait_health("ok")
         dashboard.find("#manage").click()
         choose(dashboard, "Transfer", new.node_id)
         dashboard.find("#manage-go").dblclick()
@@ -63,12 +66,12 @@ def test_transfer_snapshot_and_backup(
         dashboard.find("#manage-cancel").click()
         assert not any("api/transfer" in url for url in dashboard.requests), "nothing without a confirmation"
         confirm(dashboard)
-        told(dashboard, f"{new.node_id} leads term")
+        wait_for_result(dashboard, f"{new.node_id} leads term")
         assert shared_cluster.wait_for_leader() is new
         dashboard.wait_text("#fact-leader", new.node_id)
         choose(dashboard, "Snapshot")
         confirm(dashboard)
-        told(dashboard, "The snapshot ends at entry")
+        wait_for_result(dashboard, "The snapshot ends at entry")
         assert new.status()["snapshot_index"] > 0
         choose(dashboard, "Backup")
         with dashboard.page.expect_download() as download:
@@ -81,14 +84,16 @@ def test_transfer_snapshot_and_backup(
 
 
 def test_members_change_after_a_preview(
-    calm_cluster: Cluster, open_dashboard: OpenDashboard, make_alone: MakeAlone
+    stable_cluster: Cluster, open_dashboard: OpenDashboard, make_dashboard_server: MakeDashboardServer
 ) -> None:
-    leader = calm_cluster.wait_for_leader()
-    lost, other = calm_cluster.others(leader)
-    dashboard = open_dashboard(make_alone(calm_cluster), size=NARROW, theme="dark").wait_level("ok")
+    leader = stable_cluster.wait_for_leader()
+    lost, other = stable_cluster.others(leader)
+    dashboard = open_dashboard(make_dashboard_server(stable_cluster), size=NARROW, theme="dark").wait_health(
+        "ok"
+    )
     dashboard.find("#manage").click()
     choose(dashboard, "Remove", other.node_id)
-    assert figures(dashboard) == ["Now 3 3 2 1", "After 2 2 2 0"]
+    assert quorum_figures(dashboard) == ["Now 3 3 2 1", "After 2 2 2 0"]
     dashboard.find("#manage-go").click()
     lost.kill()
     dashboard.wait_text("#manage-obstacle", "1 of the remaining 2 voters would work", whole=False)
@@ -97,16 +102,16 @@ def test_members_change_after_a_preview(
     assert_accessible(dashboard.page)
     dashboard.screenshot("manage-refused")
 
-    new = Joining(calm_cluster, "node_3", free_ports(1)[0])
+    new = JoiningNode(stable_cluster, "node_3", free_ports(1)[0])
     choose(dashboard, "Replace", lost.node_id, new.node_id, new.address)
-    assert figures(dashboard) == ["Now 3 2 2 0", "After 3 3 2 1"]
+    assert quorum_figures(dashboard) == ["Now 3 2 2 0", "After 3 3 2 1"]
     confirm(dashboard)
-    told(dashboard, "Waiting until node_3 runs")
+    wait_for_result(dashboard, "Waiting until node_3 runs")
     assert shlex.split(commands(dashboard)[1])[:4] == ["raft-server", "node_3", str(new.port), "--join"]
     dashboard.screenshot("manage-replace")
-    calm_cluster.nodes.remove(lost)
-    calm_cluster.nodes.append(new.start())
-    told(dashboard, f"node_3 votes in place of {lost.node_id}")
+    stable_cluster.nodes.remove(lost)
+    stable_cluster.nodes.append(new.start())
+    wait_for_result(dashboard, f"node_3 votes in place of {lost.node_id}")
 
     # The shell must not parse this name as an option, or execute any part of this address.
     address = "$(id)'`id`;*:9"
@@ -116,21 +121,21 @@ def test_members_change_after_a_preview(
     assert run(echo).out.splitlines()[-3:] == ["--", "-x", address]
     choose(dashboard, "Add", name="-x", address=f"127.0.0.1:{free_ports(1)[0]}")
     confirm(dashboard)
-    told(dashboard, "-x is a learner")
+    wait_for_result(dashboard, "-x is a learner")
     choose(dashboard, "Remove", "-x")
     done = run([server_binary(), *shlex.split(commands(dashboard)[0])[1:]])
-    assert (done.code, "-x" in members(calm_cluster)) == (0, False), done.err
+    assert (done.code, "-x" in members(stable_cluster)) == (0, False), done.err
     choose(dashboard, "Remove", other.node_id)
     confirm(dashboard)
-    told(dashboard, f"{other.node_id} is no member")
-    assert members(calm_cluster) == sorted([leader.node_id, "node_3"])
+    wait_for_result(dashboard, f"{other.node_id} is no member")
+    assert members(stable_cluster) == sorted([leader.node_id, "node_3"])
 
 
 def test_the_page_of_a_removed_node_follows_the_cluster(
-    calm_cluster: Cluster, open_dashboard: OpenDashboard
+    stable_cluster: Cluster, open_dashboard: OpenDashboard
 ) -> None:
-    removed = calm_cluster.followers()[0]
-    dashboard = open_dashboard(removed).wait_level("ok")
+    removed = stable_cluster.followers()[0]
+    dashboard = open_dashboard(removed).wait_health("ok")
     dashboard.find("#manage").click()
     choose(dashboard, "Add", name="backup", address="127.0.0.1:9")
     assert shlex.split(commands(dashboard)[1])[-3:] == ["--", "backup", "9"], "the name is also a command"
@@ -140,8 +145,8 @@ def test_the_page_of_a_removed_node_follows_the_cluster(
     dashboard.wait_text(
         "#manage-obstacle", f"{removed.node_id} serves this page, and is no member", whole=False
     )
-    new = Joining(calm_cluster, "node_3", free_ports(1)[0])
-    calm_cluster.nodes.append(new.start())
+    new = JoiningNode(stable_cluster, "node_3", free_ports(1)[0])
+    stable_cluster.nodes.append(new.start())
     dashboard.page.get_by_text("All 3 members are up").wait_for(state="attached")
 
 

@@ -10,14 +10,14 @@ import pytest
 from playwright.sync_api import Route
 from raft_harness import Cluster, eventually
 from raft_harness.browser import NARROW, WIDE
-from raft_harness.browser_fixtures import MakeAlone, OpenDashboard
+from raft_harness.browser_fixtures import MakeDashboardServer, OpenDashboard
 from raft_harness.http import Http
 
 CLUSTER_ARGUMENTS = ("--election-timeout-min", "1000", "--election-timeout-max", "2000")
 
 
 @pytest.fixture
-def well(shared_cluster: Cluster) -> Iterator[Cluster]:
+def empty_cluster(shared_cluster: Cluster) -> Iterator[Cluster]:
     """This file's cluster, empty before and after the test."""
     yield shared_cluster
     node = shared_cluster.wait_for_leader()
@@ -36,11 +36,11 @@ def value_of(cluster: Cluster, key: str) -> object:
     [pytest.param(WIDE, marks=pytest.mark.long), pytest.param((1280, 500), marks=pytest.mark.long), NARROW],
 )
 def test_clicks_on_next_turn_pages_and_nothing_else(
-    well: Cluster, open_dashboard: OpenDashboard, size: tuple[int, int]
+    empty_cluster: Cluster, open_dashboard: OpenDashboard, size: tuple[int, int]
 ) -> None:
     for n in range(65):
-        well[0].http.set_key(f"page/{n:02}", "long " * (n % 20)).ok()
-    dashboard = open_dashboard(well[0], size=size)
+        empty_cluster[0].http.set_key(f"page/{n:02}", "long " * (n % 20)).ok()
+    dashboard = open_dashboard(empty_cluster[0], size=size)
     dashboard.page.wait_for_selector("#rows > li")
     # As for a user who has scrolled to the end of the page.
     dashboard.row("page/19").scroll_into_view_if_needed()
@@ -53,7 +53,7 @@ def test_clicks_on_next_turn_pages_and_nothing_else(
     for _ in range(3):
         dashboard.page.mouse.click(x, y, delay=20)
     assert dashboard.find("[data-armed], [data-deleted=true]").count() == 0
-    assert len(well.wait_for_leader().store()) == 65
+    assert len(empty_cluster.wait_for_leader().store()) == 65
     top = dashboard.find("#rows > li").first.bounding_box()
     assert top is not None
     assert top["y"] >= pager["y"], "the page is seen from its beginning"
@@ -64,17 +64,17 @@ def test_clicks_on_next_turn_pages_and_nothing_else(
     assert dashboard.text("#as-of").startswith("1–20 · ")
 
 
-def test_a_double_click_deletes_nothing(well: Cluster, open_dashboard: OpenDashboard) -> None:
-    well[0].http.set_key("kept", 1).ok()
-    dashboard = open_dashboard(well[0])
+def test_a_double_click_deletes_nothing(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
+    empty_cluster[0].http.set_key("kept", 1).ok()
+    dashboard = open_dashboard(empty_cluster[0])
     delete = dashboard.row("kept").locator("button.danger")
     delete.dblclick()
     assert delete.inner_text() == "Really?"
-    assert value_of(well, "kept") == 1
+    assert value_of(empty_cluster, "kept") == 1
 
 
-def test_a_double_click_sets_once(well: Cluster, open_dashboard: OpenDashboard) -> None:
-    dashboard = open_dashboard(well[0])
+def test_a_double_click_sets_once(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
+    dashboard = open_dashboard(empty_cluster[0])
     dashboard.find("#key").fill("once")
     dashboard.find("#value").fill("1")
     dashboard.page.evaluate("() => { window.sent = 0; addEventListener('submit', () => sent++); }")
@@ -84,17 +84,17 @@ def test_a_double_click_sets_once(well: Cluster, open_dashboard: OpenDashboard) 
     assert dashboard.text("#history-zone").startswith("Times in UTC")
 
 
-def test_get_brings_what_set_would_change(well: Cluster, open_dashboard: OpenDashboard) -> None:
+def test_get_brings_what_set_would_change(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
     values = {"text": "two\nlines", "number": 1.5, "crlf": "a\r\nb", "object": {"a": [1]}, "empty": ""}
     for key, value in values.items():
-        well[0].http.set_key(key, value).ok()
-    dashboard = open_dashboard(well[0])
+        empty_cluster[0].http.set_key(key, value).ok()
+    dashboard = open_dashboard(empty_cluster[0])
     for key, value in values.items():
-        dashboard.operate("get", key)
+        dashboard.submit("get", key)
         dashboard.find("#do-set").click()
         dashboard.wait_text("#outcome .title", f"Set “{key}”")
-        assert value_of(well, key) == value
-    assert dashboard.operate("get", "none") == "“none” is not set"
+        assert value_of(empty_cluster, key) == value
+    assert dashboard.submit("get", "none") == "“none” is not set"
     assert dashboard.find("#value").input_value() == "", "the value of another key is gone"
 
     # Reading the current value does not discard what the user typed.
@@ -108,34 +108,38 @@ def test_get_brings_what_set_would_change(well: Cluster, open_dashboard: OpenDas
     assert dashboard.find("#value").input_value() == "1.5"
 
 
-def test_a_concurrent_change_is_not_overwritten_unasked(well: Cluster, open_dashboard: OpenDashboard) -> None:
-    http = well[0].http
+def test_a_concurrent_change_is_not_overwritten_unasked(
+    empty_cluster: Cluster, open_dashboard: OpenDashboard
+) -> None:
+    http = empty_cluster[0].http
     http.set_key("shared", "first").ok()
-    dashboard = open_dashboard(well[0])
+    dashboard = open_dashboard(empty_cluster[0])
     dashboard.row("shared").get_by_role("button", name="Edit").click()
     eventually(lambda: dashboard.find("#value").input_value() == "first", "it is there to be changed")
     http.set_key("shared", "somebody else's").ok()
-    assert dashboard.operate("set", "shared", "mine") == "“shared” has changed since you read it"
+    assert dashboard.submit("set", "shared", "mine") == "“shared” has changed since you read it"
     assert '"somebody else\'s"' in dashboard.text("#outcome")
-    assert value_of(well, "shared") == "somebody else's"
+    assert value_of(empty_cluster, "shared") == "somebody else's"
     is_seen = "e => e.getBoundingClientRect().bottom <= innerHeight"
     assert dashboard.find("#outcome").evaluate(is_seen), "the question is where it can be seen"
     dashboard.find("#outcome").get_by_role("button", name="Overwrite it").click()
     dashboard.wait_text("#outcome .title", "Set “shared”")
-    assert value_of(well, "shared") == "mine"
+    assert value_of(empty_cluster, "shared") == "mine"
     # The next edit is based on the value that was just set.
-    assert dashboard.operate("set", "shared", "mine again") == "Set “shared”"
+    assert dashboard.submit("set", "shared", "mine again") == "Set “shared”"
     http.set_key("shared", "not mine").ok()
-    assert dashboard.operate("delete", "shared") == "“shared” has changed since you read it"
+    assert dashboard.submit("delete", "shared") == "“shared” has changed since you read it"
     http.delete_key("shared").ok()
-    assert dashboard.operate("delete", "shared") == "“shared” was not there"
+    assert dashboard.submit("delete", "shared") == "“shared” was not there"
 
 
-def test_a_change_in_the_last_moment_is_not_overwritten(well: Cluster, open_dashboard: OpenDashboard) -> None:
+def test_a_change_in_the_last_moment_is_not_overwritten(
+    empty_cluster: Cluster, open_dashboard: OpenDashboard
+) -> None:
     """Another client writes after the page has read the key, and before the page's write arrives."""
-    http = well[0].http
+    http = empty_cluster[0].http
     http.set_key("shared", "first").ok()
-    dashboard = open_dashboard(well[0])
+    dashboard = open_dashboard(empty_cluster[0])
     theirs: list[str] = []
 
     def be_late(route: Route) -> None:
@@ -146,14 +150,14 @@ def test_a_change_in_the_last_moment_is_not_overwritten(well: Cluster, open_dash
     dashboard.page.route(re.compile("/api/(set|delete)"), be_late)
     answer = dashboard.find("#outcome")
     changed = "“shared” has changed since you read it"
-    assert dashboard.operate("get", "shared") == "“shared” is a string"
+    assert dashboard.submit("get", "shared") == "“shared” is a string"
     theirs[:] = ["second"]
-    assert dashboard.operate("set", "shared", "mine") == changed
+    assert dashboard.submit("set", "shared", "mine") == changed
     assert '"second"' in answer.inner_text()
     theirs[:] = ["third"]
     answer.get_by_role("button", name="Overwrite it").click()
     eventually(lambda: '"third"' in answer.inner_text(), "it asks again")
-    assert value_of(well, "shared") == "third"
+    assert value_of(empty_cluster, "shared") == "third"
     theirs[:] = ["fourth"]
     answer.get_by_role("button", name="Do it, whatever the key has by then").click()
     dashboard.wait_text("#outcome .title", "Set “shared”")
@@ -161,45 +165,47 @@ def test_a_change_in_the_last_moment_is_not_overwritten(well: Cluster, open_dash
     theirs[:] = ["fifth"]
     answer.get_by_role("button", name="Undo").click()
     dashboard.wait_text("#outcome .title", changed)
-    assert value_of(well, "shared") == "fifth"
+    assert value_of(empty_cluster, "shared") == "fifth"
     theirs[:] = ["sixth"]
-    dashboard.operate("get", "shared")
-    assert dashboard.operate("delete", "shared") == changed
-    assert value_of(well, "shared") == "sixth"
+    dashboard.submit("get", "shared")
+    assert dashboard.submit("delete", "shared") == changed
+    assert value_of(empty_cluster, "shared") == "sixth"
 
 
-def test_what_was_overwritten_or_deleted_comes_back(well: Cluster, open_dashboard: OpenDashboard) -> None:
-    http = well[0].http
+def test_what_was_overwritten_or_deleted_comes_back(
+    empty_cluster: Cluster, open_dashboard: OpenDashboard
+) -> None:
+    http = empty_cluster[0].http
     exact = '{"b": 1.0, "a": 12345678901234567890}'
     http.request("PUT", "/api/raw/exact", exact.encode(), {"content-type": "application/json"}).ok()
-    dashboard = open_dashboard(well[0])
+    dashboard = open_dashboard(empty_cluster[0])
     undo = dashboard.find("#outcome").get_by_role("button", name="Undo")
 
     # The user sets a key without having read it.
-    assert dashboard.operate("set", "exact", "", "Text") == "Set “exact”"
+    assert dashboard.submit("set", "exact", "", "Text") == "Set “exact”"
     assert exact in dashboard.text("#outcome"), "it says what it replaced"
     undo.click()
     eventually(lambda: http.get("/api/raw/exact").body.decode() == exact, "it is as it was")
-    assert dashboard.operate("delete", "exact") == "Deleted “exact”"
+    assert dashboard.submit("delete", "exact") == "Deleted “exact”"
     undo.click()
     eventually(lambda: http.get("/api/raw/exact").body.decode() == exact, "it is back")
 
-    assert dashboard.operate("delete", "exact") == "Deleted “exact”"
+    assert dashboard.submit("delete", "exact") == "Deleted “exact”"
     http.set_key("exact", "new").ok()
     undo.click()
     dashboard.wait_text("#outcome .title", "“exact” has changed since you read it")
-    assert value_of(well, "exact") == "new"
+    assert value_of(empty_cluster, "exact") == "new"
 
 
 def test_a_row_says_that_its_key_was_deleted_and_offers_it_back(
-    well: Cluster, open_dashboard: OpenDashboard
+    empty_cluster: Cluster, open_dashboard: OpenDashboard
 ) -> None:
     for n in range(20):
-        well[0].http.set_key(f"row/{n:02}", n).ok()
-    well[0].http.request(
+        empty_cluster[0].http.set_key(f"row/{n:02}", n).ok()
+    empty_cluster[0].http.request(
         "PUT", "/api/raw/row/19", b"\xff\x00", {"content-type": "application/octet-stream"}
     ).ok()
-    dashboard = open_dashboard(well[0], size=NARROW)
+    dashboard = open_dashboard(empty_cluster[0], size=NARROW)
     last, before = dashboard.row("row/19"), dashboard.row("row/18")
     last.scroll_into_view_if_needed()
     delete = last.locator("button.danger")
@@ -209,30 +215,30 @@ def test_a_row_says_that_its_key_was_deleted_and_offers_it_back(
     undo.wait_for()
     assert undo.evaluate("e => e.getBoundingClientRect().bottom <= innerHeight"), "where it can be seen"
     assert undo.evaluate("e => e === document.activeElement"), "the keyboard is there too"
-    assert value_of(well, "row/19") == "none"
+    assert value_of(empty_cluster, "row/19") == "none"
     # A listing that no longer has the key leaves the row alone.
-    well[0].http.set_key("row/18", "changed").ok()
+    empty_cluster[0].http.set_key("row/18", "changed").ok()
     eventually(lambda: before.locator(".value").inner_text() == '"changed"', "the other row is new")
     undo.click()
-    eventually(lambda: well[0].http.get("/api/raw/row/19").body == b"\xff\x00", "it is back")
+    eventually(lambda: empty_cluster[0].http.get("/api/raw/row/19").body == b"\xff\x00", "it is back")
     eventually(lambda: last.locator(".kind").is_visible(), "the row shows it")
 
 
-def test_a_change_leaves_the_other_rows_alone(well: Cluster, open_dashboard: OpenDashboard) -> None:
+def test_a_change_leaves_the_other_rows_alone(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
     for name in "abcd":
-        well[0].http.set_key(name, f"value of {name}").ok()
-    dashboard = open_dashboard(well[0])
+        empty_cluster[0].http.set_key(name, f"value of {name}").ok()
+    dashboard = open_dashboard(empty_cluster[0])
     armed = dashboard.row("b").locator("button.danger")
     armed.click()
     dashboard.row("c").locator(".value").evaluate("e => getSelection().selectAllChildren(e)")
 
     def changed(key: str, value: str) -> None:
-        well[0].http.set_key(key, value).ok()
+        empty_cluster[0].http.set_key(key, value).ok()
         eventually(lambda: dashboard.row(key).locator(".value").inner_text() == f'"{value}"', "it is new")
 
     changed("d", "another")
     changed("aa", "a new row above")
-    well[0].http.delete_key("a").ok()
+    empty_cluster[0].http.delete_key("a").ok()
     eventually(lambda: dashboard.row("a").count() == 0, "a row less above")
     assert dashboard.page.evaluate("() => getSelection().toString()") == '"value of c"'
     assert armed.evaluate("e => e === document.activeElement")
@@ -241,17 +247,17 @@ def test_a_change_leaves_the_other_rows_alone(well: Cluster, open_dashboard: Ope
 
 
 def test_large_values_are_fetched_when_somebody_wants_them(
-    well: Cluster, open_dashboard: OpenDashboard
+    empty_cluster: Cluster, open_dashboard: OpenDashboard
 ) -> None:
     large = "é" * 500_000
     json_type = {"content-type": "application/json"}
     for n in range(5):
-        well[0].http.request("PUT", f"/api/raw/large/{n}", f'"{large}"'.encode(), json_type).ok()
-    dashboard = open_dashboard(well[0])
+        empty_cluster[0].http.request("PUT", f"/api/raw/large/{n}", f'"{large}"'.encode(), json_type).ok()
+    dashboard = open_dashboard(empty_cluster[0])
     received: list[int] = []
     dashboard.page.on("response", lambda got: received.append(int(got.headers.get("content-length", 0))))
     for n in range(3):
-        well[0].http.set_key("counter", n).ok()
+        empty_cluster[0].http.set_key("counter", n).ok()
         dashboard.page.wait_for_selector(f'#rows > li[data-key="counter"] .value >> text="{n}"')
     assert received
     assert max(received) < 20_000, "a listing has the beginning of each value"
@@ -264,7 +270,7 @@ def test_large_values_are_fetched_when_somebody_wants_them(
     eventually(lambda: dashboard.find("#value").input_value() == large, "it can be changed")
 
 
-def test_no_key_is_invisible_or_out_of_reach(well: Cluster, open_dashboard: OpenDashboard) -> None:
+def test_no_key_is_invisible_or_out_of_reach(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
     shown = {
         ".": ".",
         "..": "..",
@@ -277,8 +283,8 @@ def test_no_key_is_invisible_or_out_of_reach(well: Cluster, open_dashboard: Open
     }
     for key in shown:
         body = json.dumps({"key": key, "value": f"of {key}"}).encode()
-        well[0].http.request("POST", "/api/set", body, {"content-type": "application/json"}).ok()
-    dashboard = open_dashboard(well[0])
+        empty_cluster[0].http.request("POST", "/api/set", body, {"content-type": "application/json"}).ok()
+    dashboard = open_dashboard(empty_cluster[0])
     dashboard.page.wait_for_selector("#rows > li")
     found = dashboard.find("#rows > li .key").all_inner_texts()
     assert sorted(found) == sorted(shown.values())
@@ -290,7 +296,7 @@ def test_no_key_is_invisible_or_out_of_reach(well: Cluster, open_dashboard: Open
         )
         dashboard.find("#do-delete").click()
         dashboard.wait_text("#outcome .title", f"Deleted “{name}”")
-    assert well.wait_for_leader().store() == {}
+    assert empty_cluster.wait_for_leader().store() == {}
 
 
 SLOW_LISTINGS = """() => {
@@ -303,16 +309,18 @@ SLOW_LISTINGS = """() => {
 }"""
 
 
-def test_contents_can_be_filtered_while_somebody_writes(well: Cluster, open_dashboard: OpenDashboard) -> None:
+def test_contents_can_be_filtered_while_somebody_writes(
+    empty_cluster: Cluster, open_dashboard: OpenDashboard
+) -> None:
     for key in ("apple", "pear"):
-        well[0].http.set_key(key, 1).ok()
-    dashboard = open_dashboard(well[0])
+        empty_cluster[0].http.set_key(key, 1).ok()
+    dashboard = open_dashboard(empty_cluster[0])
     dashboard.page.wait_for_selector("#rows > li")
     dashboard.page.evaluate(SLOW_LISTINGS)
     ended = threading.Event()
 
     def write() -> None:
-        http = Http(well[1].host, well[1].port)
+        http = Http(empty_cluster[1].host, empty_cluster[1].port)
         for n in itertools.count():
             if ended.wait(0.05):
                 return
@@ -333,8 +341,8 @@ def test_contents_can_be_filtered_while_somebody_writes(well: Cluster, open_dash
         writer.join(10)
 
 
-def test_a_key_keeps_its_lease(well: Cluster, open_dashboard: OpenDashboard) -> None:
-    http = well[0].http
+def test_a_key_keeps_its_lease(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
+    http = empty_cluster[0].http
     lease = http.post("/api/leases", {"ttl_ms": 600_000}).ok()["lease"]
     http.post("/api/set", {"key": "leased", "value": "a", "lease": lease}).ok()
 
@@ -342,17 +350,17 @@ def test_a_key_keeps_its_lease(well: Cluster, open_dashboard: OpenDashboard) -> 
         (row,) = http.get("/api/keys?key=leased").ok()["items"] or [{}]
         return row.get("value"), row.get("lease")
 
-    dashboard = open_dashboard(well[0])
+    dashboard = open_dashboard(empty_cluster[0])
     dashboard.row("leased").get_by_role("button", name="Edit").click()
     eventually(lambda: dashboard.find("#value").input_value() == "a", "it is there to be changed")
-    assert dashboard.operate("set", "leased", "b") == "Set “leased”"
+    assert dashboard.submit("set", "leased", "b") == "Set “leased”"
     assert f"The key ends with lease {lease}." in dashboard.text("#outcome")
     assert now() == ("b", lease)
     undo = dashboard.find("#outcome").get_by_role("button", name="Undo")
-    assert dashboard.operate("delete", "leased") == "Deleted “leased”"
+    assert dashboard.submit("delete", "leased") == "Deleted “leased”"
     undo.click()
     eventually(lambda: now() == ("b", lease), "it is back, with its lease")
-    assert dashboard.operate("delete", "leased") == "Deleted “leased”"
+    assert dashboard.submit("delete", "leased") == "Deleted “leased”"
     http.request("DELETE", f"/api/leases/{lease}").ok()
     undo.click()
     dashboard.wait_text("#outcome .title", "“leased” was not set")
@@ -361,9 +369,11 @@ def test_a_key_keeps_its_lease(well: Cluster, open_dashboard: OpenDashboard) -> 
     assert now() == ("b", None)
 
 
-def test_what_was_typed_is_not_discarded_unasked(well: Cluster, open_dashboard: OpenDashboard) -> None:
-    well[0].http.set_key("other", 1).ok()
-    dashboard = open_dashboard(well[0])
+def test_what_was_typed_is_not_discarded_unasked(
+    empty_cluster: Cluster, open_dashboard: OpenDashboard
+) -> None:
+    empty_cluster[0].http.set_key("other", 1).ok()
+    dashboard = open_dashboard(empty_cluster[0])
     asks = """() => {
       const closing = new Event("beforeunload", { cancelable: true });
       dispatchEvent(closing);
@@ -389,9 +399,9 @@ def test_what_was_typed_is_not_discarded_unasked(well: Cluster, open_dashboard: 
     eventually(lambda: dashboard.find("#value").input_value() == "1", "the value is back")
 
 
-def test_a_long_key_stays_inside_the_page(well: Cluster, open_dashboard: OpenDashboard) -> None:
-    well[0].http.set_key("k" * 70, 1).ok()
-    dashboard = open_dashboard(well[0], size=NARROW)
+def test_a_long_key_stays_inside_the_page(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
+    empty_cluster[0].http.set_key("k" * 70, 1).ok()
+    dashboard = open_dashboard(empty_cluster[0], size=NARROW)
     dashboard.find("#value").fill("typed")
     dashboard.row("k" * 70).get_by_role("button", name="Edit").click()
     button = dashboard.find("#outcome").get_by_role("button", name="Discard it")
@@ -400,13 +410,13 @@ def test_a_long_key_stays_inside_the_page(well: Cluster, open_dashboard: OpenDas
     assert box["x"] + box["width"] <= NARROW[0]
 
 
-def test_on_a_phone_nothing_covers_anything(well: Cluster, open_dashboard: OpenDashboard) -> None:
-    lease = well[0].http.post("/api/leases", {"ttl_ms": 600_000}).ok()["lease"]
+def test_on_a_phone_nothing_covers_anything(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
+    lease = empty_cluster[0].http.post("/api/leases", {"ttl_ms": 600_000}).ok()["lease"]
     for size in (5, 30, 60, 120):
         for _ in range(2):
             key = ("customers/" * 12)[:size]
-            well[0].http.post("/api/set", {"key": key, "value": "v" * size, "lease": lease}).ok()
-    dashboard = open_dashboard(well[0], size=NARROW)
+            empty_cluster[0].http.post("/api/set", {"key": key, "value": "v" * size, "lease": lease}).ok()
+    dashboard = open_dashboard(empty_cluster[0], size=NARROW)
     dashboard.page.wait_for_selector("#rows > li")
     overlapping = """rows => rows.filter((row) => {
       const box = (name) => row.querySelector(name).getBoundingClientRect();
@@ -417,8 +427,10 @@ def test_on_a_phone_nothing_covers_anything(well: Cluster, open_dashboard: OpenD
     dashboard.find("#rows > li").last.scroll_into_view_if_needed()
 
 
-def test_the_dashboards_own_port_passes_conditions_on(well: Cluster, make_alone: MakeAlone) -> None:
-    http = Http("localhost", make_alone(well).port)
+def test_the_dashboards_own_port_passes_conditions_on(
+    empty_cluster: Cluster, make_dashboard_server: MakeDashboardServer
+) -> None:
+    http = Http("localhost", make_dashboard_server(empty_cluster).port)
     json_type = {"content-type": "application/json"}
     http.set_key("relayed", 1).ok()
     first = http.get("/api/raw/relayed").headers["etag"]

@@ -5,9 +5,9 @@ from collections.abc import Callable
 
 import pytest
 from playwright.sync_api import Route
-from raft_harness import Cluster, Joining, MakeCluster, eventually
-from raft_harness.browser import Alone, Dashboard, Moment
-from raft_harness.browser_fixtures import MakeAlone, OpenDashboard
+from raft_harness import Cluster, JoiningNode, MakeCluster, eventually
+from raft_harness.browser import Dashboard, DashboardServer, PageState
+from raft_harness.browser_fixtures import MakeDashboardServer, OpenDashboard
 from raft_harness.cluster import Node
 from raft_harness.ports import free_ports
 
@@ -21,8 +21,8 @@ def served_by(request: pytest.FixtureRequest) -> str:
     return str(request.param)
 
 
-def serve(served_by: str, node: Node, make_alone: MakeAlone) -> Node | Alone:
-    return node if served_by == "node" else make_alone(node.cluster)
+def serve(served_by: str, node: Node, make_dashboard_server: MakeDashboardServer) -> Node | DashboardServer:
+    return node if served_by == "node" else make_dashboard_server(node.cluster)
 
 
 def kill(node: Node) -> float:
@@ -32,7 +32,7 @@ def kill(node: Node) -> float:
     return now
 
 
-def shown_after(dashboard: Dashboard, since: float, what: str, shows: Callable[[Moment], bool]) -> float:
+def shown_after(dashboard: Dashboard, since: float, what: str, shows: Callable[[PageState], bool]) -> float:
     """Prints and returns the seconds from a given time until the page first displayed a state."""
     moment = dashboard.wait_shown(lambda moment: moment.at > since and shows(moment), what)
     took = moment.at - since
@@ -50,12 +50,16 @@ RECORD_SENTENCES = """() => {
 
 
 def test_it_tells_that_the_leader_was_killed(
-    cluster: Cluster, served_by: str, make_alone: MakeAlone, open_dashboard: OpenDashboard, timed: bool
+    cluster: Cluster,
+    served_by: str,
+    make_dashboard_server: MakeDashboardServer,
+    open_dashboard: OpenDashboard,
+    timed: bool,
 ) -> None:
     leader = cluster.wait_for_leader()
     other = cluster.others(leader)[0]
     other.http.set_key("kept", 1).ok()
-    dashboard = open_dashboard(serve(served_by, other, make_alone)).wait_level("ok")
+    dashboard = open_dashboard(serve(served_by, other, make_dashboard_server)).wait_health("ok")
     dashboard.page.evaluate(RECORD_SENTENCES)
     killed = kill(leader)
     down = shown_after(
@@ -89,23 +93,23 @@ def test_it_tells_that_the_leader_was_killed(
     eventually(
         lambda: "What is shown is" in dashboard.card(leader.node_id).inner_text(), "its figures are old"
     )
-    assert dashboard.operate("set", "after", "the kill") == "Set “after”"
-    assert dashboard.operate("get", "kept") == "“kept” is a number"
+    assert dashboard.submit("set", "after", "the kill") == "Set “after”"
+    assert dashboard.submit("get", "kept") == "“kept” is a number"
     assert dashboard.row("after").locator(".value").inner_text() == '"the kill"'
     dashboard.screenshot(f"leader-killed-{served_by}")
     leader.start()
-    dashboard.wait_level("ok")
+    dashboard.wait_health("ok")
     assert f"{leader.node_id} is back" in dashboard.text("#history")
 
 
 @pytest.mark.parametrize("role", ["follower", "leader"])
-def test_it_goes_on_with_another_node(
+def test_it_continues_with_another_node(
     cluster: Cluster, open_dashboard: OpenDashboard, role: str, timed: bool
 ) -> None:
     leader = cluster.wait_for_leader()
     node = leader if role == "leader" else cluster.others(leader)[0]
     node.http.set_key("kept", 1).ok()
-    dashboard = open_dashboard(node).wait_level("ok")
+    dashboard = open_dashboard(node).wait_health("ok")
     killed = kill(node)
     down = shown_after(
         dashboard,
@@ -123,27 +127,32 @@ def test_it_goes_on_with_another_node(
         assert down < SOON
         assert live < SOON
     assert not any(moment.link == "old" for moment in dashboard.timeline())
-    dashboard.wait_level("degraded")
-    assert dashboard.operate("set", "after", "the kill") == "Set “after”"
-    assert dashboard.operate("get", "kept") == "“kept” is a number"
+    dashboard.wait_health("degraded")
+    assert dashboard.submit("set", "after", "the kill") == "Set “after”"
+    assert dashboard.submit("get", "kept") == "“kept” is a number"
     assert dashboard.row("after").locator(".value").inner_text() == '"the kill"'
     history = dashboard.text("#history")
     assert f"{node.node_id} went down" in history
     assert "This page follows node_" in history
     node.start()
-    dashboard.wait_level("ok")
+    dashboard.wait_health("ok")
 
 
 def test_without_a_majority_it_says_why_and_shows_what_may_be_old(
-    cluster: Cluster, served_by: str, make_alone: MakeAlone, open_dashboard: OpenDashboard
+    cluster: Cluster,
+    served_by: str,
+    make_dashboard_server: MakeDashboardServer,
+    open_dashboard: OpenDashboard,
 ) -> None:
     survivor = cluster.wait_for_leader()
     survivor.http.set_key("kept", "still here").ok()
-    dashboard = open_dashboard(serve(served_by, survivor, make_alone), theme="dark").wait_level("ok")
+    dashboard = open_dashboard(serve(served_by, survivor, make_dashboard_server), theme="dark").wait_health(
+        "ok"
+    )
     dead = cluster.others(survivor)
     for node in dead:
         node.kill()
-    dashboard.wait_level("down")
+    dashboard.wait_health("down")
     assert dashboard.text("#sentence") == "There is no majority"
     assert "1 of 3 takes part, and 2 are needed: nothing can be written" in dashboard.text("#health-note")
     dashboard.find("#reasons").wait_for(state="visible")
@@ -169,7 +178,7 @@ def test_without_a_majority_it_says_why_and_shows_what_may_be_old(
     dashboard.find("#do-set").click()
     dashboard.wait_text("#outcome .title", "Setting “late” …")
     dead[0].start()
-    dashboard.wait_level("degraded")
+    dashboard.wait_health("degraded")
     dashboard.page.wait_for_selector('#contents[data-old="false"]')
     assert not dashboard.find("#reasons").is_visible() or "in the way" in dashboard.text("#reasons-title")
     dashboard.wait_text("#outcome .title", "Set “late”")
@@ -178,7 +187,7 @@ def test_without_a_majority_it_says_why_and_shows_what_may_be_old(
 def test_a_write_of_unknown_outcome_is_sent_again_as_the_same(
     cluster: Cluster, open_dashboard: OpenDashboard
 ) -> None:
-    dashboard = open_dashboard(cluster[0]).wait_level("ok")
+    dashboard = open_dashboard(cluster[0]).wait_health("ok")
     names: list[str | None] = []
 
     def lose_the_answer(route: Route) -> None:
@@ -197,7 +206,7 @@ def test_a_write_of_unknown_outcome_is_sent_again_as_the_same(
             route.continue_()
 
     dashboard.page.route("**/api/set*", lose_the_answer)
-    assert dashboard.operate("set", "once", "1") == "No answer in time"
+    assert dashboard.submit("set", "once", "1") == "No answer in time"
     assert dashboard.find("#outcome").get_attribute("data-level") == "unsure"
     assert "The write may or may not have happened." in dashboard.text("#outcome")
     written = cluster[0].http.get_key("once").ok()["revision"]
@@ -209,12 +218,15 @@ def test_a_write_of_unknown_outcome_is_sent_again_as_the_same(
 
 
 def test_when_all_are_gone_it_says_that_what_it_shows_is_old(
-    cluster: Cluster, served_by: str, make_alone: MakeAlone, open_dashboard: OpenDashboard
+    cluster: Cluster,
+    served_by: str,
+    make_dashboard_server: MakeDashboardServer,
+    open_dashboard: OpenDashboard,
 ) -> None:
     node = cluster.others(cluster.wait_for_leader())[0]
     node.http.set_key("kept", 1).ok()
-    server = serve(served_by, node, make_alone)
-    dashboard = open_dashboard(server).wait_level("ok")
+    server = serve(served_by, node, make_dashboard_server)
+    dashboard = open_dashboard(server).wait_health("ok")
     dashboard.page.wait_for_selector("#rows > li")
     cluster.kill_all()
     eventually(lambda: dashboard.find("#health").get_attribute("data-level") in ("lost", "down"), "no claim")
@@ -227,9 +239,9 @@ def test_when_all_are_gone_it_says_that_what_it_shows_is_old(
     assert dashboard.row("kept").is_visible(), "what was there is still shown"
     dashboard.screenshot(f"all-gone-{served_by}")
     if served_by == "node":
-        assert dashboard.operate("set", "k", "v") == "No node could be reached"
+        assert dashboard.submit("set", "k", "v") == "No node could be reached"
     cluster.start()
-    dashboard.wait_level("ok")
+    dashboard.wait_health("ok")
     if served_by == "node":
         dashboard.find("#outcome").get_by_role("button", name="Try again").click()
         dashboard.wait_text("#outcome .title", "Set “k”")
@@ -238,26 +250,26 @@ def test_when_all_are_gone_it_says_that_what_it_shows_is_old(
 
 
 def test_when_its_server_is_gone_the_lone_page_claims_nothing(
-    cluster: Cluster, make_alone: MakeAlone, open_dashboard: OpenDashboard
+    cluster: Cluster, make_dashboard_server: MakeDashboardServer, open_dashboard: OpenDashboard
 ) -> None:
-    alone = make_alone(cluster)
-    dashboard = open_dashboard(alone).wait_level("ok")
+    alone = make_dashboard_server(cluster)
+    dashboard = open_dashboard(alone).wait_health("ok")
     alone.kill()
-    dashboard.wait_level("lost")
+    dashboard.wait_health("lost")
     assert dashboard.text("#sentence") == "The cluster is out of sight"
     assert dashboard.text("#link").startswith("The dashboard's server does not answer: what is shown is")
     dashboard.screenshot("server-gone")
     alone.start()
-    dashboard.wait_level("ok")
+    dashboard.wait_health("ok")
     assert dashboard.text("#link") == "Live"
 
 
 def test_a_paused_node_is_said_to_be_silent_and_left(
-    calm_cluster: Cluster, open_dashboard: OpenDashboard
+    stable_cluster: Cluster, open_dashboard: OpenDashboard
 ) -> None:
-    leader = calm_cluster.wait_for_leader()
-    paused, other = calm_cluster.others(leader)
-    dashboard, watcher = open_dashboard(paused).wait_level("ok"), open_dashboard(other).wait_level("ok")
+    leader = stable_cluster.wait_for_leader()
+    paused, other = stable_cluster.others(leader)
+    dashboard, watcher = open_dashboard(paused).wait_health("ok"), open_dashboard(other).wait_health("ok")
     paused.pause()
     card = watcher.card(paused.node_id)
     eventually(lambda: card.locator(".state").inner_text() == "Not answering", "it is silent")
@@ -266,24 +278,29 @@ def test_a_paused_node_is_said_to_be_silent_and_left(
     eventually(
         lambda: paused.node_id not in dashboard.text("#link"), "its own page goes on with another node"
     )
-    dashboard.wait_level("degraded")
+    dashboard.wait_health("degraded")
     for n in range(7):
         leader.http.set_key(f"missed/{n}", n).ok()
     eventually(lambda: "7 entries behind the leader" in card.locator(".lag").inner_text(), "how far it lags")
     assert card.locator(".lag").get_attribute("data-behind") == "true"
     paused.resume()
-    watcher.wait_level("ok")
+    watcher.wait_health("ok")
     eventually(lambda: card.locator(".lag").inner_text() == "In step with the leader", "it has caught up")
 
 
 @pytest.mark.long
 def test_the_others_wait_for_a_paused_leader(
-    make_cluster: MakeCluster, served_by: str, make_alone: MakeAlone, open_dashboard: OpenDashboard
+    make_cluster: MakeCluster,
+    served_by: str,
+    make_dashboard_server: MakeDashboardServer,
+    open_dashboard: OpenDashboard,
 ) -> None:
     slow = ["--election-timeout-min", "6000", "--election-timeout-max", "8000", "--heartbeat-interval", "300"]
     cluster = make_cluster(arguments=slow).start()
     leader = cluster.wait_for_leader()
-    dashboard = open_dashboard(serve(served_by, cluster.others(leader)[0], make_alone)).wait_level("ok")
+    dashboard = open_dashboard(
+        serve(served_by, cluster.others(leader)[0], make_dashboard_server)
+    ).wait_health("ok")
     leader.pause()
     waits = "The leader does not answer: the others wait for their election timeout"
     dashboard.wait_text("#sentence", waits)
@@ -292,25 +309,28 @@ def test_the_others_wait_for_a_paused_leader(
         lambda: dashboard.text("#fact-leader") in [node.node_id for node in new], "another one leads", 40
     )
     leader.resume()
-    dashboard.wait_level("ok")
+    dashboard.wait_health("ok")
 
 
 def test_it_shows_who_joins_and_who_leaves(
-    calm_cluster: Cluster, served_by: str, make_alone: MakeAlone, open_dashboard: OpenDashboard
+    stable_cluster: Cluster,
+    served_by: str,
+    make_dashboard_server: MakeDashboardServer,
+    open_dashboard: OpenDashboard,
 ) -> None:
-    leader = calm_cluster.wait_for_leader()
-    stays, leaves = calm_cluster.others(leader)
-    dashboard = open_dashboard(serve(served_by, stays, make_alone)).wait_level("ok")
+    leader = stable_cluster.wait_for_leader()
+    stays, leaves = stable_cluster.others(leader)
+    dashboard = open_dashboard(serve(served_by, stays, make_dashboard_server)).wait_health("ok")
     dashboard.wait_text("#health-note", "A majority is 2, so one may be lost.")
 
     # It has not started yet, so it is shown as down, but not as missing.
-    node = Joining(calm_cluster, "node_3", free_ports(1)[0])
+    node = JoiningNode(stable_cluster, "node_3", free_ports(1)[0])
     learner = {"node_id": "node_3", "address": node.address, "learner": True}
     leader.http.post("/api/members", learner).ok()
     dashboard.wait_text("#sentence", f"{leader.node_id} leads, 3 of 4 members are up")
     dashboard.wait_text("#health-note", "node_3 is down. 1 more may be lost.")
     node.start()
-    calm_cluster.nodes.append(node)
+    stable_cluster.nodes.append(node)
     dashboard.wait_text("#sentence", f"All 4 members are up, {leader.node_id} leads")
     dashboard.wait_text("#health-note", "3 of 4 members vote. A majority is 2, so one may be lost.")
     assert dashboard.card("node_3").locator(".state").inner_text() == "Learner"

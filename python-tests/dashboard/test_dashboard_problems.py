@@ -10,14 +10,14 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 from playwright.sync_api import Browser, Route, expect
-from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, Joining, MakeCluster, eventually
+from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, JoiningNode, MakeCluster, eventually
 from raft_harness.browser import NARROW, Dashboard
-from raft_harness.browser_fixtures import MakeAlone, OpenDashboard
+from raft_harness.browser_fixtures import MakeDashboardServer, OpenDashboard
 from raft_harness.cluster import Node
-from raft_harness.disk_faults import SickCluster, SmallDiskCluster, SmallDiskNode
+from raft_harness.disk_faults import FaultyDiskCluster, SmallDiskCluster, SmallDiskNode
 from raft_harness.namespaces import NamespaceCluster
 from raft_harness.ports import free_ports
-from raft_harness.proxy import SlowProxy
+from raft_harness.proxy import ThrottlingProxy
 
 HIDE = """hidden => {
   Object.defineProperty(document, "hidden", { value: hidden, configurable: true });
@@ -26,32 +26,32 @@ HIDE = """hidden => {
 
 
 def test_a_followers_hung_disk_is_shown(make_cluster: MakeCluster, open_dashboard: OpenDashboard) -> None:
-    cluster = make_cluster(kind=SickCluster, arguments=LONG_ELECTION_TIMEOUTS).start()
-    assert isinstance(cluster, SickCluster)
+    cluster = make_cluster(kind=FaultyDiskCluster, arguments=LONG_ELECTION_TIMEOUTS).start()
+    assert isinstance(cluster, FaultyDiskCluster)
     leader = cluster.wait_for_leader()
-    sick, other = (cluster.sick(node) for node in cluster.others(leader))
-    dashboard = open_dashboard(other).wait_level("ok")
-    sick.disk("hang")
+    faulty, other = (cluster.faulty(node) for node in cluster.others(leader))
+    dashboard = open_dashboard(other).wait_health("ok")
+    faulty.set_disk_fault("hang")
     leader.http.set_key("k", 1).ok()
-    dashboard.wait_level("degraded")
+    dashboard.wait_health("degraded")
     assert dashboard.text("#sentence") == f"{leader.node_id} leads, 2 of 3 members are healthy"
-    note = f"{sick.node_id} has a disk that does not answer. One more loss would stop all writes."
+    note = f"{faulty.node_id} has a disk that does not answer. One more loss would stop all writes."
     assert dashboard.text("#health-note") == note
     assert dashboard.text("#fact-up") == "2 of 3"
-    assert "disk has not answered for" in dashboard.card(sick.node_id).locator(".card-note").inner_text()
-    assert "by itself once the disk" in dashboard.text(f'.answer[data-node="{sick.node_id}"]')
+    assert "disk has not answered for" in dashboard.card(faulty.node_id).locator(".card-note").inner_text()
+    assert "by itself once the disk" in dashboard.text(f'.answer[data-node="{faulty.node_id}"]')
     dashboard.screenshot("hung-disk", whole=True)
-    sick.disk_recovers()
-    dashboard.wait_level("ok")
+    faulty.clear_disk_fault()
+    dashboard.wait_health("ok")
     assert dashboard.find("#reasons").is_hidden()
 
 
 def test_it_names_the_cause_and_keeps_the_events(
-    calm_cluster: Cluster, open_dashboard: OpenDashboard
+    stable_cluster: Cluster, open_dashboard: OpenDashboard
 ) -> None:
     """The nodes' disk reports are faked here."""
-    leader = calm_cluster.wait_for_leader()
-    follower = calm_cluster.others(leader)[0]
+    leader = stable_cluster.wait_for_leader()
+    follower = stable_cluster.others(leader)[0]
     reports: dict[str, list[str]] = {}
 
     def report(route: Route) -> None:
@@ -62,13 +62,13 @@ def test_it_names_the_cause_and_keeps_the_events(
             known = {"node_id": node.node_id, "address": node.address, "status": node.status()}
             return known | {"reach": "up", "error": None, "age_ms": 0, "why": why}
 
-        event = json.dumps({"served_by": None, "members": [member(node) for node in calm_cluster]})
+        event = json.dumps({"served_by": None, "members": [member(node) for node in stable_cluster]})
         route.fulfill(content_type="text/event-stream", body=f"event: cluster\ndata: {event}\n\n")
 
     dashboard = open_dashboard(leader, size=NARROW)
     dashboard.page.route("**/api/dashboard/events?changes", report)
     dashboard.page.reload()
-    dashboard.wait_level("ok")
+    dashboard.wait_health("ok")
     # A full disk accepts no writes, so the node does not respond either.
     reports[follower.node_id] = ["disk_hung", "disk_full"]
     dashboard.wait_text(
@@ -78,9 +78,9 @@ def test_it_names_the_cause_and_keeps_the_events(
     full = f"Nothing can be written: the disk of the leader, {leader.node_id}, is full"
     dashboard.wait_text("#sentence", full)
     reports.clear()
-    dashboard.wait_level("ok")
+    dashboard.wait_health("ok")
     reports[follower.node_id] = ["wiped"]
-    dashboard.wait_level("degraded")
+    dashboard.wait_health("degraded")
     newest, *cured, second, first = dashboard.find("#history .what").all_inner_texts()
     assert (first, second) == (f"{follower.node_id} has a full disk", f"{leader.node_id} has a full disk")
     assert set(cured) == {f"{node.node_id} is well again" for node in (leader, follower)}
@@ -89,7 +89,7 @@ def test_it_names_the_cause_and_keeps_the_events(
     assert top < 2 * NARROW[1], "an incident is read before the store"
 
 
-class SmallLearner(SmallDiskNode, Joining):
+class SmallLearner(SmallDiskNode, JoiningNode):
     """A node with a small disk that is added to a cluster."""
 
 
@@ -102,7 +102,7 @@ def test_a_learners_full_disk_is_shown(make_cluster: MakeCluster, open_dashboard
     small.start()
     cluster.nodes.append(small)
     eventually(small.has_reserve, "the reserve is taken")
-    dashboard = open_dashboard(leader).wait_level("ok")
+    dashboard = open_dashboard(leader).wait_health("ok")
     small.disk.fill()
     for n in range(50):
         leader.set_eventually(f"large/{n % 8}", "x" * 200_000)
@@ -113,19 +113,19 @@ def test_a_learners_full_disk_is_shown(make_cluster: MakeCluster, open_dashboard
     assert "Make room on this disk" in dashboard.text(f'.answer[data-node="{small.node_id}"]')
 
 
-def test_the_page_of_a_node_that_is_cut_off_goes_on_with_another(
+def test_the_page_of_a_node_that_is_partitioned_continues_with_another(
     network: NamespaceCluster, browser_inside: Browser
 ) -> None:
     leader = network.wait_for_leader()
     lonely, other = network.others(leader)
     pages = [Dashboard(browser_inside, f"http://{node.address}/") for node in (lonely, other)]
     for page in pages:
-        page.wait_level("ok")
-    network.cut_off(lonely)
+        page.wait_health("ok")
+    network.isolate(lonely)
     for page in pages:
         page.wait_text("#sentence", f"{leader.node_id} leads, 2 of 3 members are up")
         page.wait_text("#health-note", f"{lonely.node_id} does not answer. ", whole=False)
-    assert pages[0].operate("set", "k", "v") == "Set “k”"
+    assert pages[0].submit("set", "k", "v") == "Set “k”"
     network.heal()
     # Only the link between the leader and that node is cut, so any node reports that all are up.
     network.cut(leader, lonely)
@@ -134,13 +134,13 @@ def test_the_page_of_a_node_that_is_cut_off_goes_on_with_another(
     assert pages[1].text("#sentence") == f"{leader.node_id} leads, 2 of 3 members are healthy"
     network.heal()
     for page in pages:
-        page.wait_level("ok")
+        page.wait_health("ok")
         page.close()
 
 
-def test_a_page_without_one_of_its_files_is_loaded_again(calm_cluster: Cluster, browser: Browser) -> None:
+def test_a_page_without_one_of_its_files_is_loaded_again(stable_cluster: Cluster, browser: Browser) -> None:
     """Browsers abort requests in flight when the host's addresses change."""
-    page = Dashboard(browser, f"http://{calm_cluster[0].address}/").wait_level("ok").page
+    page = Dashboard(browser, f"http://{stable_cluster[0].address}/").wait_health("ok").page
     loaded = page.evaluate("() => performance.getEntriesByType('resource').map(entry => entry.name)")
     files = {url for url in loaded if "/dashboard/" in url and "/api/" not in url}
     assert {url.rpartition("/")[2] for url in files} >= {"main.js", "style.css"}
@@ -164,7 +164,7 @@ def test_a_page_without_one_of_its_files_is_loaded_again(calm_cluster: Cluster, 
     page.context.close()
 
 
-class BelowAPath(BaseHTTPRequestHandler):
+class PathPrefixProxy(BaseHTTPRequestHandler):
     """A proxy that serves a node below /raft, with or without the slash at its end."""
 
     protocol_version = "HTTP/1.1"
@@ -196,15 +196,15 @@ class BelowAPath(BaseHTTPRequestHandler):
     def log_message(self, *_: object) -> None: ...
 
 
-def test_it_works_below_a_path_of_a_proxy(calm_cluster: Cluster, browser: Browser) -> None:
-    leader = calm_cluster.wait_for_leader()
-    handler = type("Handler", (BelowAPath,), {"node": leader})
+def test_it_works_below_a_path_of_a_proxy(stable_cluster: Cluster, browser: Browser) -> None:
+    leader = stable_cluster.wait_for_leader()
+    handler = type("Handler", (PathPrefixProxy,), {"node": leader})
     with ThreadingHTTPServer(("127.0.0.1", 0), handler) as proxy:
         threading.Thread(target=proxy.serve_forever, daemon=True).start()
         origin = f"http://127.0.0.1:{proxy.server_port}"
         for path in ("/raft/", "/raft", "/raft?from=a#link"):
-            dashboard = Dashboard(browser, origin + path).wait_level("ok")
-            assert dashboard.operate("set", "k", path) == "Set “k”"
+            dashboard = Dashboard(browser, origin + path).wait_health("ok")
+            assert dashboard.submit("set", "k", path) == "Set “k”"
             dashboard.row("k").get_by_text(path).wait_for()
             # Before it redirects to the path with a slash, the browser requests files from the wrong path.
             strangers = [url for url in dashboard.requests if not url.startswith(f"{origin}/raft")]
@@ -215,35 +215,37 @@ def test_it_works_below_a_path_of_a_proxy(calm_cluster: Cluster, browser: Browse
 
 
 @pytest.mark.long
-def test_hidden_tabs_leave_room_for_others(calm_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
+def test_hidden_tabs_leave_connections_for_others(
+    stable_cluster: Cluster, open_dashboard: OpenDashboard
+) -> None:
     """A browser has six connections to a server, for all its tabs."""
-    calm_cluster.wait_for_leader()
-    first = open_dashboard(calm_cluster[0]).wait_level("ok")
+    stable_cluster.wait_for_leader()
+    first = open_dashboard(stable_cluster[0]).wait_health("ok")
     for _ in range(8):
         hidden = first.context.new_page()
         hidden.goto(first.url)
         hidden.wait_for_selector('#health[data-level="ok"]')
         hidden.evaluate(HIDE, True)
-    assert first.operate("set", "k", "v") == "Set “k”"
+    assert first.submit("set", "k", "v") == "Set “k”"
     # A tab that was hidden updates again at once.
-    calm_cluster[0].http.set_key("more", 1).ok()
+    stable_cluster[0].http.set_key("more", 1).ok()
     hidden.evaluate(HIDE, False)
     hidden.wait_for_selector('#rows > li[data-key="more"]')
     eventually(lambda: hidden.inner_text("#fact-keys") == "2", "the members are heard again")
 
 
 def test_what_happened_during_a_sleep_has_no_time_of_its_own(
-    calm_cluster: Cluster, open_dashboard: OpenDashboard
+    stable_cluster: Cluster, open_dashboard: OpenDashboard
 ) -> None:
     """Unless a node remembers it. This page gets no histories, as with nodes of release 0.2."""
-    leader = calm_cluster.wait_for_leader()
+    leader = stable_cluster.wait_for_leader()
     dashboard = open_dashboard(leader)
     plain = f"{dashboard.url}api/dashboard/events"
     dashboard.page.route("**/api/dashboard/events*", lambda route: route.continue_(url=plain))
     dashboard.page.clock.install()
     dashboard.page.reload()
-    dashboard.wait_level("ok")
-    gone = calm_cluster.others(leader)[0]
+    dashboard.wait_health("ok")
+    gone = stable_cluster.others(leader)[0]
     dashboard.page.evaluate(HIDE, True)
     gone.kill()
     # When no page has been open for a moment, the node stops polling the others.
@@ -259,11 +261,11 @@ def test_what_happened_during_a_sleep_has_no_time_of_its_own(
 
 
 def test_a_connection_that_a_sleep_has_ended_tells_nothing_of_its_node(
-    calm_cluster: Cluster, browser: Browser
+    stable_cluster: Cluster, browser: Browser
 ) -> None:
-    leader = calm_cluster.wait_for_leader()
-    with SlowProxy(leader.port, 1e9) as proxy:
-        dashboard = Dashboard(browser, f"http://127.0.0.1:{proxy.port}/").wait_level("ok")
+    leader = stable_cluster.wait_for_leader()
+    with ThrottlingProxy(leader.port, 1e9) as proxy:
+        dashboard = Dashboard(browser, f"http://127.0.0.1:{proxy.port}/").wait_health("ok")
         debugger = dashboard.context.new_cdp_session(dashboard.page)
         debugger.send("Debugger.enable")
         debugger.send("Debugger.pause")
@@ -278,27 +280,30 @@ def test_a_connection_that_a_sleep_has_ended_tells_nothing_of_its_node(
 
 @pytest.mark.parametrize("served_by", ["node", "alone"])
 def test_a_member_where_no_browser_can_go(
-    calm_cluster: Cluster, make_alone: MakeAlone, open_dashboard: OpenDashboard, served_by: str
+    stable_cluster: Cluster,
+    make_dashboard_server: MakeDashboardServer,
+    open_dashboard: OpenDashboard,
+    served_by: str,
 ) -> None:
     """A URL cannot contain the zone of an IPv6 address."""
-    leader = calm_cluster.wait_for_leader()
+    leader = stable_cluster.wait_for_leader()
     address = f"[::1%1]:{free_ports(1)[0]}"
     leader.http.post("/api/members", {"node_id": "zoned", "address": address, "learner": True}).ok()
-    dashboard = open_dashboard(leader if served_by == "node" else make_alone(calm_cluster))
+    dashboard = open_dashboard(leader if served_by == "node" else make_dashboard_server(stable_cluster))
     dashboard.wait_text("#sentence", f"{leader.node_id} leads, 3 of 4 members are up")
     assert dashboard.card("zoned").locator(".address").inner_text() == address
     dashboard.page.wait_for_selector("#empty-title")
 
 
 def test_a_cluster_of_the_first_version_is_shown_too(
-    calm_cluster: Cluster, make_alone: MakeAlone, open_dashboard: OpenDashboard
+    stable_cluster: Cluster, make_dashboard_server: MakeDashboardServer, open_dashboard: OpenDashboard
 ) -> None:
     """Its nodes list whole values only, and take keys in the path alone."""
     exact = {"10": "1.0", "9": "12345678901234567890", "text": '"é"', "bytes": '{"$base64":"/wA="}'}
     for key, value in exact.items():
         body = f'{{"key":{json.dumps(key)},"value":{value}}}'.encode()
-        calm_cluster[0].http.request("POST", "/api/set", body, {"content-type": "application/json"}).ok()
-    dashboard = open_dashboard(make_alone(calm_cluster))
+        stable_cluster[0].http.request("POST", "/api/set", body, {"content-type": "application/json"}).ok()
+    dashboard = open_dashboard(make_dashboard_server(stable_cluster))
     problem = {
         "code": "not_found",
         "title": "Not found",
@@ -315,5 +320,5 @@ def test_a_cluster_of_the_first_version_is_shown_too(
         strict=True,
     )
     assert list(shown) == [("10", "1.0"), ("9", "12345678901234567890"), ("bytes", "/wA="), ("text", '"é"')]
-    assert dashboard.operate("get", "10") == "“10” is a number"
-    assert dashboard.operate("get", "11") == "“11” is not set"
+    assert dashboard.submit("get", "10") == "“10” is a number"
+    assert dashboard.submit("get", "11") == "“11” is not set"

@@ -15,10 +15,10 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser
 from raft_harness import Cluster, MakeCluster, Node, eventually
-from raft_harness.browser import NARROW, Alone, Dashboard
+from raft_harness.browser import NARROW, Dashboard, DashboardServer
 from raft_harness.cli import raft_server
-from raft_harness.disk_faults import SickCluster, SickNode
-from raft_harness.incident_diagram import Told, assert_accessible, assert_fits, told
+from raft_harness.disk_faults import FaultyDiskCluster, FaultyDiskNode
+from raft_harness.incident_diagram import IncidentText, assert_accessible, assert_fits, read_incident
 from raft_harness.namespaces import NamespaceCluster, inside
 
 LATER_SECONDS = int(os.environ.get("RAFT_PICTURE_SECONDS", "0"))
@@ -29,7 +29,7 @@ TIMEOUTS = ("--election-timeout-min", "600", "--election-timeout-max", "900")
 pytestmark = pytest.mark.deadline(LATER_SECONDS + 300)
 
 # Records the Unix time of the frame that first draws each cause together with a new leader.
-NOTE_CAUSES = """() => {
+RECORD_CAUSES = """() => {
   const picture = document.querySelector("#picture");
   window.drawn = {};
   new MutationObserver(() => {
@@ -49,7 +49,7 @@ def history(node: Node) -> dict[str, Any]:
     return found
 
 
-def noted(nodes: list[Node], **fields: object) -> float:
+def event_time(nodes: list[Node], **fields: object) -> float:
     """The Unix time in milliseconds of the first event with these fields."""
     times: list[float] = [
         (run["origin_us"] + event["at_us"]) / 1000
@@ -70,7 +70,7 @@ def recorded(node: Node, term: int) -> Arrivals:
     }
 
 
-def arrivals(story: Told, term: int) -> Arrivals:
+def arrivals(story: IncidentText, term: int) -> Arrivals:
     """The same messages in the diagram's table."""
     of_term = [message for message in story.messages if message.text.endswith(f"in term {term}")]
     return {(m.kind, m.sender, m.receiver): m.arrived for m in of_term if m.arrived is not None}
@@ -87,7 +87,7 @@ def successor(cluster: Cluster, old: Node) -> Node:
 def kill(cluster: Cluster, leader: Node, _: Dashboard) -> Callable[[], float]:
     """Injects a failure, like the functions below. Returns a function for the time of its first evidence."""
     leader.kill()
-    return lambda: noted(cluster.alive, kind="disconnected", peer=leader.node_id, process_died=True)
+    return lambda: event_time(cluster.alive, kind="disconnected", peer=leader.node_id, process_died=True)
 
 
 def lose_disk(cluster: Cluster, leader: Node, _: Dashboard) -> Callable[[], float]:
@@ -95,41 +95,41 @@ def lose_disk(cluster: Cluster, leader: Node, _: Dashboard) -> Callable[[], floa
     successor(cluster, leader)
     leader.wipe()
     leader.start()
-    return lambda: noted(cluster.others(leader), kind="new_disk", peer=leader.node_id)
+    return lambda: event_time(cluster.others(leader), kind="new_disk", peer=leader.node_id)
 
 
 def pause(_: Cluster, leader: Node, dashboard: Dashboard) -> Callable[[], float]:
     leader.pause()
     # From outside, a pause looks like a partition, and the diagram must not guess.
     dashboard.page.wait_for_function("() => drawn.silent", polling=100)
-    assert f"{leader.node_id} fell silent" in told(dashboard.page).facts
+    assert f"{leader.node_id} fell silent" in read_incident(dashboard.page).facts
     resumed = time.time() * 1000
     leader.resume()
     return lambda: resumed
 
 
 def fill_disk(_cluster: Cluster, leader: Node, _: Dashboard) -> Callable[[], float]:
-    assert isinstance(leader, SickNode)
-    leader.disk("cow")
+    assert isinstance(leader, FaultyDiskNode)
+    leader.set_disk_fault("cow")
     leader.http.post("/api/set?timeout_ms=100", {"key": "x", "value": 9})
-    return lambda: noted([leader], kind="disk_full")
+    return lambda: event_time([leader], kind="disk_full")
 
 
 def cut(cluster: Cluster, leader: Node, _: Dashboard) -> Callable[[], float]:
     assert isinstance(cluster, NamespaceCluster)
-    cluster.cut_off(leader)
+    cluster.isolate(leader)
     leader.http.post("/api/set?timeout_ms=100", {"key": "x", "value": 9})
-    return lambda: noted([leader], kind="sent")
+    return lambda: event_time([leader], kind="sent")
 
 
 @dataclass(frozen=True)
-class Seen:
+class ObservedIncident:
     """What an open page has shown of a failure, and how soon."""
 
     url: str
     cluster: Cluster
     old: Node
-    story: Told
+    story: IncidentText
     delay_ms: float
 
 
@@ -144,23 +144,23 @@ def assert_finished(dashboard: Dashboard, cluster: Cluster, cause: str, name: st
     dashboard.assert_clean(*(f"http://{node.address}" for node in cluster))
 
 
-def watch(cluster: Cluster, dashboard: Dashboard, failure: Failure, cause: str) -> Seen:
+def watch(cluster: Cluster, dashboard: Dashboard, failure: Failure, cause: str) -> ObservedIncident:
     """Makes the leader fail, and compares the diagram with the recordings."""
     old = cluster.wait_for_leader()
     for key, value in (("x", 1), ("y", 2), ("x", 3)):
         old.http.set_key(key, value).ok()
     dashboard.find(".logs .label").get_by_text("x=3").first.wait_for()
-    dashboard.wait_level("ok").page.evaluate(NOTE_CAUSES)
+    dashboard.wait_health("ok").page.evaluate(RECORD_CAUSES)
     evidence = failure(cluster, old, dashboard)
     drawn: float = dashboard.page.wait_for_function(f"() => drawn.{cause}", polling=100).json_value()
     new = successor(cluster, old)
     term = new.status()["term"]
-    delay = drawn - max(evidence(), noted([new], kind="role", role="leader", term=term))
+    delay = drawn - max(evidence(), event_time([new], kind="role", role="leader", term=term))
 
-    def complete() -> tuple[Told, Arrivals] | None:
+    def complete() -> tuple[IncidentText, Arrivals] | None:
         """The recordings and the page each get the last votes a moment later."""
         real = {message: at for node in cluster.others(old) for message, at in recorded(node, term).items()}
-        story = told(dashboard.page)
+        story = read_incident(dashboard.page)
         has_votes = sum(kind == "yes" and to == new.node_id for kind, _, to in real) >= cluster.majority - 1
         return (story, real) if has_votes and real.keys() <= arrivals(story, term).keys() else None
 
@@ -173,15 +173,15 @@ def watch(cluster: Cluster, dashboard: Dashboard, failure: Failure, cause: str) 
     voters = [sender for kind, sender, to in real if kind == "yes" and to == new.node_id]
     assert victory(story).startswith(f"{' and '.join(voters[: cluster.majority - 1])} vote"), "in their order"
     assert_finished(dashboard, cluster, cause, "wide")
-    return Seen(dashboard.url, cluster, old, story, delay)
+    return ObservedIncident(dashboard.url, cluster, old, story, delay)
 
 
-def victory(story: Told) -> str:
+def victory(story: IncidentText) -> str:
     (step,) = (step for step in story.steps if " a majority: " in step)
     return step
 
 
-def assert_same_later(browser: Browser, seen: Seen, event: str) -> None:
+def assert_same_later(browser: Browser, seen: ObservedIncident, event: str) -> None:
     """A page opened later, on a phone, shows the same incident as the first page, and lists the event."""
     later = Dashboard(browser, seen.url, size=NARROW, theme="dark")
     first = seen.story
@@ -199,8 +199,8 @@ def assert_same_later(browser: Browser, seen: Seen, event: str) -> None:
 
     eventually(is_found, "it shows the election", 30, 0.3)
     then = arrivals(first, term)
-    eventually(lambda: then.keys() <= arrivals(told(later.page), term).keys(), "it has all messages")
-    second = told(later.page)
+    eventually(lambda: then.keys() <= arrivals(read_incident(later.page), term).keys(), "it has all messages")
+    second = read_incident(later.page)
     # Two measurements of the nodes' clocks may differ in the title's last digit.
     assert second.title.partition(" in ")[0] == first.title.partition(" in ")[0]
     assert victory(second) == victory(first)
@@ -222,7 +222,7 @@ def test_failures_of_the_leader(make_cluster: MakeCluster, browser: Browser) -> 
     ]
     all_seen = []
     for failure, cause, size, event in failures:
-        cluster = make_cluster(size, kind=SickCluster, arguments=TIMEOUTS).start()
+        cluster = make_cluster(size, kind=FaultyDiskCluster, arguments=TIMEOUTS).start()
         if failure is fill_disk:
             # A full disk causes a snapshot, and only a recording from after the oldest one can be replayed.
             cluster.wait_for_leader().http.post("/api/snapshot", {}).ok()
@@ -240,9 +240,11 @@ def test_failures_of_the_leader(make_cluster: MakeCluster, browser: Browser) -> 
         assert max(seen.delay_ms for seen, _ in all_seen) < SOON_MS
 
 
-def test_a_leader_that_is_cut_off(network: NamespaceCluster, browser_inside: Browser, tmp_path: Path) -> None:
+def test_a_leader_that_is_partitioned(
+    network: NamespaceCluster, browser_inside: Browser, tmp_path: Path
+) -> None:
     """The page's server reaches all nodes, so it learns at once what the old leader did."""
-    alone = Alone(network, tmp_path / "dashboard.log")
+    alone = DashboardServer(network, tmp_path / "dashboard.log")
     try:
         with inside(network.hub):
             alone.start()
@@ -251,7 +253,7 @@ def test_a_leader_that_is_cut_off(network: NamespaceCluster, browser_inside: Bro
         assert dashboard.find(".logs .entry.open .label").all_inner_texts() == ["x=9"]
         network.heal()
         dashboard.find(".logs .undone").get_by_text("x=9").wait_for(timeout=30_000)
-        assert told(dashboard.page).facts.endswith("1 unconfirmed write was undone")
+        assert read_incident(dashboard.page).facts.endswith("1 unconfirmed write was undone")
         dashboard.close()
         time.sleep(LATER_SECONDS)
         assert_same_later(browser_inside, seen, "drops entry")

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, Page, Route
 from raft_harness.browser import NARROW, WIDE
-from raft_harness.incident_diagram import Told, assert_accessible, assert_fits, told
+from raft_harness.incident_diagram import IncidentText, assert_accessible, assert_fits, read_incident
 from raft_harness.process import REPOSITORY
 
 FILES = REPOSITORY / "raft-node/src/server/dashboard/page"
@@ -32,7 +32,7 @@ TRIP = 0.2
 SAVE = 1.0
 
 
-class Past:
+class HistoryBuilder:
     """Builds the event histories of nodes. Times are in milliseconds."""
 
     def __init__(self, *ids: str) -> None:
@@ -52,7 +52,9 @@ class Past:
         event = {"id": number, "seq": number, "at_us": round(at * 1000), "term": term, "count": 1}
         self.events[node].append(event | {"kind": kind} | fields)
 
-    def ask(self, node: str, at: float, term: int, answers: dict[str, str | None], pre: bool) -> float:
+    def request_votes(
+        self, node: str, at: float, term: int, answers: dict[str, str | None], pre: bool
+    ) -> float:
         """An election round. The voters respond in the given order, and some reject. Returns its end time."""
         own = term - pre
         role = "pre_candidate" if pre else "candidate"
@@ -74,7 +76,9 @@ class Past:
 
     def elect(self, node: str, at: float, term: int, *voters: str) -> None:
         yes: dict[str, str | None] = dict.fromkeys(voters)
-        won = self.ask(node, self.ask(node, at, term, yes, pre=True), term, yes, pre=False)
+        won = self.request_votes(
+            node, self.request_votes(node, at, term, yes, pre=True), term, yes, pre=False
+        )
         self.note(node, won, term, "role", role="leader", reason="a majority voted for it")
         self.note(node, won + 2, term, "committed")
         self.states |= dict.fromkeys(voters, "follower") | {node: "leader"}
@@ -119,7 +123,9 @@ def page(browser: Browser) -> Iterator[Page]:
     assert complaints == []
 
 
-def show(page: Page, past: Past, now: float, without: tuple[str, ...] = (), **more: object) -> Told:
+def show(
+    page: Page, past: HistoryBuilder, now: float, without: tuple[str, ...] = (), **more: object
+) -> IncidentText:
     """Displays a history on a phone and on a wide screen. The nodes `without` have no history."""
     members = [
         {"id": id_, "state": state, "term": 4, "runs": [] if id_ in without else [past.run_of(id_)]}
@@ -132,18 +138,24 @@ def show(page: Page, past: Past, now: float, without: tuple[str, ...] = (), **mo
         page.evaluate(SHOW, {"members": members, "now": now, "more": more, "live": "messages" in more})
         page.wait_for_selector(".hour svg")
         assert_fits(page)
-    return told(page)
+    return read_incident(page)
 
 
 def test_a_split_vote_of_seven_with_long_names(page: Page) -> None:
     old, a, b, c, d, e, f = ids = [f"<b>storage-server-in-the-north-{n}" for n in range(7)]
-    past = Past(*ids)
+    past = HistoryBuilder(*ids)
     past.silence(5000)
     taken = "its vote in this term went to another"
-    past.ask(
-        a, past.ask(a, 5200, 2, dict.fromkeys([c, d, e]), pre=True), 2, {c: None, d: None, e: taken}, False
+    past.request_votes(
+        a,
+        past.request_votes(a, 5200, 2, dict.fromkeys([c, d, e]), pre=True),
+        2,
+        {c: None, d: None, e: taken},
+        False,
     )
-    past.ask(b, past.ask(b, 5200.1, 2, dict.fromkeys([e, f, c]), pre=True), 2, {f: None, e: None}, False)
+    past.request_votes(
+        b, past.request_votes(b, 5200.1, 2, dict.fromkeys([e, f, c]), pre=True), 2, {f: None, e: None}, False
+    )
     past.elect(b, 5400, 3, f, c, e, a, d)
     story = show(page, past, 9000, without=(old,))
     assert (story.cause, story.title) == ("silent", f"{b} took over from {old} in 404 ms")
@@ -162,7 +174,7 @@ def test_a_split_vote_of_seven_with_long_names(page: Page) -> None:
 
 
 def test_votes_that_arrive_in_one_turn_count_in_the_candidates_order(page: Page) -> None:
-    past = Past("a", "b", "c", "d", "e")
+    past = HistoryBuilder("a", "b", "c", "d", "e")
     past.silence(5000)
     past.elect("b", 5200, 2, "e", "d", "c")
     events = [event for node in "bcde" for event in past.events[node]]
@@ -174,7 +186,7 @@ def test_votes_that_arrive_in_one_turn_count_in_the_candidates_order(page: Page)
 
 
 def test_messages_correct_a_clock_that_has_drifted(page: Page) -> None:
-    past = Past("a", "b", "c")
+    past = HistoryBuilder("a", "b", "c")
     past.silence(5000)
     past.elect("b", 5200, 2, "c")
     exact = show(page, past, 9000)
@@ -187,7 +199,7 @@ def test_messages_correct_a_clock_that_has_drifted(page: Page) -> None:
 
 
 def test_the_voters_tell_of_a_winner_without_a_history(page: Page) -> None:
-    past = Past("a", "b", "c")
+    past = HistoryBuilder("a", "b", "c")
     past.silence(5000)
     past.elect("b", 5200, 2, "c")
     assert "c votes for b. 2 of 3 are a majority: b leads term 2." in show(page, past, 9000, ("a", "b")).steps
@@ -195,17 +207,17 @@ def test_the_voters_tell_of_a_winner_without_a_history(page: Page) -> None:
 
 
 def test_an_election_that_nobody_wins_and_a_follower_that_is_alone(page: Page) -> None:
-    past = Past("a", "b", "c")
-    past.ask("b", 5200, 2, {"c": "it still hears from the leader a"}, pre=True)
+    past = HistoryBuilder("a", "b", "c")
+    past.request_votes("b", 5200, 2, {"c": "it still hears from the leader a"}, pre=True)
     story = show(page, past, 5300)
     assert story.title == "b stopped hearing the leader"
     assert story.steps[-1].endswith("c refuses: it still hears from the leader a.")
-    past = Past("a", "b", "c", "d", "e")
+    past = HistoryBuilder("a", "b", "c", "d", "e")
     past.silence(5000)
     past.states |= {"d": "down", "e": "down"}
     for again in range(20):
-        past.ask("b", 5200 + 200 * again, 2, {"c": None}, pre=True)
-        past.ask("c", 5300 + 200 * again, 2, {"b": None}, pre=True)
+        past.request_votes("b", 5200 + 200 * again, 2, {"c": None}, pre=True)
+        past.request_votes("c", 5300 + 200 * again, 2, {"b": None}, pre=True)
     story = show(page, past, 60_000, ("a", "d", "e"))
     assert story.title == "No leader has followed a yet"
     assert [step.endswith("It asks 20 times, and its term stays the same.") for step in story.steps[1:]] == [
@@ -214,7 +226,7 @@ def test_an_election_that_nobody_wins_and_a_follower_that_is_alone(page: Page) -
 
 
 def test_a_lost_majority_is_one_incident(page: Page) -> None:
-    past = Past("a", "b", "c")
+    past = HistoryBuilder("a", "b", "c")
     past.note("a", 4995, 1, "disconnected", peer="b", process_died=True)
     past.note("a", 5010, 1, "disconnected", peer="c", process_died=True)
     beats = [{"at_us": at * 1000, "timer_us": None} for at in range(5000, 5400, 50)]
@@ -231,14 +243,14 @@ def test_a_lost_majority_is_one_incident(page: Page) -> None:
     assert story.title == "The majority was lost. a led again after 10.5 s"
     assert story.facts.endswith("b and c were down · no write could commit for 10.5 s")
     page.get_by_role("button", name="Earlier").click()
-    assert told(page).title == "a won the election of term 1"
+    assert read_incident(page).title == "a won the election of term 1"
 
     # The winner restarts too, so no history shows that it ran all along.
     past.events["a"] = []
     past.note("a", 25_000, 2, "started", empty=False)
     assert show(page, past, 30_000).cause == "unknown"
     page.get_by_role("button", name="Earlier").click()
-    story = told(page)
+    story = read_incident(page)
     assert (story.cause, story.title) == ("unknown", "a won the election of term 2")
     assert page.locator(".limits").inner_text() == "Nothing is known before 08:00:15. Times are in UTC."
 
@@ -251,7 +263,7 @@ def test_a_lost_majority_is_one_incident(page: Page) -> None:
     ],
 )
 def test_files_that_are_gone_are_no_full_disk(page: Page, reason: str, title: str) -> None:
-    past = Past("a", "b", "c")
+    past = HistoryBuilder("a", "b", "c")
     past.note("b", 5000, 1, "disk_full", reason=reason)
     story = show(page, past, 9000)
     assert story.title.startswith(title)
@@ -259,7 +271,7 @@ def test_files_that_are_gone_are_no_full_disk(page: Page, reason: str, title: st
 
 
 def test_a_leader_that_answered_first_is_not_behind(page: Page) -> None:
-    past = Past("a", "b", "c")
+    past = HistoryBuilder("a", "b", "c")
     past.logs = {"a": [1, 4], "b": [1, 4, 4, 4], "c": [1, 4, 4]}
     past.commit = 4
     show(page, past, 9000)
@@ -268,10 +280,10 @@ def test_a_leader_that_answered_first_is_not_behind(page: Page) -> None:
 
 
 def test_a_transfer_and_a_server_on_its_own(page: Page) -> None:
-    past = Past("a", "b", "c")
+    past = HistoryBuilder("a", "b", "c")
     past.note("a", 5000, 1, "hand_over", peer="b", sent=True)
     past.note("b", 5000.2, 1, "hand_over", peer="a", sent=False)
-    won = past.ask("b", 5000.2, 2, {"c": None, "a": None}, pre=False)
+    won = past.request_votes("b", 5000.2, 2, {"c": None, "a": None}, pre=False)
     next(event for event in past.events["b"] if event.get("role") == "candidate")["reason"] = (
         "the leader hands over"
     )
@@ -280,13 +292,13 @@ def test_a_transfer_and_a_server_on_its_own(page: Page) -> None:
     story = show(page, past, 9000)
     assert story.cause == "transfer"
     assert story.steps[0].endswith("tells it to stand for election at once (TimeoutNow).")
-    story = show(page, Past("only"), 9000)
+    story = show(page, HistoryBuilder("only"), 9000)
     assert story.title == "only won the election of term 1"
     assert "1 of 1 is a majority: only leads term 1." in story.steps
 
 
 def test_any_moment_of_the_hour_can_be_opened(page: Page) -> None:
-    past = Past("a", "b", "c")
+    past = HistoryBuilder("a", "b", "c")
     past.silence(3_000_000)
     past.elect("b", 3_000_200, 2, "c")
     for node, samples in past.samples.items():
@@ -304,17 +316,17 @@ def test_any_moment_of_the_hour_can_be_opened(page: Page) -> None:
     assert "peak 38 ms at c" in (hour.text_content() or "")
     width = hour.evaluate("e => e.clientWidth")
     hour.click(position={"x": 92 + (width - 92) / 2, "y": 20})
-    assert re.fullmatch(r"a led term 1 at 08:(29|30):\d\d", told(page).title)
+    assert re.fullmatch(r"a led term 1 at 08:(29|30):\d\d", read_incident(page).title)
     assert "38 ms" in page.locator(".figures tbody tr").last.inner_text()
     assert_accessible(page)
     hour.press("End")
-    assert told(page).title == "b led term 2 at 08:59:59"
+    assert read_incident(page).title == "b led term 2 at 08:59:59"
     page.get_by_role("button", name="Earlier").click()
-    assert told(page).cause == "silent"
+    assert read_incident(page).cause == "silent"
     page.get_by_role("button", name="Earlier").click()
-    assert told(page).title == "a won the election of term 1"
+    assert read_incident(page).title == "a won the election of term 1"
     hour.click(position={"x": 92 + (width - 92) * 5 / 6, "y": 20})
-    assert told(page).cause == "silent"
+    assert read_incident(page).cause == "silent"
     changes = """() => {
       const observer = new MutationObserver(() => {});
       const all = { attributes: true, characterData: true, childList: true, subtree: true };
@@ -326,7 +338,7 @@ def test_any_moment_of_the_hour_can_be_opened(page: Page) -> None:
 
 
 def test_live_it_says_where_a_write_is(page: Page) -> None:
-    past = Past("a", "b", "c")
+    past = HistoryBuilder("a", "b", "c")
     past.origins = dict.fromkeys(past.ids, 0)
     past.logs["a"] = [1, 1, 4]
     beats = [(node, at) for at in range(4200, 5000, 100) for node in "bc"]

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, expect
 from raft_harness import Cluster, Process, eventually
-from raft_harness.browser import NARROW, PATIENCE_MS, Dashboard
+from raft_harness.browser import NARROW, TIMEOUT_MS, Dashboard
 from raft_harness.cli import raft_server, run
 from raft_harness.incident_diagram import assert_accessible
 from raft_harness.ports import free_ports, is_free
@@ -21,7 +21,7 @@ Open = Callable[..., Dashboard]
 BINARY = {"Content-Type": "application/octet-stream"}
 TURN = b"\3"
 """The kind of a recording's frame."""
-expect.set_options(timeout=PATIENCE_MS)
+expect.set_options(timeout=TIMEOUT_MS)
 
 
 def serve(command: list[str | Path], directory: Path) -> Iterator[int]:
@@ -74,7 +74,7 @@ def press(page: Dashboard, name: str) -> None:
     idle(page)
 
 
-def is_in_sight(page: Dashboard, selector: str) -> bool:
+def is_unobscured(page: Dashboard, selector: str) -> bool:
     """Whether the middle of an element is on the screen, and nothing covers it."""
     script = """(element) => {
       const { x, y, width, height } = element.getBoundingClientRect();
@@ -102,8 +102,8 @@ def test_a_tour_on_a_phone_shows_what_its_text_says(open_link: Open, port: int) 
     assert third.and_(page.find('[data-committed="true"]')).count() == 0
     assert page.page.evaluate("() => document.documentElement.scrollWidth") == NARROW[0]
     page.find("#logs").evaluate("(logs) => logs.scrollIntoView()")
-    assert is_in_sight(page, "#logs tbody tr:last-child")
-    assert is_in_sight(page, "#guide-title")
+    assert is_unobscured(page, "#logs tbody tr:last-child")
+    assert is_unobscured(page, "#guide-title")
     assert_accessible(page.page)
     press(page, "Next")
     press(page, "Next")

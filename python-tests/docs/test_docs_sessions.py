@@ -3,23 +3,23 @@
 from pathlib import Path
 
 import pytest
-from raft_harness.c_toolchain import need
+from raft_harness.c_toolchain import require_tools
 from raft_harness.doc_runner import SESSIONS, Session, blocks, check, matches, sessions
-from raft_harness.namespaces import why_not
+from raft_harness.namespaces import unavailable_reason
 
 UNSHOWN = [
     pytest.param(session, id=f"{page.stem}: {session.title}")
     for page in SESSIONS
     for session in sessions(page)
 ]
-REASON = why_not()
+REASON = unavailable_reason()
 isolated = pytest.mark.skipif(REASON is not None, reason=str(REASON))
 
 
 @isolated
 @pytest.mark.parametrize("session", UNSHOWN)
 def test_it_shows_what_is_printed(session: Session, tmp_path: Path) -> None:
-    need("curl", "cc", "pkg-config", "readelf", "ss")
+    require_tools("curl", "cc", "pkg-config", "readelf", "ss")
     check(session, tmp_path)
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, expect
 from raft_harness import Process, eventually
-from raft_harness.cli import Done, run
+from raft_harness.cli import CommandResult, run
 from raft_harness.doc_runner import PAGES
 from raft_harness.ports import free_ports, is_free
 from raft_harness.process import REPOSITORY, server_binary
@@ -26,7 +26,7 @@ QUERIES = {
 pytestmark = pytest.mark.deadline(600)  # The first build installs MkDocs.
 
 
-def generate_reference(*arguments: str | Path) -> Done:
+def generate_reference(*arguments: str | Path) -> CommandResult:
     script = REPOSITORY / "packaging/site/generate_reference.py"
     environment = {"RAFT_SERVER_BIN": str(server_binary())}
     return run([sys.executable, script, *arguments], REPOSITORY, environment, timeout=100)

@@ -21,7 +21,7 @@ def _files() -> list[Path]:
     return [path for name in listed.out.split("\0") if (path := REPOSITORY / name).is_file()]
 
 
-def _leads_somewhere(link: str, page: Path) -> bool:
+def _link_resolves(link: str, page: Path) -> bool:
     name, _, anchor = link.partition("#")
     target = page.parent / name if name else page
     return target.exists() and (not anchor or anchor in _anchors(target))
@@ -40,7 +40,7 @@ def test_links_lead_somewhere() -> None:
         for page in _files()
         if page.suffix == ".md"
         for link in re.findall(r"\]\(([^)\s]+)\)", page.read_text())
-        if "://" not in link and not _leads_somewhere(link, page)
+        if "://" not in link and not _link_resolves(link, page)
     ]
     assert not broken, "\n".join(broken)
 
@@ -51,7 +51,7 @@ def test_comments_and_messages_name_pages_that_exist() -> None:
         for path in _files()
         if path != CHANGELOG
         for link in re.findall(r"\bdocs/[\w/-]+\.md(?:#[\w-]+)?", path.read_text(errors="replace"))
-        if not _leads_somewhere(link, CHANGELOG)
+        if not _link_resolves(link, CHANGELOG)
     ]
     assert not broken, "\n".join(broken)
 

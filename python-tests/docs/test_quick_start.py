@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from raft_harness import Cluster, MakeCluster
-from raft_harness.cli import Done, raft_server
+from raft_harness.cli import CommandResult, raft_server
 from raft_harness.skip_report import not_installed
 
 pytestmark = pytest.mark.skipif(shutil.which("curl") is None, reason=not_installed(["curl"]))
@@ -71,7 +71,7 @@ def every_request(cluster: Cluster) -> None:
 
 
 def every_client_command(cluster: Cluster) -> None:
-    def client(*arguments: str, stdin: str = "") -> Done:
+    def client(*arguments: str, stdin: str = "") -> CommandResult:
         return raft_server("client", "--endpoints", cluster.endpoints, *arguments, stdin=stdin)
 
     assert client("set", "name", "Raft Cluster").code == 0

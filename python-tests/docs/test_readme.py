@@ -9,19 +9,19 @@ import tomllib
 from pathlib import Path
 
 import pytest
-from raft_harness.c_toolchain import need
+from raft_harness.c_toolchain import require_tools
 from raft_harness.doc_runner import PAGES, blocks, check, sessions
-from raft_harness.namespaces import why_not
+from raft_harness.namespaces import unavailable_reason
 from raft_harness.process import REPOSITORY
 
 README = REPOSITORY / "README.md"
-REASON = why_not()
+REASON = unavailable_reason()
 
 
 @pytest.mark.skipif(REASON is not None, reason=str(REASON))
 def test_the_first_screen(tmp_path: Path) -> None:
     """The commands that a new user pastes: a cluster with its dashboard, and a first write."""
-    need("curl")
+    require_tools("curl")
     (session,) = sessions(README)
     session.parts.append(("!", "curl localhost:8080 | grep '<title>Raft cluster</title>'"))
     check(session, tmp_path)

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 from raft_harness.doc_runner import PAGES, SESSIONS, Session, Step, blocks, matches, run
-from raft_harness.namespaces import why_not
+from raft_harness.namespaces import unavailable_reason
 from raft_harness.process import REPOSITORY
 
 PYTHON = os.environ.get("RAFT_README_PYTHON", sys.executable)
@@ -26,7 +26,7 @@ PROGRAMS = [
     for number, block in enumerate(block for block in blocks(page) if block.is_program)
 ]
 
-REASON = why_not()
+REASON = unavailable_reason()
 pytestmark = pytest.mark.skipif(REASON is not None, reason=str(REASON))
 
 

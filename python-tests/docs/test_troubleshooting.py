@@ -10,7 +10,7 @@ import pytest
 from raft_harness import (
     Cluster,
     Http,
-    Joining,
+    JoiningNode,
     MakeCluster,
     Node,
     Process,
@@ -20,9 +20,9 @@ from raft_harness import (
     server_binary,
 )
 from raft_harness.cli import raft_server
-from raft_harness.disk_faults import FragileCluster, limit_descriptors
+from raft_harness.disk_faults import RemountableDiskCluster, limit_descriptors
 from raft_harness.doc_runner import matches
-from raft_harness.high_latency import FarCluster
+from raft_harness.high_latency import HighLatencyCluster
 from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY
 
@@ -53,7 +53,7 @@ def quoted() -> dict[str, list[str]]:
     return found
 
 
-def general(text: str) -> str:
+def normalize(text: str) -> str:
     """Masks what differs between runs."""
     text = re.sub(r"\b(?:127\.0\.0\.1|10\.\d+\.\d+\.\d+):\d+", "HOST:PORT", text)
     text = re.sub(r"\b[0-9a-f]{16}\b(?!\.)", "INCARNATION", text)
@@ -62,7 +62,7 @@ def general(text: str) -> str:
     return re.sub(r"\d+", "N", text)
 
 
-def said_by(why: dict[str, object]) -> str:
+def format_why(why: dict[str, object]) -> str:
     lines = [str(why["summary"])]
     reasons = why["reasons"]
     assert isinstance(reasons, list)
@@ -78,7 +78,7 @@ def why_of(node: Node, code: str) -> str:
         return any(reason["code"] == code for reason in node.why()["reasons"])
 
     eventually(named, f"{node} gives {code} for a reason")
-    return said_by(node.why())
+    return format_why(node.why())
 
 
 def three(tmp_path: Path, *arguments: str) -> str:
@@ -115,7 +115,7 @@ def exposed(_: MakeCluster, tmp_path: Path) -> str:
 
 
 @provokes("Corrupt log")
-def damaged(make_cluster: MakeCluster, _: Path) -> str:
+def corrupt(make_cluster: MakeCluster, _: Path) -> str:
     cluster = make_cluster(1).start()
     node = cluster[0]
     for n in range(20):
@@ -128,26 +128,26 @@ def damaged(make_cluster: MakeCluster, _: Path) -> str:
     node.start()
     assert node.process is not None
     assert node.process.wait(20) == 2
-    return node.said()
+    return node.log_text()
 
 
 @provokes("Connection refused")
 def alone(make_cluster: MakeCluster, _: Path) -> str:
     node = make_cluster(3)[0]
-    node.start().wait_answering()
+    node.start().wait_responding()
     return why_of(node, "peer_unreachable")
 
 
 @provokes("Firewall or network partition")
 def firewalled(make_cluster: MakeCluster, _: Path) -> str:
-    if reason := namespaces.why_not():
+    if reason := namespaces.unavailable_reason():
         pytest.skip(reason)
     cluster = make_cluster(3, kind=namespaces.NamespaceCluster)
     assert isinstance(cluster, namespaces.NamespaceCluster)
     cluster.cut(cluster[0], cluster[1])
-    cluster[0].start().wait_answering()
-    eventually(lambda: "no answer" in said_by(cluster[0].why()), "node_0 gets no answer")
-    return said_by(cluster[0].why())
+    cluster[0].start().wait_responding()
+    eventually(lambda: "no answer" in format_why(cluster[0].why()), "node_0 gets no answer")
+    return format_why(cluster[0].why())
 
 
 @provokes("Unresponsive member")
@@ -168,8 +168,8 @@ def half_gone(make_cluster: MakeCluster, _: Path) -> str:
         node.wait_healthy()
     cluster[1].kill()
     cluster[0].wait_without_leader()
-    eventually(lambda: "refused" in said_by(cluster[0].why()), "node_0 has dialled again")
-    return said_by(cluster[0].why())
+    eventually(lambda: "refused" in format_why(cluster[0].why()), "node_0 has dialled again")
+    return format_why(cluster[0].why())
 
 
 @provokes("A member lost its disk")
@@ -180,18 +180,18 @@ def wiped(make_cluster: MakeCluster, _: Path) -> str:
     cluster[2].wipe()
     # With both other nodes running, it would recover within a second.
     cluster[1].kill()
-    cluster[2].start().wait_answering()
+    cluster[2].start().wait_responding()
     return re.sub(r"node_\d knows it", "node_0 knows it", why_of(cluster[2], "wiped"))
 
 
 @provokes("No quorum after disk loss")
-def majority_lost(make_cluster: MakeCluster, _: Path) -> str:
+def quorum_lost(make_cluster: MakeCluster, _: Path) -> str:
     cluster: Cluster = make_cluster(3).start()
     cluster[0].set_eventually("k", 1)
     cluster.kill_all()
     cluster[2].wipe()
-    cluster[0].start().wait_answering()
-    cluster[2].start().wait_answering()
+    cluster[0].start().wait_responding()
+    cluster[2].start().wait_responding()
     return why_of(cluster[0], "majority_lost")
 
 
@@ -200,12 +200,12 @@ def other_cluster(make_cluster: MakeCluster, _: Path) -> str:
     old, new = make_cluster(2).start(), make_cluster(1).start()
     old[0].set_eventually("k", 1)
     old.kill_all()
-    joining = Joining(new, "node_1", old[1].port)
+    joining = JoiningNode(new, "node_1", old[1].port)
     old[1].data.rename(joining.data)
     joining.start()
     assert joining.process is not None
     assert joining.process.wait(20) == 1
-    return joining.said()
+    return joining.log_text()
 
 
 @provokes("Peer list mismatch")
@@ -215,18 +215,18 @@ def other_members(make_cluster: MakeCluster, _: Path) -> str:
     node.start()
     cluster.nodes.pop()
     cluster[1].start()
-    return why_of(node.wait_answering(), "unwelcome")
+    return why_of(node.wait_responding(), "unwelcome")
 
 
 @provokes("High network latency")
-def far_apart(make_cluster: MakeCluster, _: Path) -> str:
-    cluster = make_cluster(kind=FarCluster)
+def high_latency(make_cluster: MakeCluster, _: Path) -> str:
+    cluster = make_cluster(kind=HighLatencyCluster)
     for node in cluster:
         node.start()
-    cluster[0].wait_answering()
+    cluster[0].wait_responding()
     both = r"that of node_1 after \d+ ms, that of node_2 after"
     return eventually(
-        lambda: next((said for said in [said_by(cluster[0].why())] if re.search(both, said)), ""),
+        lambda: next((said for said in [format_why(cluster[0].why())] if re.search(both, said)), ""),
         "both answers were too late",
         30,
     )
@@ -237,7 +237,7 @@ def only_listed(make_cluster: MakeCluster, _: Path) -> str:
     cluster = make_cluster(3).start()
     listed = Node(cluster, "node_3", free_ports(1)[0])
     cluster.nodes.append(listed)
-    listed.start().wait_answering()
+    listed.start().wait_responding()
     return re.sub(r"node_\d has a", "node_0 has a", why_of(listed, "not_added"))
 
 
@@ -249,9 +249,9 @@ def settle(node: Node) -> None:
 
 @provokes("Read-only file system")
 def read_only(make_cluster: MakeCluster, _: Path) -> str:
-    cluster = make_cluster(1, kind=FragileCluster).start()
-    assert isinstance(cluster, FragileCluster)
-    node = cluster.fragile(cluster[0])
+    cluster = make_cluster(1, kind=RemountableDiskCluster).start()
+    assert isinstance(cluster, RemountableDiskCluster)
+    node = cluster.remountable(cluster[0])
     settle(node)
     node.disk.fail()
     with suppress(Unreachable):
@@ -260,7 +260,7 @@ def read_only(make_cluster: MakeCluster, _: Path) -> str:
     for _attempt in ("it stops", "it does not start"):
         assert node.process is not None
         node.process.wait(20)
-        said.append(node.said())
+        said.append(node.log_text())
         node.start()
     return "\n".join(said)
 
@@ -300,17 +300,17 @@ def disk_full(_: MakeCluster, tmp_path: Path) -> str:
 
     try:
         eventually(refused, "the disk is full", 60)
-        return said_by(door.get("/api/why").ok())
+        return format_why(door.get("/api/why").ok())
     finally:
         process.kill()
 
 
 @pytest.mark.parametrize("title", list(PROVOKED))
-def test_what_is_quoted_is_said(title: str, make_cluster: MakeCluster, tmp_path: Path) -> None:
-    said = general(PROVOKED[title](make_cluster, tmp_path)).splitlines()
+def test_quoted_messages_are_current(title: str, make_cluster: MakeCluster, tmp_path: Path) -> None:
+    said = normalize(PROVOKED[title](make_cluster, tmp_path)).splitlines()
     for line in quoted()[title]:
-        found = any(matches([f"…{general(line)}…"], [real]) for real in said)
-        assert found, json.dumps([general(line), said], indent=1)
+        found = any(matches([f"…{normalize(line)}…"], [real]) for real in said)
+        assert found, json.dumps([normalize(line), said], indent=1)
 
 
 def test_nothing_is_quoted_that_is_not_provoked() -> None:

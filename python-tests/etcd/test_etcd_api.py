@@ -11,13 +11,13 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, Http, Joining, MakeCluster, Node, eventually
+from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, Http, JoiningNode, MakeCluster, Node, eventually
 from raft_harness.etcd_api import (
     DATA,
     RST_STREAM,
     WINDOW_UPDATE,
-    Chunks,
-    Grpc,
+    ChunkedResponse,
+    GrpcConnection,
     b64,
     decode,
     encode,
@@ -27,7 +27,7 @@ from raft_harness.etcd_api import (
 )
 from raft_harness.ports import free_ports
 from raft_harness.skip_report import not_installed
-from raft_harness.tls import SecureCluster
+from raft_harness.tls import TlsCluster
 
 CLUSTER_ARGUMENTS = (
     *LONG_ELECTION_TIMEOUTS,
@@ -51,13 +51,13 @@ def node(shared_cluster: Cluster) -> Node:
 
 
 @pytest.fixture
-def grpc(node: Node) -> Iterator[Grpc]:
-    with closing(Grpc(node)) as connection:
+def grpc(node: Node) -> Iterator[GrpcConnection]:
+    with closing(GrpcConnection(node)) as connection:
         yield connection
 
 
-def watch(node: Node, key: str, headers: str = "", **more: object) -> Chunks:
-    chunks = Chunks(node, "/v3/watch", {"create_request": {"key": b64(key), **more}}, headers)
+def watch(node: Node, key: str, headers: str = "", **more: object) -> ChunkedResponse:
+    chunks = ChunkedResponse(node, "/v3/watch", {"create_request": {"key": b64(key), **more}}, headers)
     assert chunks.next()["result"]["created"]
     return chunks
 
@@ -109,7 +109,7 @@ def test_a_watch_in_json_has_a_chunk_for_each_response_and_ends_with_its_client(
         assert (result["canceled"], int(result["compact_revision"]), chunks.next()) == (True, revision, None)
 
 
-def test_watches_that_share_their_events_each_get_their_own_choice(node: Node, grpc: Grpc) -> None:
+def test_watches_that_share_their_events_each_get_their_own_choice(node: Node, grpc: GrpcConnection) -> None:
     first = put(node.http, "k")
     stream = grpc.begin(WATCH)
     no_puts, no_deletes = {5: 0}, {5: 1}
@@ -132,7 +132,7 @@ def test_watches_that_share_their_events_each_get_their_own_choice(node: Node, g
     assert [any(3 in event for event in got) for got in events] == [6 in kind for kind in kinds]
 
 
-def test_progress_follows_its_events_and_responses_fit_into_clients(node: Node, grpc: Grpc) -> None:
+def test_progress_follows_its_events_and_responses_fit_into_clients(node: Node, grpc: GrpcConnection) -> None:
     revisions = []
     for _ in range(5):
         stream = grpc.begin(PUT)
@@ -149,14 +149,14 @@ def test_progress_follows_its_events_and_responses_fit_into_clients(node: Node, 
     eventually(lambda: node.metrics()["raft_watchers"] == 0, "the node drops the watch")
 
 
-@pytest.mark.parametrize("kind", [Cluster, SecureCluster])
+@pytest.mark.parametrize("kind", [Cluster, TlsCluster])
 def test_a_client_that_reads_late_gets_every_value_intact(
     make_cluster: MakeCluster, kind: type[Cluster]
 ) -> None:
     node = make_cluster(1, kind=kind).start()[0]
     # Short events are copied, long ones are shared, and together they are more than the sockets hold.
     values = [f"{n}," * count for n, count in enumerate([1, 300, 600, 9000, 100_000] * 8)]
-    with closing(Grpc(node)) as grpc:
+    with closing(GrpcConnection(node)) as grpc:
         streams = [grpc.begin(WATCH) for _ in range(5)]
         for stream in streams:
             grpc.send(stream, encode({1: encode({1: b"k"})}))
@@ -172,7 +172,7 @@ def test_a_client_that_reads_late_gets_every_value_intact(
             assert [decode(decode(event)[2][0])[5][0].decode() for event in events(stream)] == values
 
 
-def test_keep_alives_of_many_streams_share_log_entries(node: Node, grpc: Grpc) -> None:
+def test_keep_alives_of_many_streams_share_log_entries(node: Node, grpc: GrpcConnection) -> None:
     lease = grant(node)
     assert lease > 1 << 32, "CoreDNS takes a small id for a time"
     kept = node.http.post("/v3/lease/keepalive", {"ID": lease})
@@ -192,7 +192,7 @@ def test_keep_alives_of_many_streams_share_log_entries(node: Node, grpc: Grpc) -
     assert node.status()["last_log_index"] - before < 10
 
 
-def test_a_caller_that_gives_up_leaves_the_queue_of_a_lock(node: Node, grpc: Grpc) -> None:
+def test_a_caller_that_gives_up_leaves_the_queue_of_a_lock(node: Node, grpc: GrpcConnection) -> None:
     def wait_for_queue(length: int) -> None:
         eventually(
             lambda: get(node.http, "m/", range_end=b64("m0"))["count"] == str(length), f"{length} keys"
@@ -204,7 +204,7 @@ def test_a_caller_that_gives_up_leaves_the_queue_of_a_lock(node: Node, grpc: Grp
     streams = [grpc.begin("/v3lockpb.Lock/Lock") for _ in range(2)]
     for stream in streams:
         grpc.send(stream, encode({1: b"m", 2: grant(node)}), is_last=True)
-    with closing(Chunks(node, "/v3/lock/lock", {"name": b64("m"), "lease": grant(node)})):
+    with closing(ChunkedResponse(node, "/v3/lock/lock", {"name": b64("m"), "lease": grant(node)})):
         wait_for_queue(4)
     grpc.frame(RST_STREAM, 0, streams[0], struct.pack(">I", 8))
     wait_for_queue(2)
@@ -212,7 +212,7 @@ def test_a_caller_that_gives_up_leaves_the_queue_of_a_lock(node: Node, grpc: Grp
     assert grpc.status(streams[1]) == (0, "")
 
 
-def test_missing_calls_say_what_to_use_and_all_calls_are_counted(node: Node, grpc: Grpc) -> None:
+def test_missing_calls_say_what_to_use_and_all_calls_are_counted(node: Node, grpc: GrpcConnection) -> None:
     for path, advice in [
         ("/etcdserverpb.Maintenance/Snapshot", "raft-server backup"),
         ("/etcdserverpb.Cluster/MemberAdd", "--join"),
@@ -231,7 +231,7 @@ def test_missing_calls_say_what_to_use_and_all_calls_are_counted(node: Node, grp
     assert node.metrics()[counted] == 1
 
 
-def test_pages_of_other_origins_cannot_write(node: Node, grpc: Grpc) -> None:
+def test_pages_of_other_origins_cannot_write(node: Node, grpc: GrpcConnection) -> None:
     body = f'{{"key":"{b64("page")}"}}'.encode()
     for headers in ({"origin": "http://evil.example"}, {"origin": "null"}, {"host": "evil.example"}):
         assert node.http.post("/v3/kv/put", body, {"content-type": "text/plain", **headers}).status == 403
@@ -245,7 +245,7 @@ def test_pages_of_other_origins_cannot_write(node: Node, grpc: Grpc) -> None:
 
 
 def test_limits_end_a_call_and_leave_the_others(node: Node) -> None:
-    with closing(Grpc(node, window=1000)) as grpc:
+    with closing(GrpcConnection(node, window=1000)) as grpc:
         unread = grpc.begin(WATCH)
         grpc.send(unread, encode({1: encode({1: b"slow"})}))
         grpc.messages(unread, 1)
@@ -288,8 +288,8 @@ def test_etcdctl(shared_cluster: Cluster) -> None:
 @needs_etcdctl
 def test_a_password_carries_a_token_over_tls(make_cluster: MakeCluster, tmp_path: Path) -> None:
     (tmp_path / "token").write_text(ROOT)
-    cluster = make_cluster(2, kind=SecureCluster, arguments=["--token-file", tmp_path / "token"])
-    assert isinstance(cluster, SecureCluster)
+    cluster = make_cluster(2, kind=TlsCluster, arguments=["--token-file", tmp_path / "token"])
+    assert isinstance(cluster, TlsCluster)
     http = cluster.start()[0].http
     root = {"authorization": f"Bearer {ROOT}"}
     assert http.post("/v3/kv/range", {"key": "AA=="}, root).ok()["header"]["revision"] == "1"
@@ -356,7 +356,7 @@ def test_streams_outlast_a_lost_majority_and_end_when_their_node_stops(make_clus
     cluster = make_cluster(2, arguments=["--request-timeout", "1000"]).start()
     node, other = cluster
     put(node.http, "k")
-    with closing(Grpc(node)) as grpc:
+    with closing(GrpcConnection(node)) as grpc:
         patient, strict, keeping = (
             grpc.begin(WATCH),
             grpc.begin(WATCH, {"hasleader": "true"}),
@@ -393,7 +393,7 @@ def test_every_node_knows_the_time_that_the_leader_gives_a_lease(
     (tmp_path / "token").write_text(ROOT)
     root = {"authorization": f"Bearer {ROOT}"}
     cluster = make_cluster(
-        kind=SecureCluster, arguments=[*LONG_ELECTION_TIMEOUTS, "--token-file", tmp_path / "token"]
+        kind=TlsCluster, arguments=[*LONG_ELECTION_TIMEOUTS, "--token-file", tmp_path / "token"]
     ).start()
     leader = cluster.by_id(cluster[0].http.request("GET", "/api/status", None, root).ok()["leader_id"])
     restarted, heir = cluster.others(leader)
@@ -423,7 +423,7 @@ def test_every_node_knows_the_time_that_the_leader_gives_a_lease(
 
 
 def test_only_a_learner_that_has_caught_up_is_promoted(cluster: Cluster) -> None:
-    late = Joining(cluster, "late", free_ports(1)[0])
+    late = JoiningNode(cluster, "late", free_ports(1)[0])
     cluster[0].http.post("/api/members", {"node_id": "late", "address": late.address, "learner": True}).ok()
     members = cluster[0].http.post("/v3/cluster/member/list", {"linearizable": True}).ok()["members"]
     promotion = {"ID": next(member["ID"] for member in members if member["name"] == "late")}

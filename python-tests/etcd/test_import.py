@@ -13,11 +13,11 @@ from typing import Any
 
 import pytest
 from raft_harness import Cluster, MakeCluster, Node, eventually
-from raft_harness.cli import Done, raft_server
+from raft_harness.cli import CommandResult, raft_server
 from raft_harness.http import Unreachable
 from raft_harness.ports import free_ports
 from raft_harness.process import Process, server_binary
-from raft_harness.tls import SecureCluster
+from raft_harness.tls import TlsCluster
 
 ETCD = os.environ.get("RAFT_IMPORT_ETCD")
 EVERYTHING = {"key": "AA==", "range_end": "AA=="}
@@ -92,7 +92,7 @@ def leases(cluster: Cluster) -> dict[int, int]:
     return {n: int(call(cluster, "lease/timetolive", {"ID": n}).get("grantedTTL", 0)) for n in listed}
 
 
-def run_import(source: Cluster, target: Cluster, *options: str | Path) -> Done:
+def run_import(source: Cluster, target: Cluster, *options: str | Path) -> CommandResult:
     return raft_server("import", "--from-etcd", source.endpoints, "--endpoints", target.endpoints, *options)
 
 
@@ -274,8 +274,8 @@ def test_it_logs_in_over_tls(make_cluster: MakeCluster, tmp_path: Path) -> None:
 
 
 def test_the_advice_about_tls_names_the_options_for_etcd(make_cluster: MakeCluster, tmp_path: Path) -> None:
-    source = make_cluster(1, kind=SecureCluster, arguments=["--tls-client-auth"])
-    assert isinstance(source, SecureCluster)
+    source = make_cluster(1, kind=TlsCluster, arguments=["--tls-client-auth"])
+    assert isinstance(source, TlsCluster)
     source[0].start()
     assert raft_server("certs", "other", "--dir", tmp_path / "other").code == 0
 
@@ -312,8 +312,8 @@ def test_what_an_etcd_with_tls_says_is_explained(answer: bytes, advice: str) -> 
 
 def test_a_cluster_with_tls_needs_its_authority(make_cluster: MakeCluster) -> None:
     source = make_source(make_cluster, 1)
-    target = make_cluster(1, kind=SecureCluster)
-    assert isinstance(target, SecureCluster)
+    target = make_cluster(1, kind=TlsCluster)
+    assert isinstance(target, TlsCluster)
     target.start()
     command = ["import", "--from-etcd", source.endpoints, "--endpoints", target[0].address]
     said = raft_server(*command).one_line_error()

@@ -3,14 +3,14 @@
 import threading
 import uuid
 
-from raft_harness import Cluster, Http, Reply, Unreachable
+from raft_harness import Cluster, Http, Response, Unreachable
 
 
 def key() -> dict[str, str]:
     return {"idempotency-key": str(uuid.uuid4())}
 
 
-def test_repeated_through_every_node(shared_cluster: Cluster) -> None:
+def test_retried_through_every_node(shared_cluster: Cluster) -> None:
     headers = key()
     first = shared_cluster[0].http.set_key("once", 1, headers).ok()
     shared_cluster[0].http.set_key("once", 2).ok()
@@ -24,7 +24,7 @@ def test_other_keys_are_other_writes(shared_cluster: Cluster) -> None:
     assert revisions == sorted(set(revisions))
 
 
-def test_a_repeated_delete_gives_the_first_answer(shared_cluster: Cluster) -> None:
+def test_a_retried_delete_gets_the_first_response(shared_cluster: Cluster) -> None:
     headers = key()
     shared_cluster[0].http.set_key("gone", 1).ok()
     first = shared_cluster[1].http.post("/api/delete", {"key": "gone"}, headers).ok()
@@ -45,9 +45,9 @@ def test_the_same_key_for_another_write_is_refused(shared_cluster: Cluster) -> N
 def test_sent_at_the_same_time_through_all_nodes(shared_cluster: Cluster) -> None:
     for n in range(20):
         headers = key()
-        replies: list[Reply] = []
+        replies: list[Response] = []
 
-        def send(port: int, headers: dict[str, str], replies: list[Reply], n: int) -> None:
+        def send(port: int, headers: dict[str, str], replies: list[Response], n: int) -> None:
             replies.append(Http("127.0.0.1", port).set_key("race", n, headers))
 
         senders = [
@@ -83,7 +83,7 @@ def test_across_a_restart_of_everything(cluster: Cluster) -> None:
     assert cluster[0].http.get_key("once").ok()["value"] == 2
 
 
-def test_repeated_until_it_is_acknowledged_while_leaders_die(cluster: Cluster) -> None:
+def test_retried_until_it_is_acknowledged_while_leaders_die(cluster: Cluster) -> None:
     """A client retries with one key until it succeeds. Each of 30 writes is applied once."""
     revisions = []
     for n in range(30):

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, Http, Node, Unreachable, eventually, peer_messages
-from raft_harness.raw_sockets import drip, send_raw, status_of
+from raft_harness.raw_sockets import send_raw, send_slowly, status_of
 
 JSON = {"content-type": "application/json"}
 CLUSTER_ARGUMENTS = LONG_ELECTION_TIMEOUTS
@@ -37,7 +37,7 @@ def target(request: pytest.FixtureRequest, shared_cluster: Cluster) -> Iterator[
     assert (now, now.status()["term"]) == (leader, term), "nobody had to elect a leader"
     assert node.http.get_key("precious").ok()["value"] == {"state": "unchanged"}
     node.http.set_key("serving", random.random()).ok()
-    assert "panicked" not in node.said()
+    assert "panicked" not in node.log_text()
 
 
 @pytest.mark.parametrize(
@@ -346,7 +346,7 @@ def test_a_body_sent_slowly(shared_cluster: Cluster) -> None:
     with node.http.connect() as sock:
         head = b"POST /api/set HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\n"
         sock.sendall(head + b"content-length: 999\r\n\r\n")
-        took = drip(sock, b"x" * 900, 1.0, most=3.0)
+        took = send_slowly(sock, b"x" * 900, 1.0, most=3.0)
     assert took >= 1
     assert node.is_healthy()
 

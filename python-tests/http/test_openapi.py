@@ -5,7 +5,7 @@ from typing import Any
 import jsonschema
 import pytest
 from openapi_spec_validator import OpenAPIV31SpecValidator
-from raft_harness import Cluster, Reply
+from raft_harness import Cluster, Response
 
 DOCUMENTED = {
     "/api/set": "post",
@@ -64,7 +64,7 @@ def test_every_documented_endpoint_is_in_it(document: dict[str, Any]) -> None:
         assert "200" in operation["responses"], path
 
 
-def check(document: dict[str, Any], path: str, method: str, reply: Reply) -> None:
+def check(document: dict[str, Any], path: str, method: str, reply: Response) -> None:
     """Validates a response against its schema in the document."""
     responses = document["paths"][path][method]["responses"]
     assert str(reply.status) in responses, f"{method} {path}: {reply.status} is not described"

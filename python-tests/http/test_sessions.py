@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from raft_harness import Cluster, Http, Reply
+from raft_harness import Cluster, Http, Response
 
 
 def step(client: str, number: int, answered_below: int | None = None) -> dict[str, str]:
@@ -16,7 +16,7 @@ def open_session(door: Http, client: str) -> None:
     assert door.post("/api/session", {"client": client}).ok()["success"] is True
 
 
-def reason(reply: Reply, status: int = 409) -> Any:
+def reason(reply: Response, status: int = 409) -> Any:
     assert (reply.status, reply.code) == (status, "conflict"), reply.body
     return reply.json()["reason"]
 

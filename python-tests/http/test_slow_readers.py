@@ -23,16 +23,16 @@ READERS = {
 }
 
 
-class Confined(Node):
+class MemoryLimitedNode(Node):
     """A node whose allocations fail beyond ADDRESS_SPACE."""
 
     def command(self) -> list[str | Path]:
         return ["prlimit", f"--as={ADDRESS_SPACE}", "--", *super().command()]
 
 
-class ConfinedCluster(Cluster):
+class MemoryLimitedCluster(Cluster):
     def _make_nodes(self, size: int) -> list[Node]:
-        return [Confined(self, node.node_id, node.port) for node in super()._make_nodes(size)]
+        return [MemoryLimitedNode(self, node.node_id, node.port) for node in super()._make_nodes(size)]
 
 
 @pytest.fixture
@@ -68,7 +68,7 @@ def memory(node: Node) -> dict[str, int]:
 @pytest.mark.usefixtures("many_files")
 @pytest.mark.long
 def test_hundreds_of_slow_readers(make_cluster: MakeCluster) -> None:
-    node = make_cluster(1, kind=ConfinedCluster).start()[0]
+    node = make_cluster(1, kind=MemoryLimitedCluster).start()[0]
     headers = {"content-type": "application/json"}
     for n in range(12):
         node.http.request("PUT", f"/api/raw/large/{n}", LARGE, headers).ok()

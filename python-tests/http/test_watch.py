@@ -92,7 +92,7 @@ def test_bad_requests(shared_cluster: Cluster, query: str, headers: dict[str, st
     assert named in reply.json()["detail"]
 
 
-class Follower(threading.Thread):
+class ResumingWatcher(threading.Thread):
     """Watches a prefix through faults, and resumes at another node from the last event."""
 
     def __init__(self, cluster: Cluster, prefix: str, first: Node) -> None:
@@ -121,11 +121,11 @@ class Follower(threading.Thread):
             self.node = next(nodes)
 
 
-def test_no_change_is_lost_or_repeated_through_kills(calm_cluster: Cluster) -> None:
+def test_no_change_is_lost_or_repeated_through_kills(stable_cluster: Cluster) -> None:
     """Kills the watched node, then the leader, while writes continue."""
-    cluster = calm_cluster
+    cluster = stable_cluster
     watched = cluster.followers()[0]
-    follower = Follower(cluster, "kill/", watched)
+    follower = ResumingWatcher(cluster, "kill/", watched)
     follower.start()
     assert follower.begun.wait(20)
     acknowledged: dict[int, int] = {}
@@ -209,8 +209,8 @@ def test_a_node_says_why_a_watch_ends(cluster: Cluster) -> None:
         assert (last.kind, last.data["code"]) == ("disconnected", "no_leader"), last
 
 
-def test_a_slow_reader_delays_nobody_and_misses_nothing(calm_cluster: Cluster) -> None:
-    node = calm_cluster.wait_for_leader()
+def test_a_slow_reader_delays_nobody_and_misses_nothing(stable_cluster: Cluster) -> None:
+    node = stable_cluster.wait_for_leader()
     value = "x" * 50_000
     with Watch(node, "?prefix=slow/", buffer=4096) as watch:
         for n in range(40):

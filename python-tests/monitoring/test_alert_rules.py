@@ -80,8 +80,8 @@ def test_a_node_is_alive_without_a_leader_but_not_ready(cluster: Cluster) -> Non
 
 def test_slow_operations_are_logged_if_that_is_wanted(make_cluster: MakeCluster) -> None:
     for limit, lines in (("20", 1), ("0", 0)):
-        lonely = make_cluster(2, arguments=("--log-slow", limit))[0].start().wait_answering()
+        lonely = make_cluster(2, arguments=("--log-slow", limit))[0].start().wait_responding()
         assert lonely.http.get("/api/get/secret?timeout_ms=100").code == "no_leader"
         lonely.stop()
-        assert lonely.said().count("a request took long") == lines
-        assert "secret" not in lonely.said()
+        assert lonely.log_text().count("a request took long") == lines
+        assert "secret" not in lonely.log_text()

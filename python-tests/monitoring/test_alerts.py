@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 from raft_harness import Cluster, Http, MakeCluster, Unreachable, eventually
-from raft_harness.alert_triggers import CAUSES, HAS_MODULE, Scene
+from raft_harness.alert_triggers import HAS_RAFT_PY, TRIGGERS, AlertClusters
 from raft_harness.load import Load
-from raft_harness.prometheus import RULES, Prometheus, hurried
+from raft_harness.prometheus import RULES, Prometheus, speed_up_rules
 from raft_harness.skip_report import not_installed
 
 SECONDS = float(os.environ.get("RAFT_ALERTS_SECONDS", "20"))
@@ -35,7 +35,7 @@ def _dashboard() -> Iterator[tuple[str, str]]:
             yield panel["title"], query
 
 
-class _Callers(threading.Thread):
+class _BackgroundTraffic(threading.Thread):
     """Background traffic besides the writers: a load balancer, a reader and an observer."""
 
     def __init__(self, cluster: Cluster) -> None:
@@ -53,7 +53,7 @@ class _Callers(threading.Thread):
                         break
 
 
-def _restart_one_after_another(cluster: Cluster) -> None:
+def _rolling_restart(cluster: Cluster) -> None:
     """A rolling restart, as in an upgrade."""
     for node in cluster:
         assert node.stop() == 0
@@ -76,19 +76,19 @@ def test_a_healthy_cluster_raises_no_alert(
 ) -> None:
     cluster = make_cluster().start()
     shipped = RULES.read_text()
-    rules, interval = (shipped, 15.0) if IS_FULL else (hurried(shipped, 10, patience=6), 0.5)
-    callers = _Callers(cluster)
+    rules, interval = (shipped, 15.0) if IS_FULL else (speed_up_rules(shipped, 10, patience=6), 0.5)
+    callers = _BackgroundTraffic(cluster)
     with (
         Prometheus(tmp_path / "prometheus", rules, interval).watch(("http", cluster)) as prometheus,
         Load(cluster.nodes, pace=0.02) as load,
     ):
         callers.start()
         time.sleep(SECONDS / 2)  # this duration is what is tested
-        _restart_one_after_another(cluster)
+        _rolling_restart(cluster)
         time.sleep(max(0.0, SECONDS - (time.monotonic() - prometheus.begun)))
         callers.over.set()
         fired, pending = prometheus.alerts("firing"), prometheus.alerts("pending")
-        empty = {title for title, expression in _dashboard() if not prometheus.ask(expression)}
+        empty = {title for title, expression in _dashboard() if not prometheus.query(expression)}
     with capsys.disabled():
         print(f"\n{SECONDS:.0f} s, {load.acked:,} writes, a rolling restart. Fired: {fired or 'nothing'}")
         for alert, seconds in sorted(pending.items()):
@@ -100,14 +100,14 @@ def test_a_healthy_cluster_raises_no_alert(
 
 
 def test_each_alert_has_a_cause() -> None:
-    assert sorted(CAUSES) == sorted(ALERTS)
+    assert sorted(TRIGGERS) == sorted(ALERTS)
 
 
 @pytest.fixture(scope="module")
-def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
+def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AlertClusters]:
     """Clusters that Prometheus watches, with periods that are 60 times shorter."""
     directory = tmp_path_factory.mktemp("causes")
-    made = Scene(directory)
+    made = AlertClusters(directory)
     try:
         for cluster in made.clusters:
             cluster.start()
@@ -121,12 +121,12 @@ def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
 @needs_prometheus
 @pytest.mark.skipif(not IS_FULL, reason="only with RAFT_ALERTS_SECONDS=1800 or more")
 @pytest.mark.deadline(300)
-@pytest.mark.parametrize("alert", CAUSES)
-def test_each_alert_fires_for_its_cause(scene: Scene, alert: str) -> None:
-    if alert in ("RaftNodeFailed", "RaftMachineHangs") and not HAS_MODULE:
+@pytest.mark.parametrize("alert", TRIGGERS)
+def test_each_alert_fires_for_its_cause(scene: AlertClusters, alert: str) -> None:
+    if alert in ("RaftNodeFailed", "RaftMachineHangs") and not HAS_RAFT_PY:
         pytest.skip("raft_py is not installed")
     eventually(lambda: not scene.prometheus.fires(alert), f"{alert} is silent before", 90, 0.2)
-    cause = CAUSES[alert](scene)
+    cause = TRIGGERS[alert](scene)
     try:
 
         def fires() -> bool:

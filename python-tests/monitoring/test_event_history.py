@@ -12,7 +12,7 @@ from typing import Any
 
 from raft_harness import Cluster, MakeCluster, Node, eventually
 from raft_harness.cli import raft_server
-from raft_harness.disk_faults import SickCluster
+from raft_harness.disk_faults import FaultyDiskCluster
 
 TIMEOUTS = ("--election-timeout-min", "400", "--election-timeout-max", "600")
 CLUSTER_ARGUMENTS = ("--election-timeout-min", "1000", "--election-timeout-max", "2000")
@@ -41,8 +41,8 @@ def changes(node: Node, token: str = "") -> Iterator[str]:
 
 
 def test_it_tells_afterwards_why_each_leader_was_lost(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(kind=SickCluster, arguments=TIMEOUTS).start()
-    assert isinstance(cluster, SickCluster)
+    cluster = make_cluster(kind=FaultyDiskCluster, arguments=TIMEOUTS).start()
+    assert isinstance(cluster, FaultyDiskCluster)
 
     def replaced(old: Node) -> None:
         eventually(lambda: cluster.leader() not in (None, old), "another node leads")
@@ -61,10 +61,10 @@ def test_it_tells_afterwards_why_each_leader_was_lost(make_cluster: MakeCluster)
         old.start()
 
     def fill(old: Node) -> None:
-        cluster.sick(old).disk("cow")
+        cluster.faulty(old).set_disk_fault("cow")
         old.http.set_key("k", 2)
         replaced(old)
-        cluster.sick(old).disk_recovers()
+        cluster.faulty(old).clear_disk_fault()
 
     def abandon(old: Node) -> None:
         for other in cluster.others(old):

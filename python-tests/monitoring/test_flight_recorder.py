@@ -7,32 +7,32 @@ from functools import partial
 from pathlib import Path
 
 from raft_harness import Cluster, MakeCluster, Node, Unreachable, eventually
-from raft_harness.cli import Done, raft_server
+from raft_harness.cli import CommandResult, raft_server
 from raft_harness.disk_usage import bytes_in
 from raft_harness.load import Load
 
-STANDING = re.compile(
+STATE_HASH_LINE = re.compile(
     r"the node is \w+ in term \d+, committed \d+, applied (\d+) with state hash ([0-9a-f]{16})"
 )
 
 
-def replay(what: Path, *options: str, code: int = 0) -> Done:
+def replay(what: Path, *options: str, code: int = 0) -> CommandResult:
     done = raft_server("replay", what, *options, timeout=60)
     assert done.code == code, (done.out[-2000:], done.err)
     return done
 
 
-def standings(done: Done) -> dict[int, str]:
+def state_hashes(done: CommandResult) -> dict[int, str]:
     """The replica's state hash at each last applied index."""
-    return {int(index): digest for index, digest in STANDING.findall(done.out)}
+    return {int(index): digest for index, digest in STATE_HASH_LINE.findall(done.out)}
 
 
-def summary(done: Done) -> dict[str, str]:
+def summary(done: CommandResult) -> dict[str, str]:
     lines = [line for line in done.out.splitlines() if line[:1].isalpha()]
     return {line[:12].strip(): line[14:] for line in lines}
 
 
-def ending(done: Done) -> tuple[int, str]:
+def ending(done: CommandResult) -> tuple[int, str]:
     told = summary(done)
     return int(told["last applied"]), told["state hash"]
 
@@ -50,15 +50,15 @@ def fill(node: Node, count: int, size: int = 100) -> None:
         node.http.set_key(f"k/{n}", "x" * size).ok()
 
 
-def has_said(node: Node, text: str, count: int) -> bool:
-    return node.said().count(text) == count
+def has_logged(node: Node, text: str, count: int) -> bool:
+    return node.log_text().count(text) == count
 
 
 def recorded_bytes(node: Node) -> int:
     return bytes_in(node.data / "recording/current")
 
 
-def piece_names(node: Node) -> list[str]:
+def segment_names(node: Node) -> list[str]:
     return sorted(path.name for path in (node.data / "recording/current").iterdir())
 
 
@@ -71,14 +71,14 @@ def test_a_leader_killed_under_load_is_replayed(cluster: Cluster, tmp_path: Path
         victim.kill()
         load.wait_for_progress(50)
     done = replay(victim.data)
-    killed = standings(done)
+    killed = state_hashes(done)
     index, digest = ending(done)
     assert (index, digest) == max(killed.items())
     assert index > 200
     assert int(summary(done)["compared"].split()[0]) > 100
     for node in cluster.others(victim):
         live = replay(record(node, tmp_path / f"{node.node_id}.raftrec"))
-        others = standings(live)
+        others = state_hashes(live)
         both = sorted(killed.keys() & others.keys())
         # The others apply in different batches.
         assert len(both) > 50
@@ -86,7 +86,7 @@ def test_a_leader_killed_under_load_is_replayed(cluster: Cluster, tmp_path: Path
         assert {at: killed[at] for at in both} == {at: others[at] for at in both}
         assert max(others) > index
         # Read from its directory, the recording is the same but longer.
-        assert others.items() <= standings(replay(node.data)).items()
+        assert others.items() <= state_hashes(replay(node.data)).items()
     assert "becomes Leader" in done.out
     assert f"from {cluster.others(victim)[0].node_id}: AppendReply" in done.out
 
@@ -121,14 +121,14 @@ def test_a_recording_is_saved_when_told_to(cluster: Cluster) -> None:
     for count in (1, 2):
         assert node.process is not None
         node.process.send(signal.SIGUSR1)
-        eventually(partial(has_said, node, "saved the recording", count), "it is saved")
+        eventually(partial(has_logged, node, "saved the recording", count), "it is saved")
         files = sorted(node.data.glob("recording-*.raftrec"))
         assert len(files) == count
-        assert all(file.name in node.said() for file in files)
+        assert all(file.name in node.log_text() for file in files)
     status = node.status()
     for file in files:
         assert ending(replay(file, "--quiet")) == (status["last_applied"], status["applied_hash"])
-    assert standings(replay(files[0], "--quiet")) == {}, "no story"
+    assert state_hashes(replay(files[0], "--quiet")) == {}, "no story"
     node.kill()
     node.start().wait_healthy()
     assert sorted(node.data.glob("recording-*.raftrec")) == files
@@ -143,8 +143,8 @@ def test_only_the_last_recordings_are_kept(make_cluster: MakeCluster) -> None:
     assert node.process is not None
     for count in range(1, 6):
         node.process.send(signal.SIGUSR1)
-        eventually(partial(has_said, node, "saved the recording", count), "it is saved")
-    saved = re.findall(r"saved the recording.*(recording-\d+\.raftrec)", node.said())
+        eventually(partial(has_logged, node, "saved the recording", count), "it is saved")
+    saved = re.findall(r"saved the recording.*(recording-\d+\.raftrec)", node.log_text())
     assert set(node.data.glob("*.raftrec")) == others | {node.data / name for name in saved[-3:]}
 
 
@@ -209,7 +209,9 @@ def test_a_node_can_do_without(make_cluster: MakeCluster, tmp_path: Path) -> Non
     assert "record_mib" in refused.one_line_error()
     assert node.process is not None
     node.process.send(signal.SIGUSR1)
-    eventually(lambda: "the recording was not saved: this node records nothing" in node.said(), "it says so")
+    eventually(
+        lambda: "the recording was not saved: this node records nothing" in node.log_text(), "it says so"
+    )
     assert "holds no such recording" in replay(node.data, code=2).err
 
 
@@ -225,8 +227,8 @@ def test_the_ring_is_bounded(make_cluster: MakeCluster, tmp_path: Path) -> None:
         most = max(most, recorded_bytes(node))
     assert (900 << 10) < most < (1200 << 10)
     # A fifth exists briefly, until the oldest is removed.
-    eventually(lambda: len(piece_names(node)) == 4, "there are four pieces")
-    assert int(piece_names(node)[0].removeprefix("piece-")) > 8
+    eventually(lambda: len(segment_names(node)) == 4, "there are four pieces")
+    assert int(segment_names(node)[0].removeprefix("piece-")) > 8
     status = node.status()
     live = replay(record(node, tmp_path / "whole"), "--quiet")
     assert ending(live) == (status["last_applied"], status["applied_hash"])
@@ -264,7 +266,7 @@ def test_an_ephemeral_node_records_in_memory(make_cluster: MakeCluster, tmp_path
     assert ending(replay(record(node, tmp_path / "x"))) == (status["last_applied"], status["applied_hash"])
     assert node.process is not None
     node.process.send(signal.SIGUSR1)
-    eventually(lambda: "fetch it with raft-server client record" in node.said(), "it says so")
+    eventually(lambda: "fetch it with raft-server client record" in node.log_text(), "it says so")
 
 
 def test_a_failed_node_leaves_its_recording(make_cluster: MakeCluster) -> None:
@@ -285,7 +287,7 @@ def test_a_failed_node_leaves_its_recording(make_cluster: MakeCluster) -> None:
     assert node.process.wait() == 1
     file, *kept = sorted(node.data.glob("failed-*.raftrec"), key=lambda path: -len(path.name))
     assert [path.name for path in kept] == ["failed-4.raftrec", "failed-5.raftrec"]
-    assert re.search(rf"file=/\S*/raft-data/{node.node_id}/{file.name}", node.said())
+    assert re.search(rf"file=/\S*/raft-data/{node.node_id}/{file.name}", node.log_text())
     told = replay(file).out
     assert "the disk fails: " in told
     assert "the node fails: " in told

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from raft_harness.cli import run
-from raft_harness.namespaces import why_not
+from raft_harness.namespaces import unavailable_reason
 from raft_harness.process import REPOSITORY, server_binary
 
 OLDEST, NEWEST = 9, 15
@@ -74,7 +74,7 @@ assert left.get("name") == "Raft Cluster"
 
 def _the_readme_runs_with(python: Path) -> None:
     """Runs the Python examples of the README and docs verbatim, if network namespaces are available."""
-    if why_not():
+    if unavailable_reason():
         return
     shown = "README.md or /python.md or watch.md"
     command = [sys.executable, "-m", "pytest", "-q", "python-tests/docs/test_readme_python.py", "-k", shown]

@@ -79,7 +79,7 @@ def test_errors_are_those_of_the_blocking_client(node: RaftNode) -> None:
     asyncio.run(main())
 
 
-def test_the_loop_goes_on_while_a_call_waits() -> None:
+def test_the_loop_continues_while_a_call_waits() -> None:
     async def main() -> None:
         async with AsyncRaftClient([lone.address], timeout=600) as client:
             waiting = asyncio.ensure_future(client.get("k"))
@@ -174,7 +174,7 @@ HELD: ContextVar[AsyncRaftClient] = ContextVar("held")
 
 
 @pytest.mark.parametrize("closes", [True, False])
-def test_a_client_leaves_nothing_in_a_loop_that_goes_on(node: RaftNode, closes: bool) -> None:
+def test_a_client_leaves_nothing_in_a_loop_that_continues(node: RaftNode, closes: bool) -> None:
     async def use_one() -> None:
         client = AsyncRaftClient([node.address])
         HELD.set(client)
@@ -230,7 +230,7 @@ def test_tasks_share_a_watch_until_it_is_closed(node: RaftNode) -> None:
     asyncio.run(main())
 
 
-def test_another_watch_goes_on_where_one_has_stopped(node: RaftNode) -> None:
+def test_another_watch_continues_where_one_has_stopped(node: RaftNode) -> None:
     async def main() -> None:
         async with AsyncRaftClient([node.address]) as client:
             before = await client.set("other", 1)

@@ -90,7 +90,7 @@ def test_a_lease_ends_in_the_process_that_began_it(node: RaftNode) -> None:
     subprocess.run([sys.executable, "-c", IN_A_CHILD, node.address], check=True, timeout=60)
 
 
-def test_who_waits_for_a_cluster_that_is_away_says_why(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_waiter_for_a_cluster_that_is_unavailable_says_why(caplog: pytest.LogCaptureFixture) -> None:
     with RaftClient(["127.0.0.1:1"], timeout=0.2) as client, pytest.raises(UnreachableError):
         Lock(client, "l").acquire(timeout=6)
     assert [record.message for record in caplog.records if "127.0.0.1:1" in record.message]
@@ -119,7 +119,7 @@ def test_a_node_that_stops_ends_what_its_program_holds(tmp_path: Path) -> None:
         assert Lock(node, "lock", TTL).acquire(timeout=0)
 
 
-def test_closing_takes_no_longer_if_the_cluster_is_away(tmp_path: Path, timed: bool) -> None:
+def test_closing_takes_no_longer_if_the_cluster_is_unavailable(tmp_path: Path, timed: bool) -> None:
     async def hold(address: str) -> float:
         client = AsyncRaftClient([address], timeout=TTL)
         assert await AsyncLock(client, "async", TTL).acquire()
@@ -138,7 +138,7 @@ def test_closing_takes_no_longer_if_the_cluster_is_away(tmp_path: Path, timed: b
         assert max(took, time.monotonic() - began) < 4
 
 
-def test_giving_a_turn_back_ends_the_wait_for_it(node: RaftNode) -> None:
+def test_resigning_ends_the_campaign(node: RaftNode) -> None:
     with Lock(node, "wait"), RaftClient([node.address]) as client, ThreadPoolExecutor() as pool:
         lock, election = Lock(client, "wait", TTL), Election(client, "wait", TTL)
         candidate = Election(client, "wait", TTL)
@@ -157,7 +157,7 @@ def test_giving_a_turn_back_ends_the_wait_for_it(node: RaftNode) -> None:
         assert len(node.keys("wait/")) == 1
 
 
-def test_giving_a_turn_back_ends_the_wait_during_an_outage() -> None:
+def test_resigning_ends_the_wait_during_an_outage() -> None:
     with RaftClient(["127.0.0.1:9"], timeout=60) as client, ThreadPoolExecutor() as pool:
         lock = Lock(client, "wait")
         waiting = pool.submit(lock.acquire)
@@ -166,7 +166,7 @@ def test_giving_a_turn_back_ends_the_wait_during_an_outage() -> None:
             waiting.result(10)
 
 
-def test_giving_a_turn_back_ends_the_wait_of_a_task(node: RaftNode) -> None:
+def test_resigning_ends_the_wait_of_a_task(node: RaftNode) -> None:
     async def main() -> None:
         async with AsyncRaftClient([node.address]) as client:
             lock, election = AsyncLock(client, "task", TTL), AsyncElection(client, "task", TTL)

@@ -6,14 +6,14 @@ import time
 
 import pytest
 from raft_harness import Cluster, MakeCluster
-from raft_harness.tls import SecureCluster
+from raft_harness.tls import TlsCluster
 from raft_py import AsyncRaftClient, RaftClient, Tls
 
 
-@pytest.mark.parametrize("kind", [Cluster, SecureCluster])
+@pytest.mark.parametrize("kind", [Cluster, TlsCluster])
 def test_a_thousand_calls_need_few_connections(make_cluster: MakeCluster, kind: type[Cluster]) -> None:
     cluster = make_cluster(kind=kind).start()
-    tls = Tls(ca=cluster.certificates.authority) if isinstance(cluster, SecureCluster) else None
+    tls = Tls(ca=cluster.certificates.authority) if isinstance(cluster, TlsCluster) else None
     before = sum(node.metrics()["raft_http_connections"] for node in cluster)
 
     async def main() -> float:
@@ -52,7 +52,7 @@ def test_each_increment_happens_once_whatever_fails(
     asyncio.run(main())
 
 
-def test_threads_go_on_without_the_node_that_hangs(make_cluster: MakeCluster, timed: bool) -> None:
+def test_threads_continue_without_the_node_that_hangs(make_cluster: MakeCluster, timed: bool) -> None:
     cluster = make_cluster().start()
     longest = [0.0] * 32
     with RaftClient(cluster.endpoints.split(","), timeout=30) as client:

@@ -6,7 +6,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 from raft_harness import Cluster, MakeCluster, eventually
-from raft_harness.proxy import SlowProxy
+from raft_harness.proxy import ThrottlingProxy
 from raft_py import Lock, RaftClient, RaftTimeoutError, UnreachableError
 
 
@@ -14,7 +14,7 @@ from raft_py import Lock, RaftClient, RaftTimeoutError, UnreachableError
 def endpoints_that_go_away(cluster: Cluster) -> Iterator[list[str]]:
     """Yields two node addresses that work until the block ends. The members' own addresses keep working."""
     with ExitStack() as stack:
-        proxies = [stack.enter_context(SlowProxy(node.port, 1e9)) for node in cluster.followers()]
+        proxies = [stack.enter_context(ThrottlingProxy(node.port, 1e9)) for node in cluster.followers()]
         yield [f"127.0.0.1:{proxy.port}" for proxy in proxies]
 
 

@@ -56,7 +56,7 @@ def test_what_is_held_lasts_until_a_later_loop_ends_it(
 
 
 @in_both_ways
-def test_a_holder_hears_of_a_loss_after_its_loop(node: RaftNode, client: AsyncRaftClient, run: Run) -> None:
+def test_a_holder_learns_of_a_loss_after_its_loop(node: RaftNode, client: AsyncRaftClient, run: Run) -> None:
     lost = threading.Event()
     lock = AsyncLock(client, "lock", ttl=2, on_lost=lost.set)
     assert run(lock.acquire())
@@ -77,7 +77,7 @@ def test_a_wait_ends_with_its_loop(node: RaftNode, client: AsyncRaftClient) -> N
 
 
 @in_both_ways
-def test_a_watch_goes_on_in_a_later_loop(node: RaftNode, client: AsyncRaftClient, run: Run) -> None:
+def test_a_watch_continues_in_a_later_loop(node: RaftNode, client: AsyncRaftClient, run: Run) -> None:
     watch = run(client.watch())
 
     async def miss() -> None:

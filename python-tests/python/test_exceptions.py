@@ -124,7 +124,7 @@ def test_a_directory_that_another_node_has(tmp_path: Path) -> None:
         assert node.set("k", 1)
 
 
-def test_a_damaged_log(tmp_path: Path) -> None:
+def test_a_corrupt_log(tmp_path: Path) -> None:
     with solo(data_dir=tmp_path) as node:
         for n in range(50):
             node.set(f"k{n}", n)

@@ -289,7 +289,7 @@ print("the main one goes on")
 
 
 @pytest.mark.parametrize("first", ["import raft_py", ""])
-def test_a_sub_interpreter_is_refused_and_the_main_one_goes_on(first: str) -> None:
+def test_a_sub_interpreter_is_refused_and_the_main_one_continues(first: str) -> None:
     program = SUB_INTERPRETER.format(first=first, port=free_ports(1)[0])
     done = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False

@@ -62,7 +62,7 @@ CALLS = {
     "AsyncRaftClient.get": "asyncio.run(AsyncRaftClient([lone.address]).get('k', timeout=60))",
 }
 # A node serves these from local state, whatever the state of its cluster.
-AT_ONCE = {"RaftNode.status", "RaftNode.explain", "RaftNode.members"}
+NON_BLOCKING = {"RaftNode.status", "RaftNode.explain", "RaftNode.members"}
 
 PROGRAM = """
     import asyncio, json, socket
@@ -132,7 +132,7 @@ def test_ctrl_c_is_no_fault_of_a_value() -> None:
 
 def test_each_call_that_may_wait_is_in_the_table() -> None:
     assert len(blocking_calls()) > 12
-    assert CALLS.keys() | AT_ONCE >= blocking_calls()
+    assert CALLS.keys() | NON_BLOCKING >= blocking_calls()
 
 
 @pytest.fixture

@@ -186,7 +186,7 @@ def test_a_node_stops_cleanly_at_exit() -> None:
     assert re.search(r"^raft_py\S* INFO .*leads", done.stderr, re.MULTILINE), done.stderr
 
 
-def test_without_logging_nothing_is_said() -> None:
+def test_without_logging_nothing_is_printed() -> None:
     done = run("""
         with lonely() as node:
             time.sleep(0.5)

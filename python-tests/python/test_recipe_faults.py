@@ -44,7 +44,7 @@ def node() -> Iterator[RaftNode]:
         yield node
 
 
-class Meddling(RaftClient):
+class InterceptingClient(RaftClient):
     """Calls `before` with each request of a recipe."""
 
     before: Callable[[Request[Any]], object]
@@ -106,19 +106,19 @@ def test_a_barrier_keeps_its_time_limit_if_only_reads_work(node: RaftNode) -> No
             raise DiskFullError
 
     end = time.monotonic() + 10
-    with Meddling([node.address]) as client:
+    with InterceptingClient([node.address]) as client:
         client.before = refuse
         with pytest.raises(DiskFullError):
             Barrier(client, "barrier", 1).wait(0.1)
 
 
-def test_a_party_that_is_counted_while_its_time_runs_out_goes_on(node: RaftNode) -> None:
+def test_a_party_that_is_counted_while_its_time_runs_out_continues(node: RaftNode) -> None:
     def arrive(request: Request[Any]) -> None:
         if not places and (request.method == "DELETE" or request.path == "/api/txn"):
             places.append(Barrier(node, "barrier", 2).wait(10))
 
     places: list[int] = []
-    with Meddling([node.address]) as client:
+    with InterceptingClient([node.address]) as client:
         client.before = arrive
         places.append(Barrier(client, "barrier", 2).wait(0))
     assert places == [1, 0]
@@ -269,7 +269,7 @@ def test_on_lost_may_be_a_coroutine_function(node: RaftNode) -> None:
     eventually(lambda: heard == [True, False], "it runs without a loop, too", 5)
 
 
-def test_a_greenlet_that_waits_lets_the_holder_go_on() -> None:
+def test_a_greenlet_that_waits_lets_the_holder_continue() -> None:
     program = """
         from gevent import monkey; monkey.patch_all()
         import gevent

@@ -122,7 +122,7 @@ def test_an_empty_queue_has_an_error_of_its_own() -> None:
         assert not issubclass(OutcomeUnknownError, QueueEmptyError)
 
 
-def test_who_has_a_lock_is_told_how_to_use_it() -> None:
+def test_a_lock_holder_is_told_how_to_use_it() -> None:
     with solo() as node:
         lock, election = Lock(node, "lock"), Election(node, "election")
         assert lock.acquire(timeout=5)
@@ -167,7 +167,7 @@ def test_a_lock_is_released_although_its_release_is_cancelled() -> None:
         asyncio.run(main(node.address))
 
 
-class Noting(RaftClient):
+class RecordingClient(RaftClient):
     """Records the methods of its requests once they complete."""
 
     answered: list[str]
@@ -179,7 +179,7 @@ class Noting(RaftClient):
 
 
 def test_the_next_in_a_long_queue_gets_the_lock_without_a_request() -> None:
-    with solo() as node, Noting([node.address]) as client, ThreadPoolExecutor() as pool:
+    with solo() as node, RecordingClient([node.address]) as client, ThreadPoolExecutor() as pool:
         client.answered = []
         locks = [Lock(node, "lock", 300), Lock(node, "lock", 300), Lock(client, "lock", 300)]
         turns = []
@@ -198,7 +198,7 @@ def test_the_next_in_a_long_queue_gets_the_lock_without_a_request() -> None:
         locks[2].release()
 
 
-class Impatient(RaftClient):
+class InterruptedClient(RaftClient):
     """Ctrl-C arrives when it is about to revoke a lease."""
 
     def _send(self, request: Request[Any], *options: Any) -> Any:
@@ -210,7 +210,7 @@ class Impatient(RaftClient):
 
 
 def test_a_lock_is_released_although_ctrl_c_interrupts_its_release() -> None:
-    with solo() as node, RaftClient([node.address]) as client, Impatient([node.address]) as impatient:
+    with solo() as node, RaftClient([node.address]) as client, InterruptedClient([node.address]) as impatient:
         lock = Lock(impatient, "lock", ttl=60)
         assert lock.acquire()
         with pytest.raises(KeyboardInterrupt):
@@ -261,7 +261,7 @@ def _end_all_leases(node: RaftNode) -> None:
         node._calls().request("DELETE", f"/api/leases/{item.lease}", "")
 
 
-def test_a_turn_that_was_lost_can_be_repeated() -> None:
+def test_a_lost_leadership_can_be_won_again() -> None:
     async def wait(node: RaftNode) -> None:
         async with AsyncRaftClient([node.address]) as client:
             election, lock = AsyncElection(client, "e", 3), AsyncLock(client, "l", 3)
@@ -317,7 +317,7 @@ def test_after_an_outage_a_lock_does_not_wait_for_itself(tmp_path: Path) -> None
         asyncio.run(wait(node))
 
 
-def test_who_waits_goes_on_after_an_outage(tmp_path: Path) -> None:
+def test_a_waiter_continues_after_an_outage(tmp_path: Path) -> None:
     """Whether the cluster starts later, or is unavailable for longer than `ttl` meanwhile."""
 
     async def wait(address: str) -> list[object]:
@@ -442,7 +442,7 @@ def test_threads_that_share_a_lock_leave_none() -> None:
         sys.setswitchinterval(interval)
 
 
-def test_a_holder_hears_of_the_end_even_when_it_releases_the_lock() -> None:
+def test_a_holder_learns_of_the_end_even_when_it_releases_the_lock() -> None:
     async def main(node: RaftNode) -> None:
         async with AsyncRaftClient([node.address]) as client:
             lost = asyncio.Event()

@@ -59,7 +59,7 @@ def _miss_twice(watch: Watch) -> None:
             watch.next(timeout=30)
 
 
-def test_a_loop_goes_on_after_an_outage_until_its_client_is_closed(tmp_path: Path) -> None:
+def test_a_loop_continues_after_an_outage_until_its_client_is_closed(tmp_path: Path) -> None:
     with solo(data_dir=tmp_path / "data") as node, RaftClient([node.address], timeout=1) as client:
         reader, other = Reader(client.watch("w/")), client.watch("w/")
         node.stop()
@@ -74,7 +74,7 @@ def test_a_loop_goes_on_after_an_outage_until_its_client_is_closed(tmp_path: Pat
         assert isinstance(reader.ended(), NotRunningError)
 
 
-def test_a_loop_over_the_watch_of_a_node_goes_on_with_the_next_leader(tmp_path: Path) -> None:
+def test_a_loop_over_the_watch_of_a_node_continues_with_the_next_leader(tmp_path: Path) -> None:
     peers = {f"n{n}": f"127.0.0.1:{port}" for n, port in enumerate(free_ports(2))}
     node, other = (
         RaftNode(name, int(address.split(":")[1]), peers=peers, data_dir=tmp_path / name, request_timeout=1)
@@ -98,7 +98,7 @@ def test_a_loop_over_the_watch_of_a_node_goes_on_with_the_next_leader(tmp_path: 
             resting.next(timeout=20)
 
 
-def test_an_async_loop_goes_on_after_an_outage(tmp_path: Path) -> None:
+def test_an_async_loop_continues_after_an_outage(tmp_path: Path) -> None:
     async def main() -> None:
         async with AsyncRaftClient([node.address], timeout=1) as client:
             watch = await client.watch("w/")
@@ -148,7 +148,7 @@ def test_ctrl_c_ends_a_loop_during_an_outage() -> None:
     assert done.stdout == "interrupted\n", done.stderr
 
 
-class Door(BaseHTTPRequestHandler):
+class FlakyEndpoint(BaseHTTPRequestHandler):
     """A fake node that starts a watch, becomes unavailable, and returns."""
 
     away: tuple[int, bytes] | None = None
@@ -168,9 +168,9 @@ class Door(BaseHTTPRequestHandler):
 
 
 @pytest.fixture
-def door() -> Iterator[str]:
-    Door.away = None
-    with ThreadingHTTPServer(("127.0.0.1", 0), Door) as server:
+def flaky_endpoint() -> Iterator[str]:
+    FlakyEndpoint.away = None
+    with ThreadingHTTPServer(("127.0.0.1", 0), FlakyEndpoint) as server:
         threading.Thread(target=server.serve_forever).start()
         yield f"127.0.0.1:{server.server_port}"
         server.shutdown()
@@ -183,14 +183,14 @@ def _problem(code: str) -> tuple[int, bytes]:
 @pytest.mark.parametrize(
     "away", [_problem("shutting_down"), (502, b"<h1>Bad Gateway</h1>")], ids=["stopping", "proxy"]
 )
-def test_a_node_that_stops_is_not_the_end_of_the_client(door: str, away: tuple[int, bytes]) -> None:
-    with RaftClient([door], timeout=0.5) as client:
+def test_a_node_that_stops_is_not_the_end_of_the_client(flaky_endpoint: str, away: tuple[int, bytes]) -> None:
+    with RaftClient([flaky_endpoint], timeout=0.5) as client:
         watch = client.watch()
-        Door.away = away
+        FlakyEndpoint.away = away
         reader = Reader(watch)
         reader.join(1.5)
         assert reader.error is None
-        Door.away = None
+        FlakyEndpoint.away = None
         eventually(lambda: reader.has_seen("new"), "it sees the change", 20)
     assert isinstance(reader.ended(), NotRunningError)
 
@@ -200,7 +200,7 @@ def _empty_cluster(port: int) -> RaftNode:
 
 
 @pytest.mark.parametrize("writes", [0, 20], ids=["behind", "ahead"])
-def test_a_watch_does_not_go_on_in_another_cluster(writes: int) -> None:
+def test_a_watch_does_not_continue_in_another_cluster(writes: int) -> None:
     (port,) = free_ports(1)
     with RaftClient([f"127.0.0.1:{port}"]) as client:
         with _empty_cluster(port) as node:
@@ -230,12 +230,12 @@ def test_one_endpoint_in_another_cluster_does_not_end_a_watch_in_an_outage() -> 
             assert not isinstance(raised.value, CompactedError)
 
 
-def test_a_watch_does_not_report_an_outage_that_ended_between_two_calls(door: str) -> None:
-    with RaftClient([door], timeout=1) as client:
+def test_a_watch_does_not_report_an_outage_that_ended_between_two_calls(flaky_endpoint: str) -> None:
+    with RaftClient([flaky_endpoint], timeout=1) as client:
         watch = client.watch()
-        Door.away = _problem("no_leader")
+        FlakyEndpoint.away = _problem("no_leader")
         assert watch.next(timeout=0.5) is None
-        Door.away = None
+        FlakyEndpoint.away = None
         time.sleep(1)  # the client's timeout passes
         change = watch.next(timeout=20)
         assert change is not None

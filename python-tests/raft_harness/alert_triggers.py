@@ -15,17 +15,17 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 from raft_harness.cluster import Cluster, Node
-from raft_harness.disk_faults import SickCluster, SickNode
+from raft_harness.disk_faults import FaultyDiskCluster, FaultyDiskNode
 from raft_harness.http import Unreachable
 from raft_harness.load import Load
-from raft_harness.prometheus import RULES, Prometheus, hurried
-from raft_harness.tls import SecureCluster
+from raft_harness.prometheus import RULES, Prometheus, speed_up_rules
+from raft_harness.tls import TlsCluster
 from raft_harness.waiting import eventually
 
-HAS_MODULE = importlib.util.find_spec("raft_py") is not None
+HAS_RAFT_PY = importlib.util.find_spec("raft_py") is not None
 
 
-class HostedNode(SickNode):
+class PythonHostedNode(FaultyDiskNode):
     """A node embedded in a Python program that keeps running after the node has failed."""
 
     def command(self) -> list[str | Path]:
@@ -35,14 +35,14 @@ class HostedNode(SickNode):
         return self._control.before([sys.executable, program, *arguments])
 
 
-class HostedCluster(SickCluster):
+class PythonHostedCluster(FaultyDiskCluster):
     """A cluster of one such node."""
 
     def _make_nodes(self, size: int) -> list[Node]:
-        return [HostedNode(self, node.node_id, node.port) for node in super()._make_nodes(size)]
+        return [PythonHostedNode(self, node.node_id, node.port) for node in super()._make_nodes(size)]
 
 
-class StuckNode(Node):
+class HangingNode(Node):
     """A node in a Python program whose state machine can hang."""
 
     def command(self) -> list[str | Path]:
@@ -51,58 +51,58 @@ class StuckNode(Node):
         return [sys.executable, program, self.node_id, str(self.port), self.cluster.peers, data]
 
 
-class StuckCluster(Cluster):
+class HangingCluster(Cluster):
     """A cluster of one such node."""
 
     def _make_nodes(self, size: int) -> list[Node]:
-        return [StuckNode(self, node.node_id, node.port) for node in super()._make_nodes(size)]
+        return [HangingNode(self, node.node_id, node.port) for node in super()._make_nodes(size)]
 
 
-class Release(HTTPServer):
+class FakeOldNode(HTTPServer):
     """A fake metrics endpoint of a node that runs an earlier release."""
 
     METRICS = b'# TYPE raft_node_info gauge\nraft_node_info{node_id="old",version="0.1.0"} 1\n'
 
     def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), _Metrics)
+        super().__init__(("127.0.0.1", 0), _MetricsHandler)
         self.address = f"127.0.0.1:{self.server_port}"
         self.is_there = False
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
 
-class _Metrics(BaseHTTPRequestHandler):
-    server: Release
+class _MetricsHandler(BaseHTTPRequestHandler):
+    server: FakeOldNode
 
     def do_GET(self) -> None:
         self.send_response(200)
         self.send_header("Content-Type", "text/plain; version=0.0.4")
         self.end_headers()
         if self.server.is_there:
-            self.wfile.write(Release.METRICS)
+            self.wfile.write(FakeOldNode.METRICS)
 
     def log_message(self, *_: object) -> None:
         pass
 
 
-class Scene:
+class AlertClusters:
     """The clusters in which the alerts are triggered."""
 
     def __init__(self, directory: Path) -> None:
-        self.main = SickCluster(directory / "main", 3)
+        self.main = FaultyDiskCluster(directory / "main", 3)
         self.small = Cluster(directory / "small", 1, arguments=("--max-keys", "10", "--max-watchers", "0"))
-        self.hosted = HostedCluster(directory / "hosted", 1)
-        self.stuck = StuckCluster(directory / "stuck", 1)
-        self.secure = SecureCluster(directory / "secure", 1)
+        self.hosted = PythonHostedCluster(directory / "hosted", 1)
+        self.stuck = HangingCluster(directory / "stuck", 1)
+        self.secure = TlsCluster(directory / "secure", 1)
         command = [*self.secure[0].command()[:1], "certs", "node_0", "--days", "10"]
         subprocess.run(
             [*command, "--dir", self.secure.certificates.directory], check=True, capture_output=True
         )
-        self.old = Release()
-        self.prometheus = Prometheus(directory, hurried(RULES.read_text(), 60, patience=2), 0.5)
+        self.old = FakeOldNode()
+        self.prometheus = Prometheus(directory, speed_up_rules(RULES.read_text(), 60, patience=2), 0.5)
 
     @property
     def clusters(self) -> list[Cluster]:
-        hosted = [self.hosted, self.stuck] if HAS_MODULE else []
+        hosted = [self.hosted, self.stuck] if HAS_RAFT_PY else []
         return [self.main, self.small, self.secure, *hosted]
 
     def close(self) -> None:
@@ -110,13 +110,13 @@ class Scene:
             cluster.close()
         self.old.shutdown()
 
-    def follower(self) -> SickNode:
-        return self.main.sick(self.main.followers()[0])
+    def follower(self) -> FaultyDiskNode:
+        return self.main.faulty(self.main.followers()[0])
 
     def recover(self) -> None:
         """Makes the main cluster healthy again."""
         for node in self.main:
-            self.main.sick(node).disk_recovers()
+            self.main.faulty(node).clear_disk_fault()
             if node.paused:
                 node.resume()
         self.main.start(30)
@@ -128,27 +128,27 @@ def _write(node: Node) -> None:
         node.http.post("/api/set?timeout_ms=2000", {"key": "k", "value": "x" * 1000})
 
 
-def node_down(scene: Scene) -> Generator[None]:
+def node_down(scene: AlertClusters) -> Generator[None]:
     scene.follower().kill()
     while True:
         yield
 
 
-def no_leader(scene: Scene) -> Generator[None]:
+def no_leader(scene: AlertClusters) -> Generator[None]:
     for node in scene.main.followers():
         node.kill()
     while True:
         yield
 
 
-def failed(scene: Scene) -> Generator[None]:
-    scene.hosted.sick(scene.hosted[0]).disk("eio")
+def failed(scene: AlertClusters) -> Generator[None]:
+    scene.hosted.faulty(scene.hosted[0]).set_disk_fault("eio")
     while True:
         _write(scene.hosted[0])
         yield
 
 
-def restarts(scene: Scene) -> Generator[None]:
+def restarts(scene: AlertClusters) -> Generator[None]:
     node = scene.follower()
     while True:
         node.stop()
@@ -157,13 +157,13 @@ def restarts(scene: Scene) -> Generator[None]:
         yield
 
 
-def unreachable(scene: Scene) -> Generator[None]:
+def unreachable(scene: AlertClusters) -> Generator[None]:
     scene.follower().pause()
     while True:
         yield
 
 
-def lags(scene: Scene) -> Generator[None]:
+def lags(scene: AlertClusters) -> Generator[None]:
     behind = scene.follower()
     behind.pause()
     with Load(scene.main.others(behind), writers=16, pace=0):
@@ -171,28 +171,28 @@ def lags(scene: Scene) -> Generator[None]:
             yield
 
 
-def leader_changes(scene: Scene) -> Generator[None]:
+def leader_changes(scene: AlertClusters) -> Generator[None]:
     while True:
         scene.main.wait_for_leader().http.post("/api/transfer", {})
         yield
 
 
-def slow_disks(scene: Scene) -> Generator[None]:
+def slow_disks(scene: AlertClusters) -> Generator[None]:
     for node in scene.main:
-        scene.main.sick(node).disk("slow")
+        scene.main.faulty(node).set_disk_fault("slow")
     while True:
         _write(scene.main[0])
         yield
 
 
-def disk_hangs(scene: Scene) -> Generator[None]:
-    scene.follower().disk("hang")
+def disk_hangs(scene: AlertClusters) -> Generator[None]:
+    scene.follower().set_disk_fault("hang")
     while True:
         _write(scene.main.wait_for_leader())
         yield
 
 
-def machine_hangs(scene: Scene) -> Generator[None]:
+def machine_hangs(scene: AlertClusters) -> Generator[None]:
     file = scene.stuck.directory / "hang"
     file.touch()
     try:
@@ -204,27 +204,27 @@ def machine_hangs(scene: Scene) -> Generator[None]:
         file.unlink()
 
 
-def disk_full(scene: Scene) -> Generator[None]:
-    scene.follower().disk("cow")
+def disk_full(scene: AlertClusters) -> Generator[None]:
+    scene.follower().set_disk_fault("cow")
     while True:
         _write(scene.main.wait_for_leader())
         yield
 
 
-def no_snapshot(scene: Scene) -> Generator[None]:
+def no_snapshot(scene: AlertClusters) -> Generator[None]:
     node = scene.follower()
-    node.disk("snap")
+    node.set_disk_fault("snap")
     _write(node)
     node.http.post("/api/snapshot?timeout_ms=2000", {})
     try:
         while True:
             yield
     finally:
-        node.disk_recovers()
+        node.clear_disk_fault()
         node.http.post("/api/snapshot", {}).ok()
 
 
-GREEDY = """
+CPU_HOG = """
 import os, time
 os.sched_setaffinity(0, {0})
 os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
@@ -236,13 +236,13 @@ while True:
 """
 
 
-def busy(scene: Scene) -> Generator[None]:
+def busy(scene: AlertClusters) -> Generator[None]:
     """Another process occupies the node's CPU for 70 ms at a time. This needs root."""
     node = scene.follower()
     assert node.process is not None
     for task in Path(f"/proc/{node.process.pid}/task").iterdir():
         os.sched_setaffinity(int(task.name), {0})
-    with Load([node], writers=4, pace=0), subprocess.Popen([sys.executable, "-c", GREEDY]) as greedy:
+    with Load([node], writers=4, pace=0), subprocess.Popen([sys.executable, "-c", CPU_HOG]) as greedy:
         try:
             while True:
                 assert greedy.poll() is None, "it runs"
@@ -252,7 +252,7 @@ def busy(scene: Scene) -> Generator[None]:
             node.kill()
 
 
-def errors(scene: Scene) -> Generator[None]:
+def errors(scene: AlertClusters) -> Generator[None]:
     survivor, *others = scene.main
     for node in others:
         node.kill()
@@ -262,32 +262,32 @@ def errors(scene: Scene) -> Generator[None]:
         yield
 
 
-def overloaded(scene: Scene) -> Generator[None]:
+def overloaded(scene: AlertClusters) -> Generator[None]:
     while True:
         assert scene.small[0].http.get("/api/watch?prefix=").status == 429
         yield
 
 
-def near_limit(scene: Scene) -> Generator[None]:
+def near_limit(scene: AlertClusters) -> Generator[None]:
     for n in range(9):
         scene.small[0].http.set_key(f"k{n}", n).ok()
     while True:
         yield
 
 
-def certificate(_: Scene) -> Generator[None]:
+def certificate(_: AlertClusters) -> Generator[None]:
     """The certificate of `secure` expires in ten days."""
     while True:
         yield
 
 
-def mixed_releases(scene: Scene) -> Generator[None]:
+def mixed_releases(scene: AlertClusters) -> Generator[None]:
     scene.old.is_there = True
     while True:
         yield
 
 
-def lost_data(scene: Scene) -> Generator[None]:
+def lost_data(scene: AlertClusters) -> Generator[None]:
     """Two of three members have their data, and one of those is unavailable."""
     away, wiped = scene.main.followers()
     away.kill()
@@ -298,7 +298,7 @@ def lost_data(scene: Scene) -> Generator[None]:
         yield
 
 
-CAUSES: dict[str, Callable[[Scene], Generator[None]]] = {
+TRIGGERS: dict[str, Callable[[AlertClusters], Generator[None]]] = {
     "RaftCertificateExpires": certificate,
     "RaftNearLimit": near_limit,
     "RaftOverloaded": overloaded,

@@ -36,7 +36,7 @@ ARGUMENTS = (
 OBSERVER = Path(__file__).with_name("browser_observer.js")
 SCREENSHOTS = REPOSITORY / "target/screenshots"
 WIDE, NARROW = (1280, 800), (390, 844)
-PATIENCE_MS = 15_000
+TIMEOUT_MS = 15_000
 ANSWERED = """before => {
   const outcome = document.querySelector("#outcome");
   return !outcome.hidden && outcome.dataset.level !== "busy" && outcome.innerText !== before;
@@ -55,7 +55,7 @@ def chromium() -> Iterator[Browser]:
 
 
 @dataclass(frozen=True)
-class Moment:
+class PageState:
     """What the page displayed from `at` on, in seconds of `time.monotonic`."""
 
     at: float
@@ -68,7 +68,7 @@ class Moment:
     """The state on each member's card."""
 
 
-class Alone:
+class DashboardServer:
     """`raft-server dashboard` for a cluster, on a free port."""
 
     def __init__(self, cluster: Cluster, log: Path, arguments: Sequence[str] = ()) -> None:
@@ -103,18 +103,18 @@ class Dashboard:
             color_scheme="dark" if theme == "dark" else "light",
             reduced_motion="reduce",
         )
-        self.context.set_default_timeout(PATIENCE_MS)
+        self.context.set_default_timeout(TIMEOUT_MS)
         self.context.add_init_script(path=OBSERVER)
         self.requests: list[str] = []
         self.complaints: list[str] = []
         self.context.on("request", lambda request: self.requests.append(request.url))
-        self.context.on("console", self._take_console)
+        self.context.on("console", self._on_console)
         self.context.on("weberror", lambda error: self.complaints.append(f"uncaught: {error.error}"))
         self.context.on("dialog", lambda dialog: self.complaints.append(f"dialog: {dialog.message}"))
         self.page: Page = self.context.new_page()
         self.page.goto(url)
 
-    def _take_console(self, message: ConsoleMessage) -> None:
+    def _on_console(self, message: ConsoleMessage) -> None:
         # Chromium logs every failed request, and those are expected because tests kill nodes.
         if message.type in ("error", "warning") and "Failed to load resource" not in message.text:
             self.complaints.append(f"console: {message.text}")
@@ -143,7 +143,7 @@ class Dashboard:
         names, values = card.locator("dt").all_inner_texts(), card.locator("dd").all_inner_texts()
         return {name: value.replace("\u202f", "") for name, value in zip(names, values, strict=True)}
 
-    def operate(self, what: str, key: str, value: str | None = None, kind: str = "Text") -> str:
+    def submit(self, what: str, key: str, value: str | None = None, kind: str = "Text") -> str:
         """Fills in the form, presses a button, and returns the title of the result."""
         self.find("#key").fill(key)
         if value is not None:
@@ -154,13 +154,13 @@ class Dashboard:
         self.page.wait_for_function(ANSWERED, arg=before)
         return self.text("#outcome .title")
 
-    def timeline(self) -> list[Moment]:
+    def timeline(self) -> list[PageState]:
         """Everything that the page has displayed since it was opened."""
-        zero = self._zero()
+        zero = self._time_origin()
         found: list[dict[str, Any]] = self.page.evaluate("() => raftTest.timeline")
-        return [Moment(**{**moment, "at": zero + moment["at"] / 1000}) for moment in found]
+        return [PageState(**{**moment, "at": zero + moment["at"] / 1000}) for moment in found]
 
-    def _zero(self) -> float:
+    def _time_origin(self) -> float:
         """The page's time origin in `time.monotonic`, accurate to half of the shortest round trip."""
         best = (float("inf"), 0.0)
         for _ in range(8):
@@ -170,15 +170,15 @@ class Dashboard:
             best = min(best, (after - before, (before + after) / 2 - now / 1000))
         return best[1]
 
-    def wait_shown(self, shows: Callable[[Moment], bool], what: str, timeout: float = 15) -> Moment:
+    def wait_shown(self, shows: Callable[[PageState], bool], what: str, timeout: float = 15) -> PageState:
         """Waits for a matching state, and returns the first one since the page was opened."""
 
-        def first() -> Moment | None:
+        def first() -> PageState | None:
             return next((moment for moment in self.timeline() if shows(moment)), None)
 
         return eventually(first, f"the page shows {what}: {self.find('main').inner_text()}", timeout, 0.05)
 
-    def wait_level(self, level: str) -> "Dashboard":
+    def wait_health(self, level: str) -> "Dashboard":
         """Waits until the page reports this cluster health: ok, degraded, electing or down."""
         self.page.wait_for_selector(f'#health[data-level="{level}"]')
         return self
@@ -187,7 +187,7 @@ class Dashboard:
         """Waits until an element's text equals or starts with the given text."""
 
         def says() -> bool:
-            found = self.find(selector).first.text_content(timeout=PATIENCE_MS)
+            found = self.find(selector).first.text_content(timeout=TIMEOUT_MS)
             return found == expected if whole else (found or "").startswith(expected)
 
         eventually(says, f"{selector} says {expected!r}", 15)

@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser
 
-from raft_harness.browser import ARGUMENTS, BROWSER, Alone, Dashboard, chromium
-from raft_harness.c_toolchain import need
+from raft_harness.browser import ARGUMENTS, BROWSER, Dashboard, DashboardServer, chromium
+from raft_harness.c_toolchain import require_tools
 from raft_harness.cluster import Cluster, Node
-from raft_harness.namespaces import NamespaceCluster, why_not
+from raft_harness.namespaces import NamespaceCluster, unavailable_reason
 
 OpenDashboard = Callable[..., Dashboard]
-MakeAlone = Callable[[Cluster], Alone]
+MakeDashboardServer = Callable[[Cluster], DashboardServer]
 
 
 @pytest.fixture(scope="module")
@@ -24,7 +24,7 @@ def browser() -> Iterator[Browser]:
     It cannot be per session: while Playwright's synchronous API is open, asyncio.run fails in this thread,
     and other tests need it.
     """
-    need(BROWSER)
+    require_tools(BROWSER)
     with chromium() as found:
         yield found
 
@@ -38,7 +38,7 @@ def open_dashboard(browser: Browser, request: pytest.FixtureRequest) -> Iterator
     """
     opened: list[tuple[Dashboard, list[str]]] = []
 
-    def open_(server: Node | Alone, **options: Any) -> Dashboard:
+    def open_(server: Node | DashboardServer, **options: Any) -> Dashboard:
         members = [f"http://{node.address}" for node in server.cluster] if isinstance(server, Node) else []
         url = f"http://{server.address}/" if isinstance(server, Node) else server.url
         dashboard = Dashboard(browser, url, **options)
@@ -57,12 +57,12 @@ def open_dashboard(browser: Browser, request: pytest.FixtureRequest) -> Iterator
 
 
 @pytest.fixture
-def make_alone(tmp_path: Path) -> Iterator[MakeAlone]:
+def make_dashboard_server(tmp_path: Path) -> Iterator[MakeDashboardServer]:
     """Starts `raft-server dashboard` for a cluster."""
-    made: list[Alone] = []
+    made: list[DashboardServer] = []
 
-    def make(cluster: Cluster) -> Alone:
-        made.append(Alone(cluster, tmp_path / f"dashboard{len(made)}.log").start())
+    def make(cluster: Cluster) -> DashboardServer:
+        made.append(DashboardServer(cluster, tmp_path / f"dashboard{len(made)}.log").start())
         return made[-1]
 
     yield make
@@ -73,7 +73,7 @@ def make_alone(tmp_path: Path) -> Iterator[MakeAlone]:
 @pytest.fixture
 def network(make_cluster: Callable[..., Cluster]) -> NamespaceCluster:
     """Three nodes in network namespaces, so that they can be partitioned."""
-    reason = why_not()
+    reason = unavailable_reason()
     if reason is not None:
         pytest.skip(reason)
     calm = ("--election-timeout-min", "1000", "--election-timeout-max", "2000")

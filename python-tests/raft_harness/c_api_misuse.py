@@ -45,7 +45,7 @@ TOO_LONG = b"a" * (2**24 + 1)
 
 
 @dataclass(frozen=True)
-class Row:
+class Expectation:
     """A function's expected statuses for valid arguments and for invalid strings."""
 
     good: int = OK
@@ -57,13 +57,17 @@ class Row:
     not_utf8: dict[str, int] = field(default_factory=dict)
 
 
-def _setter(text: str = "", empty: int = OK) -> Row:
-    return Row(empty={text: empty}, too_long={text: BAD}, not_utf8={text: UTF8}) if text else Row()
+def _setter(text: str = "", empty: int = OK) -> Expectation:
+    return (
+        Expectation(empty={text: empty}, too_long={text: BAD}, not_utf8={text: UTF8})
+        if text
+        else Expectation()
+    )
 
 
-def _write(text: str = "", empty: int = OK) -> Row:
+def _write(text: str = "", empty: int = OK) -> Expectation:
     texts = {text} - {""}
-    return Row(
+    return Expectation(
         optional=frozenset({"revision", "data", "deleted", "options", "value"}),
         empty={"key": BAD, **dict.fromkeys(texts, empty)},
         too_long={"key": BAD, **dict.fromkeys(texts, LARGE)},
@@ -71,8 +75,8 @@ def _write(text: str = "", empty: int = OK) -> Row:
     )
 
 
-def _read(text: str, empty: int = OK) -> Row:
-    return Row(empty={text: empty}, too_long={text: BAD}, not_utf8={text: UTF8})
+def _read(text: str, empty: int = OK) -> Expectation:
+    return Expectation(empty={text: empty}, too_long={text: BAD}, not_utf8={text: UTF8})
 
 
 _STORE = {
@@ -84,56 +88,60 @@ _STORE = {
     "set_json_with": _write("json", BAD),
     "delete_with": _write(),
     "increment": _write(),
-    "txn": Row(empty={"json": BAD}, too_long={"json": LARGE}, not_utf8={"json": UTF8}),
+    "txn": Expectation(empty={"json": BAD}, too_long={"json": LARGE}, not_utf8={"json": UTF8}),
     "range": _read("query"),
     "watch": _read("query"),
-    "lease_grant": Row(),
+    "lease_grant": Expectation(),
     # These get a lease that does not exist.
-    "lease_keep": Row(good=NO_LEASE),
-    "lease_revoke": Row(good=NO_LEASE, optional=frozenset({"count"})),
+    "lease_keep": Expectation(good=NO_LEASE),
+    "lease_revoke": Expectation(good=NO_LEASE, optional=frozenset({"count"})),
     "get": _read("key", empty=BAD),
     "delete": _write(),
     "keys": _read("prefix"),
-    "status": Row(),
-    "explain": Row(),
-    "transfer": Row(
+    "status": Expectation(),
+    "explain": Expectation(),
+    "transfer": Expectation(
         optional=frozenset({"node_id", "leader"}),
         empty={"node_id": BAD},
         too_long={"node_id": BAD},
         not_utf8={"node_id": UTF8},
     ),
-    "members": Row(),
+    "members": Expectation(),
     # These get the only member.
-    "add_member": Row(
+    "add_member": Expectation(
         good=CONFLICT,
         empty={"node_id": BAD, "address": BAD},
         too_long={"node_id": BAD, "address": BAD},
         not_utf8={"node_id": UTF8, "address": UTF8},
     ),
-    "promote_member": Row(empty={"node_id": BAD}, too_long={"node_id": BAD}, not_utf8={"node_id": UTF8}),
-    "replace_member": Row(
+    "promote_member": Expectation(
+        empty={"node_id": BAD}, too_long={"node_id": BAD}, not_utf8={"node_id": UTF8}
+    ),
+    "replace_member": Expectation(
         good=CONFLICT,
         empty={"old_id": BAD, "node_id": BAD, "address": BAD},
         too_long={"old_id": BAD, "node_id": BAD, "address": BAD},
         not_utf8={"old_id": UTF8, "node_id": UTF8, "address": UTF8},
     ),
-    "set_priority": Row(empty={"node_id": BAD}, too_long={"node_id": BAD}, not_utf8={"node_id": UTF8}),
-    "snapshot": Row(optional=frozenset({"index", "bytes", "took_ms"})),
-    "remove_member": Row(
+    "set_priority": Expectation(
+        empty={"node_id": BAD}, too_long={"node_id": BAD}, not_utf8={"node_id": UTF8}
+    ),
+    "snapshot": Expectation(optional=frozenset({"index", "bytes", "took_ms"})),
+    "remove_member": Expectation(
         good=CONFLICT, empty={"node_id": BAD}, too_long={"node_id": BAD}, not_utf8={"node_id": UTF8}
     ),
 }
 _FILES = ("ca_path", "cert_path", "key_path")
-ROWS: dict[str, Row] = {
-    "raft_version": Row(),
-    "raft_abi_version": Row(),
-    "raft_version_number": Row(),
-    "raft_status_name": Row(),
-    "raft_status_maybe_happened": Row(),
-    "raft_last_error_message": Row(),
-    "raft_last_error_current": Row(),
+ROWS: dict[str, Expectation] = {
+    "raft_version": Expectation(),
+    "raft_abi_version": Expectation(),
+    "raft_version_number": Expectation(),
+    "raft_status_name": Expectation(),
+    "raft_status_maybe_happened": Expectation(),
+    "raft_last_error_message": Expectation(),
+    "raft_last_error_current": Expectation(),
     "raft_node_config_new": _setter("node_id", CONFIG),
-    "raft_node_config_set": Row(
+    "raft_node_config_set": Expectation(
         empty={"name": CONFIG, "value": CONFIG},
         too_long={"name": BAD, "value": BAD},
         not_utf8={"name": UTF8, "value": UTF8},
@@ -142,64 +150,66 @@ ROWS: dict[str, Row] = {
     "raft_node_config_set_join": _setter("endpoints", CONFIG),
     "raft_node_config_set_host": _setter("host"),
     "raft_node_config_set_advertise": _setter("address"),
-    "raft_node_config_set_data_dir": Row(empty={"path": BAD}, too_long={"path": BAD}, not_utf8={"path": OK}),
-    "raft_node_config_set_ephemeral": Row(),
-    "raft_node_config_set_election_timeout_ms": Row(),
-    "raft_node_config_set_heartbeat_interval_ms": Row(),
-    "raft_node_config_set_insecure": Row(),
-    "raft_node_config_set_token_file": Row(
+    "raft_node_config_set_data_dir": Expectation(
+        empty={"path": BAD}, too_long={"path": BAD}, not_utf8={"path": OK}
+    ),
+    "raft_node_config_set_ephemeral": Expectation(),
+    "raft_node_config_set_election_timeout_ms": Expectation(),
+    "raft_node_config_set_heartbeat_interval_ms": Expectation(),
+    "raft_node_config_set_insecure": Expectation(),
+    "raft_node_config_set_token_file": Expectation(
         empty={"mode": BAD, "path": BAD},
         too_long={"mode": BAD, "path": BAD},
         not_utf8={"mode": UTF8, "path": OK},
     ),
-    "raft_node_config_set_tls": Row(
+    "raft_node_config_set_tls": Expectation(
         empty=dict.fromkeys(("mode", *_FILES), BAD),
         too_long=dict.fromkeys(("mode", *_FILES), BAD),
         not_utf8={"mode": UTF8, **dict.fromkeys(_FILES, OK)},
     ),
-    "raft_node_config_set_tls_client_auth": Row(),
-    "raft_node_config_set_max_value_bytes": Row(),
-    "raft_node_config_set_request_timeout_ms": Row(),
-    "raft_node_config_set_io_threads": Row(),
-    "raft_node_config_set_record_mib": Row(),
-    "raft_node_config_set_snapshot_mib": Row(),
-    "raft_node_config_free": Row(),
-    "raft_node_open": Row(),
-    "raft_node_start": Row(),
-    "raft_node_stop": Row(),
-    "raft_node_free": Row(),
+    "raft_node_config_set_tls_client_auth": Expectation(),
+    "raft_node_config_set_max_value_bytes": Expectation(),
+    "raft_node_config_set_request_timeout_ms": Expectation(),
+    "raft_node_config_set_io_threads": Expectation(),
+    "raft_node_config_set_record_mib": Expectation(),
+    "raft_node_config_set_snapshot_mib": Expectation(),
+    "raft_node_config_free": Expectation(),
+    "raft_node_open": Expectation(),
+    "raft_node_start": Expectation(),
+    "raft_node_stop": Expectation(),
+    "raft_node_free": Expectation(),
     **{f"raft_node_{name}": row for name, row in _STORE.items()},
-    "raft_client_config_new": Row(),
+    "raft_client_config_new": Expectation(),
     "raft_client_config_set_endpoints": _setter("endpoints"),
-    "raft_client_config_set_timeout_ms": Row(),
-    "raft_client_config_set_consistency": Row(),
-    "raft_client_config_set_tls": Row(
+    "raft_client_config_set_timeout_ms": Expectation(),
+    "raft_client_config_set_consistency": Expectation(),
+    "raft_client_config_set_tls": Expectation(
         empty=dict.fromkeys(_FILES, BAD),
         too_long=dict.fromkeys(_FILES, BAD),
         not_utf8=dict.fromkeys(_FILES, OK),
     ),
     "raft_client_config_set_token": _setter("token", BAD),
-    "raft_client_config_free": Row(),
-    "raft_client_open": Row(),
-    "raft_client_stop": Row(),
-    "raft_client_free": Row(),
+    "raft_client_config_free": Expectation(),
+    "raft_client_open": Expectation(),
+    "raft_client_stop": Expectation(),
+    "raft_client_free": Expectation(),
     **{f"raft_client_{name}": row for name, row in _STORE.items()},
     # These get a stopped node.
-    "raft_watch_next": Row(good=DOWN),
-    "raft_watch_stop": Row(),
-    "raft_watch_free": Row(),
-    "raft_value_kind": Row(),
-    "raft_value_data": Row(),
-    "raft_value_size": Row(),
-    "raft_value_json": Row(),
-    "raft_value_revision": Row(),
-    "raft_value_free": Row(),
-    "raft_keys_count": Row(),
-    "raft_keys_at": Row(),
-    "raft_keys_size_at": Row(),
-    "raft_keys_free": Row(),
-    "raft_string_free": Row(),
-    "raft_set_log_callback": Row(optional=frozenset({"user_data"})),
+    "raft_watch_next": Expectation(good=DOWN),
+    "raft_watch_stop": Expectation(),
+    "raft_watch_free": Expectation(),
+    "raft_value_kind": Expectation(),
+    "raft_value_data": Expectation(),
+    "raft_value_size": Expectation(),
+    "raft_value_json": Expectation(),
+    "raft_value_revision": Expectation(),
+    "raft_value_free": Expectation(),
+    "raft_keys_count": Expectation(),
+    "raft_keys_at": Expectation(),
+    "raft_keys_size_at": Expectation(),
+    "raft_keys_free": Expectation(),
+    "raft_string_free": Expectation(),
+    "raft_set_log_callback": Expectation(optional=frozenset({"user_data"})),
 }
 
 GOOD_TEXTS = {
@@ -225,7 +235,7 @@ GOOD_TEXTS = {
 }
 
 
-class Options(ctypes.Structure):
+class WriteOptions(ctypes.Structure):
     """raft_write_options."""
 
     _fields_ = (
@@ -238,7 +248,7 @@ class Options(ctypes.Structure):
     )
 
 
-class Slot:
+class OutParameter:
     """An out-parameter, initialised with garbage."""
 
     def __init__(self, type_name: str) -> None:
@@ -254,7 +264,7 @@ class Slot:
         return self.place.value & 0xFF if self.type == "bool *" else self.place.value
 
 
-class Abuse:
+class MisuseDriver:
     """A node, a client, and one handle of each kind, to use as arguments."""
 
     def __init__(self, library: Path, port: int) -> None:
@@ -265,7 +275,7 @@ class Abuse:
         self.node = raft.node(port)
         self.client = raft.client(port)
         raft.ok("raft_node_set_text", self.node, b"there", b"v", 30_000, None)
-        self._options = Options(size=ctypes.sizeof(Options))
+        self._options = WriteOptions(size=ctypes.sizeof(WriteOptions))
         self.handles = {
             "raft_write_options": ctypes.addressof(self._options),
             "raft_node": self.node,
@@ -321,7 +331,7 @@ class Abuse:
             return self.fresh(function)
         kind = parameter.type.removeprefix("const ").removesuffix(" *")
         if parameter.type.endswith("**") or parameter.type in ("bool *", "uint64_t *", "int64_t *"):
-            return Slot(parameter.type)
+            return OutParameter(parameter.type)
         if kind in ("raft_node_config", "raft_client_config"):
             # A new one, so that an invalid value set by one call does not affect the next.
             return self.handles[kind] if function.name.endswith("_open") else self.config(kind)
@@ -342,7 +352,9 @@ class Abuse:
 
     def call(self, function: Function, arguments: list[Any]) -> Any:
         """Calls the function, frees its results, and checks that a failure left a safe state."""
-        plain = [argument.address if isinstance(argument, Slot) else argument for argument in arguments]
+        plain = [
+            argument.address if isinstance(argument, OutParameter) else argument for argument in arguments
+        ]
         answer = getattr(self.raft, function.name)(*plain)
         if function.result == "raft_status":
             assert answer in STATUS.values(), f"{answer} is no status"
@@ -350,11 +362,11 @@ class Abuse:
             if answer != OK:
                 assert self.raft.message(), "a failure without a message"
         for slot in arguments:
-            if isinstance(slot, Slot):
-                self._take_back(slot, answer)
+            if isinstance(slot, OutParameter):
+                self._free_results(slot, answer)
         return answer
 
-    def _take_back(self, slot: Slot, answer: int) -> None:
+    def _free_results(self, slot: OutParameter, answer: int) -> None:
         value = slot.value()
         if answer != OK:
             assert value == 0, f"left {value:#x} in an out-parameter"
@@ -382,7 +394,7 @@ def _unterminated(size: int) -> int:
 Case = tuple[str, list[Any], int | None]
 
 
-def cases(abuse: Abuse, function: Function) -> Iterator[Case]:
+def cases(abuse: MisuseDriver, function: Function) -> Iterator[Case]:
     """The name, arguments and expected status of each case. None accepts anything but a crash."""
     row = ROWS[function.name]
     status = function.result == "raft_status"
@@ -406,7 +418,7 @@ def cases(abuse: Abuse, function: Function) -> Iterator[Case]:
             yield from _numbers(abuse, function, n)
 
 
-def _texts(abuse: Abuse, function: Function, n: int, row: Row) -> Iterator[Case]:
+def _texts(abuse: MisuseDriver, function: Function, n: int, row: Expectation) -> Iterator[Case]:
     name = function.parameters[n].name
     for what, text, wanted in [
         ("empty", b"", row.empty[name]),
@@ -419,7 +431,7 @@ def _texts(abuse: Abuse, function: Function, n: int, row: Row) -> Iterator[Case]
         yield f"{name} is {what}", arguments, wanted
 
 
-def _numbers(abuse: Abuse, function: Function, n: int) -> Iterator[Case]:
+def _numbers(abuse: MisuseDriver, function: Function, n: int) -> Iterator[Case]:
     parameter = function.parameters[n]
     is_size = parameter.name == "size"
     numbers = HUGE if is_size else [0, MAXIMA[parameter.type]]
@@ -441,28 +453,28 @@ def _numbers(abuse: Abuse, function: Function, n: int) -> Iterator[Case]:
         yield "a byte at NULL", arguments, NULL
 
 
-def _say(text: str) -> None:
+def _print_case(text: str) -> None:
     print(text, flush=True)
 
 
-def one_by_one(abuse: Abuse) -> None:
+def one_by_one(abuse: MisuseDriver) -> None:
     """Every case of every function."""
     last = ["raft_node_stop", "raft_client_stop"]
     order = sorted(abuse.raft.functions.values(), key=lambda function: function.name in last)
     count = 0
     for function in order:
         for name, arguments, wanted in cases(abuse, function):
-            _say(f"{function.name}: {name}")
+            _print_case(f"{function.name}: {name}")
             if function.name == "raft_node_stop":
                 abuse.raft.raft_node_start(abuse.node)
             answer = abuse.call(function, arguments)
             if wanted is not None:
                 assert (answer or 0) == wanted, f"answered {answer}, not {wanted}: {abuse.raft.message()}"
             count += 1
-    _say(f"{count} cases, {len(order)} functions")
+    _print_case(f"{count} cases, {len(order)} functions")
 
 
-def eight_threads(abuse: Abuse) -> None:
+def eight_threads(abuse: MisuseDriver) -> None:
     """Each thread runs half of the cases on a shared node and client, which stop and start meanwhile."""
     # A client cannot be restarted.
     functions = [f for f in abuse.raft.functions.values() if f.name != "raft_client_stop"]
@@ -494,10 +506,10 @@ def eight_threads(abuse: Abuse) -> None:
     assert not failures, failures
     assert {1, 2, 3, 4, 5}.issuperset(lines), "levels"
     assert lines, "what was logged was handed over"
-    _say(f"8 threads, {len(plan) // 2} cases each")
+    _print_case(f"8 threads, {len(plan) // 2} cases each")
 
 
-def _count(abuse: Abuse, function: Function) -> range:
+def _count(abuse: MisuseDriver, function: Function) -> range:
     return range(sum(1 for _ in cases(abuse, function)))
 
 
@@ -509,7 +521,7 @@ def _short(function: Function, arguments: list[Any]) -> list[Any]:
     return arguments
 
 
-def wrong_order(abuse: Abuse) -> None:
+def wrong_order(abuse: MisuseDriver) -> None:
     """Calls functions too early, too late or twice."""
     raft, node = abuse.raft, abuse.node
     raft.ok("raft_node_start", node)
@@ -523,7 +535,7 @@ def wrong_order(abuse: Abuse) -> None:
     for stopped in (never_started, node):
         abuse.handles["raft_node"] = stopped
         for function in ours:
-            _say(f"{function.name}: not running")
+            _print_case(f"{function.name}: not running")
             assert abuse.call(function, abuse.arguments(function)) == DOWN
     raft.ok("raft_node_start", never_started)
     raft.ok("raft_node_set_text", never_started, b"k", b"v", 30_000, None)
@@ -533,10 +545,10 @@ def wrong_order(abuse: Abuse) -> None:
     raft.ok("raft_node_start", node)
     raft.ok("raft_node_set_text", node, b"k", b"v", 30_000, None)
     raft.raft_node_free(node)
-    _say("in order")
+    _print_case("in order")
 
 
-def fork(abuse: Abuse) -> None:
+def fork(abuse: MisuseDriver) -> None:
     """Inherited handles return an error in a forked child. Its new handles and the parent's still work."""
     child = os.fork()
     if child == 0:
@@ -545,7 +557,7 @@ def fork(abuse: Abuse) -> None:
             _in_the_child(abuse)
             code = 0
         except BaseException as error:
-            _say(f"in the child: {error!r}")
+            _print_case(f"in the child: {error!r}")
         os._exit(code)
     _, status = os.waitpid(child, 0)
     assert status == 0, f"the child ended with {status}"
@@ -553,16 +565,16 @@ def fork(abuse: Abuse) -> None:
     abuse.raft.ok("raft_client_set_text", abuse.client, b"parent", b"v", 30_000, None)
     abuse.raft.raft_client_free(abuse.client)
     abuse.raft.raft_node_free(abuse.node)
-    _say("forked")
+    _print_case("forked")
 
 
-def _in_the_child(abuse: Abuse) -> None:
+def _in_the_child(abuse: MisuseDriver) -> None:
     raft = abuse.raft
     for function in raft.functions.values():
         kinds = [p.type for p in function.parameters[:1]]
         is_bound = kinds in (["raft_node *"], ["raft_client *"], ["raft_queue *"])
         if function.result == "raft_status" and is_bound:
-            _say(f"{function.name}: in a child")
+            _print_case(f"{function.name}: in a child")
             assert abuse.call(function, abuse.arguments(function)) == FORKED, function.name
             assert "forked" in raft.message()
     raft.raft_node_free(abuse.node)
@@ -578,4 +590,4 @@ def _in_the_child(abuse: Abuse) -> None:
 MODES = {"one-by-one": one_by_one, "eight-threads": eight_threads, "wrong-order": wrong_order, "fork": fork}
 
 if __name__ == "__main__":
-    MODES[sys.argv[3]](Abuse(Path(sys.argv[1]), int(sys.argv[2])))
+    MODES[sys.argv[3]](MisuseDriver(Path(sys.argv[1]), int(sys.argv[2])))

@@ -107,7 +107,7 @@ def stop_during_start(raft: Library, port: int) -> None:
 def leaks(raft: Library, port: int) -> None:
     """Forty rounds of all calls leak no thread and no file descriptor."""
 
-    threads = count("task")
+    threads = count_proc_entries("task")
 
     def a_round() -> tuple[int, int]:
         node, client = raft.node(port), raft.client(port)
@@ -119,17 +119,17 @@ def leaks(raft: Library, port: int) -> None:
         raft.raft_client_free(client)
         # The kernel still lists a thread for a moment after it was joined.
         for _ in range(100):
-            if count("task") == threads:
+            if count_proc_entries("task") == threads:
                 break
             time.sleep(0.01)
-        return count("fd"), count("task")
+        return count_proc_entries("fd"), count_proc_entries("task")
 
     before = a_round()
     after = [a_round() for _ in range(40)]
     assert set(after) == {before}, (before, after)
 
 
-def count(what: str) -> int:
+def count_proc_entries(what: str) -> int:
     """How many descriptors (fd) or threads (task) this process has."""
     return sum(1 for _ in Path("/proc/self", what).iterdir())
 

@@ -31,7 +31,7 @@ class CNode(Node):
         """Sends a command on stdin and returns the response line."""
         assert self.process
         assert self.process.child.stdin
-        said = len(self.said().splitlines())
+        said = len(self.log_text().splitlines())
         self.process.child.stdin.write(command.encode() + b"\n")
         self.process.child.stdin.flush()
         lines = eventually(lambda: self._lines()[said:], f"{self} answers {command!r}", 30, interval=0.002)
@@ -40,7 +40,7 @@ class CNode(Node):
 
     def _lines(self) -> list[str]:
         """The complete lines of its output."""
-        whole, _, _ = self.said().rpartition("\n")
+        whole, _, _ = self.log_text().rpartition("\n")
         return whole.splitlines()
 
     def set_by_c(self, key: str, value: Any) -> bool:

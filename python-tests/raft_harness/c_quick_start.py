@@ -4,7 +4,7 @@ import json
 import re
 from pathlib import Path
 
-from raft_harness.c_toolchain import EXAMPLES, need, run
+from raft_harness.c_toolchain import EXAMPLES, require_tools, run
 from raft_harness.ports import free_ports
 
 CMAKE_LISTS = f"""
@@ -23,7 +23,7 @@ foreach(target raft static)
   target_link_libraries(with_${{target}} raft::${{target}})
 endforeach()
 """
-QUICK_START_SAYS = re.compile(
+QUICK_START_OUTPUT = re.compile(
     r"set name at revision (\d+)\n"
     r'name is Raft Cluster, in JSON "Raft Cluster"\n'
     r"deleted: yes\n"
@@ -37,7 +37,7 @@ def run_quick_start(executable: Path, directory: Path, *before: str, timeout: fl
     (port,) = free_ports(1)
     arguments = ["node_0", str(port), f"node_0=127.0.0.1:{port}"]
     said = run(*before, executable, *arguments, cwd=directory, timeout=timeout)
-    match = QUICK_START_SAYS.fullmatch(said)
+    match = QUICK_START_OUTPUT.fullmatch(said)
     assert match, said
     status = json.loads(match[2])
     assert (status["node_id"], status["state"], status["keys"]) == ("node_0", "leader", 0)
@@ -46,7 +46,7 @@ def run_quick_start(executable: Path, directory: Path, *before: str, timeout: fl
 
 def build_with_cmake(top: Path, directory: Path) -> None:
     """Builds the quick start with each target of find_package(raft), and runs it."""
-    need("cc", "cmake", "make", "readelf")
+    require_tools("cc", "cmake", "make", "readelf")
     (directory / "CMakeLists.txt").write_text(CMAKE_LISTS)
     build = directory / "build"
     run("cmake", "-S", directory, "-B", build, f"-DCMAKE_PREFIX_PATH={top}")

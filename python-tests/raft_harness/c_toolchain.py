@@ -26,7 +26,7 @@ VALGRIND = [
 ]
 
 
-def need(*tools: str) -> None:
+def require_tools(*tools: str) -> None:
     """Skips the test if a tool is missing."""
     missing = [tool for tool in tools if shutil.which(tool) is None]
     if missing:
@@ -42,7 +42,7 @@ def run(*command: str | Path, timeout: float = 60, **options: object) -> str:
     return str(done.stdout)
 
 
-class Prefix:
+class InstallPrefix:
     """Where the library is installed."""
 
     def __init__(self, directory: Path, lib: str = "lib") -> None:
@@ -51,13 +51,13 @@ class Prefix:
         self.header = directory / "include/raft.h"
 
     def pkg_config(self, *arguments: str, package: str = "raft") -> list[str]:
-        need("pkg-config")
+        require_tools("pkg-config")
         env = {**os.environ, "PKG_CONFIG_LIBDIR": str(self.lib / "pkgconfig")}
         return run("pkg-config", *arguments, package, env=env).split()
 
     def compile(self, source: Path, to: Path, *command: str, static: bool = False) -> Path:
         """Compiles a program against this prefix; all warnings are errors."""
-        need(command[0])
+        require_tools(command[0])
         flags = self.pkg_config("--cflags", "--libs", *(["--static"] if static else []))
         language = ["-x", "c++"] if "++" in command[0] else []
         rpath = [] if static else [f"-Wl,-rpath,{self.lib}"]
@@ -65,7 +65,7 @@ class Prefix:
         return to
 
 
-def install(directory: Path, *arguments: str, destdir: Path | None = None) -> Prefix:
+def install(directory: Path, *arguments: str, destdir: Path | None = None) -> InstallPrefix:
     """Installs what was built."""
     env = {**os.environ, "PROFILE": build_directory().name, "LIBDIR": ""}
     if destdir:
@@ -79,11 +79,11 @@ def install(directory: Path, *arguments: str, destdir: Path | None = None) -> Pr
         env=env,
         timeout=240,
     )
-    return Prefix(directory if destdir is None else destdir / directory.relative_to("/"))
+    return InstallPrefix(directory if destdir is None else destdir / directory.relative_to("/"))
 
 
 @functools.cache
-def prefix() -> Prefix:
+def prefix() -> InstallPrefix:
     """The library, installed once for all tests."""
     directory = Path(tempfile.mkdtemp(prefix="raft-c-"))
     atexit.register(shutil.rmtree, directory, ignore_errors=True)

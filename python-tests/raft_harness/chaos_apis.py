@@ -10,9 +10,9 @@ from contextlib import closing, contextmanager
 from typing import Any
 
 from raft_harness.chaos_checks import Change, Condition, Entry
-from raft_harness.etcd_api import Grpc, decode, encode
+from raft_harness.etcd_api import GrpcConnection, decode, encode
 from raft_harness.http import Http, Unreachable
-from raft_harness.load import Outcome, judge
+from raft_harness.load import Outcome, classify_response
 from raft_harness.namespaces import NamespaceCluster
 
 TIMEOUT = 1.0
@@ -50,7 +50,7 @@ class HttpApi:
             raise Unavailable(Outcome.UNKNOWN if error.sent else Outcome.REFUSED) from error
         if reply.code == "lease_not_found":
             raise LeaseGone
-        if (outcome := judge(reply)) is not Outcome.ACKED:
+        if (outcome := classify_response(reply)) is not Outcome.ACKED:
             raise Unavailable(outcome)
         return reply.json()
 
@@ -94,9 +94,9 @@ class EtcdApi:
         self.cluster, self.chance = cluster, chance
 
     @contextmanager
-    def _connection(self) -> Iterator[Grpc]:
+    def _connection(self) -> Iterator[GrpcConnection]:
         try:
-            with closing(Grpc(self.chance.choice(self.cluster.nodes))) as grpc:
+            with closing(GrpcConnection(self.chance.choice(self.cluster.nodes))) as grpc:
                 grpc.socket.settimeout(TIMEOUT)
                 yield grpc
         except OSError as error:

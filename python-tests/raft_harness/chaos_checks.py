@@ -57,7 +57,7 @@ class Txn:
 
 
 @dataclass
-class Feed:
+class WatchFeed:
     """A listing of all keys, and the changes that a watch reported after it. A compaction ends it."""
 
     watcher: str
@@ -75,7 +75,7 @@ class Observations:
 
     reads: list[Read] = field(default_factory=list)
     txns: list[Txn] = field(default_factory=list)
-    feeds: list[Feed] = field(default_factory=list)
+    feeds: list[WatchFeed] = field(default_factory=list)
     leases: list[int] = field(default_factory=list)
 
     def committed(self) -> list[Txn]:
@@ -109,7 +109,7 @@ def _check_real_time(seen: Observations) -> None:
         assert call.revision >= before, f"{call} is stale: revision {before} was known before it began"
 
 
-def _replay(feed: Feed, seen: Observations) -> None:
+def _replay(feed: WatchFeed, seen: Observations) -> None:
     changes, reads, acked = defaultdict(dict), defaultdict(list), defaultdict(list)
     for change in feed.changes:
         changes[change.revision][change.key] = change.value

@@ -9,8 +9,8 @@ from raft_py import AsyncRaftClient, RaftClient, RaftError
 
 from raft_harness.history import History, Operation
 from raft_harness.history_clients import DEADLINES_MS, KEYS, Client, send
-from raft_harness.load import Crowd, Outcome
-from raft_harness.namespaces import HostNode, HttpInside, NamespaceCluster
+from raft_harness.load import Outcome, WorkerGroup
+from raft_harness.namespaces import NamespaceCluster, NamespaceHttp, NamespaceNode
 
 ATTEMPTS = 8
 EXPECTED_CODES = {"no_leader", "unreachable", "timeout", "outcome_unknown", "overloaded", "shutting_down"}
@@ -20,10 +20,15 @@ class HttpClient(Client):
     """Sends each request once, to one node."""
 
     def __init__(
-        self, label: str, cluster: NamespaceCluster, history: History, seed: int, nodes: Sequence[HostNode]
+        self,
+        label: str,
+        cluster: NamespaceCluster,
+        history: History,
+        seed: int,
+        nodes: Sequence[NamespaceNode],
     ) -> None:
         super().__init__(label, cluster, history, seed)
-        self.doors = [HttpInside(cluster.hub, node.host, node.port) for node in nodes]
+        self.doors = [NamespaceHttp(cluster.hub, node.host, node.port) for node in nodes]
 
     def ask(self, operation: Operation) -> None:
         self.history.begin(operation)
@@ -44,7 +49,7 @@ class ReadingClient(HttpClient):
         return Operation(self.label, "get", self._random.choice(KEYS))
 
 
-class PersistentClient(HttpClient):
+class RetryingClient(HttpClient):
     """Prefers one node, and retries each write through any node until it is acknowledged.
 
     Retries use the same Idempotency-Key. Some writes are also retried after their acknowledgement.
@@ -60,7 +65,7 @@ class PersistentClient(HttpClient):
         for _ in range(ATTEMPTS):
             told = send(door, operation, self._random.choice(DEADLINES_MS))
             outcome = told if told is Outcome.ACKED or outcome is Outcome.REFUSED else outcome
-            if told is Outcome.ACKED or self._stop_asked.wait(self._pause()):
+            if told is Outcome.ACKED or self._stop_requested.wait(self._pause()):
                 break
             door = self._random.choice(self.doors)
         self.history.end(operation, outcome)
@@ -68,7 +73,7 @@ class PersistentClient(HttpClient):
             send(self._random.choice(self.doors), operation, 500)
 
 
-class ModuleClient(Client):
+class PythonClient(Client):
     """`raft_py.RaftClient`, which knows all nodes and retries by itself when that is safe."""
 
     def __init__(
@@ -90,7 +95,7 @@ class ModuleClient(Client):
             else:
                 take_item(operation, self.client.item(operation.key, consistency="stale", timeout=timeout))
         except RaftError as error:
-            self.history.end(operation, judge_error(error))
+            self.history.end(operation, classify_error(error))
         else:
             self.history.end(operation, Outcome.ACKED)
 
@@ -103,7 +108,7 @@ def take_item(operation: Operation, item: Any) -> None:
         operation.value, operation.revisions = item.value, [item.revision]
 
 
-def judge_error(error: RaftError) -> Outcome:
+def classify_error(error: RaftError) -> Outcome:
     """The outcome of a write that raised this exception. Re-raises one that no fault explains."""
     if error.code not in EXPECTED_CODES:
         raise error
@@ -121,15 +126,15 @@ class AsyncClient(Client):
         super().__init__(label, cluster, history, seed)
         self.endpoints = endpoints
 
-    def keep_asking(self) -> None:
+    def send_until_stopped(self) -> None:
         asyncio.run(self._main())
 
     async def _main(self) -> None:
         async with AsyncRaftClient(self.endpoints, timeout=2.0) as client:
-            await asyncio.gather(*(self._go_on(client) for _ in range(self.TASKS)))
+            await asyncio.gather(*(self._send_in_loop(client) for _ in range(self.TASKS)))
 
-    async def _go_on(self, client: AsyncRaftClient) -> None:
-        while not self._stop_asked.is_set():
+    async def _send_in_loop(self, client: AsyncRaftClient) -> None:
+        while not self._stop_requested.is_set():
             await asyncio.sleep(self._pause())
             operation, patience = self.draw(), self._random.choice(DEADLINES_MS) / 1000
             if self._random.random() < 0.05:
@@ -139,7 +144,7 @@ class AsyncClient(Client):
                 async with asyncio.timeout(patience):
                     await self._call(client, operation)
             except RaftError as error:
-                self.history.end(operation, judge_error(error))
+                self.history.end(operation, classify_error(error))
             except TimeoutError:  # asyncio's timeout cancels the call in flight
                 self.history.end(operation, Outcome.UNKNOWN)
             else:
@@ -156,20 +161,20 @@ class AsyncClient(Client):
             take_item(operation, await client.item(operation.key, consistency="stale"))
 
 
-class Clients(Crowd):
+class ChaosClients(WorkerGroup):
     """Three HTTP clients for each node, two of `raft_py`'s, and one for asyncio."""
 
     def __init__(self, cluster: NamespaceCluster, history: History, seed: int) -> None:
-        nodes = [node for node in cluster.nodes if isinstance(node, HostNode)]
+        nodes = [node for node in cluster.nodes if isinstance(node, NamespaceNode)]
         endpoints = [node.address for node in nodes]
         super().__init__([])
         for n, node in enumerate(nodes):
             self.threads.append(HttpClient(f"http-{n}", cluster, history, seed, [node]))
             self.threads.append(ReadingClient(f"read-{n}", cluster, history, seed, [node]))
             order = [node, *(other for other in nodes if other is not node)]
-            self.threads.append(PersistentClient(f"once-{n}", cluster, history, seed, order))
+            self.threads.append(RetryingClient(f"once-{n}", cluster, history, seed, order))
         self.threads.extend(
-            ModuleClient(f"module-{n}", cluster, history, seed, endpoints[n:] + endpoints[:n])
+            PythonClient(f"module-{n}", cluster, history, seed, endpoints[n:] + endpoints[:n])
             for n in range(2)
         )
         self.threads.append(AsyncClient("async", cluster, history, seed, endpoints[::-1]))

@@ -4,13 +4,8 @@ from collections.abc import Callable
 
 from raft_harness.cluster import Node
 from raft_harness.http import Unreachable
-from raft_harness.namespaces import HostNode, NamespaceCluster
+from raft_harness.namespaces import NamespaceCluster, NamespaceNode
 from raft_harness.waiting import eventually
-
-
-def _roles(node: Node) -> dict[str, str]:
-    members = node.http.get("/api/members").ok()["members"]
-    return {member["node_id"]: member["role"] for member in members}
 
 
 def _retry(attempt: Callable[[], bool], what: str) -> None:
@@ -31,7 +26,7 @@ def wait_until_all_vote(cluster: NamespaceCluster) -> None:
         for node in cluster:
             assert node.running, f"{node} has exited"
             node.http.get("/readyz").ok()
-            roles = _roles(node)
+            roles = node.member_roles()
             assert roles == expected, f"{node} lists {roles}"
         return True
 
@@ -44,7 +39,7 @@ def remove(cluster: NamespaceCluster, node: Node) -> None:
     def removed() -> bool:
         others = cluster.others(node)
         others[0].http.request("DELETE", f"/api/members/{node.node_id}")
-        return all(node.node_id not in _roles(other) for other in others)
+        return all(node.node_id not in other.member_roles() for other in others)
 
     _retry(removed, f"{node} is removed")
 
@@ -57,15 +52,15 @@ def add(cluster: NamespaceCluster, node: Node) -> None:
         other.http.post("/api/members?timeout_ms=1000", {"node_id": node.node_id, "address": node.address})
         # Entries commit in order, so after a write no election can undo the addition.
         return (
-            node.node_id in _roles(other)
+            node.node_id in other.member_roles()
             and other.http.set_key("added", 1).ok()
-            and node.node_id in _roles(other)
+            and node.node_id in other.member_roles()
         )
 
     _retry(added, f"{node} is added")
 
 
-def reinstall(node: HostNode) -> None:
+def reinstall(node: NamespaceNode) -> None:
     """Gives a stopped node an empty disk and a new name. It joins at its next start."""
     node.wipe()
     name, _, generation = node.node_id.partition("-")

@@ -7,7 +7,7 @@ import statistics
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
-from raft_harness.chaos_faults import Arena, Episode
+from raft_harness.chaos_faults import FaultInjector, FaultPeriod
 from raft_harness.cluster import Cluster
 from raft_harness.history import History
 
@@ -31,7 +31,7 @@ def median(found: Iterable[Gap]) -> float:
     return statistics.median([end - begin for begin, end in found] or [0])
 
 
-def overlapping(found: Iterable[Gap], episode: Episode) -> list[Gap]:
+def overlapping(found: Iterable[Gap], episode: FaultPeriod) -> list[Gap]:
     return [gap for gap in found if gap[0] < episode.end and gap[1] > episode.begin]
 
 
@@ -63,7 +63,7 @@ def operations(history: History) -> list[str]:
     return table(rows)
 
 
-def faults(episodes: Sequence[Episode], all_gaps: Sequence[Gap], connected: Sequence[Gap]) -> list[str]:
+def faults(episodes: Sequence[FaultPeriod], all_gaps: Sequence[Gap], connected: Sequence[Gap]) -> list[str]:
     rows: list[list[object]] = [
         ["fault", "times", "longest gap", "… while a majority was connected and alive"]
     ]
@@ -78,15 +78,15 @@ def faults(episodes: Sequence[Episode], all_gaps: Sequence[Gap], connected: Sequ
 
 
 def report(
-    history: History, arena: Arena, episodes: Sequence[Episode], recoveries: Sequence[float]
+    history: History, arena: FaultInjector, episodes: Sequence[FaultPeriod], recoveries: Sequence[float]
 ) -> list[str]:
     """The statistics of a finished run."""
     acked = sorted(history.acked_writes)
-    begin, end = arena.majority_spells[0][0], arena.majority_spells[-1][1]
+    begin, end = arena.quorum_periods[0][0], arena.quorum_periods[-1][1]
     all_gaps = gaps(acked, [(begin, end)])
-    connected = gaps(acked, arena.majority_spells)
+    connected = gaps(acked, arena.quorum_periods)
     seconds = (end - begin) / 1e9
-    able = sum(end - begin for begin, end in arena.majority_spells) / 1e9
+    able = sum(end - begin for begin, end in arena.quorum_periods) / 1e9
     led, term = elections(arena.cluster)
     return [
         f"{seconds:.0f} s, {len(episodes)} faults, {len(history.operations):,} operations"

@@ -9,9 +9,19 @@ from contextlib import contextmanager, suppress
 from raft_py import CompactedError, Lock, RaftClient, RaftError
 
 from raft_harness.chaos_apis import Compacted, EtcdApi, HttpApi, LeaseGone, Unavailable, number
-from raft_harness.chaos_checks import LAST_TXN, LOCK, ROOT, Change, Condition, Feed, Observations, Read, Txn
-from raft_harness.chaos_clients import judge_error
-from raft_harness.load import Crowd, Outcome, Worker
+from raft_harness.chaos_checks import (
+    LAST_TXN,
+    LOCK,
+    ROOT,
+    Change,
+    Condition,
+    Observations,
+    Read,
+    Txn,
+    WatchFeed,
+)
+from raft_harness.chaos_clients import classify_error
+from raft_harness.load import Outcome, Worker, WorkerGroup
 from raft_harness.namespaces import NamespaceCluster, inside
 from raft_harness.waiting import eventually
 
@@ -36,13 +46,13 @@ class Workload(Worker):
             inside(self.cluster.hub),
             RaftClient(self.cluster.endpoints.split(","), timeout=2) as self.client,
         ):
-            while not self._stop_asked.wait(self.chance.uniform(0.02, 0.1)):
+            while not self._stop_requested.wait(self.chance.uniform(0.02, 0.1)):
                 try:
                     self.step()
                 except Unavailable:
                     pass
                 except RaftError as error:
-                    judge_error(error)
+                    classify_error(error)
 
     def step(self) -> None:
         raise NotImplementedError
@@ -71,7 +81,7 @@ class Workload(Worker):
         return lease
 
 
-class Transfers(Workload):
+class TransferWorkload(Workload):
     """Moves money between accounts with compare-and-swap."""
 
     def step(self) -> None:
@@ -86,7 +96,7 @@ class Transfers(Workload):
         self.txn(conditions, writes)
 
 
-class Leases(Workload):
+class LeaseWorkload(Workload):
     """Renews a lease for a while, then revokes it or waits for its expiry."""
 
     def step(self) -> None:
@@ -98,7 +108,7 @@ class Leases(Workload):
         try:
             self.api.attach(lease, key)
             while renewals > 0 or not revokes:
-                if self._stop_asked.wait(0.15):
+                if self._stop_requested.wait(0.15):
                     return
                 renewals -= 1
                 with suppress(Unavailable):
@@ -119,7 +129,7 @@ class Leases(Workload):
         self.successes += 1
 
 
-class Locks(Workload):
+class LockWorkload(Workload):
     """Increments a counter under a lock. Only the lock keeps two increments apart."""
 
     def step(self) -> None:
@@ -150,21 +160,21 @@ class Locks(Workload):
                 self.api.revoke(lease)
 
 
-class Watches(Workload):
+class WatchWorkload(Workload):
     """Lists all keys and follows their changes from node to node. After a compaction, it lists them again."""
 
-    feed: Feed | None = None
+    feed: WatchFeed | None = None
 
     def step(self) -> None:
         if self.feed is None:
-            self.feed = Feed(self.label, self.read(ROOT))
+            self.feed = WatchFeed(self.label, self.read(ROOT))
             self.seen.feeds.append(self.feed)
         watch = self.api.watch if isinstance(self.api, EtcdApi) else self._python_watch
         try:
             for changes in watch(ROOT, self.feed.reached):
                 self.feed.changes += changes
                 self.successes += len(changes)
-                if self._stop_asked.is_set():
+                if self._stop_requested.is_set():
                     return
         except (Compacted, CompactedError):
             self.feed = None
@@ -178,11 +188,11 @@ class Watches(Workload):
                 yield [Change(c.revision, c.key, None if c.deleted else number(c.value)) for c in changes]
 
 
-class Workloads(Crowd):
+class Workloads(WorkerGroup):
     """Every workload on both APIs. Each implementation of the lock also competes with itself."""
 
     def __init__(self, cluster: NamespaceCluster, seen: Observations, seed: int) -> None:
-        kinds = enumerate([Watches, Transfers, Leases, Locks, Locks])
+        kinds = enumerate([WatchWorkload, TransferWorkload, LeaseWorkload, LockWorkload, LockWorkload])
         super().__init__(
             [kind(api, n, cluster, seen, seed) for n, kind in kinds for api in (HttpApi, EtcdApi)]
         )
@@ -197,10 +207,10 @@ class Workloads(Crowd):
     def finish(self) -> None:
         """In a healthy cluster: all workloads recover, all leases expire, and the watches catch up."""
         self.wait_for_progress()
-        watchers = [thread for thread in self.threads if isinstance(thread, Watches)]
+        watchers = [thread for thread in self.threads if isinstance(thread, WatchWorkload)]
         for thread in self.threads:
             if thread not in watchers:
-                thread.ask_to_stop()
+                thread.request_stop()
                 thread.join(30)
         node = self.cluster[0]
         eventually(lambda: not node.http.get("/api/leases").ok()["leases"], "all leases expire")

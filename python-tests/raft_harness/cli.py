@@ -9,7 +9,7 @@ from raft_harness.process import clean_environment, server_binary
 
 
 @dataclass(frozen=True)
-class Done:
+class CommandResult:
     """The exit code and output of a command."""
 
     code: int
@@ -31,7 +31,7 @@ def run(
     env: Mapping[str, str] | None = None,
     stdin: str = "",
     timeout: float = 30,
-) -> Done:
+) -> CommandResult:
     """Runs a command to completion."""
     done = subprocess.run(
         command,
@@ -43,7 +43,7 @@ def run(
         env={**clean_environment(), **(env or {})},
         check=False,
     )
-    return Done(done.returncode, done.stdout, done.stderr)
+    return CommandResult(done.returncode, done.stdout, done.stderr)
 
 
 def raft_server(
@@ -52,6 +52,6 @@ def raft_server(
     env: Mapping[str, str] | None = None,
     stdin: str = "",
     timeout: float = 30,
-) -> Done:
+) -> CommandResult:
     """Runs `raft-server ARGUMENTS…` to completion."""
     return run([server_binary(), *arguments], directory, env, stdin, timeout)

@@ -10,7 +10,7 @@ from raft_harness.cluster import Cluster
 from raft_harness.process import clean_environment, server_binary
 
 
-class ShellWriter(threading.Thread):
+class CliWriter(threading.Thread):
     """Pipes `set` commands into `raft-server client` until it is stopped."""
 
     def __init__(self, endpoints: str, label: str) -> None:
@@ -54,11 +54,11 @@ class ShellWriter(threading.Thread):
         self._process.wait()
 
 
-class ShellWriters:
+class CliWriters:
     """Several writers, as a context manager that stops them."""
 
     def __init__(self, cluster: Cluster, count: int) -> None:
-        self.writers = [ShellWriter(cluster.endpoints, f"w{n}") for n in range(count)]
+        self.writers = [CliWriter(cluster.endpoints, f"w{n}") for n in range(count)]
 
     def __enter__(self) -> Self:
         for writer in self.writers:

@@ -14,7 +14,7 @@ from raft_harness.ports import free_ports
 from raft_harness.process import Process, server_binary
 from raft_harness.waiting import eventually
 
-PAGE = 1000
+PAGE_SIZE = 1000
 # For tests that assert that there was no election: a busy host must not cause one.
 LONG_ELECTION_TIMEOUTS = ("--election-timeout-min", "1000", "--election-timeout-max", "2000")
 
@@ -60,7 +60,7 @@ class Node:
         self.paused = False
         return self
 
-    def said(self) -> str:
+    def log_text(self) -> str:
         """Its log output since the last start."""
         return self.log.read_bytes()[self._log_start :].decode(errors="replace")
 
@@ -120,12 +120,12 @@ class Node:
         found: dict[str, Any] = self.http.get("/api/why").ok()
         return found
 
-    def problem_codes(self) -> set[str]:
-        """The codes in `/api/why`; empty if the node is unreachable."""
-        try:
-            return {reason["code"] for reason in self.why()["reasons"]}
-        except Unreachable:
-            return set()
+    def problem_codes(self) -> list[str]:
+        """The codes in `/api/why`, the most important first."""
+        return [reason["code"] for reason in self.why()["reasons"]]
+
+    def problem_codes_if_reachable(self) -> list[str]:
+        return _if_reachable(self.problem_codes) or []
 
     def member_roles(self) -> dict[str, str]:
         """The role of each member, as this node reports it."""
@@ -143,26 +143,26 @@ class Node:
 
     def wait_healthy(self, timeout: float = 30.0) -> "Node":
         """Waits until it knows a leader."""
-        eventually(lambda: _reached(self.is_healthy), f"{self} is healthy", timeout)
+        eventually(lambda: _if_reachable(self.is_healthy), f"{self} is healthy", timeout)
         return self
 
     def wait_without_leader(self, timeout: float = 30.0) -> None:
         """Waits until it reports that it has no leader."""
         eventually(
-            lambda: _reached(lambda: self.http.get("/health").status == 503),
+            lambda: _if_reachable(lambda: self.http.get("/health").status == 503),
             f"{self} knows no leader",
             timeout,
         )
 
-    def wait_answering(self, timeout: float = 30.0) -> "Node":
+    def wait_responding(self, timeout: float = 30.0) -> "Node":
         """Waits until it responds to HTTP, whether or not it is healthy."""
-        eventually(lambda: self.running and _reached(self.status), f"{self} answers", timeout)
+        eventually(lambda: self.running and _if_reachable(self.status), f"{self} answers", timeout)
         return self
 
     def set_eventually(self, key: str, value: Any, timeout: float = 30.0) -> None:
         """Retries a write until it is acknowledged."""
         eventually(
-            lambda: _reached(lambda: self.http.set_key(key, value).status == 200),
+            lambda: _if_reachable(lambda: self.http.set_key(key, value).status == 200),
             f"{self} writes {key}",
             timeout,
         )
@@ -172,7 +172,7 @@ class Node:
         found: dict[str, Any] = {}
         after = ""
         while True:
-            paging = f"limit={PAGE}" + (f"&after={quote(after, safe='')}" if after else "")
+            paging = f"limit={PAGE_SIZE}" + (f"&after={quote(after, safe='')}" if after else "")
             page = self.http.get(f"/api/state_machine?consistency=stale&{paging}").ok()["state_machine"]
             if not page:
                 return found
@@ -181,7 +181,7 @@ class Node:
             after = max(page, key=str.encode)
 
 
-class Joining(Node):
+class JoiningNode(Node):
     """A node that starts with `--join` instead of `--peers`."""
 
     def command(self) -> list[str | Path]:
@@ -189,7 +189,7 @@ class Joining(Node):
         return [server_binary(), self.node_id, str(self.port), *join, *self.cluster.arguments]
 
 
-def _reached(attempt: Any) -> Any:
+def _if_reachable(attempt: Any) -> Any:
     try:
         return attempt()
     except Unreachable:
@@ -285,7 +285,7 @@ class Cluster:
         views: dict[tuple[str, int], set[str]] = {}
         leads: set[tuple[str, int]] = set()
         for node in self.alive:
-            status = _reached(node.status)
+            status = _if_reachable(node.status)
             if status is None or status["leader_id"] is None:
                 continue
             view = (status["leader_id"], status["term"])
@@ -314,7 +314,7 @@ class Cluster:
         """
 
         def applied() -> bool:
-            statuses = [_reached(node.status) for node in self.alive]
+            statuses = [_if_reachable(node.status) for node in self.alive]
             if None in statuses:
                 return False
             ends = {(s["last_applied"], s["last_log_index"], s["term"]) for s in statuses}

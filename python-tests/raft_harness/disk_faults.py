@@ -8,48 +8,44 @@ from pathlib import Path
 import pytest
 
 from raft_harness.cluster import Cluster, Node
-from raft_harness.preload import Control
+from raft_harness.preload import PreloadControl
 
 
-class SickNode(Node):
+class FaultyDiskNode(Node):
     """A node whose disk faults are injected by a preloaded library."""
 
     def __init__(self, cluster: Cluster, node_id: str, port: int) -> None:
         super().__init__(cluster, node_id, port)
-        self._control = Control(self, "sick_disk")
+        self._control = PreloadControl(self, "disk_faults")
 
     def command(self) -> list[str | Path]:
-        return self._control.before(super().command())
+        return self._control.wrap(super().command())
 
-    def disk(self, sickness: str) -> None:
-        """Sets the fault mode. `sick_disk.c` lists the modes."""
-        self._control.tell(sickness)
+    def set_disk_fault(self, sickness: str) -> None:
+        """Sets the fault mode. `disk_faults.c` lists the modes."""
+        self._control.write(sickness)
 
-    def disk_recovers(self) -> None:
-        self._control.withdraw()
-
-    def codes(self) -> list[str]:
-        """The codes in `/api/why`, the most important first."""
-        return [reason["code"] for reason in self.why()["reasons"]]
+    def clear_disk_fault(self) -> None:
+        self._control.clear()
 
 
-class SickCluster(Cluster):
+class FaultyDiskCluster(Cluster):
     """A cluster of such nodes."""
 
     def _make_nodes(self, size: int) -> list[Node]:
-        return [SickNode(self, node.node_id, node.port) for node in super()._make_nodes(size)]
+        return [FaultyDiskNode(self, node.node_id, node.port) for node in super()._make_nodes(size)]
 
-    def sick(self, node: Node) -> SickNode:
-        assert isinstance(node, SickNode)
+    def faulty(self, node: Node) -> FaultyDiskNode:
+        assert isinstance(node, FaultyDiskNode)
         return node
 
     def close(self) -> None:
         for node in self.nodes:
-            self.sick(node).disk_recovers()
+            self.faulty(node).clear_disk_fault()
         super().close()
 
 
-class OwnDisk:
+class PrivateMount:
     """A file system in a private mount namespace, which disappears with the process that holds it."""
 
     def __init__(self, directory: Path, mount: str) -> None:
@@ -63,7 +59,7 @@ class OwnDisk:
             pytest.skip("mounting needs root")
         self.seen = Path(f"/proc/{self._holder.pid}/root{directory}")
 
-    def entered(self, working_directory: Path) -> list[str]:
+    def enter_command(self, working_directory: Path) -> list[str]:
         """The prefix that runs a command inside the namespace."""
         enter = ["nsenter", f"--target={self._holder.pid}", "--mount"]
         # A directory opened before entering the namespace would be the one under the mount point.
@@ -79,7 +75,7 @@ class OwnDisk:
         self._holder.wait()
 
 
-class SmallDisk(OwnDisk):
+class SmallDisk(PrivateMount):
     """A small file system that is easy to fill."""
 
     def __init__(self, directory: Path, mebibytes: int) -> None:
@@ -97,11 +93,11 @@ class SmallDisk(OwnDisk):
                     if error.errno != errno.ENOSPC:
                         raise
 
-    def make_room(self) -> None:
+    def free_space(self) -> None:
         self._filler.unlink(missing_ok=True)
 
 
-class FragileDisk(OwnDisk):
+class RemountableDisk(PrivateMount):
     """An ext4 file system that the kernel makes read-only after an error, as most distributions set it up."""
 
     def __init__(self, directory: Path, mebibytes: int) -> None:
@@ -120,7 +116,7 @@ class FragileDisk(OwnDisk):
         # e2fsck exits with 1 if it has corrected errors.
         script = f'umount "$1" && {{ e2fsck -fp {self._image} >&2 || [ $? = 1 ]; }} && {self._mount}'
         directory = str(self._directory)
-        subprocess.run([*self.entered(Path("/")), "sh", "-c", script, "sh", directory], check=True)
+        subprocess.run([*self.enter_command(Path("/")), "sh", "-c", script, "sh", directory], check=True)
 
 
 class SmallDiskNode(Node):
@@ -132,11 +128,7 @@ class SmallDiskNode(Node):
         self.disk = SmallDisk(self.data, mebibytes=120)
 
     def command(self) -> list[str | Path]:
-        return [*self.disk.entered(self.cluster.directory), *super().command()]
-
-    def codes(self) -> list[str]:
-        """The codes in `/api/why`, the most important first."""
-        return [reason["code"] for reason in self.why()["reasons"]]
+        return [*self.disk.enter_command(self.cluster.directory), *super().command()]
 
     def has_reserve(self) -> bool:
         return (self.disk.seen / "reserve").exists()
@@ -158,31 +150,31 @@ class SmallDiskCluster(Cluster):
             self.small(node).disk.close()
 
 
-class FragileNode(Node):
+class RemountableDiskNode(Node):
     """A node whose disk can become read-only."""
 
     def __init__(self, cluster: Cluster, node_id: str, port: int) -> None:
         super().__init__(cluster, node_id, port)
-        self.disk = FragileDisk(self.data, mebibytes=200)
+        self.disk = RemountableDisk(self.data, mebibytes=200)
 
     def command(self) -> list[str | Path]:
-        return [*self.disk.entered(self.cluster.directory), *super().command()]
+        return [*self.disk.enter_command(self.cluster.directory), *super().command()]
 
 
-class FragileCluster(Cluster):
+class RemountableDiskCluster(Cluster):
     """A cluster of such nodes."""
 
     def _make_nodes(self, size: int) -> list[Node]:
-        return [FragileNode(self, node.node_id, node.port) for node in super()._make_nodes(size)]
+        return [RemountableDiskNode(self, node.node_id, node.port) for node in super()._make_nodes(size)]
 
-    def fragile(self, node: Node) -> FragileNode:
-        assert isinstance(node, FragileNode)
+    def remountable(self, node: Node) -> RemountableDiskNode:
+        assert isinstance(node, RemountableDiskNode)
         return node
 
     def close(self) -> None:
         super().close()
         for node in self.nodes:
-            self.fragile(node).disk.close()
+            self.remountable(node).disk.close()
 
 
 def limit_descriptors(node: Node, count: int) -> None:

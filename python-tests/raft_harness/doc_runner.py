@@ -63,7 +63,7 @@ FILE = re.compile(r"(?:#|//!?|/\*) ([\w-]+\.[a-z]+)\b")
 FENCE = re.compile(r"( *)```(\w*)$")
 HIDDEN = "<!-- test"
 # What differs from run to run: revisions and the like, times, ids, and numbers in the columns of a table.
-VARIES = re.compile(
+VARIABLE_OUTPUT = re.compile(
     r"((?:\b(?:revision|created|term|index|lease|pid)|_index|_term|_ms)\W{1,3})\d+(?:\.\d+)?\b"
     r"|\b\d+(?:\.\d+)?(?= ?m?s\b)"
     r"|\b[0-9a-f]{16,32}\b"
@@ -185,16 +185,16 @@ def _take_console(session: Session, lines: list[str], start: int) -> None:
 
 
 def matches(shown: list[str], printed: list[str]) -> bool:
-    """Whether the lines are the same, except for what `VARIES` finds.
+    """Whether the lines are the same, except for what `VARIABLE_OUTPUT` finds.
 
     `…` stands for any text, and alone on a line for any lines.
     """
-    return _same(shown, printed) or _same(list(map(_alike, shown)), list(map(_alike, printed)))
+    return _same(shown, printed) or _same(list(map(_normalize, shown)), list(map(_normalize, printed)))
 
 
-def _alike(line: str) -> str:
+def _normalize(line: str) -> str:
     """Masks what differs between runs, including column widths, which depend on the numbers."""
-    return re.sub(r"  +", "  ", VARIES.sub(lambda found: (found[1] or "") + "#", line))
+    return re.sub(r"  +", "  ", VARIABLE_OUTPUT.sub(lambda found: (found[1] or "") + "#", line))
 
 
 def _same(shown: list[str], printed: list[str]) -> bool:
@@ -211,7 +211,7 @@ def differences(session: Session, printed: list[list[str]]) -> list[tuple[Step, 
     return [(step, lines) for step, lines in pairs if not matches(step.shown, lines)]
 
 
-def told(found: list[tuple[Step, list[str]]]) -> str:
+def format_differences(found: list[tuple[Step, list[str]]]) -> str:
     """Formats the differences for a failure message."""
     parts = []
     for step, printed in found:
@@ -266,14 +266,17 @@ def _script(session: Session, directory: Path) -> str:
         elif kind:
             (directory / "home" / kind).write_text(text)
         else:
-            lines += [f"{{ {text}\n}} >../terminal{terminals} 2>&1 </dev/null &", _runs(text, terminals)]
+            lines += [
+                f"{{ {text}\n}} >../terminal{terminals} 2>&1 </dev/null &",
+                _is_running(text, terminals),
+            ]
             terminals += 1
             if text == DOCUMENTED[-1] and ("", DOCUMENTED[0]) in session.parts:
                 lines.append("led")
     return "\n".join([*lines, "exit 0", ""])
 
 
-def _runs(command: str, terminal: int) -> str:
+def _is_running(command: str, terminal: int) -> str:
     """Waits as a reader would, until the node responds or the cluster reports that it is running."""
     if port := re.search(r" [^-\s]\S* (\d{4,5})\b", command):
         return f"eventually curl -s -o /dev/null localhost:{port[1]}/health"
@@ -283,7 +286,7 @@ def _runs(command: str, terminal: int) -> str:
 def check(session: Session, directory: Path) -> None:
     """Runs a session, and fails if the output of a step differs from the page."""
     found = differences(session, run(session, directory))
-    assert not found, told(found)
+    assert not found, format_differences(found)
 
 
 def rewrite(page: Path) -> int:

@@ -14,10 +14,10 @@ from raft_harness.process import build_directory
 
 LIBRARY = build_directory() / "libraft.so"
 REQUEST_TIMEOUT_MS = 1000
-PATIENCE_MS = 20_000
+WAIT_TIMEOUT_MS = 20_000
 
 
-class Embedded(Node):
+class EmbeddedNode(Node):
     """Each call returns "ok" or the code of its error. The object `Echo` responds with `response`."""
 
     def __init__(self, cluster: Cluster, node_id: str, port: int) -> None:
@@ -31,7 +31,7 @@ class Embedded(Node):
     def running(self) -> bool:
         return self._is_started
 
-    def start(self) -> "Embedded":
+    def start(self) -> "EmbeddedNode":
         self._open()
         self._is_started = True
         return self
@@ -53,7 +53,7 @@ def _outcome(call: Callable[[], object]) -> str:
     return "ok"
 
 
-class InPython(Embedded):
+class PythonEmbeddedNode(EmbeddedNode):
     def _open(self) -> None:
         host = self
 
@@ -111,7 +111,7 @@ _Apply = ctypes.CFUNCTYPE(None, ctypes.c_void_p, ctypes.POINTER(_Command), ctype
 _Ignore = ctypes.CFUNCTYPE(None)
 
 
-class _Machine(ctypes.Structure):
+class _StateMachine(ctypes.Structure):
     _fields_ = (
         ("size", ctypes.c_size_t),
         ("name", ctypes.c_char_p),
@@ -125,12 +125,12 @@ class _Machine(ctypes.Structure):
     )
 
 
-class InC(Embedded):
+class CEmbeddedNode(EmbeddedNode):
     def _open(self) -> None:
         raft = self.raft = Library(LIBRARY)
         ignore = _Ignore(lambda: None)
-        size = ctypes.sizeof(_Machine)
-        self._machine = _Machine(size, b"Echo", 1, None, _Apply(self._apply), ignore, ignore, ignore)
+        size = ctypes.sizeof(_StateMachine)
+        self._machine = _StateMachine(size, b"Echo", 1, None, _Apply(self._apply), ignore, ignore, ignore)
         config = raft.made("raft_node_config_new", self.node_id.encode(), self.port)
         members = "raft_node_config_set_join" if self.join else "raft_node_config_set_peers"
         raft.ok(members, config, (self.join or self.cluster.peers).encode())
@@ -175,7 +175,9 @@ class InC(Embedded):
     def watch(self) -> str:
         place = self._out("raft_watch_free")
         self._watch = self._result
-        return self._code(self.raft.raft_node_watch(self.node, b"prefix=quiet", PATIENCE_MS, place))
+        return self._code(self.raft.raft_node_watch(self.node, b"prefix=quiet", WAIT_TIMEOUT_MS, place))
 
     def next_change(self) -> str:
-        return self._code(self.raft.raft_watch_next(self._watch, PATIENCE_MS, self._out("raft_string_free")))
+        return self._code(
+            self.raft.raft_watch_next(self._watch, WAIT_TIMEOUT_MS, self._out("raft_string_free"))
+        )

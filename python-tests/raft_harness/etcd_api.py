@@ -40,7 +40,7 @@ def etcdctl(endpoints: str, *arguments: str | Path) -> subprocess.CompletedProce
     return subprocess.run(command, env=env, capture_output=True, text=True, timeout=60, check=False)
 
 
-class Chunks:
+class ChunkedResponse:
     """A streaming call of the JSON gateway, whose response is read chunk by chunk."""
 
     def __init__(self, node: Node, path: str, body: object, headers: str = "") -> None:
@@ -98,7 +98,7 @@ def decode(message: bytes) -> dict[int, list[Any]]:
 
 
 @dataclass
-class Stream:
+class GrpcStream:
     """What has been received on a call's stream."""
 
     headers: dict[str, str] = field(default_factory=dict)
@@ -109,12 +109,12 @@ class Stream:
     reset: int | None = None
 
 
-class Grpc:
+class GrpcConnection:
     """A gRPC connection. `window` is the flow-control window of each stream."""
 
     def __init__(self, node: Node, window: int = 1 << 30) -> None:
         self.socket: socket.socket = node.http.connect()
-        self.streams: dict[int, Stream] = defaultdict(Stream)
+        self.streams: dict[int, GrpcStream] = defaultdict(GrpcStream)
         self.goaway: int | None = None
         self._file = self.socket.makefile("rb")
         self._last = -1

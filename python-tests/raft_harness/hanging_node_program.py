@@ -11,7 +11,7 @@ from pathlib import Path
 from raft_py import RaftNode
 
 
-class Waits:
+class BlockingStateMachine:
     """Blocks in a command until the command's file is deleted."""
 
     def apply(self, file: str) -> None:
@@ -22,7 +22,7 @@ class Waits:
 def main() -> None:
     node_id, port, peers, data_dir = sys.argv[1:]
     members = dict(peer.split("=") for peer in peers.split(","))
-    with RaftNode(node_id, int(port), peers=members, data_dir=data_dir, state_machine=Waits()):
+    with RaftNode(node_id, int(port), peers=members, data_dir=data_dir, state_machine=BlockingStateMachine()):
         signal.pause()
 
 

@@ -104,7 +104,7 @@ def with_a_stale_read(history: History) -> History:
     return tampered
 
 
-def assert_it_bites(history: History, path: Path) -> None:
+def assert_checker_rejects_stale_read(history: History, path: Path) -> None:
     """Checks the checker: it must reject the history once its last read is made stale."""
     tampered = with_a_stale_read(history)
     tampered.write(path)

@@ -6,8 +6,8 @@ from typing import Any
 
 from raft_harness.cluster import Cluster
 from raft_harness.history import History, Operation
-from raft_harness.http import Http, Reply, Unreachable
-from raft_harness.load import Outcome, Worker, judge
+from raft_harness.http import Http, Response, Unreachable
+from raft_harness.load import Outcome, Worker, classify_response
 from raft_harness.namespaces import NamespaceCluster, inside
 
 KEYS = [f"k{n}" for n in range(12)]
@@ -30,11 +30,11 @@ class Client(Worker):
     def work(self) -> None:
         # For the thread's whole lifetime, because native clients also connect from it.
         with inside(self.hub) if self.hub is not None else nullcontext():
-            self.keep_asking()
+            self.send_until_stopped()
 
-    def keep_asking(self) -> None:
+    def send_until_stopped(self) -> None:
         try:
-            while not self._stop_asked.wait(self._pause()):
+            while not self._stop_requested.wait(self._pause()):
                 self.ask(self.draw())
         finally:
             self.close()
@@ -65,13 +65,13 @@ def send(door: Http, operation: Operation, deadline_ms: int) -> Outcome:
         reply = _request(door, operation, deadline_ms, headers)
     except Unreachable as error:
         return Outcome.UNKNOWN if error.sent else Outcome.REFUSED
-    outcome = judge(reply)
+    outcome = classify_response(reply)
     if outcome is Outcome.ACKED:
         _take(operation, reply.json())
     return outcome
 
 
-def _request(door: Http, operation: Operation, deadline_ms: int, headers: dict[str, str]) -> Reply:
+def _request(door: Http, operation: Operation, deadline_ms: int, headers: dict[str, str]) -> Response:
     query, timeout = f"timeout_ms={deadline_ms}", deadline_ms / 1000 + 0.5
     if operation.kind == "set":
         body = {"key": operation.key, "value": operation.value}

@@ -18,7 +18,7 @@ class Unreachable(Exception):
 
 
 @dataclass(frozen=True)
-class Reply:
+class Response:
     """An HTTP response."""
 
     status: int
@@ -68,7 +68,7 @@ class Http:
         body: Any = None,
         headers: Mapping[str, str] | None = None,
         timeout: float | None = None,
-    ) -> Reply:
+    ) -> Response:
         """Sends a request; a body that is not bytes goes as JSON. Raises Unreachable."""
         content = {} if body is None or isinstance(body, bytes) else {"content-type": "application/json"}
         data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
@@ -76,7 +76,7 @@ class Http:
         try:
             connection.request(method, path, data, {**content, **self.headers, **(headers or {})})
             answer = connection.getresponse()
-            reply = Reply(answer.status, {k.lower(): v for k, v in answer.getheaders()}, answer.read())
+            reply = Response(answer.status, {k.lower(): v for k, v in answer.getheaders()}, answer.read())
         except (OSError, http.client.HTTPException) as error:
             self.close()
             raise Unreachable(f"{method} {path} to port {self.port}: {error!r}", sent=True) from error
@@ -96,7 +96,7 @@ class Http:
         self._connection.sock.settimeout(timeout)
         return self._connection
 
-    def get(self, path: str, timeout: float | None = None) -> Reply:
+    def get(self, path: str, timeout: float | None = None) -> Response:
         return self.request("GET", path, timeout=timeout)
 
     def post(
@@ -105,16 +105,16 @@ class Http:
         body: Any,
         headers: Mapping[str, str] | None = None,
         timeout: float | None = None,
-    ) -> Reply:
+    ) -> Response:
         return self.request("POST", path, body, headers, timeout)
 
     def set_key(
         self, key: str, value: Any, headers: Mapping[str, str] | None = None, timeout: float | None = None
-    ) -> Reply:
+    ) -> Response:
         return self.post("/api/set", {"key": key, "value": value}, headers, timeout)
 
-    def get_key(self, key: str, consistency: str = "linearizable", timeout: float | None = None) -> Reply:
+    def get_key(self, key: str, consistency: str = "linearizable", timeout: float | None = None) -> Response:
         return self.get(f"/api/get/{quote(key, safe='')}?consistency={consistency}", timeout)
 
-    def delete_key(self, key: str) -> Reply:
+    def delete_key(self, key: str) -> Response:
         return self.post("/api/delete", {"key": key})

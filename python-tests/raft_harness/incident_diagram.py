@@ -35,7 +35,7 @@ class Message:
 
 
 @dataclass(frozen=True)
-class Told:
+class IncidentText:
     """The text of the displayed incident. The steps are without their timestamps."""
 
     cause: str
@@ -45,11 +45,11 @@ class Told:
     messages: list[Message]
 
 
-def told(page: Page) -> Told:
+def read_incident(page: Page) -> IncidentText:
     picture = page.locator(".picture")
     rows: list[list[Any]] = picture.locator(".table tbody tr").evaluate_all(MESSAGES)
     steps = picture.locator(".story:not([hidden]) .steps li")
-    return Told(
+    return IncidentText(
         cause=picture.get_attribute("data-cause") or "",
         title=picture.locator(".headline").inner_text(),
         facts=picture.locator(".subline").inner_text(),

@@ -53,15 +53,15 @@ class LedgerNode(Node):
     def caught_up(self) -> tuple[float, int]:
         """Waits until it has all payments. Returns the seconds that took, and how many it has applied."""
         found = eventually(
-            lambda: re.search(r"caught up: (\S+) (\d+)\n", self.said()), f"{self} catches up", 90
+            lambda: re.search(r"caught up: (\S+) (\d+)\n", self.log_text()), f"{self} catches up", 90
         )
         return float(found[1]), int(found[2])
 
     def has_unpacked(self) -> bool:
-        return "unpacking the snapshot" in self.said()
+        return "unpacking the snapshot" in self.log_text()
 
 
-class Ledgers(Cluster):
+class LedgerCluster(Cluster):
     """A cluster of such processes."""
 
     def _make_nodes(self, size: int) -> list[Node]:

@@ -15,7 +15,7 @@ from types import TracebackType
 from typing import Any, Self
 
 from raft_harness.cluster import Node
-from raft_harness.http import Http, Reply, Unreachable
+from raft_harness.http import Http, Response, Unreachable
 from raft_harness.waiting import eventually
 
 
@@ -30,7 +30,7 @@ class Outcome(Enum):
 REFUSALS = {(429, "overloaded"), (503, "no_leader"), (503, "shutting_down")}
 
 
-def judge(reply: Reply) -> Outcome:
+def classify_response(reply: Response) -> Outcome:
     """Maps a response to an outcome. Any response that the API does not document is an error."""
     if reply.status == 200:
         return Outcome.ACKED
@@ -52,7 +52,7 @@ class Write:
 
 
 @dataclass
-class Tally:
+class WriteStats:
     """The counts of outcomes, and the problems that the check found."""
 
     acked: int = 0
@@ -70,13 +70,13 @@ class Tally:
 
 
 class Worker(threading.Thread):
-    """A thread of a `Crowd`. It works until `_stop_asked` is set."""
+    """A thread of a `WorkerGroup`. It works until `_stop_asked` is set."""
 
     def __init__(self, label: str) -> None:
         super().__init__(daemon=True)
         self.label = label
         self.error: BaseException | None = None
-        self._stop_asked = threading.Event()
+        self._stop_requested = threading.Event()
 
     def run(self) -> None:
         try:
@@ -87,11 +87,11 @@ class Worker(threading.Thread):
     def work(self) -> None:
         raise NotImplementedError
 
-    def ask_to_stop(self) -> None:
-        self._stop_asked.set()
+    def request_stop(self) -> None:
+        self._stop_requested.set()
 
 
-class Crowd:
+class WorkerGroup:
     """A context manager that runs worker threads."""
 
     def __init__(self, threads: Sequence[Worker]) -> None:
@@ -106,7 +106,7 @@ class Crowd:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         for thread in self.threads:
-            thread.ask_to_stop()
+            thread.request_stop()
         deadline = time.monotonic() + 30
         for thread in self.threads:
             thread.join(max(0.0, deadline - time.monotonic()))
@@ -138,7 +138,7 @@ class Writer(Worker):
     def work(self) -> None:
         try:
             for n in itertools.count():
-                if self._stop_asked.wait(self.pace):
+                if self._stop_requested.wait(self.pace):
                     return
                 unique = n % 2 == 0
                 self._write(f"u/{self.label}/{n}" if unique else f"c/{self.label}", n)
@@ -154,17 +154,17 @@ class Writer(Worker):
         except Unreachable as error:
             self.writes.append(Write(key, value, Outcome.UNKNOWN if error.sent else Outcome.REFUSED))
             return
-        outcome = judge(reply)
+        outcome = classify_response(reply)
         revision = reply.json()["revision"] if outcome is Outcome.ACKED else 0
         self.acked += outcome is Outcome.ACKED
         self.writes.append(Write(key, value, outcome, revision))
 
-    def speak_to(self, nodes: Sequence[Node]) -> None:
+    def set_targets(self, nodes: Sequence[Node]) -> None:
         """Uses these nodes from the next write on."""
         self._doors = [Http(node.host, node.port, self.timeout) for node in nodes]
 
 
-class Load(Crowd):
+class Load(WorkerGroup):
     """Several writers; a context manager that stops them."""
 
     def __init__(
@@ -180,10 +180,10 @@ class Load(Crowd):
         self.writers = [Writer(f"w{n}", nodes, seed * 1000 + n, pace, timeout, query) for n in range(writers)]
         super().__init__(self.writers)
 
-    def speak_to(self, nodes: Sequence[Node]) -> None:
+    def set_targets(self, nodes: Sequence[Node]) -> None:
         """Redirects the writers after a membership change."""
         for writer in self.writers:
-            writer.speak_to(nodes)
+            writer.set_targets(nodes)
 
     @property
     def acked(self) -> int:
@@ -194,9 +194,9 @@ class Load(Crowd):
         before = self.acked
         eventually(lambda: self.acked >= before + acks, f"{acks} more writes are acknowledged", timeout)
 
-    def check(self, store: dict[str, Any]) -> Tally:
+    def check(self, store: dict[str, Any]) -> WriteStats:
         """Checks a store against all writes."""
-        tally = Tally()
+        tally = WriteStats()
         written: dict[str, list[Write]] = {}
         for write in itertools.chain.from_iterable(writer.writes for writer in self.writers):
             written.setdefault(write.key, []).append(write)
@@ -206,7 +206,7 @@ class Load(Crowd):
             tally.problems.append(f"{key!r} is there, and nobody wrote it")
         return tally
 
-    def assert_nothing_lost(self, store: dict[str, Any]) -> Tally:
+    def assert_nothing_lost(self, store: dict[str, Any]) -> WriteStats:
         """Like `check`, and fails on any problem."""
         tally = self.check(store)
         assert not tally.problems, f"{tally}; {len(tally.problems)} problems:\n" + "\n".join(
@@ -215,7 +215,7 @@ class Load(Crowd):
         return tally
 
 
-def _check_key(tally: Tally, key: str, writes: list[Write], store: dict[str, Any]) -> None:
+def _check_key(tally: WriteStats, key: str, writes: list[Write], store: dict[str, Any]) -> None:
     """The key must hold its last acknowledged write, or one with an unknown outcome.
 
     A write with an unknown outcome may take effect even after a later one, because it was never reported as

@@ -14,7 +14,7 @@ from raft_py import Key, Lock, RaftClient, RaftError
 NAME, RESOURCE = "lock", "resource"
 
 
-def tell(event: str, at: float, number: int, revision: int = 0) -> None:
+def emit(event: str, at: float, number: int, revision: int = 0) -> None:
     print(json.dumps([event, at, number, revision]), flush=True)
 
 
@@ -24,14 +24,14 @@ def work(client: RaftClient, ttl: float) -> None:
     try:
         if not lock.acquire(30):
             return
-        tell("got", time.monotonic(), lock.token)
+        emit("got", time.monotonic(), lock.token)
         until = time.monotonic() + random.uniform(0.1, 0.6)
         while (began := time.monotonic()) < until:
             if lock.is_held:
-                tell("held", began, lock.token)
+                emit("held", began, lock.token)
             # Written unconditionally: the guard alone must reject writes of a former holder.
             written = client.txn([lock.guard], [Key(RESOURCE).set(lock.token)])
-            tell("wrote" if written else "refused", time.monotonic(), lock.token, written.revision)
+            emit("wrote" if written else "refused", time.monotonic(), lock.token, written.revision)
             time.sleep(0.01)
     except RaftError as error:
         print(f"# {error!r}", flush=True)
@@ -48,7 +48,7 @@ def watch(node: str) -> None:
                 status = client.status()
                 if status["state"] == "leader" and status["term"] > told:
                     told = status["term"]
-                    tell("leads", time.monotonic(), told)
+                    emit("leads", time.monotonic(), told)
             except RaftError:
                 pass
             time.sleep(0.05)

@@ -20,7 +20,7 @@ class PythonNode(CNode):
         return [sys.executable, host, self.node_id, str(self.port), self.cluster.peers, self.data]
 
 
-class ModuleNode(Node):
+class InProcessNode(Node):
     """A node in this process. It cannot be killed alone: `kill` stops it."""
 
     def __init__(self, cluster: Cluster, node_id: str, port: int) -> None:
@@ -31,7 +31,7 @@ class ModuleNode(Node):
     def running(self) -> bool:
         return self.module is not None and self.module.is_running
 
-    def start(self) -> "ModuleNode":
+    def start(self) -> "InProcessNode":
         assert not self.running, f"{self} runs already"
         self.http.close()
         peers = {node.node_id: node.address for node in self.cluster.nodes}
@@ -48,7 +48,7 @@ class ModuleNode(Node):
             self.module.stop()
 
 
-KINDS: dict[str, type[Node]] = {"process": Node, "module": ModuleNode, "python": PythonNode, "c": CNode}
+KINDS: dict[str, type[Node]] = {"process": Node, "module": InProcessNode, "python": PythonNode, "c": CNode}
 
 
 class MixedCluster(Cluster):
@@ -65,13 +65,13 @@ class MixedCluster(Cluster):
     def kill_all(self) -> None:
         super().kill_all()
         for node in self.nodes:
-            if isinstance(node, ModuleNode):
+            if isinstance(node, InProcessNode):
                 node.kill()
 
 
 def set_through(node: Node, key: str, value: Any) -> bool:
     """Sets a key through the node's native API, and returns whether the write was acknowledged."""
-    if isinstance(node, ModuleNode):
+    if isinstance(node, InProcessNode):
         assert node.module is not None
         return node.module.set(key, value, timeout=10) > 0
     if isinstance(node, CNode):
@@ -81,7 +81,7 @@ def set_through(node: Node, key: str, value: Any) -> bool:
 
 def get_through(node: Node, key: str) -> Any:
     """Reads a key through the node's native API."""
-    if isinstance(node, ModuleNode):
+    if isinstance(node, InProcessNode):
         assert node.module is not None
         return node.module.get(key, timeout=10)
     if isinstance(node, CNode):

@@ -24,7 +24,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 _numbers = itertools.count()
 
 
-def why_not() -> str | None:
+def unavailable_reason() -> str | None:
     """The reason why network namespaces are unavailable on this host, or None if they work."""
     if os.geteuid() != 0:
         return "network namespaces need root"
@@ -63,7 +63,7 @@ def _enter(descriptor: int) -> None:
         raise OSError(ctypes.get_errno(), "setns")
 
 
-class HttpInside(Http):
+class NamespaceHttp(Http):
     """An HTTP client that connects from inside a namespace."""
 
     def __init__(self, namespace: str, host: str, port: int, timeout: float = 10.0) -> None:
@@ -75,14 +75,14 @@ class HttpInside(Http):
             return super().connect()
 
 
-class HostNode(Node):
+class NamespaceNode(Node):
     """A node in its own network namespace."""
 
     def __init__(self, cluster: "NamespaceCluster", n: int) -> None:
         super().__init__(cluster, f"node_{n}", PORT)
         self.host = f"10.77.0.{n + 1}"
         self.namespace = f"{cluster.prefix}n{n}"
-        self.http = HttpInside(cluster.hub, self.host, PORT)
+        self.http = NamespaceHttp(cluster.hub, self.host, PORT)
         self.joins = False
 
     def command(self) -> list[str | Path]:
@@ -109,7 +109,7 @@ class NamespaceCluster(Cluster):
         self._build()
 
     def _make_nodes(self, size: int) -> list[Node]:
-        return [HostNode(self, n) for n in range(size)]
+        return [NamespaceNode(self, n) for n in range(size)]
 
     def _build(self) -> None:
         run("ip", "netns", "add", self.hub)
@@ -127,14 +127,14 @@ class NamespaceCluster(Cluster):
             run("ip", "-n", namespace, "link", "set", "eth0", "up")
             run("ip", "-n", namespace, "link", "set", "lo", "up")
 
-    def _hosts(self) -> list[HostNode]:
-        return [node for node in self.nodes if isinstance(node, HostNode)]
+    def _hosts(self) -> list[NamespaceNode]:
+        return [node for node in self.nodes if isinstance(node, NamespaceNode)]
 
     def cut(self, one: Node, other: Node) -> None:
         """Drops all packets between the two nodes. Connections stay open, and neither side is notified."""
         self.split([one], [other])
 
-    def cut_off(self, node: Node) -> None:
+    def isolate(self, node: Node) -> None:
         """Isolates a node from all others. The test can still reach it."""
         self.split([node], self.others(node))
 
@@ -142,12 +142,12 @@ class NamespaceCluster(Cluster):
         """Partitions the two groups from each other."""
         for here, there in ((left, right), (right, left)):
             for node in here:
-                self.deafen(node, there)
+                self.drop_incoming(node, there)
 
     @staticmethod
-    def deafen(node: Node, sources: Sequence[Node], share: float = 1.0) -> None:
+    def drop_incoming(node: Node, sources: Sequence[Node], share: float = 1.0) -> None:
         """Drops this share of the packets from the sources to the node, at random."""
-        assert isinstance(node, HostNode)
+        assert isinstance(node, NamespaceNode)
         rule = ["-s", ",".join(source.host for source in sources), "-j", "DROP"]
         if share < 1:
             rule += ["-m", "statistic", "--mode", "random", "--probability", f"{share:.3f}"]

@@ -21,22 +21,22 @@ def library(name: str) -> Path:
     return library
 
 
-class Control:
+class PreloadControl:
     """The file that controls such a library in one node."""
 
     def __init__(self, node: Node, name: str) -> None:
         self._name, self._file = name, node.cluster.directory / f"{node.node_id}.{name}"
 
-    def before(self, command: list[str | Path]) -> list[str | Path]:
+    def wrap(self, command: list[str | Path]) -> list[str | Path]:
         """Adds LD_PRELOAD, and the file's path in a variable that is named after the library."""
         preload = [f"LD_PRELOAD={library(self._name)}", f"{self._name.upper()}={self._file}"]
         return ["env", *preload, *command]
 
-    def tell(self, text: str) -> None:
+    def write(self, text: str) -> None:
         """Replaces the file's content atomically."""
         unfinished = self._file.with_suffix(".new")
         unfinished.write_text(text)
         unfinished.rename(self._file)
 
-    def withdraw(self) -> None:
+    def clear(self) -> None:
         self._file.unlink(missing_ok=True)

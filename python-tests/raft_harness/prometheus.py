@@ -24,7 +24,7 @@ def _seconds(text: str) -> float:
     return int(text[:-1]) * UNITS[text[-1]]
 
 
-def hurried(rules: str, times: float, patience: float = float("inf")) -> str:
+def speed_up_rules(rules: str, times: float, patience: float = float("inf")) -> str:
     """The rules with their periods divided by the factor, and no wait longer than `patience` seconds."""
 
     def window(found: re.Match[str]) -> str:
@@ -83,11 +83,11 @@ class Prometheus:
 
     def _is_ready(self) -> bool:
         try:
-            return bool(self.ask("vector(1)"))
+            return bool(self.query("vector(1)"))
         except OSError:
             return False
 
-    def ask(self, question: str) -> list[dict[str, Any]]:
+    def query(self, question: str) -> list[dict[str, Any]]:
         """Runs a query, and returns labels and values."""
         address = f"http://127.0.0.1:{self.port}/api/v1/query?query={urllib.parse.quote(question)}"
         with urllib.request.urlopen(address, timeout=30) as answer:
@@ -97,7 +97,7 @@ class Prometheus:
     def alerts(self, state: str) -> dict[str, float]:
         """The alerts that have been in this state since the start, and for how many seconds in total."""
         since = round(time.monotonic() - self.begun) + 10
-        counts = self.ask(f'count_over_time(ALERTS{{alertstate="{state}"}}[{since}s])')
+        counts = self.query(f'count_over_time(ALERTS{{alertstate="{state}"}}[{since}s])')
         found: dict[str, float] = {}
         for series in counts:
             labels = {name: value for name, value in series["metric"].items() if name != "alertstate"}
@@ -109,7 +109,7 @@ class Prometheus:
 
     def fires(self, alert: str) -> bool:
         """Whether the alert is firing now."""
-        return bool(self.ask(f'ALERTS{{alertstate="firing", alertname="{alert}"}}'))
+        return bool(self.query(f'ALERTS{{alertstate="firing", alertname="{alert}"}}'))
 
     def __enter__(self) -> Self:
         return self

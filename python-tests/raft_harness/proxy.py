@@ -8,10 +8,10 @@ import time
 from types import TracebackType
 from typing import Self
 
-PIECE = 16 << 10
+CHUNK_SIZE = 16 << 10
 
 
-class SlowProxy:
+class ThrottlingProxy:
     """A proxy that limits the bandwidth to one local address, as a context manager.
 
     The limit applies to all connections together. The return direction is not limited.
@@ -69,15 +69,15 @@ class SlowProxy:
                 end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             with self._lock:
                 self._open += [caller, called]
-            self._carry(caller, called)
+            self._relay(caller, called)
 
-    def _carry(self, caller: socket.socket, called: socket.socket) -> None:
-        self._start(self._pass_on, caller, called, True)
-        self._start(self._pass_on, called, caller, False)
+    def _relay(self, caller: socket.socket, called: socket.socket) -> None:
+        self._start(self._forward, caller, called, True)
+        self._start(self._forward, called, caller, False)
 
-    def _pass_on(self, source: socket.socket, sink: socket.socket, slowly: bool) -> None:
+    def _forward(self, source: socket.socket, sink: socket.socket, slowly: bool) -> None:
         with contextlib.suppress(OSError):
-            while piece := source.recv(PIECE):
+            while piece := source.recv(CHUNK_SIZE):
                 if slowly:
                     with self._turn:
                         time.sleep(len(piece) * self._seconds_per_byte)
@@ -86,24 +86,24 @@ class SlowProxy:
         _close(sink)
 
 
-class FarProxy(SlowProxy):
+class LatencyProxy(ThrottlingProxy):
     """A proxy that delays all data to and from one local address by the given seconds."""
 
     def __init__(self, target: int, seconds: float) -> None:
         self.seconds = seconds
         super().__init__(target, bytes_per_second=1e9)
 
-    def _carry(self, caller: socket.socket, called: socket.socket) -> None:
-        self._start(self._pass_on_later, caller, called)
-        self._start(self._pass_on_later, called, caller)
+    def _relay(self, caller: socket.socket, called: socket.socket) -> None:
+        self._start(self._forward_delayed, caller, called)
+        self._start(self._forward_delayed, called, caller)
 
-    def _pass_on_later(self, source: socket.socket, sink: socket.socket) -> None:
+    def _forward_delayed(self, source: socket.socket, sink: socket.socket) -> None:
         under_way: queue.SimpleQueue[tuple[float, bytes]] = queue.SimpleQueue()
         self._start(self._deliver, under_way, sink)
         piece = b"x"
         while piece:
             try:
-                piece = source.recv(PIECE)
+                piece = source.recv(CHUNK_SIZE)
             except OSError:
                 piece = b""
             under_way.put((time.monotonic() + self.seconds, piece))

@@ -24,12 +24,12 @@ def send_raw(
         with contextlib.suppress(OSError):
             while chunk := sock.recv(65536):
                 answer += chunk
-                if is_whole(answer):
+                if is_complete(answer):
                     break
     return answer
 
 
-def is_whole(answer: bytes) -> bool:
+def is_complete(answer: bytes) -> bool:
     """Whether this is a complete HTTP response with a Content-Length."""
     head, separator, body = answer.partition(b"\r\n\r\n")
     if not separator:
@@ -47,7 +47,7 @@ def status_of(answer: bytes) -> int | None:
     return int(parts[1]) if answer.startswith(b"HTTP/1.1 ") and parts[1].isdigit() else None
 
 
-def drip(sock: socket.socket, data: bytes, interval: float, most: float) -> float:
+def send_slowly(sock: socket.socket, data: bytes, interval: float, most: float) -> float:
     """Sends one byte at a time until the server responds or disconnects, and returns how long that took."""
     began = time.monotonic()
     sock.settimeout(interval)

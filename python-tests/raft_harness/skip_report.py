@@ -37,7 +37,7 @@ def packages(reason: str) -> set[str]:
     return {PACKAGES.get(tool, tool) for tool in reason.removeprefix(NOT_INSTALLED).split(", ")}
 
 
-def told(left_out: dict[str, list[str]]) -> Iterator[str]:
+def format_skips(left_out: dict[str, list[str]]) -> Iterator[str]:
     """Formats the skipped tests by reason, the most frequent first."""
     if not left_out:
         return
@@ -77,5 +77,5 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
             left_out.setdefault(reason, []).append(report.nodeid)
     if left_out:
         terminalreporter.section("left out")
-    for line in told(left_out):
+    for line in format_skips(left_out):
         terminalreporter.write_line(line)

@@ -76,7 +76,7 @@ class Certificates:
         return context
 
 
-class SecureHttp(Http):
+class HttpsClient(Http):
     """An HTTPS client for one address."""
 
     def __init__(self, host: str, port: int, context: ssl.SSLContext) -> None:
@@ -87,10 +87,10 @@ class SecureHttp(Http):
         return self.context.wrap_socket(super().connect(), server_hostname=self.host)
 
 
-class SecureNode(Node):
+class TlsNode(Node):
     """A node with a certificate. Its `mode` applies from the next start on."""
 
-    cluster: "SecureCluster"
+    cluster: "TlsCluster"
     mode = "required"
 
     def command(self) -> list[str | Path]:
@@ -104,12 +104,12 @@ class SecureNode(Node):
         self.http = (
             Http(self.host, self.port)
             if plain
-            else SecureHttp(self.host, self.port, certificates.context("client"))
+            else HttpsClient(self.host, self.port, certificates.context("client"))
         )
         return super().start()
 
 
-class SecureCluster(Cluster):
+class TlsCluster(Cluster):
     """Nodes whose certificates come from one certificate authority."""
 
     certificates: Certificates
@@ -117,4 +117,4 @@ class SecureCluster(Cluster):
     def _make_nodes(self, size: int) -> list[Node]:
         names = [f"node_{n}" for n in range(size)]
         self.certificates = Certificates.make(self.directory / "certs", *names)
-        return [SecureNode(self, name, port) for name, port in zip(names, free_ports(size), strict=True)]
+        return [TlsNode(self, name, port) for name, port in zip(names, free_ports(size), strict=True)]

@@ -7,7 +7,7 @@ from typing import TypeVar
 T = TypeVar("T")
 
 
-class Missed(AssertionError):
+class WaitTimeout(AssertionError):
     """A condition did not become true before its deadline."""
 
 
@@ -23,10 +23,10 @@ def eventually(
             if found:
                 return found
             last = found
-        except Missed:
+        except WaitTimeout:
             raise
         except AssertionError as error:
             last = error
         if time.monotonic() > deadline:
-            raise Missed(f"after {timeout:.0f} s still not: {what} (last: {last!r})")
+            raise WaitTimeout(f"after {timeout:.0f} s still not: {what} (last: {last!r})")
         time.sleep(interval)

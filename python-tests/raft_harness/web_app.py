@@ -16,7 +16,7 @@ HOST = os.environ.get("HOST", "")
 client = RaftClient(os.environ["ENDPOINTS"].split(","))
 
 
-class Names:
+class NameList:
     """A shared list."""
 
     def __init__(self) -> None:
@@ -78,5 +78,5 @@ if HOST == "celery":
 
 if __name__ == "__main__":
     peers = dict(peer.split("=") for peer in sys.argv[3].split(","))
-    with RaftNode(sys.argv[1], int(sys.argv[2]), peers=peers, shared={"names": Names()}):
+    with RaftNode(sys.argv[1], int(sys.argv[2]), peers=peers, shared={"names": NameList()}):
         signal.pause()

@@ -8,8 +8,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from raft_harness import Cluster, Joining, MakeCluster, Node, eventually
-from raft_harness.cli import Done, raft_server, run
+from raft_harness import Cluster, JoiningNode, MakeCluster, Node, eventually
+from raft_harness.cli import CommandResult, raft_server, run
 from raft_harness.ports import free_ports
 from raft_harness.process import server_binary
 
@@ -44,7 +44,7 @@ def snapshots(node: Node) -> list[Path]:
     )
 
 
-def restore(backup: Path, node: Node, code: int = 0) -> Done:
+def restore(backup: Path, node: Node, code: int = 0) -> CommandResult:
     options = ("--data-dir", node.data, "--output", "json")
     done = raft_server("restore", backup, node.node_id, node.address, *options)
     assert done.code == code, done
@@ -79,7 +79,7 @@ def test_restored_elsewhere_it_is_the_state_at_one_index(make_cluster: MakeClust
         new[0].kill()
         new[0].start().wait_healthy()
         for name, port in zip(("node_1", "node_2"), free_ports(2), strict=True):
-            joining = Joining(new, name, port)
+            joining = JoiningNode(new, name, port)
             joining.start()
             new.nodes.append(joining)
             eventually(partial(votes, new, joining), f"{joining} votes", 30)
@@ -108,7 +108,7 @@ def test_one_backup_on_three_machines(make_cluster: MakeCluster, tmp_path: Path)
             assert f"it is a cluster of its own, without {others}." in refused
             assert f"--peers {node.node_id}={node.address}" in refused
             assert f"--join {node.address}" in refused
-    joining = Joining(new, "node_1", new[1].port)
+    joining = JoiningNode(new, "node_1", new[1].port)
     refused = run(joining.command(), directory=new.directory).one_line_error()
     assert "start it with an empty data directory" in refused
     alone = Cluster(new.directory, 1)

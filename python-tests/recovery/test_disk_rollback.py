@@ -6,7 +6,7 @@ from raft_harness import Cluster, Node, eventually
 from raft_harness.ports import free_ports
 
 
-def test_a_member_whose_disk_went_back_catches_up_and_votes_again(cluster: Cluster) -> None:
+def test_a_member_whose_disk_was_rolled_back_catches_up_and_votes_again(cluster: Cluster) -> None:
     leader = cluster.wait_for_leader()
     gone_back, other = cluster.followers()
     eventually(lambda: all(node.status()["level"] >= 2 for node in cluster), "all tell of their disks")
@@ -18,12 +18,12 @@ def test_a_member_whose_disk_went_back_catches_up_and_votes_again(cluster: Clust
 
     gone_back.kill()
     gone_back.restore_disk_image()
-    gone_back.start().wait_answering()
-    eventually(lambda: "disk went back in time" in gone_back.said(), "it says so")
+    gone_back.start().wait_responding()
+    eventually(lambda: "disk went back in time" in gone_back.log_text(), "it says so")
     # For a moment, the leader still treats it as a voter.
-    eventually(lambda: "the node may vote" in gone_back.said(), "it is admitted again", 20)
+    eventually(lambda: "the node may vote" in gone_back.log_text(), "it is admitted again", 20)
     eventually(lambda: leader.member_roles()[gone_back.node_id] == "voter", "it votes again", 20)
-    eventually(lambda: gone_back.why()["ok"] and not leader.problem_codes(), "all is well again")
+    eventually(lambda: gone_back.why()["ok"] and not leader.problem_codes_if_reachable(), "all is well again")
 
     # Now the quorum needs it, both for elections and for writes.
     other.kill()
@@ -47,10 +47,10 @@ def test_a_copy_of_a_data_directory_is_refused_while_the_original_runs(
     peers = cluster.peers.replace(original.address, copy.address)
     command = [*copy.command()[:3], "--peers", peers, "--data-dir", str(copied), *cluster.arguments]
     copy.command = lambda: command  # type: ignore[method-assign]
-    copy.start().wait_answering()
+    copy.start().wait_responding()
     try:
-        eventually(lambda: "duplicate" in copy.problem_codes(), "the copy says that it is one")
-        eventually(lambda: "duplicate" in original.problem_codes(), "the original hears of it")
+        eventually(lambda: "duplicate" in copy.problem_codes_if_reachable(), "the copy says that it is one")
+        eventually(lambda: "duplicate" in original.problem_codes_if_reachable(), "the original hears of it")
         assert original.is_healthy()
         assert not copy.is_healthy()
         members = cluster.wait_for_leader().http.get("/api/members").ok()["members"]

@@ -3,13 +3,13 @@
 import shutil
 
 import pytest
-from raft_harness import Cluster, Joining, Unreachable, eventually
+from raft_harness import Cluster, JoiningNode, Unreachable, eventually
 from raft_harness.cli import raft_server
 from raft_harness.ports import free_ports
 
 
 def with_join(cluster, node):
-    joining = Joining(cluster, node.node_id, node.port)
+    joining = JoiningNode(cluster, node.node_id, node.port)
     cluster.nodes[cluster.nodes.index(node)] = joining
     return joining
 
@@ -64,10 +64,10 @@ def test_the_intact_node_stops_and_keeps_its_branch(cluster, tmp_path, lost, lat
 
     intact.start()
     eventually(has_stopped, "the intact node stops", 60)
-    assert "has forked from that of" in intact.said()
+    assert "has forked from that of" in intact.log_text()
     for node in (restored, lagging):
         assert eventually(lambda node=node: read(node), "the quorum still serves") == "later"
-    assert "peer_forked" in cluster.wait_for_leader().problem_codes()
+    assert "peer_forked" in cluster.wait_for_leader().problem_codes_if_reachable()
 
     # Both parts of the advice work.
     with Cluster(tmp_path / "rescue", 1) as rescue:
@@ -75,14 +75,17 @@ def test_the_intact_node_stops_and_keeps_its_branch(cluster, tmp_path, lost, lat
         with_join(cluster, intact).start()
         wait_for_voters(cluster)
         assert cluster.assert_stores_equal() == {"k": "later"}
-        eventually(lambda: not any(node.problem_codes() for node in cluster), "no node reports a problem")
+        eventually(
+            lambda: not any(node.problem_codes_if_reachable() for node in cluster),
+            "no node reports a problem",
+        )
         done = raft_server("recover", "--data-dir", str(rescue[0].data), "--peers", rescue.peers, "--yes")
         assert done.code == 0, done
         assert eventually(lambda: read(rescue.start()[0]), "the lost branch is readable") == "lost"
 
 
 def grow(cluster):
-    cluster.nodes += [Joining(cluster, f"node_{n}", port) for n, port in enumerate(free_ports(2), 1)]
+    cluster.nodes += [JoiningNode(cluster, f"node_{n}", port) for n, port in enumerate(free_ports(2), 1)]
     return cluster.nodes[1:]
 
 
@@ -99,7 +102,9 @@ def test_the_first_member_from_an_old_image_waits_for_the_others(make_cluster):
 
     cluster[0].restore_disk_image()
     first = with_join(cluster, cluster[0]).start()
-    eventually(lambda: "alone_with_join" in first.problem_codes(), "it says why it does not lead")
+    eventually(
+        lambda: "alone_with_join" in first.problem_codes_if_reachable(), "it says why it does not lead"
+    )
     transfer = raft_server("client", "--endpoints", first.address, "--timeout", "1s", "transfer", "node_0")
     assert transfer.code != 0, transfer
     assert first.http.post("/api/set?timeout_ms=1500", {"key": "k", "value": "alone"}).status == 503
@@ -122,7 +127,9 @@ def test_a_wiped_first_member_stops_serving_its_second_cluster(make_cluster):
     first.start().set_eventually("k", "second")
     for node in others:
         node.start()
-    eventually(lambda: "separate_cluster" in first.problem_codes(), "it learns of the earlier cluster")
+    eventually(
+        lambda: "separate_cluster" in first.problem_codes_if_reachable(), "it learns of the earlier cluster"
+    )
     assert (read(first), first.is_healthy(), first.http.set_key("k", 1).status) == (None, False, 503)
     assert first.store() == {"k": "second"}
     first.kill()

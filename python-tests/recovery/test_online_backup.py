@@ -14,13 +14,13 @@ from typing import Any
 import pexpect
 import pytest
 from raft_harness import Cluster, MakeCluster, Node, eventually
-from raft_harness.cli import Done, raft_server, run
+from raft_harness.cli import CommandResult, raft_server, run
 from raft_harness.http import Http
 from raft_harness.load import Load, Outcome
 from raft_harness.process import server_binary
 from raft_harness.watch_stream import Watch
 
-TOLD = re.compile(
+BACKUP_OUTPUT = re.compile(
     r"Backup from (\S+): the state of cluster (\w+) at index (\d+), hash (\w+); (\d+) bytes, in "
 )
 
@@ -39,7 +39,7 @@ class Backup:
 def fetch(node: Node, file: Path, *options: str) -> Backup:
     done = raft_server("backup", "--output", file, "--endpoints", node.address, *options)
     assert (done.code, done.out) == (0, ""), done
-    told = TOLD.match(done.err)
+    told = BACKUP_OUTPUT.match(done.err)
     assert told is not None, done.err
     endpoint, cluster_id, index, state_hash, length = told.groups()
     assert file.stat().st_size == int(length)
@@ -47,7 +47,7 @@ def fetch(node: Node, file: Path, *options: str) -> Backup:
     return Backup(file, endpoint, cluster_id, int(index), state_hash)
 
 
-def restore(backup: Backup | Path, node: Node) -> Done:
+def restore(backup: Backup | Path, node: Node) -> CommandResult:
     file = backup.file if isinstance(backup, Backup) else backup
     options = ("--data-dir", node.data, "--output", "json")
     return raft_server("restore", file, node.node_id, node.address, *options)
@@ -141,28 +141,28 @@ def test_no_old_revision_comes_again(make_cluster: MakeCluster, tmp_path: Path) 
             assert new[0].http.set_key("new", 2).ok()["revision"] > last
 
 
-def test_a_snapshot_on_demand_is_on_all_nodes(calm_cluster: Cluster) -> None:
-    for asked in calm_cluster:
+def test_a_snapshot_on_demand_is_on_all_nodes(stable_cluster: Cluster) -> None:
+    for asked in stable_cluster:
         revision = asked.http.set_key("k", "v").ok()["revision"]
         answer = asked.http.post("/api/snapshot", {}).ok()
         assert (answer["success"], answer["index"] > revision, answer["bytes"] > 0) == (True, True, True)
-        for node in calm_cluster:
+        for node in stable_cluster:
             eventually(lambda: node.status()["snapshot_index"] == answer["index"], f"{node} has it")  # noqa: B023
-    said = raft_server("client", "snapshot", "--output", "json", "--endpoints", calm_cluster.endpoints)
+    said = raft_server("client", "snapshot", "--output", "json", "--endpoints", stable_cluster.endpoints)
     assert json.loads(said.out)["index"] > answer["index"]
-    said = raft_server("client", "snapshot", "--endpoints", calm_cluster.endpoints)
+    said = raft_server("client", "snapshot", "--endpoints", stable_cluster.endpoints)
     assert re.fullmatch(r"snapshot taken at log index \d+: \d+ bytes, in \d+ ms\n", said.out), said
-    metrics = calm_cluster[0].http.get("/metrics").body.decode()
+    metrics = stable_cluster[0].http.get("/metrics").body.decode()
     assert re.search(r"^raft_snapshots_taken [1-9]", metrics, re.MULTILINE)
 
 
-def test_several_who_ask_at_once_are_all_answered(calm_cluster: Cluster) -> None:
+def test_several_who_ask_at_once_are_all_answered(stable_cluster: Cluster) -> None:
     answers: list[int] = []
 
     def ask(node: Node) -> None:
         answers.append(Http(node.host, node.port).post("/api/snapshot", {}).ok()["index"])
 
-    asking = [threading.Thread(target=ask, args=[calm_cluster[n % 3]]) for n in range(12)]
+    asking = [threading.Thread(target=ask, args=[stable_cluster[n % 3]]) for n in range(12)]
     for thread in asking:
         thread.start()
     for thread in asking:
@@ -197,11 +197,11 @@ def test_of_a_node_without_a_directory(make_cluster: MakeCluster, tmp_path: Path
         assert new.start()[0].store() == {"k": {"a": 1}}
 
 
-def test_to_stdout_and_not_to_a_terminal(calm_cluster: Cluster, tmp_path: Path) -> None:
-    calm_cluster[0].set_eventually("k", "v")
-    command = f"{server_binary()} backup --endpoints {calm_cluster.endpoints}"
+def test_to_stdout_and_not_to_a_terminal(stable_cluster: Cluster, tmp_path: Path) -> None:
+    stable_cluster[0].set_eventually("k", "v")
+    command = f"{server_binary()} backup --endpoints {stable_cluster.endpoints}"
     done = run(["sh", "-c", f"{command} > backup"], tmp_path)
-    assert (done.code, TOLD.match(done.err) is not None) == (0, True), done
+    assert (done.code, BACKUP_OUTPUT.match(done.err) is not None) == (0, True), done
     with Cluster(tmp_path / "new", 1) as new:
         assert restore(tmp_path / "backup", new[0]).code == 0
     on_terminal = pexpect.spawn(command, encoding="utf-8", timeout=20)
@@ -213,7 +213,7 @@ def test_to_stdout_and_not_to_a_terminal(calm_cluster: Cluster, tmp_path: Path) 
     assert (full.code, "cannot write" in full.err) == (1, True), full
 
 
-def answers(body: bytes) -> bytes:
+def chunked_response(body: bytes) -> bytes:
     """A complete response with one chunk."""
     head = b"HTTP/1.1 200 OK\r\ncontent-type: application/octet-stream\r\ntransfer-encoding: chunked\r\n\r\n"
     return head + f"{len(body):x}\r\n".encode() + body + b"\r\n0\r\n\r\n"
@@ -236,20 +236,20 @@ def node_that_sends(answer: bytes) -> Iterator[str]:
         thread.join(10)
 
 
-def test_what_is_not_whole_passes_for_nothing(calm_cluster: Cluster, tmp_path: Path) -> None:
+def test_an_incomplete_backup_is_rejected(stable_cluster: Cluster, tmp_path: Path) -> None:
     """A connection that closes mid-response, a truncated response, and a byte corrupted in transit."""
-    calm_cluster[0].set_eventually("large", "x" * 100_000)
-    whole = fetch(calm_cluster[0], tmp_path / "backup").file.read_bytes()
+    stable_cluster[0].set_eventually("large", "x" * 100_000)
+    whole = fetch(stable_cluster[0], tmp_path / "backup").file.read_bytes()
     changed = bytearray(whole)
     changed[len(whole) // 2] ^= 1
     for number, (answer, why) in enumerate(
         [
-            (answers(whole)[: len(whole) // 2], "broke off"),
-            (answers(whole[:-1]), "before its end mark"),
-            (answers(whole[: len(whole) // 2]), "before its end mark"),
-            (answers(b""), "before its end mark"),
-            (answers(bytes(changed)), "damaged at offset"),
-            (answers(whole + b"x"), "goes on after its end"),
+            (chunked_response(whole)[: len(whole) // 2], "broke off"),
+            (chunked_response(whole[:-1]), "before its end mark"),
+            (chunked_response(whole[: len(whole) // 2]), "before its end mark"),
+            (chunked_response(b""), "before its end mark"),
+            (chunked_response(bytes(changed)), "damaged at offset"),
+            (chunked_response(whole + b"x"), "goes on after its end"),
         ]
     ):
         file = tmp_path / f"file-{number}"
@@ -264,20 +264,20 @@ def test_what_is_not_whole_passes_for_nothing(calm_cluster: Cluster, tmp_path: P
             new = Cluster(tmp_path / f"new-{number}", 1)
             assert restore(tmp_path / "out", new[0]).code == 2, number
             assert not (new[0].data / "identity").exists()
-    with node_that_sends(answers(whole)) as endpoint:
+    with node_that_sends(chunked_response(whole)) as endpoint:
         assert raft_server("backup", "--output", tmp_path / "good", "--endpoints", endpoint).code == 0
 
 
-def test_an_interrupted_one_leaves_nothing(calm_cluster: Cluster, tmp_path: Path) -> None:
+def test_an_interrupted_one_leaves_nothing(stable_cluster: Cluster, tmp_path: Path) -> None:
     (backups := tmp_path / "backups").mkdir()
-    for node in calm_cluster:
+    for node in stable_cluster:
         node.pause()
-    command = [str(server_binary()), "backup", "--output", "backup", "--endpoints", calm_cluster.endpoints]
+    command = [str(server_binary()), "backup", "--output", "backup", "--endpoints", stable_cluster.endpoints]
     with subprocess.Popen(command, cwd=backups, stderr=subprocess.PIPE) as backup:
         eventually(lambda: list(backups.iterdir()), "it writes its file")
         backup.terminate()
         assert (backup.wait(10), list(backups.iterdir())) == (130, [])
-    for node in calm_cluster:
+    for node in stable_cluster:
         node.resume()
 
 

@@ -6,12 +6,12 @@ import shutil
 from pathlib import Path
 from typing import Any
 
-from raft_harness import Cluster, Joining, MakeCluster, Node, eventually
-from raft_harness.cli import Done, raft_server
+from raft_harness import Cluster, JoiningNode, MakeCluster, Node, eventually
+from raft_harness.cli import CommandResult, raft_server
 from raft_harness.ports import free_ports
 
 
-def recover(*nodes: Node, options: tuple[str, ...] = (), code: int = 0) -> Done:
+def recover(*nodes: Node, options: tuple[str, ...] = (), code: int = 0) -> CommandResult:
     directories = [word for node in nodes for word in ("--data-dir", str(node.data))]
     done = raft_server("recover", *directories, *options)
     assert done.code == code, done
@@ -34,10 +34,6 @@ def fill(node: Node, count: int, start: int = 0) -> dict[str, str]:
     return written
 
 
-def codes(node: Node) -> list[str]:
-    return [reason["code"] for reason in node.why()["reasons"]]
-
-
 def members(node: Node) -> list[dict[str, Any]]:
     found: list[dict[str, Any]] = node.http.get("/api/members").ok()["members"]
     return found
@@ -55,7 +51,7 @@ def cluster_id(node: Node) -> str:
     return found
 
 
-def test_one_of_three_goes_on_alone(make_cluster: MakeCluster) -> None:
+def test_one_of_three_continues_alone(make_cluster: MakeCluster) -> None:
     """All of the survivor's data is kept, and nothing changes until the plan was shown and confirmed."""
     old = make_cluster(3).start()
     written = fill(old[0], 150)
@@ -135,7 +131,7 @@ def test_the_better_log_of_two_out_of_five(make_cluster: MakeCluster) -> None:
         before = kept.rename(old.directory / "before")
         new[1].wipe()
         before.rename(new[1].data)
-        new[1].start().wait_answering()
+        new[1].start().wait_responding()
         eventually(lambda: "cluster" in str(new[1].why()), "it is told that it is of another cluster")
         print(new[1].why())
         assert not new[1].is_healthy()
@@ -151,8 +147,10 @@ def test_machines_that_met_the_old_cluster_join_the_new_one(make_cluster: MakeCl
     for node in old.nodes[1:]:
         node.wipe()
     for node in old:
-        node.start().wait_answering()
-    eventually(lambda: all("wiped" in codes(node) for node in old.nodes[1:]), "they hear of their old disks")
+        node.start().wait_responding()
+    eventually(
+        lambda: all("wiped" in node.problem_codes() for node in old.nodes[1:]), "they hear of their old disks"
+    )
     (reason,) = (found for found in old[0].why()["reasons"] if found["code"] == "majority_lost")
     assert reason["detail"] == "node_1, node_2 lost all data, and the other voters are no majority"
     assert "raft-server recover" in reason["advice"]
@@ -163,7 +161,7 @@ def test_machines_that_met_the_old_cluster_join_the_new_one(make_cluster: MakeCl
     with new:
         new.start()
         for node in old.nodes[1:]:
-            joining = Joining(new, node.node_id, free_ports(1)[0])
+            joining = JoiningNode(new, node.node_id, free_ports(1)[0])
             joining.start()
             new.nodes.append(joining)
             joining.wait_healthy()
@@ -186,12 +184,12 @@ def test_old_data_does_not_join_the_new_cluster(make_cluster: MakeCluster) -> No
     recover(old[0], options=(*peers(new), "--yes"))
     with new:
         new.start()
-        back = Joining(new, "node_1", free_ports(1)[0])
+        back = JoiningNode(new, "node_1", free_ports(1)[0])
         before = files(back.data)
         back.start()
         assert back.process is not None
         assert back.process.wait(20) == 1
-        assert "raft-data/node_1 away and start again" in back.said()
+        assert "raft-data/node_1 away and start again" in back.log_text()
         assert before.keys() <= files(back.data).keys()
         back.wipe()
         back.start()
@@ -199,7 +197,7 @@ def test_old_data_does_not_join_the_new_cluster(make_cluster: MakeCluster) -> No
         eventually(lambda: [m["role"] for m in members(new[0])] == ["voter"] * 2, "it is a member")
         # A member of a live cluster stays in it, whatever --join points to.
         back.kill()
-        moved = Joining(make_cluster(1).start(), back.node_id, back.port)
+        moved = JoiningNode(make_cluster(1).start(), back.node_id, back.port)
         back.data.rename(moved.data)
         with moved.cluster:
             moved.start()

@@ -7,8 +7,8 @@ import time
 from pathlib import Path
 
 import pytest
-from raft_harness import Cluster, Joining, MakeCluster, Node, eventually
-from raft_harness.cli import Done, raft_server, run
+from raft_harness import Cluster, JoiningNode, MakeCluster, Node, eventually
+from raft_harness.cli import CommandResult, raft_server, run
 from raft_harness.ports import free_ports
 
 
@@ -21,7 +21,7 @@ def advice(node: Node, code: str, pattern: str) -> re.Match[str]:
         assert found, reasons
         return found
 
-    node.wait_answering()
+    node.wait_responding()
     return eventually(find, f"{node} advises {pattern}", 30)
 
 
@@ -49,11 +49,11 @@ def move_away(node: Node) -> Path:
     return node.data.rename(node.data.with_suffix(".old"))
 
 
-def compare(*nodes: Node) -> Done:
+def compare(*nodes: Node) -> CommandResult:
     return raft_server("recover", *(f"--data-dir={node.data}" for node in nodes))
 
 
-def start_as_printed(cluster: Cluster, done: Done) -> None:
+def start_as_printed(cluster: Cluster, done: CommandResult) -> None:
     """Follows the output of `recover` or `restore`."""
     assert done.code == 0, done
     for command, node_id in re.findall(r"(\S+ (node_\d) \d+ --peers .*)", done.out):
@@ -70,7 +70,7 @@ def recover(cluster: Cluster, *nodes: Node) -> None:
 def assert_recovered(cluster: Cluster, value: object = 0) -> None:
     def is_healthy() -> bool:
         for node in cluster:
-            assert node.wait_answering().why()["reasons"] == []
+            assert node.wait_responding().why()["reasons"] == []
             assert node.http.get_key("k").ok()["value"] == value
             roles = [member["role"] for member in node.http.get("/api/members").ok()["members"]]
             assert roles == ["voter"] * len(cluster)
@@ -107,7 +107,7 @@ def test_all_machines_are_restored_from_images_of_different_ages(
     for node in cluster:
         node.restore_disk_image()
     for start in range(starts):
-        cluster[2].start().wait_answering()
+        cluster[2].start().wait_responding()
         cluster[1].start()
         # At a later start, it may remember that node_0 was rolled back too.
         if start == 0:
@@ -201,7 +201,7 @@ def test_a_removed_node_is_added_again(filled: Cluster) -> None:
     assert_recovered(filled)
 
 
-def test_a_lost_machine_is_replaced(filled: Cluster) -> None:
+def test_a_lost_host_is_replaced(filled: Cluster) -> None:
     filled.nodes.pop().kill()
     command = advice(filled[0], "peer_unreachable", "(raft-server client members replace .*) NEW_NAME")[1]
     new = Node(filled, "node_3", free_ports(1)[0])
@@ -212,10 +212,10 @@ def test_a_lost_machine_is_replaced(filled: Cluster) -> None:
     assert_recovered(filled)
 
 
-def test_a_new_machine_has_the_name_of_a_lost_one(filled: Cluster) -> None:
+def test_a_new_host_has_the_name_of_a_lost_one(filled: Cluster) -> None:
     filled[2].kill()
     filled[2].wipe()
-    new = filled.nodes[2] = Joining(filled, "node_2", free_ports(1)[0])
+    new = filled.nodes[2] = JoiningNode(filled, "node_2", free_ports(1)[0])
     client(advice(new.start(), "not_added", r"raft-server client members remove \w+")[0], filled[0])
     assert_recovered(filled)
 

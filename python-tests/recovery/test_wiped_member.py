@@ -19,19 +19,24 @@ SEED = int(os.environ.get("RAFT_SEED", "0")) or random.randrange(1, 1 << 30)
 
 
 # The message says what is wrong, what the node must not do, and both remedies.
-WORDS = ["lost its data", "must not vote", "wait: it gets the data", "put its original data directory back"]
+EXPECTED_PHRASES = [
+    "lost its data",
+    "must not vote",
+    "wait: it gets the data",
+    "put its original data directory back",
+]
 
 
-def assert_it_says_so(wiped: Node) -> None:
+def assert_reports_wipe(wiped: Node) -> None:
     def told() -> bool:
         reasons = [r for r in wiped.why()["reasons"] if r["code"] == "wiped"]
-        return any(all(word in f"{r['detail']}. {r['advice']}" for word in WORDS) for r in reasons)
+        return any(all(word in f"{r['detail']}. {r['advice']}" for word in EXPECTED_PHRASES) for r in reasons)
 
     eventually(told, f"{wiped} says at /api/why that it was wiped, and what to do")
     health = wiped.http.get("/health")
     assert health.status == 503, "without a vote it is not healthy"
     assert health.json()["detail"]
-    eventually(lambda: all(word in wiped.said() for word in WORDS), "its log says so too", 15)
+    eventually(lambda: all(word in wiped.log_text() for word in EXPECTED_PHRASES), "its log says so too", 15)
 
 
 def assert_equal(nodes: list[Node]) -> None:
@@ -73,7 +78,7 @@ def test_a_wiped_member_comes_back_by_itself(cluster: Cluster) -> None:
     wiped, survivor = cluster.followers()
     wiped.kill()
     wiped.wipe()
-    wiped.start().wait_answering()
+    wiped.start().wait_responding()
     leader.http.set_key("still", "works").ok()
     wait_voting(wiped, leader)
     assert_equal([wiped, survivor])
@@ -97,8 +102,8 @@ def test_a_wiped_member_does_not_vote_without_the_others_and_says_why(cluster: C
     # The survivor has all data, and the wiped node's vote would give it a quorum. It must not get that vote.
     term = survivor.status()["term"]
     leader.kill()
-    wiped.start().wait_answering()
-    assert_it_says_so(wiped)
+    wiped.start().wait_responding()
+    assert_reports_wipe(wiped)
     deadline = time.monotonic() + 4
     while time.monotonic() < deadline:
         for node in (survivor, wiped):
@@ -111,7 +116,7 @@ def test_a_wiped_member_does_not_vote_without_the_others_and_says_why(cluster: C
     assert not why["ok"]
     assert any(r["node_id"] == wiped.node_id for r in why["reasons"]), why
 
-    leader.start().wait_answering()
+    leader.start().wait_responding()
     survivor.wait_healthy()
     survivor.set_eventually("again", 1)
     wiped.wait_healthy()
@@ -142,7 +147,7 @@ def test_wiped_at_many_moments_under_load(
             wiped.wipe()
             if chance.random() < 0.5:
                 load.wait_for_progress(chance.randrange(1, 40))
-            wiped.start().wait_answering()
+            wiped.start().wait_responding()
             if chance.random() < 0.5:
                 time.sleep(chance.random() / 2)
                 victim = chance.choice(others)

@@ -16,7 +16,7 @@ from raft_harness.cli import raft_server
 from raft_harness.peer_messages import APPEND, STREAM, VOTE
 from raft_harness.ports import free_ports
 from raft_harness.process import Process, server_binary
-from raft_harness.tls import Certificates, SecureCluster, SecureHttp, SecureNode
+from raft_harness.tls import Certificates, HttpsClient, TlsCluster, TlsNode
 from raft_py import RaftClient, RaftError
 
 ROUTES = {
@@ -56,8 +56,8 @@ def answer(http: Http, route: str) -> int | None:
 @pytest.mark.parametrize("client_auth", [False, True])
 def test_who_may_do_what(make_cluster: MakeCluster, tmp_path: Path, client_auth: bool) -> None:
     arguments = ["--tls-client-auth"] if client_auth else []
-    cluster = make_cluster(kind=SecureCluster, arguments=arguments).start()
-    assert isinstance(cluster, SecureCluster)
+    cluster = make_cluster(kind=TlsCluster, arguments=arguments).start()
+    assert isinstance(cluster, TlsCluster)
     node, ours = cluster[0], cluster.certificates
     ours.expire()
     strangers = Certificates.make(tmp_path / "strangers", "node_1")
@@ -73,7 +73,7 @@ def test_who_may_do_what(make_cluster: MakeCluster, tmp_path: Path, client_auth:
             speaker = Http(node.host, node.port)
         else:
             context = contexts.get(caller) or ours.context(caller)
-            speaker = SecureHttp(node.host, node.port, context)
+            speaker = HttpsClient(node.host, node.port, context)
         found[caller] = [answer(speaker, route) for route in ROUTES]
     assert found == {caller: expected[client_auth] for caller, expected in CALLERS.items()}
     status = node.status()
@@ -84,22 +84,22 @@ def test_who_may_do_what(make_cluster: MakeCluster, tmp_path: Path, client_auth:
 def test_a_cluster_begins_to_use_tls_while_it_is_used(
     make_cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    cluster = make_cluster(kind=SecureCluster)
-    assert isinstance(cluster, SecureCluster)
+    cluster = make_cluster(kind=TlsCluster)
+    assert isinstance(cluster, TlsCluster)
 
     def restart_all(mode: str) -> None:
         for node in cluster:
-            assert isinstance(node, SecureNode)
+            assert isinstance(node, TlsNode)
             if node.running:
                 assert node.stop() == 0
             node.mode = mode
             node.start().wait_healthy()
 
-    SecureNode.mode = "off"
+    TlsNode.mode = "off"
     try:
         cluster.start()
     finally:
-        SecureNode.mode = "required"
+        TlsNode.mode = "required"
     written: dict[str, int] = {}
     failures: list[str] = []
 
@@ -155,12 +155,12 @@ def test_clients_speak_as_each_endpoint_says(make_cluster: MakeCluster, tmp_path
 
 
 def test_new_certificates_are_used_without_a_restart(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(kind=SecureCluster).start()
-    assert isinstance(cluster, SecureCluster)
+    cluster = make_cluster(kind=TlsCluster).start()
+    assert isinstance(cluster, TlsCluster)
     node, certificates = cluster[0], cluster.certificates
 
     def shown() -> bytes | None:
-        with SecureHttp(node.host, node.port, certificates.context()).connect() as connection:
+        with HttpsClient(node.host, node.port, certificates.context()).connect() as connection:
             return connection.getpeercert(binary_form=True)  # type: ignore[attr-defined,no-any-return]
 
     def expiry() -> float:
@@ -184,8 +184,8 @@ def test_new_certificates_are_used_without_a_restart(make_cluster: MakeCluster) 
 
 
 def test_an_expired_certificate_resumes_no_session(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(kind=SecureCluster, arguments=["--tls-client-auth"]).start()
-    assert isinstance(cluster, SecureCluster)
+    cluster = make_cluster(kind=TlsCluster, arguments=["--tls-client-auth"]).start()
+    assert isinstance(cluster, TlsCluster)
     node = cluster[0]
     cluster.certificates.expire(seconds=3)
     context = cluster.certificates.context("expired")
@@ -213,7 +213,7 @@ def test_an_expired_certificate_resumes_no_session(make_cluster: MakeCluster) ->
 
 def test_an_authority_alone_is_no_tls(make_cluster: MakeCluster) -> None:
     node = make_cluster(1, arguments=["--tls-ca", "ca.crt"]).start()[0]
-    assert "does not use TLS" in node.said()
+    assert "does not use TLS" in node.log_text()
 
 
 def test_members_that_do_not_trust_each_other_say_so(make_cluster: MakeCluster, tmp_path: Path) -> None:
@@ -232,4 +232,4 @@ def test_members_that_do_not_trust_each_other_say_so(make_cluster: MakeCluster, 
         node.start()
     for node, (_, error) in list(zip(cluster, started_with, strict=True))[1:]:
         advised = re.compile(f"node_0 cannot be reached at .*: {error}.* certificates of the same authority")
-        eventually(lambda: advised.search(node.said()), f"{node} says why")  # noqa: B023
+        eventually(lambda: advised.search(node.log_text()), f"{node} says why")  # noqa: B023

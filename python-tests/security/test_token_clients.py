@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 from raft_harness import Cluster, eventually
-from raft_harness.browser import Alone, Dashboard
+from raft_harness.browser import Dashboard, DashboardServer
 from raft_harness.browser_fixtures import OpenDashboard
 from raft_harness.c_toolchain import prefix
-from raft_harness.cli import Done, raft_server
+from raft_harness.cli import CommandResult, raft_server
 from raft_harness.libraft import STATUS, Library
 from raft_py import AsyncRaftClient, ConflictError, ForbiddenError, RaftClient, UnauthorizedError
 
@@ -42,8 +42,8 @@ def admin(guarded: Cluster) -> Iterator[RaftClient]:
             client.revoke_token(token["name"])
 
 
-def test_the_shell(guarded: Cluster, root: Path, tmp_path: Path) -> None:
-    def client(*arguments: str | Path, **env: str) -> Done:
+def test_the_cli(guarded: Cluster, root: Path, tmp_path: Path) -> None:
+    def client(*arguments: str | Path, **env: str) -> CommandResult:
         return raft_server("client", "--endpoints", guarded.endpoints, *arguments, env=env)
 
     refused = client("get", "app/name").one_line_error()
@@ -182,19 +182,19 @@ def test_the_dashboard_asks_for_a_token(
 
     token = admin.add_token("viewer", "write")
     log_in(dashboard, f" {token} ")
-    dashboard.wait_level("ok")
+    dashboard.wait_health("ok")
     assert not dashboard.find("#login").is_visible()
-    assert dashboard.operate("set", "greeting", "hello") == "Set “greeting”"
+    assert dashboard.submit("set", "greeting", "hello") == "Set “greeting”"
     dashboard.page.reload()
-    dashboard.wait_level("ok")
-    assert dashboard.operate("get", "greeting") == "“greeting” is a string"
+    dashboard.wait_health("ok")
+    assert dashboard.submit("get", "greeting") == "“greeting” is a string"
 
     # The revocation changes the log, so the page reads the contents again.
     admin.revoke_token("viewer")
     dashboard.page.wait_for_selector("#login")
     assert dashboard.text("#login-error") != ""
     log_in(dashboard, ROOT)
-    dashboard.wait_level("ok")
+    dashboard.wait_health("ok")
     dashboard.page.get_by_role("button", name="Log out").click()
     dashboard.page.wait_for_selector("#login")
     assert dashboard.page.evaluate("() => sessionStorage.length") == 0
@@ -206,13 +206,13 @@ def test_the_dashboard_takes_the_token_to_another_node(
     dashboard = open_dashboard(guarded[0])
     dashboard.page.wait_for_selector("#login")
     log_in(dashboard, ROOT)
-    dashboard.wait_level("ok")
+    dashboard.wait_health("ok")
     guarded[0].kill()
     try:
         dashboard.wait_text("#link-text", "Live, from node_", whole=False)
         eventually(lambda: "node_0" not in dashboard.text("#link-text"), "it follows another node")
-        dashboard.wait_level("degraded")
-        assert dashboard.operate("set", "greeting", "again") == "Set “greeting”"
+        dashboard.wait_health("degraded")
+        assert dashboard.submit("set", "greeting", "again") == "Set “greeting”"
     finally:
         guarded[0].start().wait_healthy()
 
@@ -220,10 +220,10 @@ def test_the_dashboard_takes_the_token_to_another_node(
 def test_the_dashboard_without_a_node_has_a_token_of_its_own(
     guarded: Cluster, root: Path, tmp_path: Path, open_dashboard: OpenDashboard
 ) -> None:
-    alone = Alone(guarded, tmp_path / "log", ["--token-file", str(root)]).start()
+    alone = DashboardServer(guarded, tmp_path / "log", ["--token-file", str(root)]).start()
     try:
-        dashboard = open_dashboard(alone).wait_level("ok")
-        assert dashboard.operate("set", "greeting", "hello") == "Set “greeting”"
+        dashboard = open_dashboard(alone).wait_health("ok")
+        assert dashboard.submit("set", "greeting", "hello") == "Set “greeting”"
         assert not dashboard.find("#login").is_visible()
     finally:
         alone.kill()

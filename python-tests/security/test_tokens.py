@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 from raft_harness import Cluster, Http, MakeCluster, Unreachable, eventually
-from raft_harness.cluster import Joining, Node
+from raft_harness.cluster import JoiningNode, Node
 from raft_harness.peer_messages import APPEND, STREAM, VOTE
 from raft_harness.ports import free_ports
-from raft_harness.tls import Certificates, SecureCluster, SecureHttp
+from raft_harness.tls import Certificates, HttpsClient, TlsCluster
 from raft_harness.watch_stream import Watch
 from raft_py import RaftClient, RaftError, Tls
 
@@ -123,7 +123,7 @@ def add_token(http: Http, name: str, role: str, *prefixes: str) -> dict[str, str
     return {"authorization": f"Bearer {created['token']}"}
 
 
-def answers(http: Http, headers: dict[str, str]) -> dict[str, set[int | None]]:
+def statuses_of(http: Http, headers: dict[str, str]) -> dict[str, set[int | None]]:
     """The statuses of all responses to this caller."""
     found: dict[str, set[int | None]] = {}
     for need, requests in ROUTES.items():
@@ -162,17 +162,17 @@ def state(http: Http) -> Any:
 
 
 @pytest.fixture
-def secure(make_cluster: MakeCluster, tmp_path: Path) -> SecureCluster:
+def secure(make_cluster: MakeCluster, tmp_path: Path) -> TlsCluster:
     """A cluster with certificates and tokens."""
     (tmp_path / "token").write_text(f"{ROOT}\n")
     arguments = ["--token-file", tmp_path / "token"]
-    cluster = make_cluster(kind=SecureCluster, arguments=arguments)
-    assert isinstance(cluster, SecureCluster)
+    cluster = make_cluster(kind=TlsCluster, arguments=arguments)
+    assert isinstance(cluster, TlsCluster)
     cluster.headers = ADMIN
     return cluster.start()
 
 
-def test_who_may_do_what(secure: SecureCluster, tmp_path: Path) -> None:
+def test_who_may_do_what(secure: TlsCluster, tmp_path: Path) -> None:
     ours = secure.certificates
     ours.expire()
     strangers = Certificates.make(tmp_path / "strangers", "node_1")
@@ -204,8 +204,8 @@ def test_who_may_do_what(secure: SecureCluster, tmp_path: Path) -> None:
     node = secure[0]
     for caller, allowed in CALLERS.items():
         before = state(node.http)
-        speaker = SecureHttp(node.host, node.port, certificates.get(caller) or ours.context())
-        found = answers(speaker, tokens.get(caller, {}))
+        speaker = HttpsClient(node.host, node.port, certificates.get(caller) or ours.context())
+        found = statuses_of(speaker, tokens.get(caller, {}))
         speaker.close()
         if not allowed:
             assert found == {need: {None} for need in ROUTES}, caller
@@ -265,7 +265,7 @@ def test_tokens_outlive_snapshots_and_restarts(make_cluster: MakeCluster, tmp_pa
     assert ROOT not in said
 
 
-def test_certificates_and_tokens_change_while_clients_work(secure: SecureCluster) -> None:
+def test_certificates_and_tokens_change_while_clients_work(secure: TlsCluster) -> None:
     tls = Tls(ca=secure.certificates.authority)
     tokens = [add_token(secure[0].http, f"client{n}", "write")["authorization"].split()[1] for n in range(3)]
     written = [0, 0, 0]
@@ -324,7 +324,7 @@ def test_members_need_the_same_file(make_cluster: MakeCluster, tmp_path: Path) -
 
 def test_a_mode_without_a_file_is_no_protection(make_cluster: MakeCluster) -> None:
     node = make_cluster(1, arguments=["--token-mode", "required"]).start()[0]
-    assert "everybody may use this node" in node.said()
+    assert "everybody may use this node" in node.log_text()
 
 
 def test_a_member_without_the_file_is_missed(make_cluster: MakeCluster, tmp_path: Path) -> None:
@@ -340,12 +340,14 @@ def test_a_member_without_the_file_is_missed(make_cluster: MakeCluster, tmp_path
         return any(r["code"] == "peer_silent" for r in leader.why()["reasons"])
 
     eventually(missed, "the leader misses it")
-    eventually(lambda: "start all nodes with the same --token-file" in forgetful.said(), "its log says why")
+    eventually(
+        lambda: "start all nodes with the same --token-file" in forgetful.log_text(), "its log says why"
+    )
 
 
 def test_a_node_with_the_file_can_join(make_cluster: MakeCluster, tmp_path: Path) -> None:
     cluster = with_tokens(make_cluster, tmp_path)
-    joined = Joining(cluster, "node_3", free_ports(1)[0])
+    joined = JoiningNode(cluster, "node_3", free_ports(1)[0])
     cluster.nodes.append(joined)
     joined.start().wait_healthy()
     assert {member["node_id"] for member in joined.http.get("/api/members").ok()["members"]} >= {"node_3"}

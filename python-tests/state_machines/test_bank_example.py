@@ -19,7 +19,7 @@ EXAMPLES = REPOSITORY / "examples/python"
 MONEY = 1_000_000
 
 
-class Host(CNode):
+class ExampleNode(CNode):
     """A node in one of the example programs, which takes commands on stdin."""
 
     script = "bank.py"
@@ -31,17 +31,17 @@ class Host(CNode):
         return ["--peers", self.cluster.peers]
 
     def wait_ready(self) -> None:
-        eventually(lambda: "\n" in self.said(), f"{self} runs")
+        eventually(lambda: "\n" in self.log_text(), f"{self} runs")
 
 
-class Newcomer(Host):
+class JoiningExampleNode(ExampleNode):
     def members(self) -> list[str]:
         return ["--join", self.cluster.nodes[0].address]
 
 
 class Bank(Cluster):
     def _make_nodes(self, size: int) -> list[Any]:
-        return [Host(self, f"node_{n}", port) for n, port in enumerate(free_ports(size))]
+        return [ExampleNode(self, f"node_{n}", port) for n, port in enumerate(free_ports(size))]
 
     def start(self, timeout: float = 20.0) -> "Bank":
         super().start(timeout)
@@ -98,13 +98,13 @@ def test_money_is_conserved(make_cluster: MakeCluster) -> None:
         assert [client.query(f"account{n}", timeout=20) for n in range(9)] == before
         _pay(client, 20, choice)
 
-        newcomer = Newcomer(cluster, "node_3", free_ports(1)[0])
+        newcomer = JoiningExampleNode(cluster, "node_3", free_ports(1)[0])
         cluster.nodes.append(newcomer)
         newcomer.start().wait_healthy(60)
         newcomer.wait_ready()
         cluster.wait_settled()
         for node in cluster.nodes:
-            assert isinstance(node, Host)
+            assert isinstance(node, ExampleNode)
             assert node.ask("total") == f"all have {MONEY}"
         with RaftClient([newcomer.address], state_machine=bank.Bank, consistency="stale") as its:
             assert its.query(None) == MONEY, "the new member has the state itself"
@@ -121,8 +121,8 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Any:
 
 def test_the_commands_of_the_example(shared: Bank) -> None:
     first, second, _ = shared.nodes
-    assert isinstance(first, Host)
-    assert isinstance(second, Host)
+    assert isinstance(first, ExampleNode)
+    assert isinstance(second, ExampleNode)
     assert first.ask("pay cash ann 100") == "cash has 999900 left"
     assert second.ask("balance ann") == "ann has 100"
     assert second.ask("pay ann bob 150") == "ann lacks 50"
@@ -151,7 +151,7 @@ def test_http_clients_use_the_same_bank(shared: Bank) -> None:
     assert http.post("/api/propose", payment).ok()["answer"] == {"$error": poor}
 
 
-class Counter(Host):
+class Counter(ExampleNode):
     script = "counter.py"
 
     def members(self) -> list[str]:
@@ -171,7 +171,7 @@ class Storage(Counter):
         return [sys.executable, script, str(self.http_port), *rest]
 
 
-def _three(kind: type[Host]) -> type[Cluster]:
+def _three(kind: type[ExampleNode]) -> type[Cluster]:
     class Three(Cluster):
         def _make_nodes(self, size: int) -> list[Any]:
             return [kind(self, f"node_{n}", port) for n, port in enumerate(free_ports(size))]
@@ -179,14 +179,14 @@ def _three(kind: type[Host]) -> type[Cluster]:
     return Three
 
 
-def _has_said(node: Node, text: str) -> bool:
-    return text in node.said()
+def _has_printed(node: Node, text: str) -> bool:
+    return text in node.log_text()
 
 
 def test_counter(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(kind=_three(Counter)).start()
     for node in cluster:
-        eventually(partial(_has_said, node, "the counter is"), f"{node} has counted", 60)
+        eventually(partial(_has_printed, node, "the counter is"), f"{node} has counted", 60)
     assert "added 10: (600, " in cluster.logs(200), "three nodes have added 10 twenty times"
 
 

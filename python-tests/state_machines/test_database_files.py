@@ -73,7 +73,7 @@ def test_a_restart_does_not_read_the_copy_in_the_snapshot(tmp_path: Path) -> Non
         assert "is damaged" in _failure(node), "now it needs the copy"
 
 
-def test_a_folder_that_is_gone_or_damaged_is_made_anew(tmp_path: Path) -> None:
+def test_a_folder_that_is_gone_or_corrupt_is_made_anew(tmp_path: Path) -> None:
     node, blobs, file = _filled(tmp_path, 100_000)
     for harm in (
         lambda: shutil.rmtree(file.parents[1]),
@@ -97,7 +97,7 @@ def test_a_folder_that_is_gone_or_damaged_is_made_anew(tmp_path: Path) -> None:
         assert latest(blobs).seeds() == [1, 2]
 
 
-def test_damage_that_a_read_finds_stops_the_node(tmp_path: Path) -> None:
+def test_corruption_that_a_read_finds_stops_the_node(tmp_path: Path) -> None:
     node, blobs, file = _filled(tmp_path, 100_000)
     _overwrite(file, 10 * 4096)  # Within the first blob: no command detects this.
     with node:

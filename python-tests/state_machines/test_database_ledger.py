@@ -17,7 +17,7 @@ import pytest
 from raft_harness import Cluster, MakeCluster, Node
 from raft_harness.c_node import CNode
 from raft_harness.doc_runner import blocks
-from raft_harness.ledger import LedgerNode, Ledgers
+from raft_harness.ledger import LedgerCluster, LedgerNode
 from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY
 from raft_py import RaftClient, RaftError
@@ -48,8 +48,8 @@ def _try_snapshot(client: RaftClient) -> None:
 
 @pytest.mark.deadline(120 + 10 * KILLS)
 def test_each_payment_is_there_once(make_cluster: MakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
-    cluster = make_cluster(kind=Ledgers).start(60)
-    assert isinstance(cluster, Ledgers)
+    cluster = make_cluster(kind=LedgerCluster).start(60)
+    assert isinstance(cluster, LedgerCluster)
     chance = random.Random(SEED)
     restarts: list[tuple[float, bool]] = []
     with RaftClient(cluster.endpoints.split(","), timeout=90) as client, ThreadPoolExecutor(2) as pool:
@@ -92,8 +92,8 @@ def _restart(node: LedgerNode, log: int) -> float:
 
 @pytest.mark.deadline(120 + 5 * KILLS)
 def test_a_restart_needs_only_the_log(make_cluster: MakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
-    cluster = make_cluster(1, kind=Ledgers).start(60)
-    assert isinstance(cluster, Ledgers)
+    cluster = make_cluster(1, kind=LedgerCluster).start(60)
+    assert isinstance(cluster, LedgerCluster)
     (node,) = cluster.ledgers
     log, paid = PAYMENTS // 10, 0
     times: list[tuple[float, float]] = []
@@ -127,13 +127,13 @@ class ManualNode(CNode):
         return [sys.executable, "-c", text, self.node_id, str(self.port)]
 
 
-class Manual(Cluster):
+class ManualCluster(Cluster):
     def _make_nodes(self, size: int) -> list[Node]:
         return [ManualNode(self, f"node_{n}", port) for n, port in enumerate(free_ports(size))]
 
 
 def test_the_program_of_the_manual_outlasts_each_node(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(kind=Manual).start(60)
+    cluster = make_cluster(kind=ManualCluster).start(60)
     nodes = [node for node in cluster if isinstance(node, ManualNode)]
     assert nodes[0].ask("first 1") == "1"
     cluster[0].http.post("/api/snapshot", {}).ok()

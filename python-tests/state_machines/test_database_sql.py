@@ -61,7 +61,7 @@ class Bank(Database):
         return self.db.execute(sql).fetchall()
 
 
-class Opened:
+class OpenDatabase:
     """A database with its host."""
 
     def __init__(self, database: Database, folder: Path) -> None:
@@ -93,13 +93,13 @@ class Opened:
 
 
 @pytest.fixture
-def bank(tmp_path: Path) -> Iterator[Opened]:
-    opened = Opened(Bank(), tmp_path)
+def bank(tmp_path: Path) -> Iterator[OpenDatabase]:
+    opened = OpenDatabase(Bank(), tmp_path)
     yield opened
     opened.host.close()
 
 
-def test_a_command_that_fails_half_way_changes_nothing(bank: Opened) -> None:
+def test_a_command_that_fails_half_way_changes_nothing(bank: OpenDatabase) -> None:
     bank.call("move", "ann", "bob", 30)
     with pytest.raises(sqlite3.IntegrityError, match="CHECK constraint failed") as refused:
         bank.call("move", "ann", "bob", 71)
@@ -114,7 +114,7 @@ def test_a_command_that_fails_half_way_changes_nothing(bank: Opened) -> None:
     assert (bank.column("balance", "accounts"), bank.column("text", "notes")) == ([70, 30], [])
 
 
-def test_only_save_commits(bank: Opened) -> None:
+def test_only_save_commits(bank: OpenDatabase) -> None:
     bank.call("script", "INSERT INTO notes (text) VALUES ('a;b'); INSERT INTO notes (text) VALUES ('saved');")
     bank.host.save("mark")
     bank.call("attempt", "DELETE FROM notes; INSERT INTO accounts VALUES ('ann', 1)")
@@ -154,7 +154,7 @@ REFUSED = [
 ]
 
 
-def test_what_would_commit_or_differ_is_refused(bank: Opened) -> None:
+def test_what_would_commit_or_differ_is_refused(bank: OpenDatabase) -> None:
     bank.host.save("so that the node's own COMMIT is compiled")
     assert bank.ask("read", "SELECT total_changes()"), "a read may, and compiles it"
     for sql in REFUSED:
@@ -174,7 +174,7 @@ FAILING = {
 }
 
 
-def test_an_error_that_all_nodes_have_fails_only_its_command(bank: Opened) -> None:
+def test_an_error_that_all_nodes_have_fails_only_its_command(bank: OpenDatabase) -> None:
     bank.call("run", "CREATE VIRTUAL TABLE texts USING fts5(text)")
     for sql, reason in FAILING.items():
         with pytest.raises(sqlite3.OperationalError, match=reason) as failed:
@@ -186,13 +186,13 @@ def test_an_error_that_all_nodes_have_fails_only_its_command(bank: Opened) -> No
     assert bank.column("text", "notes") == []
 
 
-def test_code_that_does_not_fit_the_tables_stops_the_node(bank: Opened) -> None:
+def test_code_that_does_not_fit_the_tables_stops_the_node(bank: OpenDatabase) -> None:
     for sql in ("SELECT lost FROM notes", "SELECT lost(1)", "INSERT INTO notes VALUES (1)"):
         with pytest.raises(Stop, match="Correct the code"):
             bank.call("run", sql)
 
 
-def test_statistics_do_not_depend_on_snapshots(bank: Opened) -> None:
+def test_statistics_do_not_depend_on_snapshots(bank: OpenDatabase) -> None:
     bank.call("run", "ANALYZE")
     assert bank.column("tbl", "sqlite_stat1") == ["accounts"]
 
@@ -211,7 +211,7 @@ class Named(Bank):
 
 
 def test_cursors_work_and_rows_are_answers(tmp_path: Path) -> None:
-    bank = Opened(Named(), tmp_path)
+    bank = OpenDatabase(Named(), tmp_path)
     assert bank.call("note", ["a", "b"]) == (2, {"text": "a"}, [{"text": "b"}])
     assert bank.ask("read", "SELECT count(*) AS n FROM notes") == [{"n": 2}]
     with pytest.raises(sqlite3.ProgrammingError, match="only apply"):
@@ -232,13 +232,13 @@ def test_a_pragma_works_or_is_refused(tmp_path: Path) -> None:
     for pragma in ("journal_mode=OFF", "main.JOURNAL_MODE=delete", "locking_mode=EXCLUSIVE", "synchronous=0"):
         with pytest.raises(ConfigError, match=r"Configured\.configure cannot be used: PRAGMA"):
             host_of(_configured(pragma))
-    bank = Opened(_configured("journal_mode = WAL", "page_size = 8192", "auto_vacuum = FULL"), tmp_path)
+    bank = OpenDatabase(_configured("journal_mode = WAL", "page_size = 8192", "auto_vacuum = FULL"), tmp_path)
     found = [bank.db._own(f"PRAGMA {name}") for name in ("journal_mode", "page_size", "auto_vacuum")]
     assert found == [[("wal",)], [(8192,)], [(1,)]]
     bank.host.close()
 
 
-def test_the_rest_of_sqlite_works(bank: Opened) -> None:
+def test_the_rest_of_sqlite_works(bank: OpenDatabase) -> None:
     assert bank.call("run", "SELECT date('2026-01-31', '+1 day'), 'random() or rollback', 'now'") == [
         ("2026-02-01", "random() or rollback", "now")
     ]
@@ -249,12 +249,12 @@ def test_the_rest_of_sqlite_works(bank: Opened) -> None:
     assert bank.ask("read", "SELECT * FROM texts('raft'), json_each('[1]') WHERE random() NOT NULL")
 
 
-def test_lastrowid_is_the_same_after_a_restart(bank: Opened) -> None:
+def test_lastrowid_is_the_same_after_a_restart(bank: OpenDatabase) -> None:
     insert = "INSERT OR IGNORE INTO notes (text) VALUES ('a')"
     assert [bank.call("run", insert), bank.call("run", insert)] == [1, 0]
 
 
-def test_only_commands_write(bank: Opened) -> None:
+def test_only_commands_write(bank: OpenDatabase) -> None:
     delete = "DELETE FROM accounts WHERE name = 'bob'"
     bank.call("run", delete)
     bank.call("run", "INSERT INTO accounts VALUES ('bob', 0)")
@@ -270,7 +270,7 @@ def test_only_commands_write(bank: Opened) -> None:
     assert bank.column("balance", "accounts") == [99, 1]
 
 
-def test_other_threads_see_whole_commands(bank: Opened) -> None:
+def test_other_threads_see_whole_commands(bank: OpenDatabase) -> None:
     def move() -> None:
         for _ in range(100):
             bank.call("move", "ann", "bob", 1)
@@ -286,7 +286,7 @@ def test_other_threads_see_whole_commands(bank: Opened) -> None:
     assert bank.column("balance", "accounts") == [0, 100]
 
 
-def test_a_forked_child_leaves_the_transaction_alone(bank: Opened) -> None:
+def test_a_forked_child_leaves_the_transaction_alone(bank: OpenDatabase) -> None:
     fill = "WITH RECURSIVE n(n) AS (VALUES (1) UNION SELECT n + 1 FROM n LIMIT 2000)"
     bank.host.save("before")
     # This is more than SQLite keeps in memory.
@@ -298,7 +298,7 @@ def test_a_forked_child_leaves_the_transaction_alone(bank: Opened) -> None:
     assert bank.column("n", "large") == list(range(1, 2001))
 
 
-def test_a_save_without_room_says_what_to_do_and_leaves_the_last_one(bank: Opened) -> None:
+def test_a_save_without_disk_space_says_what_to_do_and_leaves_the_last_one(bank: OpenDatabase) -> None:
     bank.host.save("before")
     bank.call("run", "INSERT INTO notes (text) VALUES (zeroblob(500000))")
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
@@ -320,12 +320,12 @@ class Later(Bank):
 
 def test_each_version_changes_the_tables_once(tmp_path: Path) -> None:
     later = Later()
-    bank = Opened(later, tmp_path)
+    bank = OpenDatabase(later, tmp_path)
     bank.host.save("first")
     bank.host.run_version(2)
     assert (bank.reopen(), later.cluster_version) == (None, 2), "the node unpacks its snapshot"
     bank.discard()
-    bank = Opened(later, tmp_path)
+    bank = OpenDatabase(later, tmp_path)
     bank.host.run_version(3)
     bank.host.save("third")
     assert (bank.reopen(), later.cluster_version) == ("third", 3)
@@ -357,7 +357,7 @@ class Family(Bank):
 
 
 def test_a_rebuilt_table_keeps_its_children(tmp_path: Path) -> None:
-    family = Opened(Family(), tmp_path)
+    family = OpenDatabase(Family(), tmp_path)
     family.host.save("before")
     family.host.run_version(2)
     assert family.column("parent", "children") == [1]
@@ -376,7 +376,7 @@ def test_a_rebuilt_table_keeps_its_children(tmp_path: Path) -> None:
 def test_a_version_cannot_leave_orphans(tmp_path: Path) -> None:
     careless = Family()
     careless.change = "DELETE FROM parents"
-    family = Opened(careless, tmp_path)
+    family = OpenDatabase(careless, tmp_path)
     with pytest.raises(Stop, match="a row of children refers to no row of parents"):
         family.host.run_version(2)
     assert family.column("id", "parents") == [1]
@@ -388,7 +388,7 @@ def test_a_dump_works_as_tables(tmp_path: Path) -> None:
     with contextlib.closing(sqlite3.connect(":memory:")) as source:
         source.executescript(f"{Family.tables} ANALYZE")
         dumped.tables = "\n".join(["PRAGMA foreign_keys=OFF;", *source.iterdump()])
-    family = Opened(dumped, tmp_path)
+    family = OpenDatabase(dumped, tmp_path)
     assert family.column("parent", "children") == [1]
     with pytest.raises(sqlite3.IntegrityError, match="FOREIGN KEY"):
         family.call("run", "INSERT INTO children VALUES (2)")
@@ -402,13 +402,13 @@ def test_edited_tables_are_noticed_before_the_first_snapshot(tmp_path: Path) -> 
     call = [(1, b'{"call": "move", "args": ["ann", "bob", 1], "wait": true}')]
     answers = []
     for folder, database in (("old", Bank()), ("old", Bank()), ("new", Edited())):
-        bank = Opened(database, tmp_path / folder)
+        bank = OpenDatabase(database, tmp_path / folder)
         answers.append(bank.host.apply(call))
         bank.discard()
     assert answers[0] == answers[1] != answers[2], "nodes compare their answers"
     edited = Edited()
     with pytest.raises(Stop, match=r"Edited\.tables has changed.* Change it back"):
-        Opened(edited, tmp_path / "old")
+        OpenDatabase(edited, tmp_path / "old")
     edited.close()
 
 
@@ -416,7 +416,7 @@ def test_the_later_version_of_the_manual(tmp_path: Path) -> None:
     program, later = blocks(REPOSITORY / "docs/database.md")
     names: dict[str, Any] = {}
     exec(program.text.partition("ledger = ")[0] + later.text, names)
-    ledger = Opened(names["Ledger"](), tmp_path)
+    ledger = OpenDatabase(names["Ledger"](), tmp_path)
     ledger.call("pay", "first", 1)
     ledger.host.run_version(2)
     ledger.call("pay", "second", 2)

@@ -124,7 +124,7 @@ def content(report: bytes) -> dict[str, Any]:
     return {**found, "program": found["program"][1:]}
 
 
-def tell() -> None:
+def print_reports() -> None:
     """Prints a node's reports. A node that is restarted halfway has restored a snapshot."""
     host: Any = made()
     found = []
@@ -139,7 +139,7 @@ def tell() -> None:
 
 
 def test_equal_objects_look_equal_in_every_process() -> None:
-    program = "import state_machines.test_divergence_detection as test; test.tell()"
+    program = "import state_machines.test_divergence_detection as test; test.print_reports()"
     processes = [
         subprocess.Popen(
             [sys.executable, "-c", program, name],
@@ -184,7 +184,7 @@ def test_a_method_that_stores_the_time_is_noticed(command: bytes) -> None:
     assert b"Careless.last" in answers[1][0]
 
 
-def test_who_differed_before_goes_on() -> None:
+def test_a_node_that_differed_before_continues() -> None:
     """Programs keep the name of the node in the object, or count what is read. That was never compared."""
     nodes = [compared(Careless(name)) for name in ("n0", "n1")]
     for node in nodes:
@@ -245,7 +245,7 @@ def serve(name: str, *ports: str) -> None:
         sys.stdin.read()  # The others need this node for their calls.
 
 
-def test_processes_go_on_and_why_names_the_difference() -> None:
+def test_processes_continue_and_why_names_the_difference() -> None:
     ports = list(map(str, free_ports(3)))
     program = "import state_machines.test_divergence_detection as test, sys; test.serve(*sys.argv[1:])"
     processes = [
@@ -277,7 +277,7 @@ def test_what_a_reader_changes_meanwhile_is_no_difference() -> None:
     assert nodes[1].complaint is None
 
 
-def made_again(is_new: bool) -> type:
+def redefine(is_new: bool) -> type:
     """Defines classes again, as notebooks and tests do."""
     new: list[Any] = [("priority", int, 0)] if is_new else []
     item = make_dataclass("Item", [("id", int), *new])
@@ -296,7 +296,7 @@ def made_again(is_new: bool) -> type:
 
 
 def test_classes_that_were_defined_again_are_not_compared() -> None:
-    nodes = [compared(made_again(is_new)()) for is_new in (False, True)]
+    nodes = [compared(redefine(is_new)()) for is_new in (False, True)]
     for node in nodes:
         call(node, "add")
     (report,) = reports(nodes[0])

@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 from raft_harness import MakeCluster, Node
 from raft_harness.c_node import CNode
-from raft_harness.namespaces import HostNode, NamespaceCluster, why_not
+from raft_harness.namespaces import NamespaceCluster, NamespaceNode, unavailable_reason
 from raft_harness.python_binding import solo
 from raft_py import BadRequestError, ConfigError, NotRunningError, RaftTimeoutError, latest, replicated
 from raft_py.batteries import ReplCounter, ReplDict
 from raft_py.testing import RaftCluster
 
-REASON = why_not()
+REASON = unavailable_reason()
 
 
 class Slow:
@@ -77,23 +77,23 @@ with RaftNode(name, 12000, host=host, peers=peers, insecure=True, state_machine=
 """
 
 
-class Member(CNode, HostNode):
+class ProgramNode(CNode, NamespaceNode):
     def command(self) -> list[str | Path]:
         arguments = [self.node_id, self.host, self.cluster.peers]
         return ["ip", "netns", "exec", self.namespace, sys.executable, "-c", PROGRAM, *arguments]
 
 
-class Members(NamespaceCluster):
+class ProgramCluster(NamespaceCluster):
     def _make_nodes(self, size: int) -> list[Node]:
-        return [Member(self, n) for n in range(size)]
+        return [ProgramNode(self, n) for n in range(size)]
 
 
 @pytest.mark.skipif(REASON is not None, reason=str(REASON))
-def test_a_leader_that_is_cut_off_fails(make_cluster: MakeCluster) -> None:
-    cluster: Any = make_cluster(kind=Members).start(60)
+def test_a_leader_that_is_partitioned_fails(make_cluster: MakeCluster) -> None:
+    cluster: Any = make_cluster(kind=ProgramCluster).start(60)
     leader = cluster.wait_for_leader()
     assert (leader.ask("set old"), leader.ask("read 20")) == ("ok", "old")
-    cluster.cut_off(leader)
+    cluster.isolate(leader)
     failures = ("NoLeaderError with old", "RaftTimeoutError with old")
     assert leader.ask("read 0.1") in failures, "while it still believes that it leads"
     assert cluster.others(leader)[0].ask("set new") == "ok"

@@ -118,7 +118,7 @@ def test_clients_name_the_object(cluster: RaftCluster) -> None:
     assert asyncio.run(with_asyncio()) == (hits + 1, hits + 1)
 
 
-def test_http_and_the_shell_name_the_object(cluster: RaftCluster) -> None:
+def test_http_and_the_cli_name_the_object(cluster: RaftCluster) -> None:
     door = Http("127.0.0.1", cluster[2].port)
     hits = door.post("/api/propose?on=hits", INC).ok()["answer"]
     assert door.post("/api/query?on=hits", GET).ok() == {"answer": hits}

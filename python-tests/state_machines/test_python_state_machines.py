@@ -164,7 +164,7 @@ def test_another_exception_stops_a_majority_and_status_says_why() -> None:
             assert 'raise RuntimeError("as planned")' in reason
 
 
-def test_a_node_goes_on_while_the_program_holds_the_gil() -> None:
+def test_a_node_continues_while_the_program_holds_the_gil() -> None:
     with three(Echo) as nodes:
         nodes[0].propose(1)
         before = nodes[0].status()

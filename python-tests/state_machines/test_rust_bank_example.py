@@ -3,10 +3,10 @@
 from pathlib import Path
 
 import pytest
-from raft_harness.doc_runner import differences, run, sessions, told
-from raft_harness.namespaces import why_not
+from raft_harness.doc_runner import differences, format_differences, run, sessions
+from raft_harness.namespaces import unavailable_reason
 
-REASON = why_not()
+REASON = unavailable_reason()
 BANK = "cargo run -p raft-node --example bank --"
 PAGE = f"""
 ## Bank
@@ -48,4 +48,4 @@ def test_no_money_is_lost(tmp_path: Path) -> None:
     page.write_text(PAGE)
     (session,) = sessions(page)
     found = differences(session, run(session, tmp_path))
-    assert not found, told(found)
+    assert not found, format_differences(found)

@@ -66,7 +66,7 @@ def test_a_call_waits_for_its_command_however_many_come_before() -> None:
     applying.join()
 
 
-def test_commands_questions_and_declared_exceptions() -> None:
+def test_commands_queries_and_declared_exceptions() -> None:
     host = Host(Bank())
     assert (host.name, host.version) == ("Bank", 1)
     assert applied(host, ["ann", 1], ["ann", 2]) == 2

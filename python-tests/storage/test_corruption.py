@@ -45,8 +45,8 @@ def test_a_flipped_byte_in_the_middle_stops_the_start(cluster: Cluster, part: fl
     change(path, offset, lambda byte: byte ^ 0x40)
     victim.start()
     assert victim.process is not None
-    assert victim.process.wait() == 2, victim.said()
-    said = victim.said()
+    assert victim.process.wait() == 2, victim.log_text()
+    said = victim.log_text()
     assert path.name in said, said
     line = next(line for line in said.splitlines() if path.name in line)
     numbers = [int(word) for word in "".join(c if c.isdigit() else " " for c in line).split()]
@@ -75,7 +75,7 @@ def test_the_others_are_not_disturbed_and_the_file_is_left_as_it_was(cluster: Cl
 
 
 @pytest.mark.parametrize("lost", [1, 9, 40])
-def test_a_torn_tail_is_cut_off_and_told(cluster: Cluster, lost: int) -> None:
+def test_a_torn_tail_is_truncated_and_reported(cluster: Cluster, lost: int) -> None:
     """One node's last record is torn, as after a power failure during a write.
 
     The node starts, reports what it truncated and where, and gets the entries from the others.
@@ -91,8 +91,8 @@ def test_a_torn_tail_is_cut_off_and_told(cluster: Cluster, lost: int) -> None:
         file.seek(end - lost)
         file.write(bytes(lost))
     cluster.start()
-    told = [line for line in victim.said().splitlines() if path.name in line]
-    assert told, victim.said()
+    told = [line for line in victim.log_text().splitlines() if path.name in line]
+    assert told, victim.log_text()
     assert "removed an incomplete write" in told[0]
     assert len(cluster.assert_stores_equal()) == 60
 
@@ -117,8 +117,8 @@ def test_a_missing_segment_stops_the_start(cluster: Cluster) -> None:
     min(victim.data.glob("log-*")).unlink()
     victim.start()
     assert victim.process is not None
-    assert victim.process.wait() == 2, victim.said()
-    assert "log-" in victim.said()
+    assert victim.process.wait() == 2, victim.log_text()
+    assert "log-" in victim.log_text()
 
 
 def test_a_truncated_segment_is_handled(cluster: Cluster) -> None:
@@ -131,15 +131,15 @@ def test_a_truncated_segment_is_handled(cluster: Cluster) -> None:
         file.truncate(used_bytes(path) // 2)
     victim.start()
     assert victim.process is not None
-    assert victim.process.wait() == 2, victim.said()
-    assert path.name in victim.said()
+    assert victim.process.wait() == 2, victim.log_text()
+    assert path.name in victim.log_text()
 
 
-def test_a_damaged_identity_stops_the_start(cluster: Cluster) -> None:
+def test_a_corrupt_identity_stops_the_start(cluster: Cluster) -> None:
     victim = cluster.followers()[0]
     victim.kill()
     (victim.data / "identity").write_text("nonsense\n")
     victim.start()
     assert victim.process is not None
-    assert victim.process.wait() == 2, victim.said()
-    assert "identity" in victim.said()
+    assert victim.process.wait() == 2, victim.log_text()
+    assert "identity" in victim.log_text()

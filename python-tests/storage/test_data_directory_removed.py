@@ -9,15 +9,11 @@ from raft_harness import Cluster, MakeCluster, Node, eventually
 from raft_harness.cli import raft_server
 
 
-def _codes(node: Node) -> list[str]:
-    return [reason["code"] for reason in node.why()["reasons"]]
-
-
 def _assert_noticed(node: Node) -> None:
-    eventually(lambda: _codes(node) == ["data_gone"], f"{node} notices", timeout=5)
+    eventually(lambda: node.problem_codes() == ["data_gone"], f"{node} notices", timeout=5)
     assert not node.why()["ok"]
     assert node.http.get("/readyz").status == 503
-    eventually(lambda: "raft-server backup" in node.said(), f"{node} logs the way out")
+    eventually(lambda: "raft-server backup" in node.log_text(), f"{node} logs the way out")
 
 
 def _replace_by_a_copy(data: Path) -> None:
@@ -55,7 +51,7 @@ def test_the_last_copy_can_be_saved(make_cluster: MakeCluster, tmp_path: Path, p
 
 
 @pytest.mark.parametrize("harm", [shutil.rmtree, _replace_by_a_copy, _delete_segments])
-def test_the_others_go_on(make_cluster: MakeCluster, harm: Callable[[Path], None]) -> None:
+def test_the_others_continue(make_cluster: MakeCluster, harm: Callable[[Path], None]) -> None:
     cluster = make_cluster(3).start()
     victim = cluster.wait_for_leader()
     victim.set_eventually("after", 0)
@@ -70,18 +66,18 @@ def test_the_others_go_on(make_cluster: MakeCluster, harm: Callable[[Path], None
     assert cluster.assert_stores_equal() == {"after": 1}
 
 
-def test_a_follower_acknowledges_nothing_until_its_directory_is_back(calm_cluster: Cluster) -> None:
-    leader = calm_cluster.wait_for_leader()
-    victim, other = calm_cluster.others(leader)
+def test_a_follower_acknowledges_nothing_until_its_directory_is_back(stable_cluster: Cluster) -> None:
+    leader = stable_cluster.wait_for_leader()
+    victim, other = stable_cluster.others(leader)
     leader.set_eventually("k", 0)
-    calm_cluster.wait_stored()
+    stable_cluster.wait_stored()
     other.kill()
     moved = victim.data.rename(victim.data.with_name("moved"))
     assert leader.http.post("/api/set?timeout_ms=1000", {"key": "k", "value": 1}).status == 504
     assert leader.store() == {"k": 0}
     moved.rename(victim.data)
     leader.set_eventually("k", 2)
-    assert calm_cluster.assert_stores_equal() == {"k": 2}
+    assert stable_cluster.assert_stores_equal() == {"k": 2}
 
 
 def test_a_leader_acknowledges_nothing_until_its_directory_is_back(make_cluster: MakeCluster) -> None:

@@ -9,17 +9,17 @@ from functools import partial
 import pytest
 from raft_harness import Cluster, MakeCluster, Node, eventually
 from raft_harness.cli import run
-from raft_harness.disk_faults import SickCluster, SickNode, SmallDiskCluster, SmallDiskNode
+from raft_harness.disk_faults import FaultyDiskCluster, FaultyDiskNode, SmallDiskCluster, SmallDiskNode
 from raft_harness.load import Load
 
 RECORD_LITTLE = ("--record-mib", "4")
 LARGE = "x" * 200_000
 
 
-def _start(make_cluster: MakeCluster) -> tuple[SickCluster, SickNode]:
-    cluster = make_cluster(kind=SickCluster).start()
-    assert isinstance(cluster, SickCluster)
-    leader = cluster.sick(cluster.wait_for_leader())
+def _start(make_cluster: MakeCluster) -> tuple[FaultyDiskCluster, FaultyDiskNode]:
+    cluster = make_cluster(kind=FaultyDiskCluster).start()
+    assert isinstance(cluster, FaultyDiskCluster)
+    leader = cluster.faulty(cluster.wait_for_leader())
     for n in range(20):
         leader.http.set_key(f"before/{n}", n).ok()
     return cluster, leader
@@ -51,7 +51,7 @@ def test_a_hung_disk_hands_over(make_cluster: MakeCluster, timed: bool) -> None:
     cluster, leader = _start(make_cluster)
     with Load(cluster.nodes, timeout=5.0) as load:
         load.wait_for_progress(50)
-        leader.disk("hang")
+        leader.set_disk_fault("hang")
         took = _until_another_leads(cluster, leader)
         hung_since = time.monotonic()
         print(f"another leader acknowledged a write {took * 1000:.0f} ms after the disk hung")
@@ -62,16 +62,16 @@ def test_a_hung_disk_hands_over(make_cluster: MakeCluster, timed: bool) -> None:
             "the node says what is the matter",
         )
         assert why[0]["node_id"] == leader.node_id
-        assert "disk has not answered" in leader.said()
+        assert "disk has not answered" in leader.log_text()
         # Writes sent to the node itself are forwarded to the new leader.
         leader.http.set_key("by the node with the hung disk", 1).ok()
         load.wait_for_progress(200)
         term = cluster.wait_for_leader().status()["term"]
         time.sleep(max(0.0, 10 - (time.monotonic() - hung_since)))
         assert leader.status()["state"] == "follower"
-        assert leader.codes() == ["disk_hung"]
-        leader.disk_recovers()
-        eventually(lambda: leader.codes() == [], "nothing is the matter any more")
+        assert leader.problem_codes() == ["disk_hung"]
+        leader.clear_disk_fault()
+        eventually(lambda: leader.problem_codes() == [], "nothing is the matter any more")
         assert cluster.wait_for_leader().status()["term"] == term, "its return disturbs nobody"
         load.wait_for_progress(50)
     _assert_nothing_lost(cluster, load)
@@ -79,16 +79,16 @@ def test_a_hung_disk_hands_over(make_cluster: MakeCluster, timed: bool) -> None:
 
 def test_a_follower_with_a_hung_disk_does_not_stand(make_cluster: MakeCluster) -> None:
     cluster, leader = _start(make_cluster)
-    follower, other = (cluster.sick(node) for node in cluster.others(leader))
-    follower.disk("hang")
+    follower, other = (cluster.faulty(node) for node in cluster.others(leader))
+    follower.set_disk_fault("hang")
     leader.http.set_key("k", 1).ok()
-    eventually(lambda: follower.codes() == ["disk_hung"], "it says so")
+    eventually(lambda: follower.problem_codes() == ["disk_hung"], "it says so")
     leader.kill()
     # Its vote is needed, and it cannot store one.
     reply = other.http.post("/api/set?timeout_ms=1000", {"key": "k", "value": 2})
     assert (reply.status, reply.code) == (503, "no_leader")
     assert any("could not store a vote" in reason["detail"] for reason in other.why()["reasons"])
-    follower.disk_recovers()
+    follower.clear_disk_fault()
     other.set_eventually("k", 3)
     leader.start().wait_healthy()
     assert cluster.assert_stores_equal()["k"] == 3
@@ -100,7 +100,7 @@ def test_a_failing_disk_makes_way(make_cluster: MakeCluster, timed: bool) -> Non
     # A failed node responds with 503 `failed`, and the outcome of a write to it is unknown.
     with Load(cluster.others(leader), timeout=5.0) as load:
         load.wait_for_progress(50)
-        leader.disk("eio")
+        leader.set_disk_fault("eio")
         took = _until_another_leads(cluster, leader)
         print(f"another leader acknowledged a write {took * 1000:.0f} ms after the disk failed")
         if timed:
@@ -108,14 +108,14 @@ def test_a_failing_disk_makes_way(make_cluster: MakeCluster, timed: bool) -> Non
         process = leader.process
         assert process is not None
         assert process.wait(10) == 1
-        assert "cannot flush" in leader.said()
-        leader.disk_recovers()
+        assert "cannot flush" in leader.log_text()
+        leader.clear_disk_fault()
         leader.start().wait_healthy()
         load.wait_for_progress(50)
     _assert_nothing_lost(cluster, load)
 
 
-def _outlives_want_of_room(
+def _survives_full_disk(
     cluster: Cluster, leader: Node, take_room: Callable[[], None], make_room: Callable[[], None], timed: bool
 ) -> None:
     """The leader transfers leadership while its active segment rejects writes, and recovers by itself."""
@@ -127,10 +127,10 @@ def _outlives_want_of_room(
         print(f"another leader acknowledged a write {took * 1000:.0f} ms after there was no room")
         if timed:
             assert took < 1.0
-        eventually(lambda: "disk_full" in _codes(leader), "it says that there is no room")
+        eventually(lambda: "disk_full" in leader.problem_codes(), "it says that there is no room")
         load.wait_for_progress(50)
         make_room()
-        eventually(lambda: _codes(leader) == [], "nothing is the matter any more")
+        eventually(lambda: leader.problem_codes() == [], "nothing is the matter any more")
         leader.http.set_key("by the node that has room again", 1).ok()
         load.wait_for_progress(50)
     assert leader.process is process, "it was never started again"
@@ -142,10 +142,14 @@ def _outlives_want_of_room(
 
 
 @pytest.mark.parametrize("sickness", ["cow", "thin"])
-def test_a_prepared_segment_may_have_no_room(make_cluster: MakeCluster, sickness: str, timed: bool) -> None:
+def test_a_prepared_segment_may_not_fit_on_the_disk(
+    make_cluster: MakeCluster, sickness: str, timed: bool
+) -> None:
     """Copy-on-write file systems need free space to overwrite, so the write or the flush fails."""
     cluster, leader = _start(make_cluster)
-    _outlives_want_of_room(cluster, leader, lambda: leader.disk(sickness), leader.disk_recovers, timed)
+    _survives_full_disk(
+        cluster, leader, lambda: leader.set_disk_fault(sickness), leader.clear_disk_fault, timed
+    )
 
 
 def test_a_limit_on_the_size_of_files_is_a_full_disk(make_cluster: MakeCluster, timed: bool) -> None:
@@ -159,9 +163,7 @@ def test_a_limit_on_the_size_of_files_is_a_full_disk(make_cluster: MakeCluster, 
     def limit(size: int) -> None:
         resource.prlimit(pid, resource.RLIMIT_FSIZE, (size, resource.RLIM_INFINITY))
 
-    _outlives_want_of_room(
-        cluster, leader, lambda: limit(1 << 20), lambda: limit(resource.RLIM_INFINITY), timed
-    )
+    _survives_full_disk(cluster, leader, lambda: limit(1 << 20), lambda: limit(resource.RLIM_INFINITY), timed)
     said = leader.log.read_text()
     assert "ulimit -f" in said
     assert "deleted the reserve" not in said, "it would not help"
@@ -179,14 +181,9 @@ def _write_mebibytes(node: Node, many: float) -> None:
         node.set_eventually(f"large/{n % 8}", LARGE)
 
 
-def _codes(node: Node) -> list[str]:
-    """The codes in `/api/why`, the most important first."""
-    return [reason["code"] for reason in node.why()["reasons"]]
-
-
-def _is_well(node: SmallDiskNode) -> bool:
+def _is_healthy(node: SmallDiskNode) -> bool:
     # A snapshot that failed for lack of disk space is taken as soon as there is space.
-    return not node.codes()
+    return not node.problem_codes()
 
 
 def _start_small(make_cluster: MakeCluster, size: int) -> tuple[SmallDiskCluster, SmallDiskNode]:
@@ -205,12 +202,12 @@ def test_a_full_disk_hands_over_and_comes_back(make_cluster: MakeCluster, timed:
         leader.disk.fill()
         # The next segment is prepared when half of the first is used.
         _write_mebibytes(leader, 9)
-        eventually(lambda: "disk_full" in leader.codes(), "it says that there is no room")
+        eventually(lambda: "disk_full" in leader.problem_codes(), "it says that there is no room")
         took = _until_another_leads(cluster, leader)
         print(f"another leader acknowledged a write {took * 1000:.0f} ms after the full disk was told")
         if timed:
             assert took < 1.0
-        assert "Writes go on only if another node can lead" in leader.said()
+        assert "Writes go on only if another node can lead" in leader.log_text()
         leader.http.set_key("by the node with the full disk", 1).ok()
         # It keeps replicating: into the rest of its segment, then into the space of the reserve.
         other = cluster.others(leader)[0]
@@ -221,18 +218,18 @@ def test_a_full_disk_hands_over_and_comes_back(make_cluster: MakeCluster, timed:
         # Then it runs out, and the others continue. If a snapshot still fitted, it has freed space for one
         # more segment.
         _write_mebibytes(other, 40)
-        eventually(lambda: "disk_hung" in leader.codes(), "nothing more can be written")
+        eventually(lambda: "disk_hung" in leader.problem_codes(), "nothing more can be written")
         load.wait_for_progress(50)
         leader.kill()
-        leader.start().wait_answering()
-        eventually(lambda: "disk_full" in leader.codes(), "it starts, and says that there is no room")
-        leader.disk.make_room()
-        eventually(lambda: leader.codes() == [], "it is back by itself")
+        leader.start().wait_responding()
+        eventually(lambda: "disk_full" in leader.problem_codes(), "it starts, and says that there is no room")
+        leader.disk.free_space()
+        eventually(lambda: leader.problem_codes() == [], "it is back by itself")
         eventually(leader.has_reserve, "the reserve is taken again")
     _assert_nothing_lost(cluster, load)
 
 
-def test_where_all_disks_are_full_writes_are_refused_and_reads_go_on(make_cluster: MakeCluster) -> None:
+def test_where_all_disks_are_full_writes_are_refused_and_reads_continue(make_cluster: MakeCluster) -> None:
     cluster, leader = _start_small(make_cluster, 3)
     leader.http.set_key("k", 1).ok()
     for node in cluster:
@@ -256,9 +253,9 @@ def test_where_all_disks_are_full_writes_are_refused_and_reads_go_on(make_cluste
     eventually(lambda: "No space left" in detail(cluster.wait_for_leader()), "the leader says why")
     assert cluster[1].http.get_key("k").ok()["value"] == 1
     for node in cluster:
-        cluster.small(node).disk.make_room()
+        cluster.small(node).disk.free_space()
     cluster[1].set_eventually("k", 3)
     for node in cluster:
         small = cluster.small(node)
-        eventually(partial(_is_well, small), "nothing is the matter")
+        eventually(partial(_is_healthy, small), "nothing is the matter")
     assert cluster.assert_stores_equal()["k"] == 3

@@ -10,9 +10,17 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
-from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, Joining, MakeCluster, Node, Unreachable, eventually
+from raft_harness import (
+    LONG_ELECTION_TIMEOUTS,
+    Cluster,
+    JoiningNode,
+    MakeCluster,
+    Node,
+    Unreachable,
+    eventually,
+)
 from raft_harness.ports import free_ports
-from raft_harness.proxy import SlowProxy
+from raft_harness.proxy import ThrottlingProxy
 
 MIB = 1 << 20
 # The number of half-MiB values in the snapshot.
@@ -30,10 +38,10 @@ RECEIVES = re.compile(r"receives a snapshot, from this byte on.*\bindex=(\d+).*\
 INSTALLED = "installed a snapshot from the leader"
 
 
-class BehindProxy(Joining):
+class ProxiedNode(JoiningNode):
     """Joins a cluster, and is reached by the others through a proxy only."""
 
-    def __init__(self, cluster: Cluster, node_id: str, port: int, proxy: SlowProxy) -> None:
+    def __init__(self, cluster: Cluster, node_id: str, port: int, proxy: ThrottlingProxy) -> None:
         super().__init__(cluster, node_id, port)
         self.proxy = proxy
 
@@ -42,11 +50,11 @@ class BehindProxy(Joining):
 
 
 @dataclass
-class Transfer:
+class SnapshotTransfer:
     """A cluster that sends a snapshot to a joining node."""
 
     cluster: Cluster
-    receiver: BehindProxy
+    receiver: ProxiedNode
     dice: random.Random
     rows: list[tuple[str, int, int]] = field(default_factory=list)
     _seen: list[tuple[int, int]] = field(default_factory=list)
@@ -136,16 +144,16 @@ def take_another(cluster: Cluster, dice: random.Random) -> None:
 
 
 @pytest.mark.deadline(180)
-def test_a_transfer_that_is_cut_off_goes_on_where_it_was(make_cluster: MakeCluster) -> None:
+def test_an_interrupted_transfer_resumes(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(3, arguments=LONG_ELECTION_TIMEOUTS).start()
     dice = random.Random(23)
     fill(cluster, dice)
     port = free_ports(1)[0]
-    with SlowProxy(port, SLOWLY) as proxy:
-        receiver = BehindProxy(cluster, "node_3", port, proxy)
+    with ThrottlingProxy(port, SLOWLY) as proxy:
+        receiver = ProxiedNode(cluster, "node_3", port, proxy)
         receiver.start()
         eventually(lambda: (metric(receiver, "raft_snapshot_receiving_bytes") or 0) > 0, "it to begin", 20)
-        transfer = Transfer(cluster, receiver, dice)
+        transfer = SnapshotTransfer(cluster, receiver, dice)
         index, _ = transfer.sent_from()[0]
         kinds = dice.sample(CUTS, len(CUTS)) + LAST_CUTS
         for n, what in enumerate(kinds):

@@ -61,8 +61,8 @@ def test_a_node_knows_its_own_directory(cluster: Cluster) -> None:
     second.start()
     assert second.process is not None
     assert second.process.wait() == 2
-    assert first.node_id in second.said()
-    assert second.node_id in second.said()
+    assert first.node_id in second.log_text()
+    assert second.node_id in second.log_text()
 
 
 def test_a_directory_serves_one_process(cluster: Cluster) -> None:

@@ -35,7 +35,7 @@ def write_values(cluster: Cluster, count: int, dice: random.Random) -> dict[str,
     return expected
 
 
-def has_let_go(node: Node) -> bool:
+def has_compacted(node: Node) -> bool:
     return node.status()["first_log_index"] > 100 and disk_use(node) < DISK
 
 
@@ -52,7 +52,7 @@ def test_disk_use_is_bounded_and_a_restart_finds_the_same_state(make_cluster: Ma
     ).ok()
     expected = write_values(cluster, 160, dice)
     for node in cluster:
-        eventually(partial(has_let_go, node), "the log to be let go of", 20)
+        eventually(partial(has_compacted, node), "the log to be let go of", 20)
         status = node.status()
         assert status["log_length"] == status["last_log_index"] - status["first_log_index"] + 1
         assert status["first_log_index"] <= status["snapshot_index"] + 1 <= status["last_log_index"] + 1

@@ -6,7 +6,7 @@ import compare
 import instructions
 import plot
 import pytest
-from contestants import Load
+from bench_targets import Load
 
 
 def test_each_list_is_measured_by_itself(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -33,4 +33,4 @@ def test_a_line_has_the_runs_that_differ_in_one_thing() -> None:
 
 def test_a_path_that_needs_more_instructions_is_found() -> None:
     known = {"a": 1000, "b": 1000, "c": 1000}
-    assert instructions.dearer(known, {"a": 1040, "b": 1060, "c": 900, "new": 5000}) == ["b"]
+    assert instructions.regressions(known, {"a": 1040, "b": 1060, "c": 900, "new": 5000}) == ["b"]

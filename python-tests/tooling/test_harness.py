@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from raft_harness import Missed, Process, eventually
+from raft_harness import Process, WaitTimeout, eventually
 from raft_harness.cli import run
 from raft_harness.load import Load, Outcome, Write
 from raft_harness.process import REPOSITORY
@@ -57,7 +57,7 @@ def test_what_may_be_is_not(writes: list[Write], store: dict[str, object]) -> No
 
 
 def test_a_condition_that_never_comes_is_missed() -> None:
-    with pytest.raises(Missed, match="never mind"):
+    with pytest.raises(WaitTimeout, match="never mind"):
         eventually(lambda: False, "never mind", timeout=0.1)
 
 
@@ -90,7 +90,7 @@ def test_a_command_has_the_environment_that_python_sees(
     assert process.output() == "unset unset \n"
 
 
-def test_what_was_left_out_is_named_with_what_to_install(tmp_path: Path) -> None:
+def test_skipped_tests_are_listed_with_what_to_install(tmp_path: Path) -> None:
     """Runs pytest in a subprocess that finds no browser and no compiler."""
     (tmp_path / "test_x.py").write_text(
         "from raft_harness.c_toolchain import need\n"

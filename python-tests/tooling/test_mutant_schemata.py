@@ -1,7 +1,7 @@
-"""testing/mutants/weave.py inserts every mutant in the right place, however the source is formatted."""
+"""testing/mutants/schemata.py inserts every mutant in the right place, however the source is formatted."""
 
-from at_once import is_explained
-from weave import Mutant, Place, weave
+from run_mutants import is_explained
+from schemata import Mutant, Position, insert_mutants
 
 SOURCE = """\
 /// Opens with a { in a comment.
@@ -25,9 +25,9 @@ const SIZE: usize = 1 << 4;
 
 
 def _mutant(number: int, within: str | None, old: str, new: str) -> Mutant:
-    def place(offset: int) -> Place:
+    def place(offset: int) -> Position:
         before = SOURCE[:offset]
-        return Place(before.count("\n") + 1, offset - before.rfind("\n"))
+        return Position(before.count("\n") + 1, offset - before.rfind("\n"))
 
     begins = SOURCE.index(within) if within else 0
     at = SOURCE.index(old, begins)
@@ -45,7 +45,7 @@ def test_every_function_comes_in_as_many_versions_as_it_has_mutants() -> None:
         _mutant(6, "fn fifth", "{}", "panic!()"),
         _mutant(7, None, "<<", ">>"),
     ]
-    woven = weave(SOURCE, mutants, first_function=10)
+    woven = insert_mutants(SOURCE, mutants, first_function=10)
     assert sorted(woven.apart) == [4, 5, 7]
     assert woven.functions == {1: 10, 2: 10, 3: 11, 6: 12}
     lines = woven.text.split("\n")

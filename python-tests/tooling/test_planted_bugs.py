@@ -4,13 +4,13 @@ import os
 from pathlib import Path
 
 import pytest
-from plant import read_hooks, update, weave
+from plant import apply_hooks, read_hooks, update
 
 SOURCE = "fn commit() {\n    if is_stored\n        && is_current {\n        advance();\n    }\n}\n"
 
 
 def _woven(hooks: str) -> str:
-    return weave(SOURCE, read_hooks(f"# A comment.\n== commit.rs\n\n{hooks}"))
+    return apply_hooks(SOURCE, read_hooks(f"# A comment.\n== commit.rs\n\n{hooks}"))
 
 
 def test_a_hook_ignores_line_breaks_and_keeps_the_numbers_of_lines() -> None:

@@ -152,7 +152,7 @@ class Cluster:
             node.wait()
 
 
-class Log:
+class PreallocatedLog:
     """A preallocated file, like a node's log segment."""
 
     def __init__(self, path: Path) -> None:
@@ -167,7 +167,7 @@ class Log:
 
 def follow(port: int) -> None:
     """Acknowledges each message once it is on disk."""
-    log = Log(Path("follower"))
+    log = PreallocatedLog(Path("follower"))
     with socket.create_connection(("127.0.0.1", port)) as leader:
         leader.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         while leader.recv(100):
@@ -175,11 +175,11 @@ def follow(port: int) -> None:
             leader.sendall(b"x")
 
 
-class Bare:
+class FsyncBaseline:
     """A baseline of two processes that only replicate and fsync."""
 
     def __init__(self, directory: Path) -> None:
-        self.log = Log(directory / "leader")
+        self.log = PreallocatedLog(directory / "leader")
         with socket.create_server(("127.0.0.1", 0)) as server:
             port = str(server.getsockname()[1])
             self.process = subprocess.Popen([sys.executable, __file__, "--follow", port], cwd=directory)
@@ -204,7 +204,7 @@ def compare(seconds: float, rounds: int, trials: int) -> None:
     directory = Path(tempfile.mkdtemp())
     with ExitStack() as stack:
         stack.callback(shutil.rmtree, directory)
-        bare = Bare(directory)
+        bare = FsyncBaseline(directory)
         stack.callback(bare.stop)
         clusters = {library: Cluster(library, directory / library) for library in SERVERS}
         for cluster in clusters.values():

@@ -96,14 +96,14 @@ def etcd_binary() -> Path:
     return Path(done.stdout.strip())
 
 
-_APART = "cargo build --profile dist --target-dir target --manifest-path"
+_SEPARATE_BUILD = "cargo build --profile dist --target-dir target --manifest-path"
 
 GENERATORS = {
     "raft-bench": "cargo build --profile dist -p raft-bench",
     "raft-bench-bare": "cargo build --profile dist -p raft-bench",
     "raft-bench-embedded": "cargo build --profile dist -p raft-bench",
     "raft-bench-grpc": "cargo build --profile dist -p raft-bench",
-    "raft-bench-openraft": f"{_APART} testing/bench/openraft/Cargo.toml",
+    "raft-bench-openraft": f"{_SEPARATE_BUILD} testing/bench/openraft/Cargo.toml",
 }
 """The load generators, and how to build them."""
 
@@ -138,7 +138,7 @@ def processes_of(cluster: Cluster) -> list[Process]:
     return [node.process for node in cluster if node.process]
 
 
-def processor_time(processes: Iterable[Process | subprocess.Popen[str]]) -> float:
+def cpu_time(processes: Iterable[Process | subprocess.Popen[str]]) -> float:
     """Returns the CPU seconds that these processes have used."""
     stats = (Path(f"/proc/{process.pid}/stat").read_text() for process in processes)
     ticks = (stat.rpartition(")")[2].split()[11:13] for stat in stats)
@@ -146,14 +146,14 @@ def processor_time(processes: Iterable[Process | subprocess.Popen[str]]) -> floa
 
 
 def memory(node: Node) -> tuple[int, int]:
-    """Returns the memory of the process (VmRSS), and the maximum since the last `forget_peak` (VmHWM)."""
+    """Returns the process's memory (VmRSS), and its peak since the last `reset_peak_memory` (VmHWM)."""
     assert node.process is not None
     status = Path(f"/proc/{node.process.pid}/status").read_text()
     now, peak = (int(status.partition(f"{name}:")[2].split()[0]) << 10 for name in ("VmRSS", "VmHWM"))
     return now, peak
 
 
-def forget_peak(node: Node) -> None:
+def reset_peak_memory(node: Node) -> None:
     """Resets VmHWM (proc(5), clear_refs)."""
     assert node.process is not None
     Path(f"/proc/{node.process.pid}/clear_refs").write_text("5")

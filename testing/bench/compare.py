@@ -31,10 +31,10 @@ from itertools import groupby
 from pathlib import Path
 
 import plot
+from bench_targets import CALL, TARGETS, Load, Metrics, Server, measure
 from bench_tools import machine_notes, scratch_directory
-from contestants import CALL, TARGETS, Figures, Load, Server, measure
 
-Results = dict[Load, dict[str, list[Figures]]]
+Results = dict[Load, dict[str, list[Metrics]]]
 
 COLUMNS = ("", "nodes", "bytes", "in flight", "due per s")
 
@@ -124,8 +124,8 @@ def measure_all(options: argparse.Namespace, notes: list[str]) -> Results:
     return results
 
 
-def in_turn(load: Load, servers: dict[str, Server], options: argparse.Namespace) -> dict[str, list[Figures]]:
-    found: dict[str, list[Figures]] = {target: [] for target in servers}
+def in_turn(load: Load, servers: dict[str, Server], options: argparse.Namespace) -> dict[str, list[Metrics]]:
+    found: dict[str, list[Metrics]] = {target: [] for target in servers}
     for number in range(options.rounds):
         for target, server in servers.items():
             figures = measure(server, TARGETS[target], load, options)
@@ -165,7 +165,7 @@ def table(results: Results) -> list[str]:
     return lines
 
 
-def median(found: list[Figures], name: str) -> float:
+def median(found: list[Metrics], name: str) -> float:
     return float(statistics.median(figures[name] for figures in found))
 
 

@@ -22,7 +22,7 @@ from raft_py import Lock, RaftClient
 NAME = "lock"
 
 
-class Held(Protocol):
+class DistributedLock(Protocol):
     """A lock that one client can acquire and release."""
 
     def take(self) -> None: ...
@@ -63,14 +63,14 @@ class EtcdLock:
         self._post("/v3/lock/unlock", {"key": self._key})
 
 
-def pass_lock(make: Callable[[str], Held], endpoints: str, seconds: float) -> list[float]:
+def pass_lock(make: Callable[[str], DistributedLock], endpoints: str, seconds: float) -> list[float]:
     """Two clients contend for one lock. Returns the seconds from each release until the other has it."""
     given = 0.0
     passed: list[float] = []
     end = time.monotonic() + seconds
     clients = [make(endpoints), make(endpoints)]
 
-    def work(client: Held) -> None:
+    def work(client: DistributedLock) -> None:
         nonlocal given
         while time.monotonic() < end:
             client.take()

@@ -12,16 +12,16 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import dataclass
 
+from bench_targets import TARGETS, WARMUP, ExternalServer, Load, Metrics, Server
 from bench_tools import machine_notes, run_load, scratch_directory
 from compare import in_turn, median, numbers, table
-from contestants import TARGETS, WARMUP, Figures, Load, Served, Server
 
 OURS = "raft_grpc"
 THEIRS = "grpc"
 
 
 @dataclass(frozen=True)
-class Audience:
+class WatchWorkload:
     """The watchers, and the writes that they receive."""
 
     connections: int
@@ -33,8 +33,8 @@ class Audience:
         return f"{self.watches:,} watches of one key" if self.watches else f"{self.connections} watchers"
 
 
-def count_events(server: Server, audience: Audience, options: argparse.Namespace) -> Figures:
-    assert isinstance(server, Served)
+def count_events(server: Server, audience: WatchWorkload, options: argparse.Namespace) -> Metrics:
+    assert isinstance(server, ExternalServer)
     server.prepare()
     keys = {"watches": audience.watches, "keys": 1} if audience.watches else {}
     # The writer begins before the watchers count, and ends after them.
@@ -60,8 +60,8 @@ def main() -> None:
     parser.set_defaults(keys=1000)
     options = parser.parse_args()
     notes = machine_notes()
-    audiences = [*map(Audience, options.watchers), Audience(10, watches=1000, value_bytes=8)]
-    events: dict[Audience, dict[str, list[Figures]]] = {one: {OURS: [], THEIRS: []} for one in audiences}
+    audiences = [*map(WatchWorkload, options.watchers), WatchWorkload(10, watches=1000, value_bytes=8)]
+    events: dict[WatchWorkload, dict[str, list[Metrics]]] = {one: {OURS: [], THEIRS: []} for one in audiences}
     with scratch_directory() as directory, ExitStack() as stack:
         servers = {name: TARGETS[name].start(directory / name, 3, stack) for name in (OURS, THEIRS)}
         loads = [Load(kind, 3, 256, calls) for kind in ("put", "get") for calls in options.in_flight]

@@ -25,7 +25,7 @@ from bench_tools import machine_notes, quantile, scratch_directory
 from raft_harness import Cluster, Node
 
 
-class Probe:
+class WriteProbe:
     """Connections to some nodes, with at most one write in flight each. More open when all are busy."""
 
     MOST = 1000
@@ -86,7 +86,7 @@ def connect(node: Node) -> socket.socket:
     return one
 
 
-def wait_until_still(pid: int) -> None:
+def wait_until_stopped(pid: int) -> None:
     """Waits until the kernel has stopped or killed the process, so that it cannot serve the first write."""
     while True:
         try:
@@ -101,14 +101,14 @@ def trial(cluster: Cluster, number: int, mode: str, interval: float, give_up: fl
     """Returns how long the cluster had no leader, in seconds, as a client sees it."""
     leader = cluster.wait_for_leader()
     assert leader.process is not None
-    probe = Probe(cluster.others(leader))
+    probe = WriteProbe(cluster.others(leader))
     for n in range(20):
         leader.http.set_key(f"before/{n}", number).ok()
     pid, sign = leader.process.pid, signal.SIGKILL if mode == "kill" else signal.SIGSTOP
     began = time.perf_counter()
     os.kill(pid, sign)
     leader.paused = mode == "stop"
-    wait_until_still(pid)
+    wait_until_stopped(pid)
     acknowledged, n, due = None, 0, began
     while acknowledged is None:
         now = time.perf_counter()

@@ -65,7 +65,7 @@ def count(program: Path, path: str, batch: int, before: int) -> int:
     return round((runs[1] - runs[0]) / counted)
 
 
-def dearer(known: Mapping[str, int], counts: Mapping[str, int]) -> list[str]:
+def regressions(known: Mapping[str, int], counts: Mapping[str, int]) -> list[str]:
     """Returns the paths whose instruction count has regressed."""
     return [name for name, now in counts.items() if now > MORE * known.get(name, now)]
 
@@ -89,7 +89,7 @@ def main() -> int:
         return 0
     if not known:
         print(f"The counts on record are of {record['compiler']}, not of {compiler}: use --save.")
-    if found := dearer(known, counts):
+    if found := regressions(known, counts):
         print(f"More expensive: {'; '.join(found)}. If that is worth it, record it with --save.")
         return 1
     return 0

@@ -21,7 +21,7 @@ from raft_py import Barrier, Lock, RaftClient
 WRITES = 100
 
 
-class Turn(NamedTuple):
+class LockHold(NamedTuple):
     """One thread's time with the lock. All processes of a machine share the monotonic clock."""
 
     token: int
@@ -29,7 +29,7 @@ class Turn(NamedTuple):
     released: float
 
 
-def take_turns(endpoints: list[str], options: argparse.Namespace) -> list[Turn]:
+def contend(endpoints: list[str], options: argparse.Namespace) -> list[LockHold]:
     """Lets the threads of one process acquire the lock repeatedly."""
     turns = []
 
@@ -38,7 +38,7 @@ def take_turns(endpoints: list[str], options: argparse.Namespace) -> list[Turn]:
             with lock:
                 acquired = time.monotonic()
                 time.sleep(options.hold_ms / 1000)
-                turns.append(Turn(lock.token, acquired, time.monotonic()))
+                turns.append(LockHold(lock.token, acquired, time.monotonic()))
 
     with RaftClient(endpoints) as client, ThreadPoolExecutor(options.threads) as pool:
         Barrier(client, "start", options.processes).wait(60)
@@ -49,7 +49,7 @@ def take_turns(endpoints: list[str], options: argparse.Namespace) -> list[Turn]:
 def hand_overs(endpoints: list[str], options: argparse.Namespace) -> list[float]:
     """Returns the seconds that each hand-over took while all threads were queueing."""
     with ProcessPoolExecutor(options.processes, get_context("spawn")) as pool:
-        running = [pool.submit(take_turns, endpoints, options) for _ in range(options.processes)]
+        running = [pool.submit(contend, endpoints, options) for _ in range(options.processes)]
         turns = sorted(turn for process in running for turn in process.result())
     if any(later.acquired < earlier.released for earlier, later in pairwise(turns)):
         raise SystemExit("two threads held the lock at the same time")

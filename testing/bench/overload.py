@@ -19,11 +19,11 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from bench_tools import (
-    forget_peak,
+    cpu_time,
     machine_notes,
     memory,
     processes_of,
-    processor_time,
+    reset_peak_memory,
     run_load,
     scratch_directory,
 )
@@ -34,7 +34,7 @@ FACTORS = (0.5, 1, 2, 5, 10)
 
 
 @dataclass
-class Course:
+class Measurements:
     """The measurements for one operation and number of connections."""
 
     rates: list[float] = field(default_factory=list)
@@ -45,7 +45,7 @@ class Course:
     errors: dict[str, int] = field(default_factory=dict)
 
 
-Courses = dict[tuple[str, float], Course]
+AllMeasurements = dict[tuple[str, float], Measurements]
 
 
 def arguments() -> argparse.Namespace:
@@ -62,11 +62,11 @@ def arguments() -> argparse.Namespace:
 
 
 def measure(
-    options: argparse.Namespace, cluster: Cluster, operation: str, factor: float, course: Course
+    options: argparse.Namespace, cluster: Cluster, operation: str, factor: float, course: Measurements
 ) -> None:
     for node in cluster:
-        forget_peak(node)
-    before = processor_time(processes_of(cluster))
+        reset_peak_memory(node)
+    before = cpu_time(processes_of(cluster))
     figures: dict[str, Any] = run_load(
         operation,
         "raft",
@@ -76,7 +76,7 @@ def measure(
         value_bytes=options.value_bytes,
         warmup=options.seconds,
     )
-    used = processor_time(processes_of(cluster)) - before
+    used = cpu_time(processes_of(cluster)) - before
     course.rates.append(figures["operations_per_second"])
     # The load before the measurement took as long.
     course.processor_us.append(used / 2 / max(1, figures["operations"]) * 1e6)
@@ -87,7 +87,7 @@ def measure(
     print(f"  {operation} {factor:>4g}× {course.rates[-1]:>9,.0f}/s", flush=True)
 
 
-def table(courses: Courses, saturation: int) -> tuple[list[str], bool]:
+def table(courses: AllMeasurements, saturation: int) -> tuple[list[str], bool]:
     """Returns the lines of a table, and whether the throughput is stable."""
     lines = ["| | connections | per second | of the best | p99 ms | CPU µs | memory, MiB | errors |"]
     lines.append("| --- " * 8 + "|")
@@ -109,7 +109,9 @@ def main() -> None:
     options = arguments()
     notes = machine_notes()
     operations = options.operations.split(",")
-    courses: Courses = {(operation, factor): Course() for operation in operations for factor in FACTORS}
+    courses: AllMeasurements = {
+        (operation, factor): Measurements() for operation in operations for factor in FACTORS
+    }
     views: Views = set()
     slow: list[str] = []
     limit = ["--max-requests", str(options.max_requests)]

@@ -22,7 +22,7 @@ from bench_tools import machine_notes, scratch_directory
 from raft_harness.ports import free_ports
 from raft_py import Lock, RaftClient, RaftNode
 
-MOST = 1.2
+MAX_RATIO = 1.2
 
 
 class Slow:
@@ -124,8 +124,8 @@ def main() -> None:
         status = beside.status()
     if status["term"] != term or "problems" in status:
         raise SystemExit(f"the term was {term}, and is {status['term']}; problems: {status.get('problems')}")
-    if ratio > MOST:
-        raise SystemExit(f"the object delays sets: p99 is more than {MOST} times as long")
+    if ratio > MAX_RATIO:
+        raise SystemExit(f"the object delays sets: p99 is more than {MAX_RATIO} times as long")
 
 
 if __name__ == "__main__":

@@ -18,8 +18,8 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
-from bench_tools import forget_peak, load_generator, machine_notes, memory, run_load, scratch_directory
-from raft_harness import Cluster, Http, Joining, Node, Unreachable
+from bench_tools import load_generator, machine_notes, memory, reset_peak_memory, run_load, scratch_directory
+from raft_harness import Cluster, Http, JoiningNode, Node, Unreachable
 from raft_harness.ports import free_ports
 
 MIB = 1 << 20
@@ -29,7 +29,7 @@ TARGET_PAUSE_MS = 10
 TARGET_MEMORY = 2
 
 
-class Probe:
+class WriteProbe:
     """Writes a key repeatedly, and records the longest time between two acknowledgements."""
 
     def __init__(self, node: Node) -> None:
@@ -61,7 +61,7 @@ class Probe:
             time.sleep(0.002)
 
 
-class Pauses:
+class EventLoopPauses:
     """Measures the event-loop iterations of a node from now on, by the buckets of their histogram."""
 
     def __init__(self, node: Node) -> None:
@@ -140,7 +140,7 @@ def fill(options: argparse.Namespace, cluster: Cluster) -> None:
 
 def make(options: argparse.Namespace, leader: Node) -> None:
     """Makes all nodes take a snapshot."""
-    pauses = Pauses(leader)
+    pauses = EventLoopPauses(leader)
     timeout = int(options.timeout * 1000)
     path = f"/api/snapshot?timeout_ms={timeout}"
     made = leader.http.post(path, {}, timeout=options.timeout).ok()
@@ -148,7 +148,7 @@ def make(options: argparse.Namespace, leader: Node) -> None:
     print(f"  leader meanwhile: {pauses.text()}", flush=True)
 
 
-def sendings(cluster: Cluster) -> int:
+def transfer_count(cluster: Cluster) -> int:
     """Returns how often a transfer of a snapshot was started or resumed."""
     logs = (node.log.read_text(errors="replace") for node in cluster)
     return sum(log.count("sends a snapshot, from this byte on") for log in logs)
@@ -156,10 +156,10 @@ def sendings(cluster: Cluster) -> int:
 
 def install(options: argparse.Namespace, cluster: Cluster, leader: Node) -> Node:
     """Starts a fourth node, which joins the cluster and receives the snapshot."""
-    node = Joining(cluster, "node_3", free_ports(1)[0])
-    before = sendings(cluster)
-    pauses, began = Pauses(leader), time.monotonic()
-    node.start().wait_answering()
+    node = JoiningNode(cluster, "node_3", free_ports(1)[0])
+    before = transfer_count(cluster)
+    pauses, began = EventLoopPauses(leader), time.monotonic()
+    node.start().wait_responding()
     done = lambda: node.status()["snapshot_index"] > 0  # noqa: E731
     installed = wait(done, "the snapshot to be installed", options.timeout)
     print(f"installed on an empty node {installed - began:.2f} s after its start")
@@ -169,11 +169,11 @@ def install(options: argparse.Namespace, cluster: Cluster, leader: Node) -> Node
         return roles.get("node_3") == "voter"
 
     caught_up = wait(votes, "the new node to catch up and vote", options.timeout)
-    sent = sendings(cluster) - before
+    sent = transfer_count(cluster) - before
     print(f"caught up by log, and a voter, {caught_up - installed:.2f} s later; sent {sent} time(s)")
     print(f"  leader meanwhile: {pauses.text()}")
     first = dict.fromkeys(node.metrics(), 0.0)
-    pauses = Pauses(node)
+    pauses = EventLoopPauses(node)
     pauses.before = first
     print(f"  new node: {pauses.text()}", flush=True)
     return node
@@ -200,12 +200,12 @@ def main() -> None:
             fill(options, cluster)
             report_memory(options, cluster.nodes, "with all keys written")
             for node in cluster:
-                forget_peak(node)
+                reset_peak_memory(node)
             leader = cluster.wait_for_leader(60)
             # Close the connection, because the node may have closed it after the long pause.
             leader.http.close()
             before = leader.metrics()["raft_last_applied"]
-            with writers(options, cluster), Probe(leader) as probe:
+            with writers(options, cluster), WriteProbe(leader) as probe:
                 began = time.monotonic()
                 make(options, leader)
                 cluster.nodes.append(install(options, cluster, leader))

@@ -22,14 +22,14 @@ from pathlib import Path
 
 from bench_tools import load_generator, machine_notes, scratch_directory
 from raft_harness import Node, Process, Unreachable
-from raft_harness.chaos_faults import Arena, cut_off
-from raft_harness.namespaces import HostNode, HttpInside, NamespaceCluster, why_not
+from raft_harness.chaos_faults import FaultInjector, isolate
+from raft_harness.namespaces import NamespaceCluster, NamespaceHttp, NamespaceNode, unavailable_reason
 
-Strike = Callable[[Arena, Node], None]
-STRIKES: dict[str, Strike] = {
+Fault = Callable[[FaultInjector, Node], None]
+STRIKES: dict[str, Fault] = {
     "kill -9": lambda arena, node: arena.kill([node]),
     "pause": lambda arena, node: arena.pause([node]),
-    "cut off": lambda arena, node: cut_off(arena, [node]),
+    "cut off": lambda arena, node: isolate(arena, [node]),
 }
 INTERVAL = 2.0
 """Seconds between two samples."""
@@ -92,8 +92,10 @@ class Sampler(threading.Thread):
         self.samples: dict[str, list[Sample]] = {node.node_id: [] for node in cluster}
         self.failed: set[str] = set()
         self.over = threading.Event()
-        self._hosts = [node for node in cluster if isinstance(node, HostNode)]
-        self._doors = {node.node_id: HttpInside(cluster.hub, node.host, node.port, 1) for node in self._hosts}
+        self._hosts = [node for node in cluster if isinstance(node, NamespaceNode)]
+        self._doors = {
+            node.node_id: NamespaceHttp(cluster.hub, node.host, node.port, 1) for node in self._hosts
+        }
         self._print_every, self._began = print_every, time.monotonic()
 
     def run(self) -> None:
@@ -106,7 +108,7 @@ class Sampler(threading.Thread):
                 print(self._line(shown, at), flush=True)
                 shown = at
 
-    def _sample(self, node: HostNode) -> Sample | None:
+    def _sample(self, node: NamespaceNode) -> Sample | None:
         process = node.process
         if process is None:
             return None
@@ -119,7 +121,7 @@ class Sampler(threading.Thread):
         at, disk = time.monotonic() - self._began, disk_use(node.data)
         return Sample(at, memory, descriptors, disk, 0 if node.paused else self._applied(node))
 
-    def _applied(self, node: HostNode) -> int:
+    def _applied(self, node: NamespaceNode) -> int:
         try:
             status = self._doors[node.node_id].get("/api/status").ok()
         except (Unreachable, AssertionError):
@@ -157,7 +159,7 @@ def start_load(cluster: NamespaceCluster, operation: str, options: argparse.Name
     return Process(command, cluster.directory / f"{operation}.json")
 
 
-def torment(arena: Arena, chance: random.Random, until: float) -> dict[str, int]:
+def inject_faults(arena: FaultInjector, chance: random.Random, until: float) -> dict[str, int]:
     """Injects faults into one node at a time, and returns how often each fault occurred."""
     counts = dict.fromkeys(STRIKES, 0)
     while time.monotonic() < until:
@@ -166,12 +168,12 @@ def torment(arena: Arena, chance: random.Random, until: float) -> dict[str, int]
         STRIKES[kind](arena, chance.choice(nodes[1:] if kind == "kill -9" else nodes))
         counts[kind] += 1
         time.sleep(chance.uniform(0.2, 2))  # the fault's duration
-        arena.mend()
+        arena.heal()
         time.sleep(chance.uniform(1, 8))  # a period without faults
     return counts
 
 
-def judge(samples: Sequence[Sample], seconds: float) -> tuple[list[str], bool]:
+def check_growth(samples: Sequence[Sample], seconds: float) -> tuple[list[str], bool]:
     """Compares the peaks of the last two thirds. Returns them as text, and whether they are flat."""
     texts, is_flat = [], True
     for measure, slack in MEASURES.values():
@@ -186,7 +188,7 @@ def judge(samples: Sequence[Sample], seconds: float) -> tuple[list[str], bool]:
 
 
 def main() -> None:
-    if reason := why_not():
+    if reason := unavailable_reason():
         sys.exit(reason)
     options = arguments()
     print("\n".join(machine_notes()))
@@ -200,7 +202,7 @@ def main() -> None:
         sampler.start()
         loads = {operation: start_load(cluster, operation, options) for operation in ("put", "get")}
         until = time.monotonic() + options.seconds
-        counts = torment(Arena(cluster), random.Random(options.seed), until)
+        counts = inject_faults(FaultInjector(cluster), random.Random(options.seed), until)
         for operation, load in loads.items():
             load.wait(120)
             said = load.output()
@@ -216,7 +218,7 @@ def main() -> None:
     print(f"peaks of the second and the last third: {', '.join(MEASURES)}")
     all_flat = True
     for node_id, samples in sampler.samples.items():
-        texts, is_flat = judge(samples, options.seconds)
+        texts, is_flat = check_growth(samples, options.seconds)
         all_flat &= is_flat
         print(f"{node_id}: {', '.join(texts)}")
     if sampler.failed or not all_flat:

@@ -55,7 +55,7 @@ def read_hooks(text: str) -> list[Hook]:
     return hooks
 
 
-def weave(source: str, hooks: list[Hook]) -> str:
+def apply_hooks(source: str, hooks: list[Hook]) -> str:
     """Applies the hooks of one file. Exits unless each text occurs once and overlaps no other."""
     places = []
     for hook in hooks:
@@ -79,7 +79,7 @@ def weave(source: str, hooks: list[Hook]) -> str:
     return woven + source[done:]
 
 
-def woven_files() -> dict[str, bytes]:
+def patched_files() -> dict[str, bytes]:
     """The patched content of the files that have hooks. Exits unless bugs and hooks refer to each other."""
     hooks = read_hooks(HOOKS.read_text("utf-8"))
     bugs = set(re.findall(r"^    (\w+),$", BUGS.read_text("utf-8"), re.MULTILINE))
@@ -87,7 +87,9 @@ def woven_files() -> dict[str, bytes]:
     if bugs != hooked:
         raise SystemExit(f"only one of {HOOKS} and {BUGS} has {', '.join(sorted(bugs ^ hooked))}")
     return {
-        file: weave((ROOT / file).read_text("utf-8"), [hook for hook in hooks if hook.file == file]).encode()
+        file: apply_hooks(
+            (ROOT / file).read_text("utf-8"), [hook for hook in hooks if hook.file == file]
+        ).encode()
         for file in dict.fromkeys(hook.file for hook in hooks)
     }
 
@@ -115,9 +117,9 @@ def main() -> None:
     """Patches the copy, and execs cargo."""
     match sys.argv[1:]:
         case ["--check"]:
-            woven_files()
+            patched_files()
         case [command, *arguments] if not command.startswith("-"):
-            update(COPY, sources() | woven_files())
+            update(COPY, sources() | patched_files())
             where = [f"--manifest-path={COPY / 'Cargo.toml'}", f"--target-dir={TARGET}"]
             os.execvp("cargo", ["cargo", command, "--locked", "--profile=proof", *where, *arguments])
         case _:

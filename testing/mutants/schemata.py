@@ -50,7 +50,7 @@ pub mod mutation {
 
 
 @dataclass(frozen=True, order=True)
-class Place:
+class Position:
     """A line and a column, from 1."""
 
     line: int
@@ -64,10 +64,10 @@ class Mutant:
     number: int
     name: str
     file: str
-    start: Place
-    end: Place
+    start: Position
+    end: Position
     replacement: str
-    function: tuple[Place, Place] | None
+    function: tuple[Position, Position] | None
 
     @staticmethod
     def read(number: int, listed: Mapping[str, object]) -> "Mutant":
@@ -85,7 +85,7 @@ class Mutant:
 
 
 @dataclass
-class Woven:
+class Schema:
     """A file with its mutants inserted, with the `lines` and the function of each."""
 
     text: str = ""
@@ -94,19 +94,19 @@ class Woven:
     apart: list[int] = field(default_factory=list)
 
 
-def _span(span: object) -> tuple[Place, Place]:
+def _span(span: object) -> tuple[Position, Position]:
     assert isinstance(span, dict)
-    return Place(**span["start"]), Place(**span["end"])
+    return Position(**span["start"]), Position(**span["end"])
 
 
-def weave(source: str, mutants: Sequence[Mutant], first_function: int) -> Woven:
+def insert_mutants(source: str, mutants: Sequence[Mutant], first_function: int) -> Schema:
     """Inserts the mutants of one file. Those that cannot be selected at run time are listed in `apart`."""
-    woven = Woven()
+    woven = Schema()
     starts = [0]
     for line in source.split("\n"):
         starts.append(starts[-1] + len(line) + 1)
 
-    def at(place: Place) -> int:
+    def at(place: Position) -> int:
         return starts[place.line - 1] + place.column - 1
 
     by_function = defaultdict(list)

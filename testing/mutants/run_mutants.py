@@ -24,7 +24,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 
-import weave
+import schemata
 
 ROOT = Path(__file__).parents[2]
 MISSED = Path(__file__).with_name("missed.txt")
@@ -39,10 +39,10 @@ ALONE = ["--test-threads=1", "-Z", "unstable-options", "--fail-fast"]
 
 
 @dataclass
-class Program:
+class MutantBuild:
     """The crate built with all mutants: its test executables and their tests."""
 
-    mutants: dict[int, weave.Mutant]
+    mutants: dict[int, schemata.Mutant]
     directory: Path
     woven: dict[int, int] = field(default_factory=dict)
     invalid: set[int] = field(default_factory=set)
@@ -84,20 +84,20 @@ class Program:
         return done.returncode == 0
 
     def _weave(self) -> dict[str, dict[int, range]]:
-        by_file: dict[str, list[weave.Mutant]] = {mutant.file: [] for mutant in self.mutants.values()}
+        by_file: dict[str, list[schemata.Mutant]] = {mutant.file: [] for mutant in self.mutants.values()}
         for mutant in self.mutants.values():
             if mutant.number not in self.invalid:
                 by_file[mutant.file].append(mutant)
         lines, self.woven, self.apart = {}, {}, []
         for file, mutants in by_file.items():
             source = (ROOT / file).read_text()
-            text = weave.weave(source, mutants, len(set(self.woven.values())))
+            text = schemata.insert_mutants(source, mutants, len(set(self.woven.values())))
             (self.directory / file).write_text(text.text)
             lines[file] = text.lines
             self.woven |= text.functions
             self.apart += text.apart
         library = "raft-core/src/lib.rs"
-        module = weave.MODULE.replace("FUNCTIONS", str(len(set(self.woven.values()))))
+        module = schemata.MODULE.replace("FUNCTIONS", str(len(set(self.woven.values()))))
         (self.directory / library).write_text((ROOT / library).read_text() + module)
         return lines
 
@@ -114,10 +114,10 @@ class Program:
 
 
 @dataclass
-class Tests:
+class TestSuite:
     """The tests, their durations, and the functions that each covers."""
 
-    program: Program
+    program: MutantBuild
     seconds: dict[tuple[str, str], float] = field(default_factory=dict)
     reaching: dict[int, set[tuple[str, str]]] = field(default_factory=lambda: defaultdict(set))
 
@@ -189,10 +189,10 @@ def _tests(program: Path) -> list[str]:
     return [line.removesuffix(": test") for line in listed.splitlines() if line.endswith(": test")]
 
 
-def _listed(only: Sequence[str]) -> dict[int, weave.Mutant]:
+def _listed(only: Sequence[str]) -> dict[int, schemata.Mutant]:
     command = ["cargo", "mutants", "--package=raft-core", "--list", "--json"]
     listed = json.loads(subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout)
-    mutants = [weave.Mutant.read(number, mutant) for number, mutant in enumerate(listed, 1)]
+    mutants = [schemata.Mutant.read(number, mutant) for number, mutant in enumerate(listed, 1)]
     return {m.number: m for m in mutants if not only or any(text in m.name for text in only)}
 
 
@@ -217,10 +217,10 @@ def main() -> None:
     options = parser.parse_args()
     options.directory.mkdir(parents=True, exist_ok=True)
     _copy(options.directory)
-    program = Program(_listed(options.only), options.directory)
+    program = MutantBuild(_listed(options.only), options.directory)
     program.build()
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY, resource.RLIM_INFINITY))
-    tests = Tests(program)
+    tests = TestSuite(program)
     tests.measure(options.jobs)
     counts = Counter(apart=len(program.apart), invalid=len(program.invalid))
     with ThreadPoolExecutor(options.jobs) as pool, (options.directory / "outcomes.jsonl").open("w") as file:

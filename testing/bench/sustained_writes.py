@@ -17,7 +17,7 @@ from raft_harness import Cluster, Node
 
 
 @dataclass
-class Course:
+class WindowResults:
     """The results of the windows so far."""
 
     sets: int = 0
@@ -51,7 +51,7 @@ def disk_use(node: Node) -> int:
     return sum(size(path) for path in node.data.rglob("*") if "recording" not in path.parts)
 
 
-def window(options: argparse.Namespace, cluster: Cluster, course: Course) -> None:
+def window(options: argparse.Namespace, cluster: Cluster, course: WindowResults) -> None:
     leader = cluster.wait_for_leader()
     before = leader.status()["snapshot_index"]
     figures = run_load(
@@ -88,7 +88,7 @@ def main() -> None:
     options = arguments()
     for note in machine_notes():
         print(note)
-    course = Course()
+    course = WindowResults()
     with scratch_directory() as directory:
         mib = str(options.snapshot_mib)
         with Cluster(directory, arguments=["--snapshot-mib", mib]) as cluster:

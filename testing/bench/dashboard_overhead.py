@@ -17,7 +17,7 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
 
-from bench_tools import machine_notes, processes_of, processor_time, run_load, scratch_directory
+from bench_tools import cpu_time, machine_notes, processes_of, run_load, scratch_directory
 from raft_harness import Cluster
 
 EVENTS = b"GET /api/dashboard/events?changes HTTP/1.1\r\nHost: localhost\r\n\r\n"
@@ -80,11 +80,11 @@ def measure(options: argparse.Namespace, cluster: Cluster, with_pages: bool) -> 
     # The nodes stop polling each other soon after the last page has closed.
     time.sleep(0 if with_pages else 0.7)
     with open_pages(cluster, options.pages, listing=True) if with_pages else nullcontext():
-        before = processor_time(processes_of(cluster))
+        before = cpu_time(processes_of(cluster))
         figures = run_load(
             "put", "raft", cluster.endpoints, connections=options.connections, seconds=options.seconds
         )
-        used = processor_time(processes_of(cluster)) - before
+        used = cpu_time(processes_of(cluster)) - before
     rate = float(figures["operations_per_second"])
     return rate, used * 1e6 / (rate * options.seconds)
 

@@ -13,7 +13,7 @@ import threading
 import time
 from collections.abc import Callable
 
-from bench_tools import machine_notes, processes_of, processor_time, scratch_directory
+from bench_tools import cpu_time, machine_notes, processes_of, scratch_directory
 from raft_harness import Cluster
 from raft_py import AsyncRaftClient, RaftClient
 
@@ -77,10 +77,10 @@ def main() -> None:
         endpoints, nodes = cluster.endpoints.split(","), processes_of(cluster)
         for _ in range(options.rounds):
             for way, write in ways.items():
-                began, own, theirs = time.monotonic(), time.process_time(), processor_time(nodes)
+                began, own, theirs = time.monotonic(), time.process_time(), cpu_time(nodes)
                 count = write(endpoints, options)
                 rate = count / (time.monotonic() - began)
-                nodes_us = 1e6 * (processor_time(nodes) - theirs) / count
+                nodes_us = 1e6 * (cpu_time(nodes) - theirs) / count
                 found[way].append((rate, nodes_us, 1e6 * (time.process_time() - own) / count))
                 print(f"  {way}: {rate:,.0f}/s", flush=True)
     print("\n" + "\n".join(notes) + "\n\n| | sets a second | µs of the nodes | µs of the program |")

@@ -1,5 +1,5 @@
 /* Simulates an unresponsive DNS server. Preloaded into a node, it delays each lookup by the number of
- * seconds in the file that SLOW_NAMES names.
+ * seconds in the file that SLOW_DNS names.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -11,7 +11,7 @@
 typedef int lookup(const char *, const char *, const struct addrinfo *, struct addrinfo **);
 
 int getaddrinfo(const char *name, const char *service, const struct addrinfo *hints, struct addrinfo **found) {
-    const char *control = getenv("SLOW_NAMES");
+    const char *control = getenv("SLOW_DNS");
     FILE *file = control ? fopen(control, "re") : NULL;
     unsigned seconds = 0;
     if (file) {

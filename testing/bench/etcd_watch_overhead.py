@@ -21,10 +21,10 @@ import statistics
 import subprocess
 
 from bench_tools import (
+    cpu_time,
     load_generator,
     machine_notes,
     processes_of,
-    processor_time,
     run_load,
     scratch_directory,
 )
@@ -36,17 +36,17 @@ WARMUP = 0.3
 
 def write(cluster: Cluster, options: argparse.Namespace) -> tuple[float, float]:
     """Returns the writes per second, and the nodes' CPU time per write in microseconds."""
-    before = processor_time(processes_of(cluster))
+    before = cpu_time(processes_of(cluster))
     load = {"in_flight": options.in_flight, "keys": options.watches, "seconds": options.seconds}
     figures = run_load(
         "put", "etcd", cluster.endpoints, "raft-bench-grpc", route="leader", warmup=WARMUP, **load
     )
     assert not figures["errors"], figures
     rate = figures["operations_per_second"]
-    return rate, 1e6 * (processor_time(processes_of(cluster)) - before) / (options.seconds + WARMUP) / rate
+    return rate, 1e6 * (cpu_time(processes_of(cluster)) - before) / (options.seconds + WARMUP) / rate
 
 
-def write_in_a_crowd(cluster: Cluster, options: argparse.Namespace, first_key: int) -> tuple[float, float]:
+def write_with_watchers(cluster: Cluster, options: argparse.Namespace, first_key: int) -> tuple[float, float]:
     given = (
         f"watch --endpoints {cluster.endpoints} --connections 30 --watches {options.watches}"
         f" --first-key {first_key} --keys {options.watches} --leases {options.leases}"
@@ -93,7 +93,9 @@ def main() -> None:
         for kind in itertools.chain(*orders):
             first_key = options.watches if kind == "quiet" else 0
             measured = (
-                write(cluster, options) if kind == "none" else write_in_a_crowd(cluster, options, first_key)
+                write(cluster, options)
+                if kind == "none"
+                else write_with_watchers(cluster, options, first_key)
             )
             print(f"  {kind}: {measured[0]:,.0f} writes/s", flush=True)
             found[kind].append(measured)

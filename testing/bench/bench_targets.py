@@ -14,22 +14,22 @@ from typing import Any
 import against_pysyncobj
 from bench_tools import (
     EtcdCluster,
+    cpu_time,
     etcd_binary,
     load_generator,
     processes_of,
-    processor_time,
     run_generator,
     run_load,
 )
 from raft_harness import Cluster, Node, eventually, server_binary
 from raft_harness.ports import free_ports
 from raft_harness.process import Process
-from raft_harness.tls import SecureCluster
+from raft_harness.tls import TlsCluster
 
 WARMUP = 1
 """The seconds of load before each measurement."""
 
-Figures = dict[str, Any]
+Metrics = dict[str, Any]
 
 
 @dataclass(frozen=True)
@@ -53,12 +53,12 @@ class Server:
     def prepare(self) -> None:
         """Is called before each measurement."""
 
-    def ask(self, load: Load, options: argparse.Namespace, shares: bool) -> Figures:
+    def ask(self, load: Load, options: argparse.Namespace, shares: bool) -> Metrics:
         """Puts load on the cluster. With `shares`, all calls use one multiplexed connection."""
         raise NotImplementedError
 
 
-class Served(Server):
+class ExternalServer(Server):
     """A cluster with a load generator."""
 
     generator = "raft-bench"
@@ -69,7 +69,7 @@ class Served(Server):
         cluster.wait_for_leader()
         self.endpoints, self.processes = cluster.endpoints, processes_of(cluster)
 
-    def ask(self, load: Load, options: argparse.Namespace, shares: bool) -> Figures:
+    def ask(self, load: Load, options: argparse.Namespace, shares: bool) -> Metrics:
         route = options.route
         if route == "auto":
             route = "leader" if shares or load.calls == 1 else "all"
@@ -90,7 +90,7 @@ class Served(Server):
         )
 
 
-class Etcd(Served):
+class EtcdServer(ExternalServer):
     """An etcd cluster with default settings."""
 
     def __init__(self, cluster: EtcdCluster, binary: Path) -> None:
@@ -101,7 +101,7 @@ class Etcd(Served):
         self.cluster.compact()
 
 
-class Bare(Served):
+class BaselineServer(ExternalServer):
     """A minimal replicate-and-fsync baseline: `src/bin/bare.rs`."""
 
     generator = "raft-bench-bare"
@@ -125,7 +125,7 @@ class Bare(Served):
         return node
 
 
-class Within(Server):
+class EmbeddedServer(Server):
     """Three nodes in the process of the load generator, which starts them for each measurement."""
 
     processes = ()
@@ -137,7 +137,7 @@ class Within(Server):
         self.note = f"{library}: three nodes in one process, nothing on disk; {note}"
         load_generator(self.generator)  # Fail early if it is missing.
 
-    def ask(self, load: Load, options: argparse.Namespace, shares: bool) -> Figures:
+    def ask(self, load: Load, options: argparse.Namespace, shares: bool) -> Metrics:
         assert shares, "the calls have no connections"
         rate = {} if load.rate is None else {"rate": load.rate}
         return run_generator(
@@ -152,7 +152,7 @@ class Within(Server):
         )
 
 
-class Objects(Server):
+class PythonObjectServer(Server):
     """Processes with a replicated Python object. One thread of the leader calls a method."""
 
     def __init__(self, cluster: against_pysyncobj.Cluster) -> None:
@@ -160,7 +160,7 @@ class Objects(Server):
         self.leader = cluster.leader()
         self.processes = list(cluster.nodes.values())
 
-    def ask(self, load: Load, options: argparse.Namespace, shares: bool) -> Figures:
+    def ask(self, load: Load, options: argparse.Namespace, shares: bool) -> Metrics:
         assert not shares, "an object has no client"
         self.cluster.ask(self.leader, str(WARMUP))
         count = self.cluster.ask(self.leader, str(options.seconds))
@@ -177,7 +177,7 @@ class Objects(Server):
         }
 
 
-class PythonStore(Node):
+class PythonStoreNode(Node):
     """A node of `python_store.py`."""
 
     def command(self) -> list[str | Path]:
@@ -185,39 +185,39 @@ class PythonStore(Node):
         return [sys.executable, script, self.node_id, str(self.port), self.cluster.peers]
 
 
-class PythonStores(Cluster):
+class PythonStoreCluster(Cluster):
     """A cluster of them."""
 
     def _make_nodes(self, size: int) -> list[Node]:
-        return [PythonStore(self, f"node_{n}", port) for n, port in enumerate(free_ports(size))]
+        return [PythonStoreNode(self, f"node_{n}", port) for n, port in enumerate(free_ports(size))]
 
 
 def start_raft(directory: Path, size: int, stack: ExitStack) -> Server:
     cluster = stack.enter_context(Cluster(directory, size))
-    return Served("raft", cluster, f"raft-server: {version(server_binary())}")
+    return ExternalServer("raft", cluster, f"raft-server: {version(server_binary())}")
 
 
 def start_raft_as_etcd(directory: Path, size: int, stack: ExitStack) -> Server:
     cluster = stack.enter_context(Cluster(directory, size))
-    return Served("etcd", cluster, f"raft-server with etcd's API: {version(server_binary())}")
+    return ExternalServer("etcd", cluster, f"raft-server with etcd's API: {version(server_binary())}")
 
 
 def start_tls(directory: Path, size: int, stack: ExitStack) -> Server:
-    cluster = stack.enter_context(SecureCluster(directory, size))
+    cluster = stack.enter_context(TlsCluster(directory, size))
     authority = cluster.certificates.authority
-    return Served("raft", cluster, f"tls: {version(server_binary())}", tls_ca=authority)
+    return ExternalServer("raft", cluster, f"tls: {version(server_binary())}", tls_ca=authority)
 
 
 def start_python(directory: Path, size: int, stack: ExitStack) -> Server:
-    cluster = stack.enter_context(PythonStores(directory, size))
-    return Served(
+    cluster = stack.enter_context(PythonStoreCluster(directory, size))
+    return ExternalServer(
         "python", cluster, f"python: testing/bench/python_store.py with Python {platform.python_version()}"
     )
 
 
 def start_etcd(directory: Path, size: int, stack: ExitStack) -> Server:
     binary = etcd_binary()
-    return Etcd(stack.enter_context(EtcdCluster(directory, binary, size)), binary)
+    return EtcdServer(stack.enter_context(EtcdCluster(directory, binary, size)), binary)
 
 
 def start_objects(library: str) -> Callable[[Path, int, ExitStack], Server]:
@@ -225,13 +225,13 @@ def start_objects(library: str) -> Callable[[Path, int, ExitStack], Server]:
         assert size == len(against_pysyncobj.IDS)
         cluster = against_pysyncobj.Cluster(library, directory)
         stack.callback(cluster.stop)
-        return Objects(cluster)
+        return PythonObjectServer(cluster)
 
     return start
 
 
-def start_within(library: str, note: str) -> Callable[[Path, int, ExitStack], Server]:
-    return lambda _directory, _size, _stack: Within(library, note)
+def start_embedded(library: str, note: str) -> Callable[[Path, int, ExitStack], Server]:
+    return lambda _directory, _size, _stack: EmbeddedServer(library, note)
 
 
 @dataclass(frozen=True)
@@ -249,18 +249,18 @@ CALL = "call"
 """Calls a method of a replicated Python object."""
 
 TARGETS = {
-    "bare": Target(Bare),
+    "bare": Target(BaselineServer),
     "raft": Target(start_raft),
     "client": Target(start_raft, shares=True),
     "etcd": Target(start_etcd),
     "grpc": Target(start_etcd, shares=True),
     "raft_grpc": Target(start_raft_as_etcd, shares=True),
     "embedded": Target(
-        start_within("embedded", "each node has a thread"),
+        start_embedded("embedded", "each node has a thread"),
         shares=True,
     ),
     "openraft": Target(
-        start_within("openraft", "the nodes have a thread for each core; the log is not encoded"),
+        start_embedded("openraft", "the nodes have a thread for each core; the log is not encoded"),
         shares=True,
     ),
     "tls": Target(start_tls),
@@ -270,22 +270,22 @@ TARGETS = {
 }
 
 
-def measure(server: Server, target: Target, load: Load, options: argparse.Namespace) -> Figures:
+def measure(server: Server, target: Target, load: Load, options: argparse.Namespace) -> Metrics:
     """Runs one measurement, and adds the CPU time per operation of the nodes and of the load generator.
 
     The time of nodes that are embedded in the load generator counts as the generator's.
     """
     server.prepare()
-    nodes, client = processor_time(server.processes), children_time()
+    nodes, client = cpu_time(server.processes), children_cpu_time()
     figures = server.ask(load, options, target.shares)
     each = 1e6 * options.seconds / (options.seconds + server.warmup) / max(1, figures["operations"])
     if server.processes:
-        figures["processor_us"] = (processor_time(server.processes) - nodes) * each
-    figures["client_us"] = (children_time() - client) * each
+        figures["processor_us"] = (cpu_time(server.processes) - nodes) * each
+    figures["client_us"] = (children_cpu_time() - client) * each
     return figures
 
 
-def children_time() -> float:
+def children_cpu_time() -> float:
     """Returns the CPU seconds of all child processes that have exited."""
     usage = resource.getrusage(resource.RUSAGE_CHILDREN)
     return usage.ru_utime + usage.ru_stime

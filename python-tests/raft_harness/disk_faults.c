@@ -1,5 +1,5 @@
 /* Injects disk faults into a running node. Preloaded into the node, it reads the fault mode from the file
- * that SICK_DISK names before each flush and each write.
+ * that DISK_FAULTS names before each flush and each write.
  *
  *   hang  flushes do not return until the mode is cleared
  *   eio   flushes fail
@@ -22,7 +22,7 @@
 #include <unistd.h>
 
 static int is_told(const char *word) {
-    const char *control = getenv("SICK_DISK");
+    const char *control = getenv("DISK_FAULTS");
     char text[16] = "";
     int fd = control ? open(control, O_RDONLY | O_CLOEXEC) : -1;
     if (fd < 0) {
@@ -61,7 +61,7 @@ static int flush(int fd, const char *name) {
     int (*real)(int) = (int (*)(int))dlsym(RTLD_NEXT, name);
     if (is_in(fd, "")) {
         if (fd < (int)sizeof failed && failed[fd]) {
-            fprintf(stderr, "sick_disk: flushed again after a flush that failed\n");
+            fprintf(stderr, "disk_faults: flushed again after a flush that failed\n");
             abort();
         }
         while (is_told("hang")) {

@@ -1,5 +1,5 @@
 /* A wall clock that can be moved while a node runs: preloaded into the node, it adds the seconds in the file
- * that MOVED_CLOCK names. The monotonic clock stays as it is.
+ * that CLOCK_SKEW names. The monotonic clock stays as it is.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -10,7 +10,7 @@
 #include <unistd.h>
 
 static long offset(void) {
-    const char *control = getenv("MOVED_CLOCK");
+    const char *control = getenv("CLOCK_SKEW");
     char text[16] = "";
     int fd = control ? open(control, O_RDONLY | O_CLOEXEC) : -1;
     if (fd < 0) {
