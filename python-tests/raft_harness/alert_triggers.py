@@ -32,7 +32,7 @@ class PythonHostedNode(FaultyDiskNode):
         program = Path(__file__).with_name("python_node_program.py")
         data = self.cluster.directory / "raft-data" / self.node_id
         arguments: list[str | Path] = [self.node_id, str(self.port), self.cluster.peers, data]
-        return self._control.before([sys.executable, program, *arguments])
+        return self._control.wrap([sys.executable, program, *arguments])
 
 
 class PythonHostedCluster(FaultyDiskCluster):
