@@ -152,7 +152,7 @@ def test_resigning_ends_the_campaign(node: RaftNode) -> None:
         election.resign()
         candidate.resign()
         for one in waiting:
-            with pytest.raises(CallInterruptedError, match="given back while this waited for it: wait"):
+            with pytest.raises(CallInterruptedError, match="released while this call waited for it: wait"):
                 one.result(2)
         assert len(node.keys("wait/")) == 1
 
@@ -238,7 +238,7 @@ def test_an_elected_worker_that_fails_lets_others_work(
             running.result(2)
     pauses = [after - before for before, after in pairwise(begun)]
     assert all(pause > 0.1 * 2**n for n, pause in enumerate(pauses[:3])), pauses
-    assert "fails: the function has failed, and waits for its next turn in 0.1 s: " in caplog.text
+    assert "fails: the function failed; campaigning again in 0.1 s: " in caplog.text
 
 
 def test_a_short_time_limit_holds_during_an_outage(timed: bool) -> None:

@@ -290,10 +290,10 @@ def test_a_lost_leadership_can_be_won_again() -> None:
 
 def _lose(lock: Lock | AsyncLock) -> None:
     """Lets the lease expire locally. In the cluster, a new leader resets the lease to its full TTL."""
-    lease = lock._places[""].lease
+    lease = lock._waiters[""].lease
     assert lease is not None
-    assert lease._kept is not None
-    assert lease._kept.end()
+    assert lease._keep_alive is not None
+    assert lease._keep_alive.end()
 
 
 def test_after_an_outage_a_lock_does_not_wait_for_itself(tmp_path: Path) -> None:

@@ -18,8 +18,8 @@ import pytest
 from raft_harness.doc_runner import blocks
 from raft_harness.process import REPOSITORY
 from raft_py import BadRequestError, ConfigError, replicated
-from raft_py._machine import Stop
-from raft_py._on_disk import DiskHost, host_of
+from raft_py._machine_host import MachineFailure
+from raft_py._on_disk import OnDiskHost, create_host
 from raft_py.batteries import ReplCounter
 from raft_py.database import Database, OnDisk
 from raft_py.testing import SimulationError, simulate
@@ -65,7 +65,7 @@ class OpenDatabase:
     """A database with its host."""
 
     def __init__(self, database: Database, folder: Path) -> None:
-        self.host = DiskHost(database)
+        self.host = OnDiskHost(database)
         self.db = database.db
         self.folder = folder / "current"
         self.folder.mkdir(parents=True, exist_ok=True)
@@ -73,11 +73,11 @@ class OpenDatabase:
 
     def call(self, name: str, *arguments: Any) -> Any:
         command = json.dumps({"call": name, "args": arguments}).encode()
-        return self.host.messages.read_answer(self.host.apply([(self.host.index + 1, command)])[0])
+        return self.host.protocol.decode_result(self.host.apply([(self.host.index + 1, command)])[0])
 
     def ask(self, name: str, *arguments: Any) -> Any:
         question = json.dumps({"call": name, "args": arguments}).encode()
-        return self.host.messages.read_answer(self.host.query(question))
+        return self.host.protocol.decode_result(self.host.query(question))
 
     def reopen(self) -> str | None:
         self.host.close()
@@ -188,7 +188,7 @@ def test_an_error_that_all_nodes_have_fails_only_its_command(bank: OpenDatabase)
 
 def test_code_that_does_not_fit_the_tables_stops_the_node(bank: OpenDatabase) -> None:
     for sql in ("SELECT lost FROM notes", "SELECT lost(1)", "INSERT INTO notes VALUES (1)"):
-        with pytest.raises(Stop, match="Correct the code"):
+        with pytest.raises(MachineFailure, match="Correct the code"):
             bank.call("run", sql)
 
 
@@ -231,9 +231,9 @@ def _configured(*pragmas: str) -> Bank:
 def test_a_pragma_works_or_is_refused(tmp_path: Path) -> None:
     for pragma in ("journal_mode=OFF", "main.JOURNAL_MODE=delete", "locking_mode=EXCLUSIVE", "synchronous=0"):
         with pytest.raises(ConfigError, match=r"Configured\.configure cannot be used: PRAGMA"):
-            host_of(_configured(pragma))
+            create_host(_configured(pragma))
     bank = OpenDatabase(_configured("journal_mode = WAL", "page_size = 8192", "auto_vacuum = FULL"), tmp_path)
-    found = [bank.db._own(f"PRAGMA {name}") for name in ("journal_mode", "page_size", "auto_vacuum")]
+    found = [bank.db._internal(f"PRAGMA {name}") for name in ("journal_mode", "page_size", "auto_vacuum")]
     assert found == [[("wal",)], [(8192,)], [(1,)]]
     bank.host.close()
 
@@ -304,7 +304,7 @@ def test_a_save_without_disk_space_says_what_to_do_and_leaves_the_last_one(bank:
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (200_000, limits[1]))
     try:
-        with pytest.raises(Stop, match="Make room or repair the disk, and restart the node"):
+        with pytest.raises(MachineFailure, match="Make room or repair the disk, and restart the node"):
             bank.host.save("too large")
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
@@ -377,7 +377,7 @@ def test_a_version_cannot_leave_orphans(tmp_path: Path) -> None:
     careless = Family()
     careless.change = "DELETE FROM parents"
     family = OpenDatabase(careless, tmp_path)
-    with pytest.raises(Stop, match="a row of children refers to no row of parents"):
+    with pytest.raises(MachineFailure, match="a row of children refers to no row of parents"):
         family.host.run_version(2)
     assert family.column("id", "parents") == [1]
     family.host.close()
@@ -407,7 +407,7 @@ def test_edited_tables_are_noticed_before_the_first_snapshot(tmp_path: Path) -> 
         bank.discard()
     assert answers[0] == answers[1] != answers[2], "nodes compare their answers"
     edited = Edited()
-    with pytest.raises(Stop, match=r"Edited\.tables has changed.* Change it back"):
+    with pytest.raises(MachineFailure, match=r"Edited\.tables has changed.* Change it back"):
         OpenDatabase(edited, tmp_path / "old")
     edited.close()
 
@@ -434,11 +434,11 @@ def test_mistakes_show_before_the_start() -> None:
             pass
 
     with pytest.raises(ConfigError, match=r'Typo\.tables cannot be used: near "TABEL"'):
-        host_of(Typo())
+        create_host(Typo())
     with pytest.raises(ConfigError, match=r"Opening\.open cannot be @replicated"):
-        host_of(Opening())
+        create_host(Opening())
     with pytest.raises(ConfigError, match="'bank' keeps its state on disk"):
-        host_of({"bank": Bank(), "visits": ReplCounter()})
+        create_host({"bank": Bank(), "visits": ReplCounter()})
 
 
 def _move(chance: random.Random) -> object:

@@ -11,7 +11,7 @@ from raft_harness import eventually
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import solo
 from raft_py import FailedError, RaftNode, replicated
-from raft_py._machine import Host
+from raft_py._machine_host import MachineHost
 from raft_py.testing import SimulationError, simulate
 
 
@@ -101,8 +101,8 @@ def test_a_field_is_added_in_a_rolling_restart(tmp_path: Path) -> None:
 def test_a_field_that_was_added_is_written_once_it_has_another_value() -> None:
     kind = with_priority()
     job = kind.types[0]
-    encode = Host(kind()).messages.codec.encode
-    assert encode(job(1), "it") == Host(Jobs()).messages.codec.encode(Job(1), "it")
+    encode = MachineHost(kind()).protocol.codec.encode
+    assert encode(job(1), "it") == MachineHost(Jobs()).protocol.codec.encode(Job(1), "it")
     for value in (1, False, 0.0, None):
         text = encode(job(1, priority=value), "it")
         assert json.loads(text)["$Job"]["priority"] == value
@@ -143,7 +143,7 @@ def test_a_snapshot_with_other_fields_names_the_class_and_the_field(
 def test_a_command_that_the_changed_class_cannot_read_is_in_the_log(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    host = Host(type("Jobs", (Jobs,), {"types": (type("Job", (Reduced,), {}),)})())
+    host = MachineHost(type("Jobs", (Jobs,), {"types": (type("Job", (Reduced,), {}),)})())
     text = b'{"call":"add","args":[{"$Job":{"id":1,"state":"waiting"}}]}'
     answer = host.apply([(5, text)])[0]
     assert answer.endswith(
@@ -177,7 +177,7 @@ class Notes:
 
 
 def test_an_undeclared_attribute_is_named_once(caplog: pytest.LogCaptureFixture) -> None:
-    host = Host(Notes())
+    host = MachineHost(Notes())
     for index, name in enumerate(["read", "note", "note"], 1):
         host.apply([(index, json.dumps({"call": name}).encode())])
         host.snapshot()

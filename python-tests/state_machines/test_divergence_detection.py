@@ -16,9 +16,9 @@ from raft_harness import eventually
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import environment
 from raft_py import RaftNode, batteries, replicated
-from raft_py._comparison import Comparison
-from raft_py._machine import Host
-from raft_py._program import Program
+from raft_py._code_fingerprint import CodeFingerprint
+from raft_py._divergence import DivergenceDetector
+from raft_py._machine_host import MachineHost
 
 
 @dataclass
@@ -87,7 +87,7 @@ CALLS: list[tuple[str, str, list[Any]]] = [
 ]
 
 
-def made() -> Host:
+def made() -> MachineHost:
     parts = {
         "jobs": Jobs(),
         "own": Own(),
@@ -102,19 +102,19 @@ def made() -> Host:
     return compared(parts)
 
 
-def compared(machine: Any) -> Host:
-    host = Host(machine)
-    host.comparison = Comparison(host.messages.owners)
+def compared(machine: Any) -> MachineHost:
+    host = MachineHost(machine)
+    host.detector = DivergenceDetector(host.protocol.owners)
     return host
 
 
-def call(host: Host, name: str, *arguments: Any, on: str = "") -> bytes:
+def call(host: MachineHost, name: str, *arguments: Any, on: str = "") -> bytes:
     command = {"call": name, "args": arguments, **({"on": on} if on else {})}
     return host.apply([(host.index + 1, json.dumps(command).encode())])[0]
 
 
-def reports(host: Host) -> Iterator[bytes]:
-    while host.comparison and (report := host.comparison.report()):
+def reports(host: MachineHost) -> Iterator[bytes]:
+    while host.detector and (report := host.detector.report()):
         yield report
 
 
@@ -211,7 +211,7 @@ def from_elsewhere(report: bytes, **other: str) -> bytes:
     """Returns the same report from another process, perhaps with other code."""
     head, _, text = report.partition(b"\n")
     found = json.loads(text)
-    program = Program(*found["program"])._replace(process="elsewhere", **other)
+    program = CodeFingerprint(*found["program"])._replace(process="elsewhere", **other)
     return head + b"\n" + json.dumps({**found, "program": program}).encode()
 
 
@@ -220,7 +220,7 @@ def test_a_difference_between_processes_stops_nobody_and_is_named() -> None:
     for node in (first, second, updated):
         call(node, "ran")
     (report,) = reports(first)
-    expected = Host(Careless()).apply([(2, report)])
+    expected = MachineHost(Careless()).apply([(2, report)])
     assert second.apply([(2, from_elsewhere(report))]) == expected
     assert second.complaint == "Careless.last differs between the nodes since ran() at log index 1"
     for other in ("", "other code"):
@@ -269,9 +269,9 @@ def test_processes_continue_and_why_names_the_difference() -> None:
 def test_what_a_reader_changes_meanwhile_is_no_difference() -> None:
     nodes = [compared(Careless()) for _ in range(2)]
     for node in nodes:
-        assert node.comparison is not None
+        assert node.detector is not None
         read = {} if node is nodes[0] else {"Careless.reads": "1"}
-        node.comparison.remember(1, "count_up()", {}, {"Careless.count": "1", **read})
+        node.detector.remember(1, "count_up()", {}, {"Careless.count": "1", **read})
     (report,) = reports(nodes[0])
     assert nodes[0].apply([(2, report)]) == nodes[1].apply([(2, report)])
     assert nodes[1].complaint is None
@@ -305,7 +305,7 @@ def test_classes_that_were_defined_again_are_not_compared() -> None:
 
 
 def test_who_does_not_differ_answers_as_a_release_without_reports() -> None:
-    first, second, restored, released = compared(Jobs()), compared(Jobs()), made(), Host(Jobs())
+    first, second, restored, released = compared(Jobs()), compared(Jobs()), made(), MachineHost(Jobs())
     other_code = compared(Careless())
     for host in (first, second, released):
         call(host, "add", "one", TAGS)
@@ -315,11 +315,11 @@ def test_who_does_not_differ_answers_as_a_release_without_reports() -> None:
     answers = {host.apply([(host.index + 1, report)])[0] for host in hosts}
     assert len(answers) == 1
     with pytest.raises(ValueError, match="the command cannot be read: it is not JSON in UTF-8"):
-        first.messages.read_answer(answers.pop())
+        first.protocol.decode_result(answers.pop())
 
 
 def test_no_client_can_stop_a_node_with_half_a_report() -> None:
-    host, released = compared(Careless()), Host(Careless())
+    host, released = compared(Careless()), MachineHost(Careless())
     call(host, "ran")
     (report,) = reports(host)
     head, _, content = report.partition(b"\n")

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 from raft_py import BadRequestError, ConfigError, ConflictError, ProtocolError, batteries, replicated
-from raft_py._machine import Host, Stop
-from raft_py._messages import Messages
+from raft_py._machine_host import MachineFailure, MachineHost
+from raft_py._machine_protocol import MachineProtocol
 
 
 class Poor(Exception):
@@ -41,18 +41,18 @@ class Bank:
         return self.accounts[question]
 
 
-def applied(host: Host, *commands: Any) -> Any:
+def applied(host: MachineHost, *commands: Any) -> Any:
     """Applies commands, and returns or raises the result of the last one."""
     batch = [(host.index + n, json.dumps(command).encode()) for n, command in enumerate(commands, 1)]
-    return host.messages.read_answer(host.apply(batch)[-1])
+    return host.protocol.decode_result(host.apply(batch)[-1])
 
 
-def asked(host: Host, question: Any) -> Any:
-    return host.messages.read_answer(host.query(json.dumps(question).encode()))
+def asked(host: MachineHost, question: Any) -> Any:
+    return host.protocol.decode_result(host.query(json.dumps(question).encode()))
 
 
 def test_a_call_waits_for_its_command_however_many_come_before() -> None:
-    host, count = Host(Bank()), 300
+    host, count = MachineHost(Bank()), 300
 
     def apply() -> None:
         for _ in range(count):
@@ -67,7 +67,7 @@ def test_a_call_waits_for_its_command_however_many_come_before() -> None:
 
 
 def test_commands_queries_and_declared_exceptions() -> None:
-    host = Host(Bank())
+    host = MachineHost(Bank())
     assert (host.name, host.version) == ("Bank", 1)
     assert applied(host, ["ann", 1], ["ann", 2]) == 2
     assert asked(host, "ann") == 2
@@ -85,27 +85,27 @@ def test_commands_queries_and_declared_exceptions() -> None:
 
 
 def test_a_client_that_does_not_know_the_class() -> None:
-    answer = Host(Bank()).apply([(1, b'["ann", 9]')])[0]
+    answer = MachineHost(Bank()).apply([(1, b'["ann", 9]')])[0]
     assert json.loads(answer)["$error"]["args"] == ["ann lacks 4"], "shell and HTTP clients read it too"
     with pytest.raises(ConflictError, match=r"Poor\('ann lacks 4'\).* state_machine="):
-        Messages(None).read_answer(answer)
+        MachineProtocol(None).decode_result(answer)
     with pytest.raises(ProtocolError, match=r"\$Point.* state_machine="):
-        Messages(None).read_answer(b'{"$Point":{"x":1}}')
+        MachineProtocol(None).decode_result(b'{"$Point":{"x":1}}')
 
 
 @pytest.mark.parametrize("command", [b"", b"\xff", b"{", b'{"$nobody":1}', b"[" * 9999, b"9" * 9999])
 def test_no_client_can_stop_the_cluster_with_what_is_no_command(command: bytes) -> None:
-    host = Host(Bank())
+    host = MachineHost(Bank())
     with pytest.raises(BadRequestError, match="the command cannot be read"):
-        host.messages.read_answer(host.apply([(1, command)])[0])
+        host.protocol.decode_result(host.apply([(1, command)])[0])
     with pytest.raises(BadRequestError, match="the question cannot be read"):
-        host.messages.read_answer(host.query(command))
+        host.protocol.decode_result(host.query(command))
     assert applied(host, ["ann", 1]) == 4
 
 
 def test_another_exception_stops_the_node_and_says_the_way_out() -> None:
-    host = Host(Bank())
-    with pytest.raises(Stop) as stop:
+    host = MachineHost(Bank())
+    with pytest.raises(MachineFailure) as stop:
         applied(host, ["ann", 1], ["ann"])
     reason = str(stop.value)
     assert reason.startswith("Bank.apply, for the command at log index 2, raised ValueError: not enough")
@@ -115,7 +115,7 @@ def test_another_exception_stops_the_node_and_says_the_way_out() -> None:
 
 
 def test_an_answer_that_cannot_be_sent_stops_nothing() -> None:
-    host = Host(Bank())
+    host = MachineHost(Bank())
     with pytest.raises(
         TypeError, match="the command was applied, but the answer of apply has the type object"
     ):
@@ -123,7 +123,7 @@ def test_an_answer_that_cannot_be_sent_stops_nothing() -> None:
 
 
 def test_a_snapshot_has_the_state_and_equal_states_equal_bytes() -> None:
-    host, other = Host(Bank()), Host(Bank())
+    host, other = MachineHost(Bank()), MachineHost(Bank())
     applied(host, ["ann", 1], ["ann", 1])
     other.restore(host.snapshot())
     assert asked(other, "ann") == 3
@@ -144,11 +144,11 @@ class Careless:
 
 @pytest.mark.parametrize(("before", "stops"), [(1, 2), (20, 32), (1000, 1024)])
 def test_a_state_that_cannot_be_saved_stops_all_nodes_early(before: int, stops: int) -> None:
-    host, restored = Host(Careless()), Host(Careless())
+    host, restored = MachineHost(Careless()), MachineHost(Careless())
     applied(host, *["x"] * before)
     restored.restore(host.snapshot())
     for each in (host, restored):
-        with pytest.raises(Stop) as stop:
+        with pytest.raises(MachineFailure) as stop:
             applied(each, *["object"] * 100)
         assert each.index == stops
         assert "the state of Careless['kept']['last'] has the type object" in str(stop.value)
@@ -172,11 +172,15 @@ class Growing:
 
 
 def test_a_snapshot_of_earlier_code_keeps_attributes_that_are_new() -> None:
-    old, new, deleted = Host(Growing(counts=False)), Host(Growing(counts=True)), Host(Growing(counts=True))
+    old, new, deleted = (
+        MachineHost(Growing(counts=False)),
+        MachineHost(Growing(counts=True)),
+        MachineHost(Growing(counts=True)),
+    )
     applied(old, 4)
     new.restore(old.snapshot())
     assert vars(new.machine) == {"last": 4, "draft": "a", "count": 10}
-    always = Host(Growing(counts=True))
+    always = MachineHost(Growing(counts=True))
     applied(always, 4)
     assert new.snapshot() == always.snapshot()
     applied(deleted, 5)
@@ -206,7 +210,7 @@ class Own:
 
 
 def test_own_names_versions_and_snapshots() -> None:
-    host = Host(Own())
+    host = MachineHost(Own())
     assert (host.name, host.version) == ("own", 2)
     host.run_version(2)
     assert applied(host, 1) == [1, 2]
@@ -242,7 +246,7 @@ def test_own_names_versions_and_snapshots() -> None:
 )
 def test_what_cannot_be_replicated(machine: object, kind: type[Exception], why: str) -> None:
     with pytest.raises(kind, match=why):
-        Host(machine)
+        MachineHost(machine)
 
 
 def test_what_changes_the_state_cannot_wait() -> None:
@@ -256,7 +260,7 @@ def test_what_changes_the_state_cannot_wait() -> None:
         with pytest.raises(TypeError, match=r"(add|each)\(\) cannot be @replicated: .*without async"):
             replicated(method)
         with pytest.raises(ConfigError, match=r"A\.apply .*without async"):
-            Host(type("A", (Bank,), {"apply": method})())
+            MachineHost(type("A", (Bank,), {"apply": method})())
 
 
 def test_ctrl_c_in_a_call_does_not_stop_the_node(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -266,7 +270,7 @@ def test_ctrl_c_in_a_call_does_not_stop_the_node(monkeypatch: pytest.MonkeyPatch
         condition.acquire()
         raise KeyboardInterrupt
 
-    host = Host(Bank())
+    host = MachineHost(Bank())
     with monkeypatch.context() as patched, contextlib.suppress(KeyboardInterrupt):
         patched.setattr(threading.Condition, "__enter__", interrupted)
         host.wait_for(1, 0.1, lambda: True)
@@ -300,7 +304,7 @@ class Tally:
 def test_calls_of_replicated_methods() -> None:
     tally = Tally()
     assert tally.add(1) == 1, "nothing replicates it yet"
-    host = Host(tally)
+    host = MachineHost(tally)
     assert applied(host, {"call": "add", "args": [2]}) == 3
     assert applied(host, {"call": "add", "args": [2], "named": {"times": 2}}) == 7
     assert applied(host, {"call": "add", "args": [1], "wait": True}) == {"index": 3, "answer": 8}
@@ -328,11 +332,11 @@ class Stricter(Strict):
 
 def test_a_subclass_adds_to_its_bases() -> None:
     tally = Stricter()
-    host = Host(tally)
+    host = MachineHost(tally)
     assert applied(host, {"call": "add", "args": [2]}) == 2
     with pytest.raises(BadRequestError, match="add is not a method that reads"):
         asked(host, {"call": "add", "args": [2]})
-    assert set(host.messages.errors) == {BadRequestError, KeyError, Poor}
+    assert set(host.protocol.errors) == {BadRequestError, KeyError, Poor}
     host.run_version(2)
     assert tally.total == 202
 
@@ -362,10 +366,10 @@ def test_an_annotation_can_name_a_class_that_comes_later() -> None:
     ids=str,
 )
 def test_a_call_that_is_wrong_stops_nothing(call: Any, why: str) -> None:
-    host = Host(Tally())
+    host = MachineHost(Tally())
     with pytest.raises(BadRequestError, match=why):
         applied(host, call)
-    host = Host(batteries.ReplQueue())
+    host = MachineHost(batteries.ReplQueue())
     for question in ({"call": "put", "args": [1]}, {"call": "__init__"}, {"call": "restore", "args": [[]]}):
         with pytest.raises(BadRequestError, match="is not a method that reads"):
             asked(host, question)
@@ -373,12 +377,12 @@ def test_a_call_that_is_wrong_stops_nothing(call: Any, why: str) -> None:
 
 def test_several_objects() -> None:
     hits, users = batteries.ReplCounter(), batteries.ReplDict()
-    host = Host({"hits": hits, "users": users})
+    host = MachineHost({"hits": hits, "users": users})
     assert host.name == "hits-users"
     assert applied(host, {"on": "hits", "call": "inc"}) == 1
     applied(host, {"on": "users", "call": "set", "args": ["ann", 30]})
     assert (hits.get(), users["ann"], asked(host, {"on": "users", "call": "keys"})) == (1, 30, ["ann"])
-    again = Host({"hits": batteries.ReplCounter(), "users": batteries.ReplDict()})
+    again = MachineHost({"hits": batteries.ReplCounter(), "users": batteries.ReplDict()})
     again.restore(host.snapshot())
     assert again.snapshot() == host.snapshot()
 
@@ -411,7 +415,7 @@ CALLS: dict[type, list[tuple[Any, ...]]] = {
 @pytest.mark.parametrize("kind", CALLS, ids=lambda kind: kind.__name__)
 def test_a_battery_survives_every_call_and_every_snapshot(kind: Any) -> None:
     arguments = (10,) if kind is batteries.ReplLockManager else ()
-    host, other = Host(kind(*arguments)), Host(kind(*arguments))
+    host, other = MachineHost(kind(*arguments)), MachineHost(kind(*arguments))
     answers = []
     for index, (name, *given) in enumerate(CALLS[kind], 1):
         batch = [(index, json.dumps({"call": name, "args": given}).encode())]

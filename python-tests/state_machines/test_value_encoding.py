@@ -12,8 +12,8 @@ from typing import Any
 from uuid import UUID
 
 import pytest
-from raft_py._classes import Classes
-from raft_py._codec import MAX_DEPTH, Codec, Unreadable
+from raft_py._class_registry import ClassRegistry
+from raft_py._codec import MAX_DEPTH, Codec, DecodeError
 
 
 class Colour(enum.Enum):
@@ -47,7 +47,7 @@ class Machine:
     types = (Decimal,)  # an odd one does no harm
 
 
-CODEC = Codec(Classes([Machine]))
+CODEC = Codec(ClassRegistry([Machine]))
 BERLIN = dt.timezone(dt.timedelta(hours=1))
 VALUES: list[Any] = [
     *(None, True, False, 0, -1, 2**70, -(10**5000), 1.5, -0.0, 1e300, math.inf, -math.inf),
@@ -102,8 +102,8 @@ def test_the_text_is_that_of_the_manual(value: Any, text: str) -> None:
 
 def test_equal_sets_give_equal_bytes_in_every_process() -> None:
     program = (
-        "import sys; from raft_py._codec import *; from raft_py._classes import Classes;"
-        "print(Codec(Classes([])).encode({str(n) for n in range(100)}, 'it').decode())"
+        "import sys; from raft_py._codec import *; from raft_py._class_registry import ClassRegistry;"
+        "print(Codec(ClassRegistry([])).encode({str(n) for n in range(100)}, 'it').decode())"
     )
     printed = {
         subprocess.run(
@@ -185,7 +185,7 @@ def test_what_cannot_be_sent(value: Any, why: str) -> None:
     ids=lambda text: text[:20],
 )
 def test_what_cannot_be_read(text: str, why: str) -> None:
-    with pytest.raises(Unreadable, match=why):
+    with pytest.raises(DecodeError, match=why):
         CODEC.decode(text.encode())
 
 

@@ -16,17 +16,17 @@ use raft_node::client::{Client, ClientError};
 use raft_node::threads;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::calls::{Options, options};
+use crate::blocking_calls::{Options, options};
 use crate::cluster::named;
+use crate::completion_queue::{CompletionQueue, ToPyResult};
 use crate::connection::{ClientSettings, Connection};
-use crate::errors::raised;
-use crate::leases::{self, Granted, Kept};
-use crate::results::{Results, Translate};
+use crate::errors::to_py_err;
+use crate::leases::{self, KeptLease, LeaseGrant};
 use crate::text::Text;
 use crate::values::{from_item, loads, read, to_value};
 use crate::watch::{AsyncWatcher, changes};
 
-/// A call that is under way.
+/// An in-flight call.
 #[pyclass(frozen, module = "raft_py._native")]
 pub(crate) struct Task {
     abort: AbortHandle,
@@ -41,31 +41,31 @@ impl Task {
 }
 
 /// Where the result of a call goes, and the future that waits for it.
-type Done = (Py<Results>, Py<PyAny>);
+type Completion = (Py<CompletionQueue>, Py<PyAny>);
 
 /// A call that has not started.
-type Work = Pin<Box<dyn Future<Output = Result<(), Aborted>> + Send>>;
+type PendingCall = Pin<Box<dyn Future<Output = Result<(), Aborted>> + Send>>;
 
-/// Calls start when so many wait, even if Python goes on to make more. So the nodes work on them meanwhile.
-const TOGETHER: usize = 64;
+/// A batch starts at this size even if Python is still adding calls, so that the nodes can work meanwhile.
+const MAX_BATCH_CALLS: usize = 64;
 
 /// The client and its thread.
-struct Running {
+struct ClientRuntime {
     client: Client,
     leases: Leases,
     runtime: Runtime,
-    waiting: Vec<Work>,
+    waiting: Vec<PendingCall>,
 }
 
-impl Running {
-    fn new(ClientSettings { config, credentials }: ClientSettings) -> Result<Running, Failure> {
+impl ClientRuntime {
+    fn new(ClientSettings { config, credentials }: ClientSettings) -> Result<ClientRuntime, Failure> {
         let client = Client::with_credentials(config, credentials)?;
         let mut builder = Builder::new_multi_thread();
         builder.worker_threads(1).thread_name("raft-py-async").enable_all();
         let runtime = threads::start_runtime(&mut builder).map_err(|error| {
             Failure::new(FailureCode::System, format!("cannot start a thread for the call: {error}"))
         })?;
-        Ok(Running { client, leases: Leases::default(), runtime, waiting: Vec::new() })
+        Ok(ClientRuntime { client, leases: Leases::default(), runtime, waiting: Vec::new() })
     }
 
     /// Starts the calls that wait. They start on the client's thread, so that their requests leave together.
@@ -86,15 +86,15 @@ impl Running {
 /// A client for asyncio.
 #[pyclass(frozen, module = "raft_py._native")]
 pub(crate) struct AsyncClient {
-    running: Connection<Running>,
+    running: Connection<ClientRuntime>,
     #[pyo3(get)]
     endpoints: Vec<String>,
 }
 
 impl AsyncClient {
     /// Uses the thread of this process. A forked child gets one of its own.
-    fn here<T>(&self, py: Python<'_>, work: impl FnOnce(&mut Running) -> T) -> PyResult<T> {
-        self.running.with(work).map_err(|failure| raised(py, failure))
+    fn here<T>(&self, py: Python<'_>, work: impl FnOnce(&mut ClientRuntime) -> T) -> PyResult<T> {
+        self.running.with(work).map_err(|failure| to_py_err(py, failure))
     }
 
     /// Makes a call, which begins with the next `start`. `translate` converts its result to a Python object.
@@ -102,7 +102,7 @@ impl AsyncClient {
         &self,
         py: Python<'_>,
         options: Options,
-        done: Done,
+        done: Completion,
         work: impl FnOnce(Client) -> F,
         translate: impl FnOnce(Python<'_>, T) -> PyResult<Py<PyAny>> + Send + 'static,
     ) -> PyResult<Task>
@@ -122,12 +122,12 @@ impl AsyncClient {
         let arrived = results.get().arrived();
         let (work, abort) = abortable(async move {
             let result = work.await.map_err(Failure::from);
-            let translate: Translate = Box::new(move |py: Python<'_>| match result {
+            let translate: ToPyResult = Box::new(move |py: Python<'_>| match result {
                 Ok(found) => translate(py, found),
-                Err(failure) => Err(raised(py, failure)),
+                Err(failure) => Err(to_py_err(py, failure)),
             });
             if arrived.add((future, translate)) {
-                // The other calls whose answers are there end first.
+                // The other calls whose responses have arrived complete first.
                 tokio::spawn(async move {
                     tokio::task::yield_now().await;
                     arrived.ring();
@@ -136,7 +136,7 @@ impl AsyncClient {
         });
         self.here(py, |running| {
             running.waiting.push(Box::pin(work));
-            if running.waiting.len() >= TOGETHER {
+            if running.waiting.len() >= MAX_BATCH_CALLS {
                 running.start();
             }
         })?;
@@ -148,27 +148,35 @@ impl AsyncClient {
 impl AsyncClient {
     #[new]
     fn new(py: Python<'_>, settings: &ClientSettings) -> PyResult<AsyncClient> {
-        let running = Connection::new(settings, Running::new).map_err(|failure| raised(py, failure))?;
+        let running =
+            Connection::new(settings, ClientRuntime::new).map_err(|failure| to_py_err(py, failure))?;
         let endpoints = running.if_open(|running| running.client.endpoints().map(str::to_owned).collect());
         Ok(AsyncClient { running, endpoints: endpoints.unwrap_or_default() })
     }
 
     /// Starts the calls that were made since the last time.
     fn start(&self) {
-        self.running.if_open(Running::start);
+        self.running.if_open(ClientRuntime::start);
     }
 
-    /// Closes all connections and ends the thread. Calls under way never end.
+    /// Closes all connections and ends the thread. In-flight calls never complete.
     fn close(&self) {
-        if let Some(Running { client, leases, runtime, waiting }) = self.running.close() {
+        if let Some(ClientRuntime { client, leases, runtime, waiting }) = self.running.close() {
             drop((client, leases, waiting));
             runtime.shutdown_background();
         }
     }
 
-    /// Keeps a lease that begins in an event loop. Calls `lost` if it is lost while the program relies on it.
-    fn keep(&self, py: Python<'_>, lease: Granted, lost: Py<PyAny>, event_loop: Py<PyAny>) -> PyResult<Kept> {
-        let kept = Kept::new(lease, lost);
+    /// Starts the keep-alive of a lease granted in an event loop. Calls `lost` if it is lost while the
+    /// program relies on it.
+    fn keep(
+        &self,
+        py: Python<'_>,
+        lease: LeaseGrant,
+        lost: Py<PyAny>,
+        event_loop: Py<PyAny>,
+    ) -> PyResult<KeptLease> {
+        let kept = KeptLease::new(lease, lost);
         let lease = Arc::clone(&kept.lease);
         self.here(py, |running| {
             let keep = running.leases.keep(Arc::clone(&lease), running.client.clone(), kept.over());
@@ -182,21 +190,21 @@ impl AsyncClient {
         Ok(kept)
     }
 
-    /// Ends a lease in the background, once the cluster answers.
+    /// Revokes a lease in the background, once the cluster is available.
     fn revoke_later(&self, lease: u64) {
         self.running.if_open(|running| {
             running.runtime.spawn(running.leases.revoke(lease, running.client.clone()));
         });
     }
 
-    /// Whether it keeps any lease.
+    /// Whether any keep-alive runs.
     #[getter]
     fn is_keeping(&self) -> bool {
         self.running.if_open(|running| running.leases.are_kept()).unwrap_or(false)
     }
 
-    /// Ends the leases that it keeps. Waits for the cluster for a moment.
-    fn end_leases(&self, py: Python<'_>, done: Done) -> PyResult<Task> {
+    /// Revokes its leases. Waits for the cluster for a moment.
+    fn end_leases(&self, py: Python<'_>, done: Completion) -> PyResult<Task> {
         let leases = self.here(py, |running| running.leases.clone())?;
         let work = |_| async move {
             leases.close(GOODBYE).await;
@@ -205,8 +213,8 @@ impl AsyncClient {
         self.begin(py, Options::default(), done, work, |py, ()| object(py, ()))
     }
 
-    /// Waits until nobody keeps a lease any more.
-    fn ended(&self, py: Python<'_>, done: Done, kept: &Kept) -> PyResult<Task> {
+    /// Waits until a lease's keep-alive stops.
+    fn ended(&self, py: Python<'_>, done: Completion, kept: &KeptLease) -> PyResult<Task> {
         let lease = Arc::clone(&kept.lease);
         let work = |_| async move {
             lease.ended().await;
@@ -218,7 +226,7 @@ impl AsyncClient {
     fn propose(
         &self,
         py: Python<'_>,
-        done: Done,
+        done: Completion,
         command: &[u8],
         timeout: Option<f64>,
         on: Option<String>,
@@ -231,7 +239,7 @@ impl AsyncClient {
     fn query(
         &self,
         py: Python<'_>,
-        done: Done,
+        done: Completion,
         question: &[u8],
         consistency: Option<&str>,
         timeout: Option<f64>,
@@ -246,7 +254,7 @@ impl AsyncClient {
     fn set(
         &self,
         py: Python<'_>,
-        done: Done,
+        done: Completion,
         key: Text<'_>,
         value: &Bound<'_, PyAny>,
         timeout: Option<f64>,
@@ -261,7 +269,7 @@ impl AsyncClient {
     fn get(
         &self,
         py: Python<'_>,
-        done: Done,
+        done: Completion,
         key: Text<'_>,
         consistency: Option<&str>,
         timeout: Option<f64>,
@@ -274,7 +282,13 @@ impl AsyncClient {
         })
     }
 
-    fn delete(&self, py: Python<'_>, done: Done, key: Text<'_>, timeout: Option<f64>) -> PyResult<Task> {
+    fn delete(
+        &self,
+        py: Python<'_>,
+        done: Completion,
+        key: Text<'_>,
+        timeout: Option<f64>,
+    ) -> PyResult<Task> {
         let key = String::from(key);
         let work = |client: Client| async move { client.delete(&key).await };
         self.begin(py, options(py, timeout, None)?, done, work, |py, done| object(py, done.deleted))
@@ -283,7 +297,7 @@ impl AsyncClient {
     fn keys(
         &self,
         py: Python<'_>,
-        done: Done,
+        done: Completion,
         prefix: Text<'_>,
         consistency: Option<&str>,
         timeout: Option<f64>,
@@ -299,7 +313,7 @@ impl AsyncClient {
     fn request(
         &self,
         py: Python<'_>,
-        done: Done,
+        done: Completion,
         what: (String, Text<'_>, Text<'_>),
         consistency: Option<&str>,
         timeout: Option<f64>,
@@ -314,8 +328,8 @@ impl AsyncClient {
     }
 
     /// Begins to watch what a path of the HTTP API selects. The result is an `AsyncWatcher`.
-    fn watch(&self, py: Python<'_>, done: Done, path: &str, timeout: Option<f64>) -> PyResult<Task> {
-        let request = watch_request(path).map_err(|failure| raised(py, failure))?;
+    fn watch(&self, py: Python<'_>, done: Completion, path: &str, timeout: Option<f64>) -> PyResult<Task> {
+        let request = watch_request(path).map_err(|failure| to_py_err(py, failure))?;
         let work = |client: Client| async move { client.watch(request).await };
         self.begin(py, options(py, timeout, None)?, done, work, |py, watcher| {
             object(py, AsyncWatcher::from(watcher))
@@ -323,7 +337,13 @@ impl AsyncClient {
     }
 
     /// Waits for the changes of a watcher that follow the revision `after`, which Python has taken.
-    fn next_changes(&self, py: Python<'_>, done: Done, watcher: &AsyncWatcher, after: u64) -> PyResult<Task> {
+    fn next_changes(
+        &self,
+        py: Python<'_>,
+        done: Completion,
+        watcher: &AsyncWatcher,
+        after: u64,
+    ) -> PyResult<Task> {
         let watcher = Arc::clone(&watcher.watcher);
         let work = |_| async move { watcher.lock().await.next(after).await };
         self.begin(py, Options::default(), done, work, |py, found| {
@@ -331,12 +351,12 @@ impl AsyncClient {
         })
     }
 
-    fn status(&self, py: Python<'_>, done: Done, timeout: Option<f64>) -> PyResult<Task> {
+    fn status(&self, py: Python<'_>, done: Completion, timeout: Option<f64>) -> PyResult<Task> {
         let work = |client: Client| async move { client.document("/api/status").await };
         self.begin(py, options(py, timeout, None)?, done, work, document)
     }
 
-    fn explain(&self, py: Python<'_>, done: Done, timeout: Option<f64>) -> PyResult<Task> {
+    fn explain(&self, py: Python<'_>, done: Completion, timeout: Option<f64>) -> PyResult<Task> {
         let work = |client: Client| async move { client.why_document().await };
         self.begin(py, options(py, timeout, None)?, done, work, document)
     }

@@ -10,34 +10,35 @@ use raft_node::client;
 
 use crate::cluster::Cluster;
 use crate::connection::{ClientSettings, Connection};
-use crate::errors::raised;
-use crate::leases::{Granted, Keeping, Kept};
+use crate::errors::to_py_err;
+use crate::leases::{KeptLease, LeaseGrant, LeaseKeeper};
 
 /// A client of other nodes.
 #[pyclass(frozen, extends = Cluster, module = "raft_py._native")]
 pub(crate) struct Client {
-    connection: Arc<Connection<Connected>>,
+    connection: Arc<Connection<ProcessClient>>,
     #[pyo3(get)]
     endpoints: Vec<String>,
 }
 
-/// What belongs to one process.
+/// The connections and keep-alives of one process.
 #[derive(Clone)]
-struct Connected {
+struct ProcessClient {
     client: Arc<blocking::Client>,
-    keeping: Arc<Keeping<client::Client>>,
+    keeping: Arc<LeaseKeeper<client::Client>>,
 }
 
-fn connect(ClientSettings { config, credentials }: ClientSettings) -> Result<Connected, Failure> {
+fn connect(ClientSettings { config, credentials }: ClientSettings) -> Result<ProcessClient, Failure> {
     let client = Arc::new(blocking::Client::with_credentials(config, credentials)?);
-    Ok(Connected { client, keeping: Arc::default() })
+    Ok(ProcessClient { client, keeping: Arc::default() })
 }
 
 #[pymethods]
 impl Client {
     #[new]
     fn new(py: Python<'_>, settings: &ClientSettings) -> PyResult<PyClassInitializer<Client>> {
-        let connection = Arc::new(Connection::new(settings, connect).map_err(|failure| raised(py, failure))?);
+        let connection =
+            Arc::new(Connection::new(settings, connect).map_err(|failure| to_py_err(py, failure))?);
         let endpoints =
             connection.if_open(|here| here.client.inner().endpoints().map(str::to_owned).collect());
         let shared = Arc::clone(&connection);
@@ -45,7 +46,7 @@ impl Client {
         Ok(base.add_subclass(Client { connection, endpoints: endpoints.unwrap_or_default() }))
     }
 
-    /// Ends the leases and closes all connections. Calls under way continue until they end, except those of
+    /// Ends the leases and closes all connections. In-flight calls continue until they end, except those of
     /// watches.
     fn close(this: &Bound<'_, Client>) {
         let connection = &this.get().connection;
@@ -56,15 +57,15 @@ impl Client {
         connection.close();
     }
 
-    /// Ends a lease in the background, once the cluster answers.
+    /// Revokes a lease in the background, once the cluster is available.
     fn revoke_later(&self, lease: u64) {
         self.connection.if_open(|here| here.keeping.revoke_later(lease));
     }
 
-    /// Keeps a lease. Calls `lost` if it is lost while the program relies on it.
-    fn keep(&self, py: Python<'_>, lease: Granted, lost: Py<PyAny>) -> PyResult<Kept> {
+    /// Starts a keep-alive. Calls `lost` if it is lost while the program relies on it.
+    fn keep(&self, py: Python<'_>, lease: LeaseGrant, lost: Py<PyAny>) -> PyResult<KeptLease> {
         let here = self.connection.with(|here| here.clone());
-        let Connected { client, keeping } = here.map_err(|failure| raised(py, failure))?;
+        let ProcessClient { client, keeping } = here.map_err(|failure| to_py_err(py, failure))?;
         keeping.keep(py, lease, lost, |keeper| keeper.client_like(client.inner()))
     }
 }

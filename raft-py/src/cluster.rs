@@ -7,30 +7,32 @@ use bytes::Bytes;
 use pyo3::prelude::*;
 use raft_node::blocking::{self, Call, Failure, Request};
 
-use crate::calls::{blocking, blocking_while, options, while_wanted};
-use crate::errors::raised;
+use crate::blocking_calls::{blocking, blocking_while, options, while_wanted};
+use crate::errors::to_py_err;
 use crate::text::Text;
 use crate::values::{from_item, loads, read, to_value};
 use crate::watch::{Watcher, watch};
 
-type Reached = Result<Arc<dyn blocking::Cluster>, Failure>;
+type ClusterHandle = Result<Arc<dyn blocking::Cluster>, Failure>;
 
 /// The base class of `Node` and `Client`.
 #[pyclass(frozen, subclass, module = "raft_py._native")]
 pub(crate) struct Cluster {
     /// Returns the node, or the client of this process.
-    reach: Box<dyn Fn() -> Reached + Send + Sync>,
+    reach: Box<dyn Fn() -> ClusterHandle + Send + Sync>,
     /// Ends the watches of a client, which have connections of their own.
     pub(crate) is_closed: Arc<AtomicBool>,
 }
 
 impl Cluster {
-    pub(crate) fn base(reach: impl Fn() -> Reached + Send + Sync + 'static) -> PyClassInitializer<Cluster> {
+    pub(crate) fn base(
+        reach: impl Fn() -> ClusterHandle + Send + Sync + 'static,
+    ) -> PyClassInitializer<Cluster> {
         Cluster { reach: Box::new(reach), is_closed: Arc::default() }.into()
     }
 
     fn open(&self, py: Python<'_>) -> PyResult<Arc<dyn blocking::Cluster>> {
-        (self.reach)().map_err(|failure| raised(py, failure))
+        (self.reach)().map_err(|failure| to_py_err(py, failure))
     }
 
     /// Makes a call without the GIL.
@@ -101,7 +103,7 @@ impl Cluster {
         self.call(py, consistency, timeout, |cluster, call| cluster.keys(&prefix, call))
     }
 
-    /// Sends a request of the HTTP API, and converts the answer to Python objects. The call ends once
+    /// Sends a request of the HTTP API, and converts the response to Python objects. The call ends once
     /// `wanted` returns false.
     #[pyo3(signature = (method, path, json, consistency=None, timeout=None, wanted=None))]
     #[expect(clippy::too_many_arguments, reason = "Python gives them by position")]

@@ -7,9 +7,9 @@ use raft_fork::sync::Mutex;
 use raft_node::blocking::Failure;
 use raft_node::client::{ClientConfig, ClientTls, Credentials, Token, TokenError};
 
-use crate::calls::{Options, closed, options};
-use crate::errors::raised;
-use crate::settings::GivenTls;
+use crate::blocking_calls::{Options, closed, options};
+use crate::errors::to_py_err;
+use crate::settings::TlsArguments;
 
 /// The settings of a client.
 #[pyclass(frozen, module = "raft_py._native")]
@@ -28,7 +28,7 @@ impl ClientSettings {
         endpoints: Option<Vec<String>>,
         timeout: Option<f64>,
         consistency: Option<&str>,
-        tls: Option<GivenTls>,
+        tls: Option<TlsArguments>,
         token: Option<String>,
     ) -> PyResult<ClientSettings> {
         let Options { timeout, consistency } = options(py, timeout, consistency)?;
@@ -38,20 +38,20 @@ impl ClientSettings {
             timeout: timeout.unwrap_or(default.timeout),
             consistency: consistency.unwrap_or(default.consistency),
         };
-        let credentials = credentials(tls, token).map_err(|failure| raised(py, failure))?;
+        let credentials = credentials(tls, token).map_err(|failure| to_py_err(py, failure))?;
         Ok(ClientSettings { config, credentials })
     }
 }
 
 /// Returns the credentials that a program has given. The environment has the others. They are read only once:
 /// a forked child may have lost the right to read the file with the token.
-fn credentials(tls: Option<GivenTls>, token: Option<String>) -> Result<Credentials, Failure> {
+fn credentials(tls: Option<TlsArguments>, token: Option<String>) -> Result<Credentials, Failure> {
     let token = match token {
         Some(token) => token.parse().map(Some),
         None => Token::from_environment(),
     };
     let token = token.map_err(|error: TokenError| Failure::bad_request(error.to_string()))?;
-    Ok(Credentials { tls: tls.map(GivenTls::of_client).or_else(ClientTls::from_environment), token })
+    Ok(Credentials { tls: tls.map(TlsArguments::of_client).or_else(ClientTls::from_environment), token })
 }
 
 /// The connections and threads of a client. A forked child gets its own.

@@ -5,16 +5,16 @@ use pyo3::sync::PyOnceLock;
 use pyo3::types::PyDict;
 use raft_node::blocking::{Failure, FailureCode};
 
-static FAILURE: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+static EXCEPTION_FACTORY: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
 
 /// Returns the exception for a failure.
-pub(crate) fn raised(py: Python<'_>, failure: Failure) -> PyErr {
+pub(crate) fn to_py_err(py: Python<'_>, failure: Failure) -> PyErr {
     exception(py, &failure).map_or_else(|error| error, PyErr::from_value)
 }
 
 /// Returns the Python function that makes exceptions. The first call imports it.
-pub(crate) fn maker(py: Python<'_>) -> PyResult<&Bound<'_, PyAny>> {
-    FAILURE.import(py, "raft_py._requests", "exception_of")
+pub(crate) fn exception_factory(py: Python<'_>) -> PyResult<&Bound<'_, PyAny>> {
+    EXCEPTION_FACTORY.import(py, "raft_py._requests", "exception_of")
 }
 
 fn exception<'py>(py: Python<'py>, failure: &Failure) -> PyResult<Bound<'py, PyAny>> {
@@ -22,7 +22,7 @@ fn exception<'py>(py: Python<'py>, failure: &Failure) -> PyResult<Bound<'py, PyA
     for at in &failure.endpoints {
         endpoints.set_item(&at.endpoint, &at.error)?;
     }
-    maker(py)?.call1((
+    exception_factory(py)?.call1((
         failure.code.as_str(),
         &failure.message,
         endpoints,

@@ -2,22 +2,22 @@
 //! failures: `raft-node` contains the nodes and clients. `python/raft_py` contains the names that users see.
 
 mod async_client;
-mod calls;
+mod blocking_calls;
+mod cli;
 mod client;
 mod cluster;
-mod command;
+mod completion_queue;
 mod connection;
-mod ending;
 mod errors;
+mod interpreter_exit;
 mod leases;
 mod logging;
 mod machine;
 mod node;
 mod on_disk;
 mod process;
-mod results;
 mod settings;
-mod testing;
+mod simulation;
 mod text;
 mod values;
 mod watch;
@@ -26,7 +26,7 @@ mod watch;
 /// imports no longer work.
 #[pyo3::pyfunction]
 fn import_helpers(py: pyo3::Python<'_>) -> pyo3::PyResult<()> {
-    errors::maker(py)?;
+    errors::exception_factory(py)?;
     values::decoder(py, false)?;
     values::decoder(py, true).map(drop)
 }
@@ -37,19 +37,19 @@ mod _native {
     #[pymodule_export]
     use super::{
         async_client::{AsyncClient, Task},
-        calls::leave,
+        blocking_calls::leave,
+        cli::main,
         client::Client,
         cluster::Cluster,
-        command::main,
+        completion_queue::CompletionQueue,
         connection::ClientSettings,
-        ending::end,
         errors::failure_codes,
-        leases::Kept,
+        interpreter_exit::end,
+        leases::KeptLease,
         node::Node,
         process::Process,
-        results::Results,
         settings::Settings,
-        testing::simulate,
+        simulation::simulate,
         values::value_to_json,
         watch::{AsyncWatcher, Watcher},
     };

@@ -17,24 +17,24 @@ use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::{Layer, registry};
 
-use crate::ending;
+use crate::interpreter_exit;
 
 /// The length of the queue.
-const LINES: usize = 1024;
+const QUEUE_CAPACITY: usize = 1024;
 /// How long a start waits for a lock. In a forked child, it may never become free.
-const PATIENCE: Duration = Duration::from_millis(200);
+const LOCK_TIMEOUT: Duration = Duration::from_millis(200);
 /// How often to check which levels the program wants. It may change them at any time, and Python does not
 /// report that.
-const LOOK: Duration = Duration::from_millis(200);
+const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The queue, and the process whose thread empties it.
-static QUEUE: RwLock<Option<(Process, SyncSender<Line>)>> = RwLock::new(None);
+static QUEUE: RwLock<Option<(Process, SyncSender<LogRecord>)>> = RwLock::new(None);
 static INSTALLED: Mutex<bool> = Mutex::new(false);
 /// The lowest level that any logger accepted at the last check: 10 for DEBUG, 20 for INFO and so on.
-static LEAST: AtomicU8 = AtomicU8::new(20);
+static MIN_LEVEL: AtomicU8 = AtomicU8::new(20);
 
 /// A line of the log.
-struct Line {
+struct LogRecord {
     level: u8,
     logger: String,
     message: String,
@@ -42,48 +42,48 @@ struct Line {
 
 /// Starts to receive this process's log, unless something else does. Called whenever a node starts.
 pub(crate) fn start(py: Python<'_>) {
-    look(py);
+    refresh_min_level(py);
     py.detach(|| {
-        let Some(mut queue) = QUEUE.try_write_for(PATIENCE) else { return };
+        let Some(mut queue) = QUEUE.try_write_for(LOCK_TIMEOUT) else { return };
         if queue.as_ref().is_none_or(|(owner, _)| !owner.is_here()) {
-            let (lines, waiting) = sync_channel(LINES);
-            let made = threads::spawn("raft-py-log", move || pass_on(&waiting));
+            let (lines, waiting) = sync_channel(QUEUE_CAPACITY);
+            let made = threads::spawn("raft-py-log", move || forward_records(&waiting));
             // In a forked child, the old queue belonged to a thread that does not exist there.
             std::mem::forget(queue.replace((Process::here(), lines)).filter(|_| made.is_ok()));
         }
         drop(queue);
-        if let Some(mut installed) = INSTALLED.try_lock_for(PATIENCE)
+        if let Some(mut installed) = INSTALLED.try_lock_for(LOCK_TIMEOUT)
             && !*installed
         {
-            let _ = tracing::subscriber::set_global_default(registry().with(ToPython));
+            let _ = tracing::subscriber::set_global_default(registry().with(PythonLogLayer));
             *installed = true;
         }
     });
 }
 
 /// Checks which levels the program wants. Other lines are dropped before they need the GIL.
-fn look(py: Python<'_>) {
+fn refresh_min_level(py: Python<'_>) {
     let least = py.import("raft_py._log").and_then(|log| log.call_method0("least_level")?.extract::<u64>());
     if let Ok(least) = least {
-        LEAST.store(u8::try_from(least).unwrap_or(u8::MAX), Ordering::Relaxed);
+        MIN_LEVEL.store(u8::try_from(least).unwrap_or(u8::MAX), Ordering::Relaxed);
     }
 }
 
 /// Passes lines to Python until the interpreter exits.
-fn pass_on(waiting: &Receiver<Line>) {
+fn forward_records(waiting: &Receiver<LogRecord>) {
     loop {
-        let first = match waiting.recv_timeout(LOOK) {
+        let first = match waiting.recv_timeout(LEVEL_POLL_INTERVAL) {
             Ok(line) => Some(line),
             Err(RecvTimeoutError::Timeout) => None,
             Err(RecvTimeoutError::Disconnected) => return,
         };
-        let alive = ending::attach(|py| {
+        let alive = interpreter_exit::attach(|py| {
             for line in first.into_iter().chain(waiting.try_iter()) {
                 if let Err(error) = deliver(py, &line) {
                     error.write_unraisable(py, None);
                 }
             }
-            look(py);
+            refresh_min_level(py);
         });
         if alive.is_none() {
             return;
@@ -91,7 +91,7 @@ fn pass_on(waiting: &Receiver<Line>) {
     }
 }
 
-fn deliver(py: Python<'_>, line: &Line) -> PyResult<()> {
+fn deliver(py: Python<'_>, line: &LogRecord) -> PyResult<()> {
     let logger = py.import("logging")?.call_method1("getLogger", (&line.logger,))?;
     logger.call_method1("log", (line.level, "%s", &line.message)).map(|_| ())
 }
@@ -119,23 +119,23 @@ fn logger(target: &str) -> String {
     }
 }
 
-struct ToPython;
+struct PythonLogLayer;
 
-impl<S: Subscriber> Layer<S> for ToPython {
+impl<S: Subscriber> Layer<S> for PythonLogLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let metadata = event.metadata();
         let level = number(*metadata.level());
-        if level < LEAST.load(Ordering::Relaxed) || !metadata.target().starts_with("raft_") {
+        if level < MIN_LEVEL.load(Ordering::Relaxed) || !metadata.target().starts_with("raft_") {
             return;
         }
-        let mut words = Words::default();
-        event.record(&mut words);
+        let mut formatter = FieldFormatter::default();
+        event.record(&mut formatter);
         if let Some(node) = threads::node() {
             // Writing into a String cannot fail.
-            let _ = write!(words.fields, " node={node}");
+            let _ = write!(formatter.fields, " node={node}");
         }
-        let message = format!("{}{}", words.message, words.fields);
-        let line = Line { level, logger: logger(metadata.target()), message };
+        let message = format!("{}{}", formatter.message, formatter.fields);
+        let line = LogRecord { level, logger: logger(metadata.target()), message };
         if let Some(queue) = QUEUE.try_read()
             && let Some((_, lines)) = &*queue
         {
@@ -146,12 +146,12 @@ impl<S: Subscriber> Layer<S> for ToPython {
 
 /// The message, followed by ` name=value` for each field.
 #[derive(Default)]
-struct Words {
+struct FieldFormatter {
     message: String,
     fields: String,
 }
 
-impl Visit for Words {
+impl Visit for FieldFormatter {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let _ = match field.name() {
             "message" => write!(self.message, "{value:?}"),

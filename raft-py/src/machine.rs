@@ -1,4 +1,4 @@
-//! A state machine that is written in Python. `raft_py._machine` decodes commands and encodes answers.
+//! A state machine that is written in Python. `raft_py._machine_host` decodes commands and encodes results.
 
 use std::sync::Arc;
 
@@ -9,23 +9,23 @@ use pyo3::types::{PyBytes, PyList};
 use raft_fork::sync::Mutex;
 use raft_node::machine::{Committed, Complaint, Hosted};
 
-use crate::ending;
+use crate::interpreter_exit;
 
-/// An exception that ends a simulation: of a function that draws commands, or Ctrl-C.
-pub(crate) type Raised = Arc<Mutex<Option<PyErr>>>;
+/// An exception that ends a simulation: of a command generator, or Ctrl-C.
+pub(crate) type PendingException = Arc<Mutex<Option<PyErr>>>;
 
-/// Keeps an exception that is no mistake of the program, such as `KeyboardInterrupt`. The state machine may
-/// have been interrupted by it. A node calls Python in a thread that takes no signals.
-pub(crate) fn keep_interrupt(py: Python<'_>, raised: &Raised, error: &PyErr) {
+/// Saves an exception that is not a bug in the program, such as `KeyboardInterrupt`. The state machine
+/// may have been interrupted by it. A node calls Python in a thread that takes no signals.
+pub(crate) fn save_interrupt(py: Python<'_>, raised: &PendingException, error: &PyErr) {
     let error = error.cause(py).unwrap_or_else(|| error.clone_ref(py));
     if !error.is_instance_of::<PyException>(py) {
         raised.lock().get_or_insert(error);
     }
 }
 
-/// A `raft_py._machine.Host`. Each method takes the GIL once.
+/// A `raft_py._machine_host.MachineHost`. Each method takes the GIL once.
 pub(crate) struct Machine {
-    pub(crate) raised: Raised,
+    pub(crate) raised: PendingException,
     pub(crate) is_on_disk: bool,
     host: Py<PyAny>,
     name: String,
@@ -38,16 +38,16 @@ impl Machine {
         let name = host.getattr("name")?.extract()?;
         let version = host.getattr("version")?.extract()?;
         let is_on_disk = host.getattr("is_on_disk")?.extract()?;
-        let raised = Raised::default();
+        let raised = PendingException::default();
         let complaint = Complaint::default();
         Ok(Machine { raised, is_on_disk, host: host.clone().unbind(), name, version, complaint })
     }
 
     /// Calls Python. The text of an exception is the reason why the node stops.
     pub(crate) fn call<R>(&self, work: impl FnOnce(&Bound<'_, PyAny>) -> PyResult<R>) -> Result<R, String> {
-        let done = ending::attach(|py| {
+        let done = interpreter_exit::attach(|py| {
             work(self.host.bind(py)).map_err(|error| {
-                keep_interrupt(py, &self.raised, &error);
+                save_interrupt(py, &self.raised, &error);
                 error.value(py).to_string()
             })
         });

@@ -8,10 +8,10 @@ use raft_node::blocking::leases::GOODBYE;
 use raft_node::blocking::{self, Call, Failure, FailureCode};
 use raft_node::machine;
 
-use crate::calls::{blocking, blocking_while, closed, options};
+use crate::blocking_calls::{blocking, blocking_while, closed, options};
 use crate::cluster::Cluster;
-use crate::errors::raised;
-use crate::leases::{Granted, Keeping, Kept};
+use crate::errors::to_py_err;
+use crate::leases::{KeptLease, LeaseGrant, LeaseKeeper};
 use crate::logging;
 use crate::machine::Machine;
 use crate::settings::Settings;
@@ -21,7 +21,7 @@ use crate::settings::Settings;
 pub(crate) struct Node {
     /// `None` only while it is being dropped.
     node: Option<Arc<blocking::Node>>,
-    keeping: Keeping<raft_node::Node>,
+    keeping: LeaseKeeper<raft_node::Node>,
 }
 
 impl Node {
@@ -39,8 +39,8 @@ fn objects_of(hosts: &[Bound<'_, PyAny>]) -> PyResult<machine::Machine> {
 
 #[pymethods]
 impl Node {
-    /// Starts the node. Gives up when `is_wanted` returns false. `hosts` has a `raft_py._machine.Host` for
-    /// each object of the program, the founding one first.
+    /// Starts the node. Gives up when `is_wanted` returns false. `hosts` has a
+    /// `raft_py._machine_host.MachineHost` for each object of the program, the founding one first.
     #[new]
     fn new(
         py: Python<'_>,
@@ -54,9 +54,10 @@ impl Node {
         let config = settings.config.clone();
         let check = |py: Python<'_>| match is_wanted.call0(py)?.is_truthy(py)? {
             true => Ok(()),
-            false => {
-                Err(raised(py, Failure::new(FailureCode::ShuttingDown, "stop() was called during the start")))
-            }
+            false => Err(to_py_err(
+                py,
+                Failure::new(FailureCode::ShuttingDown, "stop() was called during the start"),
+            )),
         };
         let objects = objects_of(&hosts)?;
         let node =
@@ -65,10 +66,10 @@ impl Node {
         // The base class must not own the node: it would drop it with the GIL.
         let weak = Arc::downgrade(&node);
         let base = Cluster::base(move || Ok(weak.upgrade().ok_or_else(|| closed("this node"))?));
-        Ok(base.add_subclass(Node { node: Some(node), keeping: Keeping::default() }))
+        Ok(base.add_subclass(Node { node: Some(node), keeping: LeaseKeeper::default() }))
     }
 
-    /// Ends the leases that the program keeps through the node, and stops it.
+    /// Revokes the leases held through the node, and stops it.
     #[pyo3(signature = (timeout=None))]
     fn stop(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<()> {
         let began = Instant::now();
@@ -82,16 +83,16 @@ impl Node {
     /// does not either.
     fn stop_at_exit(&self, py: Python<'_>) -> PyResult<()> {
         self.keeping.close(py, GOODBYE);
-        py.detach(|| self.node().stop(Call::default())).map_err(|failure| raised(py, failure))
+        py.detach(|| self.node().stop(Call::default())).map_err(|failure| to_py_err(py, failure))
     }
 
-    /// Ends a lease in the background, once the cluster answers.
+    /// Revokes a lease in the background, once the cluster is available.
     fn revoke_later(&self, lease: u64) {
         self.keeping.revoke_later(lease);
     }
 
-    /// Keeps a lease. Calls `lost` if it is lost while the program relies on it.
-    fn keep(&self, py: Python<'_>, lease: Granted, lost: Py<PyAny>) -> PyResult<Kept> {
+    /// Starts a keep-alive. Calls `lost` if it is lost while the program relies on it.
+    fn keep(&self, py: Python<'_>, lease: LeaseGrant, lost: Py<PyAny>) -> PyResult<KeptLease> {
         self.keeping.keep(py, lease, lost, |_| self.node().inner().clone())
     }
 }

@@ -1,4 +1,4 @@
-//! A state machine in Python that keeps its state on disk. `raft_py._on_disk.DiskHost` is its other half.
+//! A state machine in Python that keeps its state on disk. `raft_py._on_disk.OnDiskHost` is its other half.
 
 use std::path::{Path, PathBuf};
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use pyo3::prelude::*;
 use raft_node::machine::{self, Committed, Copying, Hosted, OnDisk, StateMachine};
 
-use crate::ending;
+use crate::interpreter_exit;
 use crate::machine::Machine;
 
 impl Machine {
@@ -17,7 +17,7 @@ impl Machine {
         }
         let name = self.name();
         let version = self.version();
-        machine::Machine::on_disk(name, Files { host: self, has_digest: false }).with_version(version)
+        machine::Machine::on_disk(name, OnDiskMachine { host: self, has_digest: false }).with_version(version)
     }
 
     /// Returns what a simulated server runs. Only a state on disk uses the folder.
@@ -25,18 +25,18 @@ impl Machine {
         if !self.is_on_disk {
             return self.into_state_machine();
         }
-        Files { host: self, has_digest: true }.into_state_machine(folder)
+        OnDiskMachine { host: self, has_digest: true }.into_state_machine(folder)
     }
 }
 
-/// A `DiskHost`.
-struct Files {
+/// A `OnDiskHost`.
+struct OnDiskMachine {
     host: Machine,
     /// A digest reads the whole state, so only simulations have one.
     has_digest: bool,
 }
 
-impl OnDisk for Files {
+impl OnDisk for OnDiskMachine {
     fn open(&mut self, folder: &Path) -> Result<Option<String>, String> {
         self.host.call(|host| host.call_method1("open", (folder,))?.extract())
     }
@@ -61,7 +61,8 @@ impl OnDisk for Files {
                 let copied = host.into_bound(py).call_method1("copy", (folder,));
                 copied.map(drop).map_err(|error| error.value(py).to_string())
             };
-            ending::attach(copy).unwrap_or_else(|| Err("the Python interpreter has ended".to_owned()))
+            interpreter_exit::attach(copy)
+                .unwrap_or_else(|| Err("the Python interpreter has ended".to_owned()))
         })
     }
 

@@ -1,4 +1,4 @@
-//! Tells a forked child from its parent.
+//! Detects whether the process has forked.
 
 use pyo3::prelude::*;
 

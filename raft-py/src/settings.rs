@@ -12,14 +12,14 @@ use raft_node::config::{Config, ConfigError, Storage, Tls, check_peers};
 use raft_node::core::types::NodeId;
 use raft_node::settings::{Kind, SETTINGS, Setting};
 
-use crate::errors::raised;
+use crate::errors::to_py_err;
 
 /// The times that Python has in milliseconds. All others are in seconds.
 const IN_MILLISECONDS: [&str; 3] = ["election_timeout_min", "election_timeout_max", "heartbeat_interval"];
 
 /// An object of the Python class `Tls`.
 #[derive(FromPyObject)]
-pub(crate) struct GivenTls {
+pub(crate) struct TlsArguments {
     ca: PathBuf,
     cert: Option<PathBuf>,
     key: Option<PathBuf>,
@@ -27,7 +27,7 @@ pub(crate) struct GivenTls {
     client_auth: bool,
 }
 
-impl GivenTls {
+impl TlsArguments {
     /// Returns the settings of a client.
     pub(crate) fn of_client(self) -> ClientTls {
         ClientTls { ca: self.ca, identity: self.cert.zip(self.key) }
@@ -104,7 +104,7 @@ impl<'py> Arguments<'py> {
     }
 
     fn refused(&self, error: impl ToString) -> PyErr {
-        raised(self.0.py(), Failure::new(FailureCode::Config, error.to_string()))
+        to_py_err(self.0.py(), Failure::new(FailureCode::Config, error.to_string()))
     }
 
     fn config(&self) -> PyResult<Config> {
@@ -129,10 +129,10 @@ impl<'py> Arguments<'py> {
         if config.storage == Storage::Ephemeral && self.get::<PathBuf>("data_dir")?.is_some() {
             return Err(self.refused("data_dir and ephemeral=True contradict each other: give one of them"));
         }
-        if let Some(tls) = self.get::<GivenTls>("tls")? {
+        if let Some(tls) = self.get::<TlsArguments>("tls")? {
             config.tls = tls.of_node().map_err(|error| self.refused(format!("tls: {error}")))?;
         }
-        config.validate().map_err(|error| self.refused(in_python(&error)))?;
+        config.validate().map_err(|error| self.refused(with_python_names(&error)))?;
         Ok(config)
     }
 
@@ -164,7 +164,7 @@ impl<'py> Arguments<'py> {
 }
 
 /// Replaces options of the command in a message with the parameters of the same meaning.
-fn in_python(error: &ConfigError) -> String {
+fn with_python_names(error: &ConfigError) -> String {
     let text = error.to_string();
     [
         ("--peers", "peers"),

@@ -1,4 +1,4 @@
-//! Text from Python.
+//! Extracts UTF-8 strings from Python arguments.
 
 use std::borrow::Cow;
 use std::ops::Deref;
@@ -7,7 +7,7 @@ use pyo3::exceptions::PyUnicodeEncodeError;
 use pyo3::prelude::*;
 use raft_node::blocking::Failure;
 
-use crate::errors::raised;
+use crate::errors::to_py_err;
 
 /// A string. Python's strings can contain half a surrogate pair, which cannot be sent.
 pub(crate) struct Text<'a>(Cow<'a, str>);
@@ -22,7 +22,7 @@ impl<'a> FromPyObject<'a, '_> for Text<'a> {
             }
             let shown = given.repr().map_or_else(|_| "the text".to_owned(), |text| text.to_string());
             let why = format!("{shown} has half a surrogate pair, which is not a character");
-            raised(given.py(), Failure::bad_request(why))
+            to_py_err(given.py(), Failure::bad_request(why))
         })
     }
 }

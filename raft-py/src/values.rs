@@ -10,7 +10,7 @@ use pyo3::types::{PyBool, PyByteArray, PyBytes, PyDict, PyFloat, PyInt, PyList, 
 use raft_node::blocking::{Failure, Item};
 use raft_node::value::{MAX_DEPTH, Value, from_json, string_to_json};
 
-use crate::errors::raised;
+use crate::errors::to_py_err;
 
 /// Converts a Python object to a value.
 ///
@@ -24,16 +24,16 @@ pub(crate) fn to_value(given: &Bound<'_, PyAny>) -> PyResult<Value> {
         let copy = given.py().get_type::<PyBytes>().call1((given,))?;
         return Ok(Value::Bytes(Bytes::copy_from_slice(copy.cast::<PyBytes>()?.as_bytes())));
     }
-    let mut writer = Writer { text: String::new(), path: Vec::new() };
+    let mut writer = JsonWriter { text: String::new(), path: Vec::new() };
     writer.push(given)?;
     match from_json(&writer.text) {
         Ok(value @ Value::Json(_)) => Ok(value),
         Ok(Value::Bytes(_)) => {
             let why =
                 "the value {\"$base64\": …} stands for bytes, and reads would return bytes: set the bytes";
-            Err(raised(given.py(), Failure::bad_request(why)))
+            Err(to_py_err(given.py(), Failure::bad_request(why)))
         }
-        Err(error) => Err(raised(given.py(), Failure::from(error))),
+        Err(error) => Err(to_py_err(given.py(), Failure::from(error))),
     }
 }
 
@@ -47,21 +47,21 @@ pub(crate) fn value_to_json(given: &Bound<'_, PyAny>) -> PyResult<String> {
 }
 
 /// The types that can be stored, apart from `None`.
-const STORED: [&str; 7] = ["str", "int", "float", "bool", "list", "dict", "bytes"];
+const STORABLE_TYPES: [&str; 7] = ["str", "int", "float", "bool", "list", "dict", "bytes"];
 
 /// A step into a list or dictionary.
-enum Step {
+enum PathSegment {
     Item(usize),
     Key(String),
 }
 
 /// Writes JSON.
-struct Writer {
+struct JsonWriter {
     text: String,
-    path: Vec<Step>,
+    path: Vec<PathSegment>,
 }
 
-impl Writer {
+impl JsonWriter {
     fn push(&mut self, given: &Bound<'_, PyAny>) -> PyResult<()> {
         if given.is_none() {
             self.text.push_str("null");
@@ -107,7 +107,7 @@ impl Writer {
             if n > 0 {
                 self.text.push(',');
             }
-            self.path.push(Step::Item(n));
+            self.path.push(PathSegment::Item(n));
             self.push(&item)?;
             self.path.pop();
         }
@@ -129,7 +129,7 @@ impl Writer {
             let name = self.characters(name)?;
             self.text.push_str(&string_to_json(&name));
             self.text.push(':');
-            self.path.push(Step::Key(name));
+            self.path.push(PathSegment::Key(name));
             self.push(&item)?;
             self.path.pop();
         }
@@ -144,7 +144,7 @@ impl Writer {
             return Ok(());
         }
         let why = format!("the value is nested deeper than {MAX_DEPTH} levels");
-        Err(raised(given.py(), Failure::bad_request(why)))
+        Err(to_py_err(given.py(), Failure::bad_request(why)))
     }
 
     fn characters(&self, text: &Bound<'_, PyString>) -> PyResult<String> {
@@ -158,7 +158,7 @@ impl Writer {
         let kind = given.get_type();
         // For example, the type of `numpy.bool` is called `bool` too, so its message needs the module.
         let name = match kind.name() {
-            Ok(name) if STORED.iter().any(|stored| name == *stored) => kind.fully_qualified_name(),
+            Ok(name) if STORABLE_TYPES.iter().any(|stored| name == *stored) => kind.fully_qualified_name(),
             name => name,
         };
         let kind = name.map_or_else(|_| "?".to_owned(), |name| name.to_string());
@@ -173,17 +173,17 @@ impl Writer {
         let mut place = "value".to_owned();
         for step in &self.path {
             match step {
-                Step::Item(n) => place.push_str(&format!("[{n}]")),
-                Step::Key(key) => place.push_str(&format!("[{key:?}]")),
+                PathSegment::Item(n) => place.push_str(&format!("[{n}]")),
+                PathSegment::Key(key) => place.push_str(&format!("[{key:?}]")),
             }
         }
-        raised(given.py(), Failure::bad_request(format!("{place} {why}")))
+        to_py_err(given.py(), Failure::bad_request(format!("{place} {why}")))
     }
 }
 
 static DUMP_MODEL: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
 static LOADS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
-static DECODE_CAREFULLY: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+static CHECKED_DECODER: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
 
 /// Converts JSON text to Python objects.
 ///
@@ -194,11 +194,11 @@ pub(crate) fn loads<'py>(py: Python<'py>, text: &str) -> PyResult<Bound<'py, PyA
 }
 
 /// Returns a function that decodes JSON. The first call imports it. A careful one checks each float.
-pub(crate) fn decoder(py: Python<'_>, is_careful: bool) -> PyResult<&Bound<'_, PyAny>> {
-    if !is_careful {
+pub(crate) fn decoder(py: Python<'_>, checks_floats: bool) -> PyResult<&Bound<'_, PyAny>> {
+    if !checks_floats {
         return LOADS.import(py, "json", "loads");
     }
-    let decode = DECODE_CAREFULLY.get_or_try_init(py, || {
+    let decode = CHECKED_DECODER.get_or_try_init(py, || {
         let settings = PyDict::new(py);
         settings.set_item("parse_float", wrap_pyfunction!(finite, py)?)?;
         let decoder = py.import("json")?.getattr("JSONDecoder")?.call((), Some(&settings))?;
@@ -238,7 +238,7 @@ pub(crate) fn read<'py>(
 ) -> PyResult<Bound<'py, PyAny>> {
     loads(py, text).map_err(|error| match error.is_instance_of::<PyValueError>(py) {
         true => {
-            raised(py, Failure::bad_request(format!("Python cannot read {}: {}", what(), error.value(py))))
+            to_py_err(py, Failure::bad_request(format!("Python cannot read {}: {}", what(), error.value(py))))
         }
         false => error,
     })

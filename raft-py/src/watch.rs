@@ -9,8 +9,8 @@ use raft_node::blocking::{self, Changes, Cluster, Failure, watch_request};
 use raft_node::client::{self, ClientError};
 use tokio::sync::Mutex;
 
-use crate::calls::{Options, blocking_while, closed, options, while_wanted};
-use crate::errors::raised;
+use crate::blocking_calls::{Options, blocking_while, closed, options, while_wanted};
+use crate::errors::to_py_err;
 use crate::values::read;
 
 /// Follows the changes of some keys.
@@ -37,13 +37,13 @@ impl Watcher {
 
 #[pymethods]
 impl Watcher {
-    /// Waits for the next changes. Returns `None` if the time is up.
+    /// Waits for the next changes. Returns `None` if the timeout expired.
     #[pyo3(signature = (timeout=None))]
     fn next<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Option<Bound<'py, PyAny>>> {
-        let watcher = self.open().map_err(|failure| raised(py, failure))?;
+        let watcher = self.open().map_err(|failure| to_py_err(py, failure))?;
         let is_wanted = while_wanted(self.wanted.as_ref());
         let check = |py: Python<'_>| match self.open() {
-            Err(failure) => Err(raised(py, failure)),
+            Err(failure) => Err(to_py_err(py, failure)),
             Ok(_) => is_wanted(py),
         };
         let options = options(py, timeout, None)?;
@@ -77,7 +77,7 @@ pub(crate) fn watch(
     is_closed: Arc<AtomicBool>,
     wanted: Option<Py<PyAny>>,
 ) -> PyResult<Watcher> {
-    let request = watch_request(path).map_err(|failure| raised(py, failure))?;
+    let request = watch_request(path).map_err(|failure| to_py_err(py, failure))?;
     let check = while_wanted(wanted.as_ref());
     let watcher = blocking_while(py, options, check, |call| store.watch(request, call))?;
     let watcher = sync::Mutex::new(Some(Arc::new(watcher)));
@@ -87,7 +87,7 @@ pub(crate) fn watch(
 /// Follows the changes of some keys, for asyncio. `AsyncClient.next_changes` waits for them.
 #[pyclass(frozen, module = "raft_py._native")]
 pub(crate) struct AsyncWatcher {
-    pub(crate) watcher: Arc<Mutex<Repeating>>,
+    pub(crate) watcher: Arc<Mutex<RedeliveringWatcher>>,
     /// The revision at which the watch began.
     #[pyo3(get)]
     began: u64,
@@ -96,17 +96,17 @@ pub(crate) struct AsyncWatcher {
 impl From<client::Watcher> for AsyncWatcher {
     fn from(watcher: client::Watcher) -> AsyncWatcher {
         let began = watcher.revision().0;
-        AsyncWatcher { began, watcher: Arc::new(Mutex::new(Repeating { watcher, last: None })) }
+        AsyncWatcher { began, watcher: Arc::new(Mutex::new(RedeliveringWatcher { watcher, last: None })) }
     }
 }
 
-/// A watcher that repeats its last changes until Python has taken them. An event loop may end before that.
-pub(crate) struct Repeating {
+/// A watcher that redelivers its last changes until Python has taken them. An event loop may end before that.
+pub(crate) struct RedeliveringWatcher {
     watcher: client::Watcher,
     last: Option<Arc<Changes>>,
 }
 
-impl Repeating {
+impl RedeliveringWatcher {
     /// Returns the changes that follow a revision.
     pub(crate) async fn next(&mut self, after: u64) -> Result<Arc<Changes>, ClientError> {
         let changes = match self.last.take().filter(|last| last.revision.0 > after) {

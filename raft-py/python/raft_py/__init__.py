@@ -11,7 +11,7 @@ All errors are subclasses of `RaftError`. Nodes log to the logger `raft_py`. Not
 program configures `logging`.
 """
 
-import raft_py._interpreter
+import raft_py._forbid_subinterpreter
 import raft_py._log  # noqa: F401
 from raft_py._async_client import AsyncRaftClient
 from raft_py._client import RaftClient
@@ -44,10 +44,10 @@ from raft_py._errors import (
     UnauthorizedError,
     UnreachableError,
 )
-from raft_py._items import AsyncItems, Items
 from raft_py._lease import AsyncLease, Lease
 from raft_py._native import VERSION
 from raft_py._node import RaftNode
+from raft_py._pagination import AsyncItems, Items
 from raft_py._replicated import latest, replicated
 from raft_py._requests import Condition, Key, KeyValue, Operation, Prefix, Transacted
 from raft_py._types import (

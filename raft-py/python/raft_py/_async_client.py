@@ -8,16 +8,16 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from raft_py import _exit, _models, _native, _requests
-from raft_py._calls import Calls
+from raft_py import _interpreter_exit, _models, _native, _requests
+from raft_py._common_api import CommonApi
 from raft_py._errors import NotRunningError
-from raft_py._items import AsyncItems
 from raft_py._lease import AsyncLease
-from raft_py._objects import messages_of
+from raft_py._pagination import AsyncItems
 from raft_py._requests import AnyLease, Page, Request
+from raft_py._shared_objects import create_protocols
 from raft_py._store import addresses
 from raft_py._types import Consistency, Tls, Value
-from raft_py._watch import AsyncWatch, call_in, path
+from raft_py._watch import AsyncWatch, call_in_loop, path
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class _Traffic:
-    """The calls of an event loop. Those that begin in one pass of the loop are sent together."""
+class _LoopBatcher:
+    """Batches the calls that start in one iteration of an event loop."""
 
     __slots__ = ("_start", "is_starting", "results")
 
@@ -38,7 +38,7 @@ class _Traffic:
         contextvars.Context().run(loop.add_reader, self.results.fileno(), self.results.settle)
 
     def begin_soon(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Sends the calls that were made since the last pass."""
+        """Sends the calls that were made since the last iteration."""
         self.is_starting = True
         loop.call_soon(self._begin)
 
@@ -52,8 +52,8 @@ def _fail(future: asyncio.Future[Any], error: BaseException) -> None:
         future.set_exception(error)
 
 
-class AsyncRaftClient(Calls):
-    """A `RaftClient` for asyncio. Thousands of calls can be under way at once, and all use one thread.
+class AsyncRaftClient(CommonApi):
+    """A `RaftClient` for asyncio. Thousands of calls can be in flight at once, and all use one thread.
 
     Cancelling a call stops waiting for it, but a write may still happen.
 
@@ -70,12 +70,12 @@ class AsyncRaftClient(Calls):
 
     __slots__ = (
         "__weakref__",
+        "_batchers",
         "_finishing",
         "_is_closed",
-        "_messages",
         "_native",
+        "_protocols",
         "_timeout",
-        "_traffic",
         "_waiting",
     )
 
@@ -92,36 +92,36 @@ class AsyncRaftClient(Calls):
     ) -> None:
         """Creates a client, as `RaftClient` does. It can be created outside an event loop, and used in
         several loops one after another, and in forked children."""
-        self._traffic: dict[asyncio.AbstractEventLoop, _Traffic] = {}
+        self._batchers: dict[asyncio.AbstractEventLoop, _LoopBatcher] = {}
         self._finishing: set[asyncio.Future[None]] = set()
-        self._messages = messages_of(state_machine, shared)
+        self._protocols = create_protocols(state_machine, shared)
         listed = addresses("endpoints", endpoints)
         self._native = _native.AsyncClient(_native.ClientSettings(listed, timeout, consistency, tls, token))
         self._timeout = timeout
         self._waiting: set[asyncio.Future[Any]] = set()
         self._is_closed = False
-        _exit.watch_client(self)
+        _interpreter_exit.register_client(self)
 
-    def _enter(self, loop: asyncio.AbstractEventLoop) -> _Traffic:
+    def _enter(self, loop: asyncio.AbstractEventLoop) -> _LoopBatcher:
         """Begins to use an event loop."""
-        for known in list(self._traffic):
+        for known in list(self._batchers):
             if known.is_closed():
-                self._traffic.pop(known, None)
-        traffic = self._traffic[loop] = _Traffic(loop, self._native.start)
-        return traffic
+                self._batchers.pop(known, None)
+        batcher = self._batchers[loop] = _LoopBatcher(loop, self._native.start)
+        return batcher
 
     async def _wait(self, begin: Callable[..., _native.Task], *arguments: Any) -> Any:
         """Makes a call of the native client, and waits for its result."""
         loop = asyncio.get_running_loop()
-        traffic = self._traffic.get(loop)
-        if traffic is None:
-            traffic = self._enter(loop)
+        batcher = self._batchers.get(loop)
+        if batcher is None:
+            batcher = self._enter(loop)
         future: asyncio.Future[Any] = loop.create_future()
         self._waiting.add(future)
         try:
-            task = begin((traffic.results, future), *arguments)
-            if not traffic.is_starting:
-                traffic.begin_soon(loop)
+            task = begin((batcher.results, future), *arguments)
+            if not batcher.is_starting:
+                batcher.begin_soon(loop)
             try:
                 return await future
             except BaseException:
@@ -134,10 +134,10 @@ class AsyncRaftClient(Calls):
         self, request: Request[T], timeout: float | None = None, consistency: Consistency | None = None
     ) -> T:
         what = (request.method, request.path, request.body)
-        answer = await self._wait(self._native.request, what, consistency, timeout)
-        return request.read(answer)
+        response = await self._wait(self._native.request, what, consistency, timeout)
+        return request.read(response)
 
-    def _ask(self, request: Request[T], timeout: float | None) -> Awaitable[T]:
+    def _send_request(self, request: Request[T], timeout: float | None) -> Awaitable[T]:
         return self._send(request, timeout)
 
     def _call(self, name: str, *arguments: Any) -> Awaitable[Any]:
@@ -145,10 +145,10 @@ class AsyncRaftClient(Calls):
 
     async def propose(self, command: Any, *, on: str | None = None, timeout: float | None = None) -> Any:
         """As `RaftClient.propose`."""
-        messages = self._messages[on]
-        data = messages.codec.encode(command, "the command")
-        answer = await self._wait(self._native.propose, data, timeout, on)
-        return messages.read_answer(answer)
+        protocol = self._protocols[on]
+        data = protocol.codec.encode(command, "the command")
+        response = await self._wait(self._native.propose, data, timeout, on)
+        return protocol.decode_result(response)
 
     async def query(
         self,
@@ -159,10 +159,10 @@ class AsyncRaftClient(Calls):
         timeout: float | None = None,
     ) -> Any:
         """As `RaftClient.query`."""
-        messages = self._messages[on]
-        data = messages.codec.encode(question, "the question")
-        answer = await self._wait(self._native.query, data, consistency, timeout, on)
-        return messages.read_answer(answer)
+        protocol = self._protocols[on]
+        data = protocol.codec.encode(question, "the question")
+        response = await self._wait(self._native.query, data, consistency, timeout, on)
+        return protocol.decode_result(response)
 
     async def set(
         self,
@@ -230,16 +230,16 @@ class AsyncRaftClient(Calls):
         return self._native.endpoints
 
     def _finish(self, work: asyncio.Future[None]) -> None:
-        """Keeps what a cancelled call still has to do. `close` waits for it."""
+        """Tracks the cleanup task of a cancelled call. `close` waits for it."""
         self._finishing.add(work)
         work.add_done_callback(self._finishing.discard)
 
     async def close(self) -> None:
-        """Ends the locks, turns and leases of this client, all connections, and the client's thread. If the
-        cluster is away, this takes a few seconds. Calls under way in any loop, and later calls, raise
-        NotRunningError."""
+        """Releases this client's locks, elections and leases, closes its connections and stops its thread. If
+        the cluster is unavailable, this takes a few seconds. In-flight calls in any loop, and later calls,
+        raise NotRunningError."""
         loop = asyncio.get_running_loop()
-        self._is_closed = True  # it keeps no more leases
+        self._is_closed = True  # no new keep-alives from here on
         try:
             if self._native.is_keeping:
                 await self._wait(self._native.end_leases)
@@ -250,24 +250,24 @@ class AsyncRaftClient(Calls):
 
     def _close(self) -> None:
         self._native.close()
-        for loop, traffic in list(self._traffic.items()):
-            call_in(loop, traffic.results.settle)  # calls whose results have arrived do not fail
+        for loop, batcher in list(self._batchers.items()):
+            call_in_loop(loop, batcher.results.settle)  # calls whose results have arrived do not fail
         for future in list(self._waiting):
             error = NotRunningError("the client was closed during the call", maybe_happened=True)
-            call_in(future.get_loop(), _fail, future, error)
+            call_in_loop(future.get_loop(), _fail, future, error)
         self._leave_loops()
 
     def _forget(self) -> None:
         """Forgets the event loops of the parent, in a forked child. What it would remove from a loop would be
         the parent's, too."""
-        self._traffic.clear()
+        self._batchers.clear()
         self._waiting.clear()
         self._finishing.clear()
 
     def _leave_loops(self) -> None:
-        for loop, traffic in list(self._traffic.items()):
-            call_in(loop, loop.remove_reader, traffic.results.fileno())
-        self._traffic.clear()
+        for loop, batcher in list(self._batchers.items()):
+            call_in_loop(loop, loop.remove_reader, batcher.results.fileno())
+        self._batchers.clear()
 
     def __del__(self) -> None:
         self._leave_loops()

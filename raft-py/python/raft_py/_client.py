@@ -7,8 +7,8 @@ from types import TracebackType
 from typing import TYPE_CHECKING
 
 from raft_py import _native
-from raft_py._calls import Calls, blocking
-from raft_py._objects import messages_of
+from raft_py._common_api import CommonApi, blocking
+from raft_py._shared_objects import create_protocols
 from raft_py._store import Store, addresses
 from raft_py._types import Consistency, Tls
 
@@ -31,7 +31,7 @@ class RaftClient(Store):
     (True, False)
     """
 
-    __slots__ = ("__weakref__", "_is_closed", "_messages", "_native", "_timeout")
+    __slots__ = ("__weakref__", "_is_closed", "_native", "_protocols", "_timeout")
 
     def __init__(
         self,
@@ -50,12 +50,12 @@ class RaftClient(Store):
             endpoints: `HOST:PORT` of nodes. Some of them may be down. By default, the variable
                 `RAFT_ENDPOINTS` lists them, with commas; without it, they are 127.0.0.1:12000 to 12002.
                 `https://TOKEN@HOST:PORT` has the token, too.
-            timeout: the time limit of a call in seconds.
-            consistency: how current reads must be.
+            timeout: the timeout of a call in seconds.
+            consistency: the default read consistency.
             state_machine: the class of the cluster's state machine. `propose` and `query` then know its
                 exceptions, dataclasses and enums.
             shared: the same for the cluster's shared objects: their classes by name.
-            tls: how to speak TLS with the nodes, except those with `http://`. By default, the variables
+            tls: the TLS settings for all endpoints except those with `http://`. By default, the variables
                 `RAFT_TLS_CA`, `RAFT_TLS_CERT` and `RAFT_TLS_KEY` have the paths.
             token: the access token. By default, it is in the variable `RAFT_TOKEN`, or in the file that
                 `RAFT_TOKEN_FILE` names.
@@ -63,7 +63,7 @@ class RaftClient(Store):
         Raises:
             BadRequestError: an argument is invalid.
         """
-        self._messages = messages_of(state_machine, shared)
+        self._protocols = create_protocols(state_machine, shared)
         listed = addresses("endpoints", endpoints)
         self._native = _native.Client(_native.ClientSettings(listed, timeout, consistency, tls, token))
         self._timeout = timeout
@@ -76,9 +76,9 @@ class RaftClient(Store):
     def _calls(self) -> _native.Client:
         return self._native
 
-    tokens = blocking(Calls.tokens)
-    add_token = blocking(Calls.add_token)
-    revoke_token = blocking(Calls.revoke_token)
+    tokens = blocking(CommonApi.tokens)
+    add_token = blocking(CommonApi.add_token)
+    revoke_token = blocking(CommonApi.revoke_token)
 
     @property
     def endpoints(self) -> list[str]:
@@ -86,9 +86,9 @@ class RaftClient(Store):
         return self._native.endpoints
 
     def close(self) -> None:
-        """Ends the locks, turns and leases of this client, and closes all connections. If the cluster is
-        away, this takes up to 2 seconds, and they end by themselves. Who still waits in another thread, and
-        later calls, get NotRunningError. Closing twice does nothing."""
+        """Releases this client's locks, elections and leases, and closes all connections. If the cluster is
+        unavailable, this takes up to 2 seconds, and the leases expire. Waiting and later calls raise
+        NotRunningError. Closing twice does nothing."""
         self._is_closed = True
         self._native.close()
 

@@ -1,4 +1,4 @@
-"""Encodes commands, answers and states as JSON, and keeps their types.
+"""Encodes commands, results and states as JSON, and keeps their types.
 
 Plain JSON values stay as they are. Each other type is an object with one key that begins with `$`, such as
 `{"$tuple": [1, 2]}`. A dictionary that looks like that, or whose keys are not all strings, is written as
@@ -21,32 +21,39 @@ from enum import Enum
 from typing import Any
 from uuid import UUID
 
-from raft_py._classes import Classes, Misfit, added_to, fields_of, model_state, undeclared
-from raft_py._log import tell
+from raft_py._class_registry import (
+    ClassRegistry,
+    SchemaMismatch,
+    added_fields,
+    fields_of,
+    model_state,
+    undeclared_attributes,
+)
+from raft_py._log import warn_in_background
 from raft_py._models import is_pydantic
 
 MAX_DEPTH = 200
-"""How deeply the JSON of a command or an answer can be nested."""
+"""How deeply the JSON of a command or a result can be nested."""
 # Python refuses to print or read longer integers, and programs can change that limit.
-_DIGITS = 600
-_LARGE: int = 10**_DIGITS
+_MAX_DIGITS = 600
+_MAX_PLAIN_INT: int = 10**_MAX_DIGITS
 
 _STRING = re.compile(rb'"(?:[^"\\]|\\.)*"')
-_LONG_NUMBER = re.compile(rb"[0-9]{%d}" % (_DIGITS + 1))
+_LONG_NUMBER = re.compile(rb"[0-9]{%d}" % (_MAX_DIGITS + 1))
 
 _encoder = json.JSONEncoder(ensure_ascii=False, check_circular=False, allow_nan=False, separators=(",", ":"))
 _ascii_encoder = json.JSONEncoder(check_circular=False, allow_nan=False, separators=(",", ":"))
 
 
-class Unreadable(ValueError):
-    """Data that is not the encoding of any value. The text can be an answer, so it must be the same on all
-    nodes and in all releases."""
+class DecodeError(ValueError):
+    """Data that is not the encoding of any value. The text can be a command's result, so it must be the same
+    on all nodes and in all releases."""
 
-    misfit = ""
-    """Which class does not fit, and why. This may differ between nodes."""
+    mismatch = ""
+    """Which class does not match, and why. This may differ between nodes."""
 
 
-def _zoned(value: datetime | time, text: str) -> str:
+def _check_time_zone(value: datetime | time, text: str) -> str:
     if value.tzinfo is None or type(value.tzinfo) is timezone:
         return text
     raise TypeError(
@@ -60,28 +67,28 @@ def _read_base64(text: str) -> bytes:
 
 
 # The types whose encoding is a string. A string is accepted only if it is the one that the type writes.
-_TEXTS: dict[type, tuple[str, Callable[[Any], str], Callable[[str], Any]]] = {
+_STRING_ENCODINGS: dict[type, tuple[str, Callable[[Any], str], Callable[[str], Any]]] = {
     bytes: ("$base64", lambda value: base64.b64encode(value).decode(), _read_base64),
-    datetime: ("$datetime", lambda value: _zoned(value, value.isoformat()), datetime.fromisoformat),
+    datetime: ("$datetime", lambda value: _check_time_zone(value, value.isoformat()), datetime.fromisoformat),
     date: ("$date", date.isoformat, date.fromisoformat),
-    time: ("$time", lambda value: _zoned(value, value.isoformat()), time.fromisoformat),
+    time: ("$time", lambda value: _check_time_zone(value, value.isoformat()), time.fromisoformat),
     Decimal: ("$decimal", str, Decimal),
     UUID: ("$uuid", str, UUID),
     float: ("$float", repr, float),  # JSON has no nan and no inf
     int: ("$int", hex, lambda text: int(text, 16)),  # only large ones
 }
-_READ_TEXTS = {tag: (write, read) for tag, write, read in _TEXTS.values()}
-_READ_LISTS: dict[str, Callable[[Any], Any]] = {
+_STRING_DECODERS = {tag: (write, read) for tag, write, read in _STRING_ENCODINGS.values()}
+_LIST_DECODERS: dict[str, Callable[[Any], Any]] = {
     "$tuple": tuple,
     "$set": set,
     "$frozenset": frozenset,
     "$dict": dict,
     "$timedelta": lambda parts: timedelta(*parts),
 }
-# The last one is an answer, which `raft_py._messages` reads.
-_RESERVED = {*_READ_TEXTS, *_READ_LISTS, "$error"}
+# The last one marks an exception in a result, which `raft_py._machine_protocol` reads.
+_RESERVED = {*_STRING_DECODERS, *_LIST_DECODERS, "$error"}
 
-_KNOWN = (
+_SUPPORTED_TYPES = (
     "None, bool, int, float, str, bytes, list, tuple, set, frozenset, dict, datetime, date, time, timedelta, "
     "Decimal, UUID, and the dataclasses and enums of the state machine's module or of its `types`"
 )
@@ -90,7 +97,7 @@ _KNOWN = (
 class Codec:
     """Encodes and decodes values. `classes` contains the dataclasses and enums."""
 
-    def __init__(self, classes: Classes) -> None:
+    def __init__(self, classes: ClassRegistry) -> None:
         self.is_strict = False
         """Whether to refuse dataclasses with attributes that they do not declare."""
         self._classes = classes
@@ -115,7 +122,7 @@ class Codec:
 
         Raises:
             TypeError: the value, or a part of it, has a type that cannot be encoded. The message is the same
-            on every node, because it can be an answer.
+            on every node, because it can be a command's result.
         """
         if value is None:
             return b"null"
@@ -125,7 +132,7 @@ class Codec:
         except RecursionError:
             is_deep = True
         except TypeError:
-            raise TypeError(what + self._misfit(value)) from None
+            raise TypeError(what + self._describe_unencodable(value)) from None
         if is_deep:
             raise TypeError(f"{what} is nested deeper than {MAX_DEPTH} levels, or contains itself")
         return data
@@ -139,17 +146,17 @@ class Codec:
         """
         if not is_state:
             if _is_deep(data):
-                raise Unreadable(f"it is nested deeper than {MAX_DEPTH} levels")
-            if len(data) > _DIGITS and _LONG_NUMBER.search(_STRING.sub(b"", data)):
-                raise Unreadable(f'it has a number with over {_DIGITS} digits: write {{"$int": "0x…"}}')
+                raise DecodeError(f"it is nested deeper than {MAX_DEPTH} levels")
+            if len(data) > _MAX_DIGITS and _LONG_NUMBER.search(_STRING.sub(b"", data)):
+                raise DecodeError(f'it has a number with over {_MAX_DIGITS} digits: write {{"$int": "0x…"}}')
         try:
             return self._decoder.decode(data.decode())
-        except Unreadable as error:
-            if is_state and error.misfit:
-                raise Unreadable(f"{error}: {error.misfit}") from None
+        except DecodeError as error:
+            if is_state and error.mismatch:
+                raise DecodeError(f"{error}: {error.mismatch}") from None
             raise
         except ValueError:
-            raise Unreadable("it is not JSON in UTF-8") from None
+            raise DecodeError("it is not JSON in UTF-8") from None
 
     def plain(self, value: Any) -> Any:
         """Converts a value to what `json` writes. Raises TypeError without the name of the value."""
@@ -171,8 +178,8 @@ class Codec:
 
     def _plain_object(self, value: Any) -> dict[str, Any]:
         kind: Any = type(value)
-        if kind in _TEXTS:
-            tag, write, _ = _TEXTS[kind]
+        if kind in _STRING_ENCODINGS:
+            tag, write, _ = _STRING_ENCODINGS[kind]
             return {tag: write(value)}
         name = self._classes.name_of(kind)
         if name is None and self._classes.find(kind.__name__) is not None:
@@ -182,7 +189,8 @@ class Codec:
             )
         if name is None:
             raise TypeError(
-                f"has the type {kind.__qualname__}, which nodes cannot send to each other: use {_KNOWN}"
+                f"has the type {kind.__qualname__}, which nodes cannot send to each other: use "
+                f"{_SUPPORTED_TYPES}"
             )
         if f"${name}" in _RESERVED:
             raise TypeError(f'is a {name}, and {{"${name}": …}} means something else: rename the class')
@@ -190,11 +198,11 @@ class Codec:
             return {f"${name}": self._classes.write_member(value)}
         if is_pydantic(kind):
             return {f"${name}": self.plain(model_state(value))}
-        for attribute in undeclared(value):
+        for attribute in undeclared_attributes(value):
             self._refuse(kind, attribute)
         parts = {field: self.plain(getattr(value, field)) for field in fields_of(kind)}
-        for field, default in added_to(kind).items():
-            # The text tells 1 from True.
+        for field, default in added_fields(kind).items():
+            # Comparing text distinguishes 1 from True.
             if _encoder.encode(parts[field]) == _encoder.encode(self.plain(default)):
                 del parts[field]
         return {f"${name}": parts}
@@ -208,14 +216,14 @@ class Codec:
         )
         if self.is_strict:
             raise TypeError(f"has {why}")
-        tell(f"The program uses {why}", once=f"{kind.__qualname__}.{attribute}")
+        warn_in_background(f"The program uses {why}", once=f"{kind.__qualname__}.{attribute}")
 
-    def _misfit(self, value: Any) -> str:
+    def _describe_unencodable(self, value: Any) -> str:
         """Returns which part cannot be encoded, and why: `['a'][0] has the type …`. Returns "" if all can."""
         try:
             self.plain(value)
         except TypeError as error:
-            found = ((step, self._misfit(part)) for step, part in self._parts(value))
+            found = ((step, self._describe_unencodable(part)) for step, part in self._parts(value))
             return next((step + why for step, why in found if why), f" {error}")
         except RecursionError:
             pass
@@ -230,7 +238,9 @@ class Codec:
             yield from ((f"[{n}]", item) for n, item in enumerate(value))
         elif isinstance(value, (set, frozenset)):
             # Not in the order of the set, which differs between nodes.
-            yield from ((" has an element that", item) for item in sorted(value, key=self._misfit))
+            yield from (
+                (" has an element that", item) for item in sorted(value, key=self._describe_unencodable)
+            )
         elif self._classes.name_of(kind := type(value)) is not None and not isinstance(value, Enum):
             fields = kind.model_fields if is_pydantic(kind) else fields_of(kind)
             yield from ((f".{field}", getattr(value, field)) for field in fields)
@@ -243,18 +253,18 @@ class Codec:
         if not tag.startswith("$"):
             return found
         try:
-            if tag in _READ_TEXTS:
+            if tag in _STRING_DECODERS:
                 return _read_text(tag, content)
-            if tag in _READ_LISTS:
-                return _READ_LISTS[tag](_checked(content, list))
+            if tag in _LIST_DECODERS:
+                return _LIST_DECODERS[tag](_checked(content, list))
             kind = self._classes.find(tag[1:])
             if kind is not None:
                 return self._classes.build(kind, content)
         except (TypeError, ValueError, ArithmeticError, LookupError) as error:
-            unreadable = Unreadable(f'{{"{tag}": …}} has a content that is not valid')
-            unreadable.misfit = str(error) if isinstance(error, Misfit) else ""
+            unreadable = DecodeError(f'{{"{tag}": …}} has a content that is not valid')
+            unreadable.mismatch = str(error) if isinstance(error, SchemaMismatch) else ""
             raise unreadable from None
-        raise Unreadable(
+        raise DecodeError(
             f'{{"{tag}": …}} is of an unknown type: nodes and clients know the dataclasses and enums of the '
             "state machine's module and of its `types`"
         )
@@ -264,11 +274,11 @@ def _step(key: Any) -> str:
     """Shows the key of a part. What `repr` shows of some objects differs between nodes."""
     if type(key) is str:
         return f"['{key}']"
-    return f"[{key}]" if type(key) is int and -_LARGE < key < _LARGE else "[…]"
+    return f"[{key}]" if type(key) is int and -_MAX_PLAIN_INT < key < _MAX_PLAIN_INT else "[…]"
 
 
 def _plain_int(value: int) -> Any:
-    return value if -_LARGE < value < _LARGE else {"$int": hex(value)}
+    return value if -_MAX_PLAIN_INT < value < _MAX_PLAIN_INT else {"$int": hex(value)}
 
 
 def _checked(content: Any, kind: type) -> Any:
@@ -278,7 +288,7 @@ def _checked(content: Any, kind: type) -> Any:
 
 
 def _read_text(tag: str, content: Any) -> Any:
-    write, read = _READ_TEXTS[tag]
+    write, read = _STRING_DECODERS[tag]
     value = read(_checked(content, str))
     if write(value) != content:
         raise ValueError
@@ -286,14 +296,14 @@ def _read_text(tag: str, content: Any) -> Any:
 
 
 def _refuse_constant(name: str) -> Any:
-    raise Unreadable(f'{name} is not JSON: write {{"$float": "nan"}}, "inf" or "-inf"')
+    raise DecodeError(f'{name} is not JSON: write {{"$float": "nan"}}, "inf" or "-inf"')
 
 
 def _to_bytes(plain: Any) -> bytes:
     try:
         return _encoder.encode(plain).encode()
     except UnicodeEncodeError:
-        # Half a surrogate pair, as in names of files that are not UTF-8. JSON has an escape for it.
+        # A lone surrogate, as in names of files that are not UTF-8. JSON has an escape for it.
         return _ascii_encoder.encode(plain).encode()
 
 

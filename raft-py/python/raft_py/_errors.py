@@ -57,7 +57,7 @@ class BadRequestError(RaftError, ValueError):
 
 class TooLargeError(BadRequestError):
     """A key or value is too large, or a transaction has read too much. If `maybe_happened` is true, the
-    transaction's writes were carried out."""
+    transaction's writes were applied."""
 
     code = "too_large"
 
@@ -82,7 +82,7 @@ class DataDirectoryError(RaftError, OSError):
 
 
 class DamagedError(RaftError):
-    """The data directory is damaged, or belongs to another node."""
+    """The data directory is corrupt, or belongs to another node."""
 
     code = "damaged"
 
@@ -106,7 +106,7 @@ class UnreachableError(RaftError, ConnectionError):
 
 
 class RaftTimeoutError(RaftError, TimeoutError):
-    """No answer arrived in time. The call had no effect, unless `maybe_happened` is true."""
+    """No response arrived in time. The call had no effect, unless `maybe_happened` is true."""
 
     code = "timeout"
 
@@ -160,7 +160,7 @@ class LeaseNotFoundError(RaftError):
 
 
 class CompactedError(RaftError):
-    """The node does not know the requested revision any more, or not all changes since. Read the keys again
+    """The requested revision has been compacted. Read the keys again
     with `items`, and watch them since its `revision`."""
 
     code = "compacted"
@@ -215,14 +215,14 @@ class ForkedError(RaftError):
     code = "forked"
 
 
-PASSING = (NoLeaderError, OverloadedError, RaftTimeoutError, UnreachableError)
-"""The errors of calls that may succeed later."""
-AWAY = (*PASSING, DiskFullError)
-"""The errors of an outage. Whoever waits goes on after it."""
-PAUSE = 0.05
-"""How long to wait after one of them, in seconds."""
+TRANSIENT_ERRORS = (NoLeaderError, OverloadedError, RaftTimeoutError, UnreachableError)
+"""Errors after which a retry may succeed."""
+OUTAGE_ERRORS = (*TRANSIENT_ERRORS, DiskFullError)
+"""Errors that waiting calls retry until their deadline."""
+RETRY_DELAY = 0.05
+"""The delay before a retry, in seconds."""
 
-CLASSES: dict[str, type[RaftError]] = {
+ERROR_CLASSES: dict[str, type[RaftError]] = {
     kind.code: kind
     for kind in list(globals().values())
     if isinstance(kind, type) and issubclass(kind, RaftError) and "code" in vars(kind)

@@ -1,4 +1,4 @@
-"""Locks that a cluster replicates."""
+"""`ReplLockManager`: locks in a replicated object, which expire by the hosts' clocks."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from raft_py._replicated import replicated
 
 
 class ReplLockManager:
-    """Locks with an owner. If the owner is silent for too long, its locks are released.
+    """Locks with an owner. If the owner stops renewing them, its locks are released.
 
     The owner is the object, and not a thread. So the locks do not exclude the threads that share an object:
     use a `threading.Lock` among these, too.
@@ -30,44 +30,44 @@ class ReplLockManager:
         """Creates the locks, none of which has an owner.
 
         Args:
-            auto_unlock_time: after how many seconds of silence the locks of this owner are released.
+            auto_unlock_time: after how many seconds without renewal the locks of this owner are released.
             self_id: the name of this owner; by default another one for each object.
         """
         self._seconds = auto_unlock_time
         self._self_id = self_id or f"{socket.gethostname()}:{os.getpid()}:{uuid.uuid4().hex[:8]}"
         # Each lock's owner, and when it expires, in seconds since 1970.
         self._locks: dict[Any, tuple[str, float]] = {}
-        self._renews = threading.Lock()
-        # The locks that this program no longer wants, but may still have: nobody has confirmed their release.
-        self._unwanted: set[Any] = set()
-        self._decides = threading.Lock()
+        self._renewer_lock = threading.Lock()
+        # Locks whose release the cluster has not confirmed yet.
+        self._pending_releases: set[Any] = set()
+        self._acquire_lock = threading.Lock()
 
     def try_acquire(self, lock_id: Any) -> bool:
         """Takes a lock. Returns whether this object has it now, also if it had it before."""
         _check(lock_id, self._self_id, 0, 0)
-        with self._decides:
+        with self._acquire_lock:
             had, began = self.is_acquired(lock_id), time.time()
-            self._unwanted.discard(lock_id)
+            self._pending_releases.discard(lock_id)
             try:
                 acquired = self._acquire(lock_id, self._self_id, began, began + self._seconds)
             except RaftError:
                 if not had:
-                    self._unwanted.add(lock_id)
+                    self._pending_releases.add(lock_id)
                 raise
         if not acquired:
             return False
         if time.time() - began > self._seconds / 2:
-            # The answer was late, and the lock might expire before it is renewed.
+            # The response was late, and the lock might expire before it is renewed.
             self.release(lock_id)
             return False
-        if self._renews.acquire(blocking=False):
+        if self._renewer_lock.acquire(blocking=False):
             renewing = threading.Thread(
                 target=_renew, args=(weakref.ref(self),), name="raft-locks", daemon=True
             )
             try:
                 renewing.start()
             except RuntimeError:  # there is no thread: the next call has to start one
-                self._renews.release()
+                self._renewer_lock.release()
                 raise
         return True
 
@@ -86,19 +86,19 @@ class ReplLockManager:
     def release(self, lock_id: Any) -> None:
         """Releases a lock. Does nothing if this object does not have it."""
         _check(lock_id, self._self_id, 0, 0)
-        self._unwanted.add(lock_id)
+        self._pending_releases.add(lock_id)
         self._release(lock_id, self._self_id)
-        self._unwanted.discard(lock_id)
+        self._pending_releases.discard(lock_id)
 
-    def _release_unwanted(self) -> None:
+    def _retry_releases(self) -> None:
         # Do not wait for `try_acquire`: the other locks have to be renewed in time.
-        if not self._unwanted or not self._decides.acquire(blocking=False):
+        if not self._pending_releases or not self._acquire_lock.acquire(blocking=False):
             return
         try:
-            for lock_id in list(self._unwanted):
+            for lock_id in list(self._pending_releases):
                 self.release(lock_id)
         finally:
-            self._decides.release()
+            self._acquire_lock.release()
 
     @replicated
     def _acquire(self, lock_id: Any, owner: str, now: float, expires: float) -> bool:
@@ -134,7 +134,7 @@ class ReplLockManager:
 
 
 def _check(lock_id: Any, owner: Any, now: Any, expires: Any) -> None:
-    """Refuses what would be in the way later. Any client can send a call."""
+    """Rejects arguments that would make later commands fail. Any client can send a call."""
     try:
         hash(lock_id)
     except TypeError:
@@ -148,14 +148,14 @@ def _renew(reference: weakref.ref[ReplLockManager]) -> None:
     while (manager := reference()) is not None:
         pause, now = manager._seconds / 4, time.time()
         try:
-            manager._release_unwanted()
+            manager._retry_releases()
             if manager._extend(manager._self_id, now, now + manager._seconds) == 0:
-                manager._renews.release()
+                manager._renewer_lock.release()
                 # A lock that was taken meanwhile still counts on this thread.
-                if not (manager._has_any() and manager._renews.acquire(blocking=False)):
+                if not (manager._has_any() and manager._renewer_lock.acquire(blocking=False)):
                     return
         except NotRunningError:
-            manager._renews.release()
+            manager._renewer_lock.release()
             return
         except RaftError:
             pass  # there may be a leader again soon

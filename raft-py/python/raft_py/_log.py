@@ -9,10 +9,10 @@ import threading
 _root = logging.getLogger("raft_py")
 _machine = logging.getLogger("raft_py.state_machine")
 _recipes = logging.getLogger("raft_py.recipes")
-_told: set[str] = set()
+_warned: set[str] = set()
 # Without a handler, Python would print warnings even if the program has not configured logging.
-_silent = logging.NullHandler()
-_root.addHandler(_silent)
+_null_handler = logging.NullHandler()
+_root.addHandler(_null_handler)
 
 
 def least_level() -> int:
@@ -23,13 +23,13 @@ def least_level() -> int:
     return min(logger.getEffectiveLevel() for logger in loggers)
 
 
-def tell(warning: str, *, once: str = "") -> None:
-    """Warns of a mistake in a state machine, and only `once` of each. Does not wait: the node's own thread
-    calls this, and programs can hold the locks of `logging` for long."""
-    if once and once in _told:
+def warn_in_background(warning: str, *, once: str = "") -> None:
+    """Logs a warning about a state machine, at most once per key `once`. It logs from another thread, because
+    the node's thread must not wait for the locks of `logging`."""
+    if once and once in _warned:
         return
-    _told.add(once)
-    with contextlib.suppress(RuntimeError):  # The interpreter is about to end.
+    _warned.add(once)
+    with contextlib.suppress(RuntimeError):  # The interpreter is exiting.
         threading.Thread(target=_machine.warning, args=("%s", warning), daemon=True).start()
 
 
@@ -37,11 +37,11 @@ def warn_visibly(logger: logging.Logger, message: str) -> None:
     """Logs a warning. If the program has no log handler, it goes to stderr."""
     logger.warning("%s", message)
     handlers = {*logger.handlers, *_root.handlers, *logging.root.handlers}
-    if handlers == {_silent} and logging.lastResort and logger.isEnabledFor(logging.WARNING):
+    if handlers == {_null_handler} and logging.lastResort and logger.isEnabledFor(logging.WARNING):
         logging.lastResort.handle(logging.makeLogRecord({"msg": f"raft_py: {message}"}))
 
 
-class LossWarning:
+class LockLossWarning:
     """Warns once that a lock was lost, whichever thread notices it first."""
 
     def __init__(self, what: str, *, is_handled: bool) -> None:

@@ -5,7 +5,7 @@ from typing import Any, final
 
 from typing_extensions import disjoint_base
 
-from raft_py._machine import Host
+from raft_py._machine_host import MachineHost
 from raft_py._types import Explanation, Status, Tls
 
 __all__ = [
@@ -38,7 +38,7 @@ def import_helpers() -> None: ...
 def leave() -> None: ...
 def end() -> None: ...
 def simulate(
-    make: Callable[[], Host],
+    make: Callable[[], MachineHost],
     draw: Callable[[int], bytes],
     ask: Callable[[int], bytes] | None,
     version: int,
@@ -121,7 +121,7 @@ class Node(Cluster):
         settings: Settings,
         is_wanted: Callable[[], bool],
         timeout: float | None,
-        hosts: list[Host],
+        hosts: list[MachineHost],
     ) -> Node: ...
     def stop(self, timeout: float | None = None) -> None: ...
     def stop_at_exit(self) -> None: ...

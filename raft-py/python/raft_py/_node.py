@@ -11,10 +11,10 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, cast
 
-from raft_py import _exit, _native
-from raft_py._comparison import Comparison
+from raft_py import _interpreter_exit, _native
+from raft_py._divergence import DivergenceDetector
 from raft_py._errors import (
-    PAUSE,
+    RETRY_DELAY,
     DataDirectoryError,
     FailedError,
     ForkedError,
@@ -25,11 +25,11 @@ from raft_py._errors import (
     RaftError,
     RaftTimeoutError,
 )
-from raft_py._machine import Host
-from raft_py._messages import MessagesByObject
-from raft_py._objects import NodeInside, hosts_of
-from raft_py._replicated import connect, here
-from raft_py._running import running_nodes
+from raft_py._machine_host import MachineHost
+from raft_py._machine_protocol import ProtocolsByObject
+from raft_py._node_registry import running_nodes
+from raft_py._replicated import connect, context
+from raft_py._shared_objects import RestrictedNode, create_hosts
 from raft_py._store import Store, addresses
 from raft_py._types import Consistency, Tls
 
@@ -37,12 +37,12 @@ if TYPE_CHECKING:
     from typing_extensions import Self
 
 # How long a call waits for its report, which others can send as well.
-_REPORT_SECONDS = 1.0
-# How long `stop` lets a start go on. A node that has started can be stopped, and a start cannot.
+_REPORT_TIMEOUT = 1.0
+# How long `stop` waits for a start in progress. A node that has started can be stopped, and a start cannot.
 _GRACE_SECONDS = 1.0
-# The default time limit of `stop`.
-_STOP_SECONDS = 10.0
-# How long a start that was given up may keep the port and the data directory before that is an error.
+# The default timeout of `stop`.
+_STOP_TIMEOUT = 10.0
+# How long an abandoned start may keep the port and the data directory before that is an error.
 _ABANDONED_SECONDS = 10.0
 # How the advice begins that nodes give if their copies of a state machine differ.
 _DIFFER = "All nodes apply the same commands, but"
@@ -79,11 +79,11 @@ class RaftNode(Store):
         "_join",
         "_listen_host",
         "_lock",
-        "_messages",
         "_node",
         "_node_id",
         "_port",
         "_process",
+        "_protocols",
         "_settings",
         "_timeout",
         "_was_started",
@@ -127,7 +127,7 @@ class RaftNode(Store):
         state_machine: object | None = None,
         shared: Mapping[str, object] | None = None,
     ) -> None:
-        """Describes a node; `start` starts it. The parameters have the same meaning as the options of
+        """Configures a node; `start` starts it. The parameters have the same meaning as the options of
         `raft-server`.
 
         Args:
@@ -145,41 +145,42 @@ class RaftNode(Store):
                 **milliseconds** like the two below; 150 by default.
             election_timeout_max: the longest; each timeout is a random time between the two; 300 by default.
             heartbeat_interval: how often an idle leader sends heartbeats; 50 by default.
-            request_timeout: the time limit of calls that have none, in **seconds**; 5 by default.
+            request_timeout: the timeout of calls that have none, in **seconds**; 5 by default.
             max_value_bytes: the largest value that clients can set; 1 MiB by default, at most 8 MiB.
-            insecure: allow a `host` that other machines can reach, although everybody there can use the node.
-            tls: the certificates with which the node speaks TLS.
-            token_file: a file with the access token that may do everything, the same on every node. Clients
-                then need this token or one that was made with it.
-            token_mode: "required", or "optional": also let in clients without a token.
+            insecure: allow a `host` that other machines can reach, without authentication.
+            tls: the node's TLS certificates.
+            token_file: a file with the root token, the same on every node. Clients
+                then need this token or one created with it.
+            token_mode: "required", or "optional": also accept clients without a token.
             io_threads: the number of threads for sockets, 0 to 256. With 0, the default, sockets use the
                 node's own thread.
             record_mib: the size of the recording of the node's input, which includes keys and values, in MiB;
-                64 by default. 0 switches it off.
+                64 by default. 0 disables it.
             snapshot_mib: how much the log grows before the next snapshot, which replaces the older part of
-                the log, in MiB; 64 by default. 0 switches automatic snapshots off.
+                the log, in MiB; 64 by default. 0 disables automatic snapshots.
             history_mib: memory for the latest changes, which watches and reads of earlier revisions need, in
                 MiB; 64 by default.
             allow_origin: web pages of other servers that may use the node, such as `http://localhost:5173`.
                 `*` allows all pages.
-            max_connections: the most open connections; 16384 by default.
-            max_requests: the most requests that wait for the store, or for one object; 32768 by default.
-            max_buffer_mib: memory for the large requests under way, in MiB; 256 by default.
+            max_connections: the maximum number of open connections; 16384 by default.
+            max_requests: the maximum number of requests that wait for the store, or for one object; 32768 by
+                default.
+            max_buffer_mib: memory for large in-flight requests, in MiB; 256 by default.
             max_head_bytes: the largest request line and headers together; 32768 by default.
             head_timeout: the time for the request line and headers to arrive, in **seconds**; 5 by default.
             body_timeout: the time for the body of a request to arrive, in seconds; 60 by default.
-            max_watchers: the most watchers; 10000 by default.
-            max_keys: the most keys in the store, the same on every node; no limit by default.
+            max_watchers: the maximum number of watchers; 10000 by default.
+            max_keys: the maximum number of keys in the store, the same on every node; no limit by default.
             max_store_mib: the largest size of all keys and values in MiB, the same on every node; no limit by
                 default.
-            log_slow: log requests, writes and disk syncs that take so many seconds; 1 by default. 0 logs
-                none.
-            state_machine: an object that the cluster replicates beside the key-value store, from its first
-                day on. It has a method `apply(self, command)`, or `@replicated` methods. A dictionary of
-                objects with `@replicated` methods counts as one object. Each node needs an object of its own,
-                with the same state at the beginning.
+            log_slow: log requests, writes and disk syncs that take at least this many seconds; 1 by default.
+                0 logs none.
+            state_machine: an object that the cluster replicates beside the key-value store, from bootstrap.
+                It has a method `apply(self, command)`, or `@replicated` methods. A dictionary of objects with
+                `@replicated` methods counts as one object. Each node needs an object of its own, with the
+                same initial state.
             shared: such objects by name. Each applies its commands on a thread of its own, so a slow one
-                delays no other. To add one, restart the nodes one by one with it.
+                delays no other. To add one, deploy it with a rolling restart.
 
         Raises:
             ConfigError: the configuration is invalid. The message says what to change.
@@ -195,11 +196,11 @@ class RaftNode(Store):
         given["allow_origin"] = ",".join(allow_origin or ())
         self._settings = _native.Settings(given)
         self._timeout = 5.0 if request_timeout is None else request_timeout
-        self._hosts = hosts_of(state_machine, shared)
-        self._messages = MessagesByObject({host.on: host.messages for host in self._hosts})
+        self._hosts = create_hosts(state_machine, shared)
+        self._protocols = ProtocolsByObject({host.on: host.protocol for host in self._hosts})
         self._was_started = False
         for hosted in self._hosts:
-            hosted.comparison = Comparison(hosted.messages.owners)
+            hosted.detector = DivergenceDetector(hosted.protocol.owners)
             connect(self, hosted)
         self._node_id = node_id
         self._port = port
@@ -220,7 +221,7 @@ class RaftNode(Store):
         directory.
 
         Args:
-            timeout: the time limit for reading the log, in seconds; a day by default.
+            timeout: the timeout for reading the log, in seconds; a day by default.
 
         Raises:
             ListenError: the port is in use, or the address does not belong to this machine.
@@ -229,9 +230,9 @@ class RaftNode(Store):
             NotRunningError: `stop` was called meanwhile.
             ForkedError: the node runs in the parent of this process.
 
-        After an error, nothing keeps running in this process. Only the reading of the log cannot be cut
-        short: after Ctrl-C, a timeout or `stop`, it keeps the port and the data directory until it ends. The
-        next `start` waits up to 10 seconds for that, or raises ListenError if the node has objects.
+        After an error, nothing keeps running in this process. Only the reading of the log cannot be
+        interrupted: after Ctrl-C, a timeout or `stop`, it keeps the port and the data directory until it
+        ends. The next `start` waits up to 10 seconds for that, or raises ListenError if the node has objects.
         """
         self._check_process()
         with self._lock:
@@ -242,7 +243,7 @@ class RaftNode(Store):
                 self._node = self._open(timeout)
                 for host in self._hosts:
                     host.has_run = True
-                _exit.watch_node(self)
+                _interpreter_exit.register_node(self)
                 running_nodes.add(self)
                 if not self._is_wanted:
                     self.stop()
@@ -253,13 +254,13 @@ class RaftNode(Store):
         """Starts the native node. Tries again while an earlier start may have its port or data directory."""
         began = time.monotonic()
         self._prepare_hosts()
-        obstacle = running_nodes.replace_conflicting(self)
+        blocker = running_nodes.replace_conflicting(self)
         while True:
             try:
                 return _native.Node(self._settings, self._may_start, timeout, self._hosts)
             except (ListenError, DataDirectoryError) as error:
-                if obstacle:
-                    error.message += f". No running node was replaced, because {obstacle}"
+                if blocker:
+                    error.message += f". No running node was replaced, because {blocker}"
                 if self._hosts:  # The earlier start may change the objects until it ends.
                     raise
                 is_late = timeout is not None and time.monotonic() - began >= timeout
@@ -269,7 +270,7 @@ class RaftNode(Store):
                 if isinstance(error, (NotRunningError, RaftTimeoutError)) or not isinstance(error, RaftError):
                     self._abandoned_until = time.monotonic() + _ABANDONED_SECONDS
                 raise
-            time.sleep(PAUSE)
+            time.sleep(RETRY_DELAY)
 
     def _may_start(self) -> bool:
         return self._is_wanted or time.monotonic() < self._grace_until
@@ -289,7 +290,7 @@ class RaftNode(Store):
         self._was_started = True
 
     def stop(self, *, timeout: float | None = None) -> None:
-        """Ends the locks, turns and leases that this program has through the node. Transfers leadership if
+        """Releases the locks, elections and leases held through this node. Transfers leadership if
         this node leads, stops the node, and waits until its threads have ended.
 
         Does nothing if the node does not run. If it is being started, `start` raises NotRunningError. This
@@ -299,7 +300,7 @@ class RaftNode(Store):
         once, and `start` waits instead.
 
         Args:
-            timeout: the time limit in seconds; 10 by default.
+            timeout: the timeout in seconds; 10 by default.
 
         Raises:
             RaftTimeoutError: the threads have not ended in time. The node is still stopping, and `stop` can
@@ -307,7 +308,7 @@ class RaftNode(Store):
         """
         self._check_process()
         began = time.monotonic()
-        limit = min(timeout, threading.TIMEOUT_MAX) if timeout and timeout > 0 else _STOP_SECONDS
+        limit = min(timeout, threading.TIMEOUT_MAX) if timeout and timeout > 0 else _STOP_TIMEOUT
         if self._is_wanted and self._node is None:
             self._grace_until = began + min(_GRACE_SECONDS, limit / 2)
         self._is_wanted = False
@@ -316,7 +317,7 @@ class RaftNode(Store):
         try:
             node = self._node
             if node is not None:
-                # The native module checks an invalid time limit.
+                # The native module checks an invalid timeout.
                 node.stop(max(began + limit - time.monotonic(), limit / 4) if limit == timeout else timeout)
                 if self._node is node:
                     self._node = None
@@ -338,14 +339,14 @@ class RaftNode(Store):
     def _stop_at_exit(self) -> None:
         node = self._node
         if node is not None and self._process.is_here():
-            with contextlib.suppress(RaftError):  # a disk that hangs; the process ends all the same
+            with contextlib.suppress(RaftError):  # a hung disk must not prevent the exit
                 node.stop_at_exit()
 
     def _calls(self) -> _native.Node:
         if self._node is None:
             raise NotRunningError(f"{self._node_id} does not run: call start()")
-        if here.mode and here.host in self._hosts:
-            return cast("_native.Node", NodeInside(self._node))
+        if context.mode and context.host in self._hosts:
+            return cast("_native.Node", RestrictedNode(self._node))
         return self._node
 
     @property
@@ -354,12 +355,12 @@ class RaftNode(Store):
 
     def propose(self, command: Any, *, on: str | None = None, timeout: float | None = None) -> Any:
         """As `RaftClient.propose`. If the command stops this node, the error says why."""
-        hosts = self._free_hosts(on)
+        hosts = self._checked_hosts(on)
         try:
-            answer = super().propose(command, on=on, timeout=timeout)
+            response = super().propose(command, on=on, timeout=timeout)
             for host in hosts:
                 self._report(host, timeout)
-            return answer
+            return response
         except (NoLeaderError, OutcomeUnknownError, RaftTimeoutError) as error:
             failure = next((host.failure for host in self._hosts if host.failure), "")
             if failure and isinstance(error, OutcomeUnknownError):
@@ -377,31 +378,31 @@ class RaftNode(Store):
         timeout: float | None = None,
     ) -> Any:
         """As `RaftClient.query`."""
-        self._free_hosts(on)
+        self._checked_hosts(on)
         return super().query(question, on=on, consistency=consistency, timeout=timeout)
 
-    def _free_hosts(self, on: str | None) -> list[Host]:
+    def _checked_hosts(self, on: str | None) -> list[MachineHost]:
         """Returns the hosts of this name. Raises RuntimeError if one waits for the current thread."""
         hosts = [host for host in self._hosts if on in (host.on, host.name)]
         for host in hosts:
-            host.check_free()
+            host.check_no_deadlock()
         return hosts
 
     def _difference(self) -> str:
         """Returns what to do if other nodes have stopped because their copies of the state machine differ."""
         with contextlib.suppress(RaftError):
-            for reason in self.explain(timeout=_REPORT_SECONDS)["reasons"]:
+            for reason in self.explain(timeout=_REPORT_TIMEOUT)["reasons"]:
                 _, found, advice = reason["detail"].partition(_DIFFER)
                 if found:
                     return f". {found}{advice}"
         return ""
 
-    def _report(self, host: Host, timeout: float | None) -> None:
+    def _report(self, host: MachineHost, timeout: float | None) -> None:
         """Lets the other nodes compare what a command has done here with what it did there."""
-        report = None if host.comparison is None else host.comparison.report()
+        report = None if host.detector is None else host.detector.report()
         if report is not None:
             with contextlib.suppress(RaftError):  # The caller's own command has succeeded.
-                self._calls().propose(report, min(_REPORT_SECONDS, timeout or _REPORT_SECONDS), host.on)
+                self._calls().propose(report, min(_REPORT_TIMEOUT, timeout or _REPORT_TIMEOUT), host.on)
 
     @property
     def node_id(self) -> str:

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any
 
 from raft_py._errors import ConfigError
-from raft_py._machine import Host, Stop
-from raft_py._messages import has_method
-from raft_py._replicated import Calls, here, parts_of
+from raft_py._machine_host import MachineFailure, MachineHost
+from raft_py._machine_protocol import has_method
+from raft_py._replicated import MethodDispatcher, context, parts_of
 
 
 class OnDisk(abc.ABC):
@@ -27,16 +27,16 @@ class OnDisk(abc.ABC):
     """
 
     # Only the node calls these methods. Clients cannot.
-    _raft_own_use: tuple[str, ...] = ("open", "save", "copy", "close", "run_version")
-    # Types of answers that cannot be sent, each with a function that converts it.
+    _raft_node_only_methods: tuple[str, ...] = ("open", "save", "copy", "close", "run_version")
+    # Result types that cannot be sent, each with a function that converts it.
     _raft_conversions: tuple[tuple[type, Callable[[Any], Any]], ...] = ()
-    # A hash of the first state, which must be the same on all nodes.
+    # A hash of the initial state, which must be the same on all nodes.
     _raft_origin = ""
 
     @abc.abstractmethod
     def open(self, folder: Path) -> str | None:
-        """Opens the state that was saved in a folder, and returns its mark. In an empty folder, it begins the
-        first state, and returns None."""
+        """Opens the state that was saved in a folder, and returns its mark. In an empty folder, it creates
+        the initial state, and returns None."""
 
     @abc.abstractmethod
     def save(self, mark: str) -> None:
@@ -46,7 +46,7 @@ class OnDisk(abc.ABC):
     @abc.abstractmethod
     def copy(self, folder: Path) -> None:
         """Writes the saved state, with its mark, to an empty folder. It runs on another thread, while
-        commands and queries go on; `save` and `close` wait for it. After an exception, the node keeps its
+        commands and queries continue; `save` and `close` wait for it. After an exception, the node keeps its
         log, and tries again at the next snapshot."""
 
     def close(self) -> None:  # noqa: B027
@@ -54,7 +54,7 @@ class OnDisk(abc.ABC):
         one that has raised."""
 
     def _raft_check(self) -> None:  # noqa: B027
-        """Raises ConfigError if no node could open a first state."""
+        """Raises ConfigError if no node could create the initial state."""
 
     def _raft_changing(self, _version: int) -> contextlib.AbstractContextManager[object]:
         """Surrounds each command of this version, and the switch to it."""
@@ -73,7 +73,7 @@ class OnDisk(abc.ABC):
         return 0
 
 
-class DiskHost(Host):
+class OnDiskHost(MachineHost):
     """An `OnDisk` as the native module uses it. The object gets the node's mark together with this host's log
     index and version, so that they are saved with the state."""
 
@@ -81,7 +81,7 @@ class DiskHost(Host):
     machine: OnDisk
 
     def __init__(self, machine: OnDisk, on: str | None = None) -> None:
-        for name in machine._raft_own_use:
+        for name in machine._raft_node_only_methods:
             if hasattr(getattr(type(machine), name, None), "_raft_parameters"):
                 raise ConfigError(
                     f"{type(machine).__name__}.{name} cannot be @replicated, because the node calls it to "
@@ -89,9 +89,9 @@ class DiskHost(Host):
                 )
         super().__init__(machine, on)
         for kind, convert in machine._raft_conversions:
-            self.messages.codec.write_as(kind, convert)
+            self.protocol.codec.write_as(kind, convert)
 
-    def check_free(self) -> None:
+    def check_no_deadlock(self) -> None:
         """Refuses to wait for the object while it waits for the current thread."""
         if self.machine._raft_is_held():
             raise RuntimeError(
@@ -105,7 +105,7 @@ class DiskHost(Host):
             saved = self.machine.open(Path(folder))
             mark, index, running = ("", "0", "1") if saved is None else saved.split()
             self.index, self.running = int(index), int(running)
-        self._tell()
+        self._notify_waiters()
         return mark or None
 
     def save(self, mark: str) -> None:
@@ -127,16 +127,18 @@ class DiskHost(Host):
             self.machine.close()
 
     def digest(self) -> int:
-        """Sums up the state, in a simulation."""
+        """Hashes the state, in a simulation."""
         return self.machine._raft_digest()
 
     @contextlib.contextmanager
     def _calling(self, name: str, folder: str | Path = "") -> Iterator[None]:
         try:
-            with here.doing("snapshot", self):
+            with context.entered("snapshot", self):
                 yield
         except Exception as error:
-            raise Stop(f"{self.name}.{name}({folder}) raised {type(error).__name__}: {error}") from error
+            raise MachineFailure(
+                f"{self.name}.{name}({folder}) raised {type(error).__name__}: {error}"
+            ) from error
 
     def snapshot(self) -> bytes:
         """Returns nothing: the state is not in the object."""
@@ -155,18 +157,22 @@ class DiskHost(Host):
 
     def _run(self, command: Any, _is_due: bool) -> Any:
         with self.machine._raft_changing(self.running):
-            answer = self._runs.apply(command)
-        if self.machine._raft_origin and isinstance(self._runs, Calls) and command.get("wait") is True:
+            result = self._dispatcher.apply(command)
+        if (
+            self.machine._raft_origin
+            and isinstance(self._dispatcher, MethodDispatcher)
+            and command.get("wait") is True
+        ):
             # The caller does not see this, but nodes compare it.
-            answer["tables"] = self.machine._raft_origin
-        return answer
+            result["tables"] = self.machine._raft_origin
+        return result
 
     def run_version(self, version: int) -> None:
         """Switches to each version in turn, because each may convert the state of the one before."""
         while self.running < version:
             self.running += 1
             try:
-                with here.doing("apply", self), self.machine._raft_changing(self.running):
+                with context.entered("apply", self), self.machine._raft_changing(self.running):
                     if has_method(self.machine, "run_version"):
                         self.machine.run_version(self.running)  # type: ignore[attr-defined]
             except BaseException as error:
@@ -177,18 +183,18 @@ class DiskHost(Host):
     def _check_files(self) -> None:
         if problem := self.machine._raft_problem():
             self.failure = f"{self.name} cannot go on: {problem}"
-            raise Stop(self.failure) from None
+            raise MachineFailure(self.failure) from None
 
 
-def host_of(machine: object, on: str | None = None) -> Host:
+def create_host(machine: object, on: str | None = None) -> MachineHost:
     """Returns the host for a state machine of either kind."""
     if isinstance(machine, OnDisk):
         machine._raft_check()
-        return DiskHost(machine, on)
+        return OnDiskHost(machine, on)
     for name, part in parts_of(machine).items():
         if isinstance(part, OnDisk):
             raise ConfigError(
                 f"{name!r} keeps its state on disk, so it cannot be in a dictionary for state_machine: give "
                 "the object alone, or in shared"
             )
-    return Host(machine, on)
+    return MachineHost(machine, on)

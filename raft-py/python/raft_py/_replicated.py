@@ -13,37 +13,37 @@ import weakref
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from raft_py import _exit
+from raft_py import _interpreter_exit
 from raft_py._errors import BadRequestError, ConfigError, NotRunningError, RaftError
 
 if sys.version_info >= (3, 14):
     import annotationlib
-from raft_py._running import running_nodes
+from raft_py._node_registry import running_nodes
 
 if TYPE_CHECKING:
-    from raft_py._machine import Host
+    from raft_py._machine_host import MachineHost
     from raft_py._node import RaftNode
 
 _Method = TypeVar("_Method", bound=Callable[..., Any])
 _Shared = TypeVar("_Shared")
 # How long a call waits until this node has applied it too, once the cluster has.
-_LOCAL_SECONDS = 5.0
+_LOCAL_APPLY_TIMEOUT = 5.0
 # How long the first call waits for a new cluster to switch to the version of the class.
-_SWITCH_SECONDS = 5.0
+_UPGRADE_TIMEOUT = 5.0
 # Methods that only the node calls.
-_OWN_USE = ("restore", "run_version", "snapshot")
+_NODE_ONLY_METHODS = ("restore", "run_version", "snapshot")
 
 
-class _Here(threading.local):
+class _ExecutionContext(threading.local):
     """What the current thread does for a state machine."""
 
     mode = ""
-    host: Host | None = None
+    host: MachineHost | None = None
     is_changing = False
     """Whether it runs a `@replicated` method of an object without a node."""
 
     @contextlib.contextmanager
-    def doing(self, mode: str, host: Host) -> Iterator[None]:
+    def entered(self, mode: str, host: MachineHost) -> Iterator[None]:
         before = self.mode, self.host
         self.mode, self.host = mode, host
         try:
@@ -52,12 +52,12 @@ class _Here(threading.local):
             self.mode, self.host = before
 
 
-here = _Here()
+context = _ExecutionContext()
 
 
 def check_may_wait(call: str) -> None:
     """Refuses to wait for the cluster within a state machine, for which the cluster waits."""
-    if here.mode:
+    if context.mode:
         raise RuntimeError(f"a state machine cannot call {call}: the cluster waits for it")
 
 
@@ -73,7 +73,7 @@ def replicated(method: Any = None, *, since: int = 1) -> Any:
     """Marks a method that changes the object. If a node replicates the object, a call goes through the log:
     every node runs the method on its own copy, and the caller gets the result or the exception.
 
-    Other methods read this node's copy at once, even if it is old, as right after a start; `latest` waits
+    Other methods read this node's copy at once, even if it is stale, as right after a start; `latest` waits
     until it is not. A call returns only after this node has applied it, so later reads here see it. If the
     node is far behind, the call waits for it for 5 seconds.
 
@@ -99,19 +99,19 @@ def replicated(method: Any = None, *, since: int = 1) -> Any:
     """
     if method is None:
         return functools.partial(replicated, since=since)
-    if waits(method):
-        raise TypeError(f"{method.__name__}() cannot be @replicated: {AT_ONCE}")
-    parameters = Parameters(method, since)
+    if is_async_or_generator(method):
+        raise TypeError(f"{method.__name__}() cannot be @replicated: {MUST_BE_SYNCHRONOUS}")
+    parameters = MethodSignature(method, since)
 
     @functools.wraps(method)
     def call(self: Any, *arguments: Any, **named: Any) -> Any:
-        link = _links.get(id(self))
-        if link is None:
-            return _run_alone(method, self, arguments, named)
-        if here.mode == "apply" and here.host is link.host:
+        binding = _bindings.get(id(self))
+        if binding is None:
+            return _run_unreplicated(method, self, arguments, named)
+        if context.mode == "apply" and context.host is binding.host:
             return method(self, *arguments, **named)
         _check_arguments(method.__name__, parameters, arguments, named)
-        return link.send(method.__name__, arguments, named, parameters.since)
+        return binding.send(method.__name__, arguments, named, parameters.since)
 
     call._raft_parameters = parameters  # type: ignore[attr-defined]
     return call
@@ -119,7 +119,7 @@ def replicated(method: Any = None, *, since: int = 1) -> Any:
 
 def latest(shared: _Shared, *, timeout: float | None = None) -> _Shared:
     """Returns a replicated object, once this node's copy has every change that was acknowledged before the
-    call, on whichever node. Later commands go on changing it, so two reads can see two states. A new
+    call, on whichever node. Later commands continue changing it, so two reads can see two states. A new
     cluster gets up to 5 seconds to switch to the `version` of the class.
 
     It blocks its thread: a coroutine writes `await asyncio.to_thread(latest, users)`.
@@ -135,51 +135,51 @@ def latest(shared: _Shared, *, timeout: float | None = None) -> _Shared:
 
     Args:
         shared: an object that a `RaftNode` of this process replicates.
-        timeout: the time limit in seconds; the node's `request_timeout` by default.
+        timeout: the timeout in seconds; the node's `request_timeout` by default.
 
     Raises:
-        NoLeaderError, RaftTimeoutError: the node cannot reach a majority, or its copy has not caught up in
-            time. The copy may be old.
+        NoLeaderError, RaftTimeoutError: the node cannot reach a quorum, or its copy has not caught up in
+            time. The copy may be stale.
         NotRunningError, FailedError: the node does not run.
         ConfigError: no node replicates the object.
     """
     check_may_wait("latest")
-    link = _links.get(id(shared))
-    if link is None and id(shared) not in _left:
+    binding = _bindings.get(id(shared))
+    if binding is None and id(shared) not in _orphans:
         raise ConfigError(
             f"no RaftNode replicates this {type(shared).__name__}: use the object that the node was given, "
             "not a part or a copy of it"
         )
-    node = None if link is None else link.node()
-    if link is None or node is None:
-        raise _gone(shared, "brought up to date")
-    link.catch_up(node, timeout)
+    node = None if binding is None else binding.node()
+    if binding is None or node is None:
+        raise _node_gone_error(shared, "brought up to date")
+    binding.catch_up(node, timeout)
     return shared
 
 
 def wake(shared: object) -> None:
     """Lets an object's node find out that it must stop. Only a command can stop it, so this proposes one that
     no codec can read. It does not wait: the caller may hold up the object."""
-    link = _links.get(id(shared))
-    if link is not None:
+    binding = _bindings.get(id(shared))
+    if binding is not None:
         with contextlib.suppress(RuntimeError):  # The interpreter is about to end.
-            threading.Thread(target=link.wake, daemon=True).start()
+            threading.Thread(target=binding.wake, daemon=True).start()
 
 
-AT_ONCE = "nodes need its result at once, so write it without async and yield"
+MUST_BE_SYNCHRONOUS = "nodes need its result at once, so write it without async and yield"
 
 
-def waits(method: object) -> bool:
-    """Whether a call returns before the method has run."""
+def is_async_or_generator(method: object) -> bool:
+    """Whether calling it returns before its body has run."""
     kinds = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction)
     return any(is_of(method) for is_of in kinds)
 
 
-def _run_alone(method: Callable[..., Any], self: Any, arguments: Any, named: Any) -> Any:
+def _run_unreplicated(method: Callable[..., Any], self: Any, arguments: Any, named: Any) -> Any:
     """Runs a replicated method of an object that has no node."""
-    if id(self) in _left and here.mode != "apply":
-        raise _gone(self)
-    if not here.mode and not here.is_changing and _exit.has_running_node():
+    if id(self) in _orphans and context.mode != "apply":
+        raise _node_gone_error(self)
+    if not context.mode and not context.is_changing and _interpreter_exit.has_running_node():
         kind = type(self).__name__
         warnings.warn(
             f"{method.__name__}() changes this {kind} in this process only, because no RaftNode replicates "
@@ -187,14 +187,14 @@ def _run_alone(method: Callable[..., Any], self: Any, arguments: Any, named: Any
             RuntimeWarning,
             stacklevel=3,
         )
-    before, here.is_changing = here.is_changing, True
+    before, context.is_changing = context.is_changing, True
     try:
         return method(self, *arguments, **named)
     finally:
-        here.is_changing = before
+        context.is_changing = before
 
 
-def _gone(part: object, wanted: str = "changed") -> NotRunningError:
+def _node_gone_error(part: object, wanted: str = "changed") -> NotRunningError:
     return NotRunningError(
         f"the RaftNode that replicated this {type(part).__name__} is gone, so it cannot be {wanted}: keep a "
         "reference to the node, such as self.node = RaftNode(…)"
@@ -208,7 +208,7 @@ def _signature(method: Callable[..., Any]) -> inspect.Signature:
     return inspect.signature(method)
 
 
-class Parameters:
+class MethodSignature:
     """The parameters of a replicated method."""
 
     def __init__(self, method: Callable[..., Any], since: int) -> None:
@@ -229,7 +229,7 @@ class Parameters:
 
 
 def _check_arguments(
-    name: str, parameters: Parameters, arguments: tuple[Any, ...], named: dict[str, Any]
+    name: str, parameters: MethodSignature, arguments: tuple[Any, ...], named: dict[str, Any]
 ) -> None:
     try:
         parameters.check(arguments, named)
@@ -243,27 +243,27 @@ def _check_arguments(
         raise TypeError(f"{name}(): {error}{advice}") from None
 
 
-class Link:
+class NodeBinding:
     """Connects an object with the node that replicates it."""
 
-    def __init__(self, node: RaftNode, host: Host, name: str) -> None:
+    def __init__(self, node: RaftNode, host: MachineHost, name: str) -> None:
         self.node, self.host, self.name = weakref.ref(node), host, name
         self._has_caught_up = False
 
     def send(self, name: str, arguments: tuple[Any, ...], named: dict[str, Any], since: int) -> Any:
         """Makes a call on every node, and returns its result."""
         node = self.node()
-        if here.mode == "apply":
+        if context.mode == "apply":
             raise RuntimeError(
                 f"{name}() changes another replicated object, and each object applies the log by itself: "
                 "keep what must change together in one object"
             )
-        if here.mode:
+        if context.mode:
             raise RuntimeError(
                 f"{name}() changes replicated state: only apply and @replicated methods can do that"
             )
         if node is None:
-            raise _gone(parts_of(self.host.machine)[self.name])
+            raise _node_gone_error(parts_of(self.host.machine)[self.name])
         if not self._has_caught_up and self.host.running < self.host.version:
             self.catch_up(node, None)
         command: dict[str, Any] = {"call": name, "args": list(arguments), "wait": True}
@@ -274,7 +274,7 @@ class Link:
         try:
             done = node.propose(command, on=self.host.on)
         except BadRequestError as error:
-            if str(error) != _missing(name):
+            if str(error) != _unknown_method_message(name):
                 raise
             advice = "A new method needs @replicated(since=VERSION)"
             if since > 1:
@@ -283,28 +283,29 @@ class Link:
                 f"{name}() was refused: some nodes may still run earlier code, without this method. "
                 f"Restart them with the new code. {advice}"
             ) from None
-        self.host.wait_for(done["index"], _LOCAL_SECONDS, lambda: node.is_running)
+        self.host.wait_for(done["index"], _LOCAL_APPLY_TIMEOUT, lambda: node.is_running)
         return done["answer"]
 
     def catch_up(self, node: RaftNode, timeout: float | None) -> None:
         """Waits until this node's copy has all acknowledged commands."""
         host = self.host
-        host.check_free()
+        host.check_no_deadlock()
         began = time.monotonic()
-        self._ask(node, timeout)
-        if not self._has_caught_up and self._is_switch_near(node):
+        self._read_barrier(node, timeout)
+        if not self._has_caught_up and self._is_upgrade_imminent(node):
             limit = began + (node._timeout if timeout is None else timeout)
-            until = min(limit, time.monotonic() + _SWITCH_SECONDS)
+            until = min(limit, time.monotonic() + _UPGRADE_TIMEOUT)
             while host.running < host.version and node.is_running and time.monotonic() < until:
                 time.sleep(0.005)
-            self._ask(node, timeout)  # `run_version` may still be at work.
+            self._read_barrier(node, timeout)  # `run_version` may still be running.
         self._has_caught_up = True
 
-    def _ask(self, node: RaftNode, timeout: float | None) -> None:
-        # The question waits for all earlier commands. No codec can read it, so it never reaches the object.
+    def _read_barrier(self, node: RaftNode, timeout: float | None) -> None:
+        # A linearizable query waits for all earlier commands. No codec can read it, so it never reaches the
+        # object.
         node._calls().query(b"", "linearizable", timeout, self.host.on)
 
-    def _is_switch_near(self, node: RaftNode) -> bool:
+    def _is_upgrade_imminent(self, node: RaftNode) -> bool:
         """A cluster begins with version 1, and switches once all members are connected. That is soon if it is
         new or has one member. In a rolling restart it is not, and no call must wait for it."""
         host = self.host
@@ -321,12 +322,12 @@ class Link:
             time.sleep(1)
 
 
-_links: dict[int, Link] = {}
+_bindings: dict[int, NodeBinding] = {}
 # Objects whose node has run and is gone, by their id: a reference, and whether they have applied its log.
-_left: dict[int, tuple[object, bool]] = {}
+_orphans: dict[int, tuple[object, bool]] = {}
 
 
-def connect(node: RaftNode, host: Host) -> None:
+def connect(node: RaftNode, host: MachineHost) -> None:
     """Lets the replicated methods of the host's objects use this node, until the node object is gone.
 
     Raises:
@@ -334,39 +335,39 @@ def connect(node: RaftNode, host: Host) -> None:
             be applied to that state once more.
     """
     for name, part in parts_of(host.machine).items():
-        before = _links.get(id(part))
+        before = _bindings.get(id(part))
         if before is not None and before.node() is not node and before.host.index == 0:
             running_nodes.stop_if_unreferenced(before.node)
         other = None if before is None else before.node()
         if other is node:
             continue
         is_taken = before and other and (other.is_running or before.host.index > 0)
-        _, has_state = _left.get(id(part), (None, False))
+        _, has_state = _orphans.get(id(part), (None, False))
         if is_taken or has_state:
             raise ConfigError(
                 f"this {type(part).__name__} belongs to another RaftNode, or did before: give each RaftNode "
                 "a new object"
             )
-        _links[id(part)] = link = Link(node, host, name)
-        _left.pop(id(part), None)
-        weakref.finalize(node, _disconnect, part, link).atexit = False
+        _bindings[id(part)] = binding = NodeBinding(node, host, name)
+        _orphans.pop(id(part), None)
+        weakref.finalize(node, _disconnect, part, binding).atexit = False
 
 
-def _disconnect(part: Any, link: Link) -> None:
-    if _links.get(id(part)) is not link:
+def _disconnect(part: Any, binding: NodeBinding) -> None:
+    if _bindings.get(id(part)) is not binding:
         return
-    if link.host.has_run or link.host.index > 0:
+    if binding.host.has_run or binding.host.index > 0:
         reference: object
         try:
             reference = weakref.ref(part, functools.partial(_forget, id(part)))
         except TypeError:
             reference = part  # A class with __slots__. No other object may get this id.
-        _left[id(part)] = reference, link.host.index > 0
-    del _links[id(part)]
+        _orphans[id(part)] = reference, binding.host.index > 0
+    del _bindings[id(part)]
 
 
 def _forget(part: int, _reference: object) -> None:
-    _left.pop(part, None)
+    _orphans.pop(part, None)
 
 
 def parts_of(machine: object) -> Mapping[str, Any]:
@@ -378,15 +379,15 @@ def parts_of(machine: object) -> Mapping[str, Any]:
 
 def is_replicated(machine: object) -> bool:
     """Whether a class has `@replicated` methods."""
-    return newest(machine) > 0
+    return newest_method_version(machine) > 0
 
 
-def newest(machine: object) -> int:
+def newest_method_version(machine: object) -> int:
     """Returns the version that introduced the newest `@replicated` method of a class, or 0 if it has none."""
     return max((method._raft_parameters.since for _, method in _methods(machine)), default=0)
 
 
-def misnamed(machine: object) -> tuple[str, str] | None:
+def find_misnamed_method(machine: object) -> tuple[str, str] | None:
     """Returns an attribute whose `@replicated` method has another name, and that name. Calls have the name of
     the method, so nodes would not find it."""
     methods = list(_methods(machine))
@@ -401,15 +402,15 @@ def _methods(machine: object) -> Iterator[tuple[str, Any]]:
     return ((name, member) for name, member in members if hasattr(member, "_raft_parameters"))
 
 
-def _missing(name: str) -> str:
-    # The answer of nodes with earlier code too, perhaps from another release. So it must stay the same.
+def _unknown_method_message(name: str) -> str:
+    # Nodes with older code or an older release return this result too, so the text must not change.
     return f"there is no method {name}"
 
 
-class Calls:
+class MethodDispatcher:
     """A state machine whose commands are calls of methods: `{"call": "add", "args": [1]}`.
 
-    `"named"` contains arguments by name, and `"on"` the name of the object if there are several. Questions
+    `"named"` contains arguments by name, and `"on"` the name of the object if there are several. queries
     have the same form, and call public methods without `@replicated`.
     """
 
@@ -422,28 +423,30 @@ class Calls:
         """Calls a replicated method."""
         method, arguments, named = self._read(command)
         name = command["call"]
-        parameters: Parameters | None = getattr(method, "_raft_parameters", None)
+        parameters: MethodSignature | None = getattr(method, "_raft_parameters", None)
         if parameters is None:
             raise BadRequestError(f"{name} is not a @replicated method: use query to call it")
-        if here.host is not None and parameters.since > here.host.running:
-            # The nodes with earlier code answer the same.
-            raise BadRequestError(_missing(name))
+        if context.host is not None and parameters.since > context.host.running:
+            # The nodes with earlier code return the same result.
+            raise BadRequestError(_unknown_method_message(name))
         try:
             parameters.check(arguments, named)
         except TypeError:
             known = ", ".join(parameters.names)
             raise BadRequestError(f"the arguments of the call do not fit {name}({known})") from None
-        answer = method(*arguments, **named)
-        if command.get("wait") is True and here.host is not None:
-            return {"index": here.host.index, "answer": answer}
-        return answer
+        result = method(*arguments, **named)
+        if command.get("wait") is True and context.host is not None:
+            return {"index": context.host.index, "answer": result}
+        return result
 
     def query(self, question: Any) -> Any:
         """Calls a method that reads."""
         method, arguments, named = self._read(question)
         name = question["call"]
-        own_use = getattr(type(getattr(method, "__self__", None)), "_raft_own_use", _OWN_USE)
-        if name.startswith("_") or name in own_use or hasattr(method, "_raft_parameters"):
+        node_only = getattr(
+            type(getattr(method, "__self__", None)), "_raft_node_only_methods", _NODE_ONLY_METHODS
+        )
+        if name.startswith("_") or name in node_only or hasattr(method, "_raft_parameters"):
             raise BadRequestError(f"{name} is not a method that reads: use propose to call a @replicated one")
         return method(*arguments, **named)
 
@@ -462,7 +465,7 @@ class Calls:
             if part is None:
                 raise BadRequestError(f'"on" must be one of {", ".join(map(repr, self._parts))}')
             if not inspect.isfunction(getattr(type(part), name, None)):
-                raise BadRequestError(_missing(name))
+                raise BadRequestError(_unknown_method_message(name))
             # An override without @replicated has run where the call comes from, and has called this one.
             found = (vars(base).get(name) for base in type(part).__mro__)
             changing = next((member for member in found if hasattr(member, "_raft_parameters")), None)

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar, Union
 from urllib.parse import quote
 
 from raft_py import _native
-from raft_py._errors import CLASSES, BadRequestError, ConditionFailedError, RaftError, TooLargeError
+from raft_py._errors import ERROR_CLASSES, BadRequestError, ConditionFailedError, RaftError, TooLargeError
 
 if TYPE_CHECKING:
     from raft_py._lease import AsyncLease, Lease
@@ -25,7 +25,7 @@ AnyLease = Union[int, "Lease", "AsyncLease"]
 
 
 class KeyValue(NamedTuple):
-    """A key with all that the store knows of it."""
+    """A key with its value and metadata."""
 
     key: str
     value: Any
@@ -36,7 +36,7 @@ class KeyValue(NamedTuple):
     version: int
     """How often it was set since it was created."""
     lease: int | None = None
-    """The lease with which it ends."""
+    """The ID of its lease."""
 
 
 class Transacted(NamedTuple):
@@ -55,7 +55,7 @@ class Transacted(NamedTuple):
 
 @dataclass(frozen=True)
 class Request(Generic[T]):
-    """A request of the HTTP API, and how to read its answer."""
+    """A request of the HTTP API, and how to parse its response."""
 
     method: str
     path: str
@@ -104,7 +104,7 @@ def _prefix(prefix: str) -> str:
 
 
 def _base64(key: str) -> str:
-    """Encodes a key that is not UTF-8. In Python, half a surrogate pair stands for each such byte."""
+    """Encodes a key that is not UTF-8. In Python, a lone surrogate stands for each such byte."""
     try:
         return b64encode(key.encode(errors="surrogateescape")).decode()
     except UnicodeEncodeError:
@@ -151,7 +151,7 @@ def _attached(ttl: float | None, lease: AnyLease | None) -> dict[str, str | None
 
 
 class Condition:
-    """Something that must hold for a transaction. `Key` and `Prefix` make conditions."""
+    """A condition of a transaction. `Key` and `Prefix` make conditions."""
 
     __slots__ = ("_text",)
 
@@ -171,7 +171,7 @@ def holds_lock(key: str, token: int, lease: int) -> Condition:
 
 
 class Operation:
-    """Something that a transaction does. `Key` and `Prefix` make operations."""
+    """An operation in a transaction. `Key` and `Prefix` make operations."""
 
     __slots__ = ("_read", "_text")
 
@@ -193,27 +193,27 @@ class Property:
         self._where = where
         self._name = name
 
-    def _compared(self, how: str, other: Any) -> Condition:
+    def _samples_by_method(self, how: str, other: Any) -> Condition:
         text = value_text(other) if self._name == "value" else json.dumps(other)
         return Condition(_object(**self._where, **{self._name: f'{{"{how}":{text}}}'}))
 
     def __eq__(self, other: object) -> Condition:  # type: ignore[override]
-        return self._compared("equal", other)
+        return self._samples_by_method("equal", other)
 
     def __ne__(self, other: object) -> Condition:  # type: ignore[override]
-        return self._compared("not", other)
+        return self._samples_by_method("not", other)
 
     def __lt__(self, other: Any) -> Condition:
-        return self._compared("less", other)
+        return self._samples_by_method("less", other)
 
     def __gt__(self, other: Any) -> Condition:
-        return self._compared("greater", other)
+        return self._samples_by_method("greater", other)
 
     def __repr__(self) -> str:
         return f"<Property {self._name} of {_object(**self._where)}>"
 
 
-class _Keys:
+class _KeySelector:
     __slots__ = ("_where",)
 
     _where: dict[str, str]
@@ -261,7 +261,7 @@ class _Keys:
         return f"<{type(self).__name__} {_object(**self._where)}>"
 
 
-class Key(_Keys):
+class Key(_KeySelector):
     """A key in the conditions and operations of a transaction.
 
     >>> from raft_py import Key
@@ -282,7 +282,7 @@ class Key(_Keys):
         return Operation(_object(set=text), _revision)
 
     def increment(self, by: int = 1) -> Operation:
-        """Adds to the whole number at the key. Its result is the new number."""
+        """Adds to the integer at the key. Its result is the new number."""
         return Operation(_object(increment=_object(**self._where, by=json.dumps(by))), _number)
 
     def get(self) -> Operation:
@@ -290,7 +290,7 @@ class Key(_Keys):
         return Operation(_object(get=_object(**self._where)), lambda found: _first(_items(found)))
 
 
-class Prefix(_Keys):
+class Prefix(_KeySelector):
     """All keys that start with a prefix, in the conditions and operations of a transaction. A condition must
     hold for each of them. If there are none, it must hold for a key that is not set."""
 
@@ -304,16 +304,16 @@ class Prefix(_Keys):
         return Operation(_object(get=_object(**self._where)), _items)
 
 
-def _revision(answer: Any) -> int:
-    return int(answer["revision"])
+def _revision(response: Any) -> int:
+    return int(response["revision"])
 
 
-def _number(answer: Any) -> int:
-    return int(answer["value"])
+def _number(response: Any) -> int:
+    return int(response["value"])
 
 
-def _count(answer: Any) -> int:
-    return int(answer["count"])
+def _count(response: Any) -> int:
+    return int(response["count"])
 
 
 def _value(found: Any) -> Any:
@@ -341,7 +341,7 @@ def exception_of(
     code: str, message: str, endpoints: dict[str, str], maybe_happened: bool, current: str | None = None
 ) -> RaftError:
     """Returns the exception for a failure. The native module calls this."""
-    kind = CLASSES.get(code, RaftError)
+    kind = ERROR_CLASSES.get(code, RaftError)
     error = kind(message, code=code, maybe_happened=maybe_happened, endpoints=endpoints)
     if isinstance(error, ConditionFailedError) and current is not None:
         found = json.loads(current)
@@ -349,8 +349,8 @@ def exception_of(
     return error
 
 
-def _items(answer: Any) -> list[KeyValue]:
-    return [key_value(item) for item in answer["items"]]
+def _items(response: Any) -> list[KeyValue]:
+    return [key_value(item) for item in response["items"]]
 
 
 def _first(items: list[KeyValue]) -> KeyValue | None:
@@ -384,7 +384,7 @@ def set_(
 def create(key: str, value: Any, lease: int) -> Request[int]:
     """Creates a key with a lease. Returns the revision at which that happened."""
     request = set_(key, value, if_absent=True, lease=lease)
-    return replace(request, read=lambda answer: int(answer["created"]))
+    return replace(request, read=lambda response: int(response["created"]))
 
 
 def delete(
@@ -413,18 +413,18 @@ def transact(
     conditions = _listed(conditions, Condition)
     then, otherwise = _listed(then, Operation), _listed(otherwise, Operation)
 
-    def read(answer: Any) -> Transacted:
-        _check_complete(answer["results"])
-        ran = then if answer["succeeded"] else otherwise
-        results = [operation._read(result) for operation, result in zip(ran, answer["results"])]
-        return Transacted(answer["succeeded"], results, answer["revision"])
+    def read(response: Any) -> Transacted:
+        _check_complete(response["results"])
+        ran = then if response["succeeded"] else otherwise
+        results = [operation._read(result) for operation, result in zip(ran, response["results"])]
+        return Transacted(response["succeeded"], results, response["revision"])
 
     body = _object(if_=_joined(conditions), then=_joined(then), else_=_joined(otherwise))
     return Request("POST", "/api/txn", body, read)
 
 
 def _check_complete(results: list[dict[str, Any]]) -> None:
-    """Refuses an answer without all keys that the transaction was to read."""
+    """Rejects a response without all keys that the transaction was to read."""
     if any(result.get("more") for result in results):
         has_written = any("items" not in result for result in results)
         done = "the transaction was carried out, but what it" if has_written else "what the transaction"
@@ -451,7 +451,7 @@ def _joined(parts: Iterable[Condition | Operation]) -> str:
 
 
 class Page(NamedTuple):
-    """Some of the listed keys."""
+    """One page of a key listing."""
 
     items: list[KeyValue]
     after: str | None
@@ -479,9 +479,9 @@ def items(
     if limit is not None:
         path += f"&limit={limit}"
 
-    def read(answer: Any) -> Page:
-        found = _items(answer)
-        return Page(found, found[-1].key if answer["more"] else None, answer["revision"])
+    def read(response: Any) -> Page:
+        found = _items(response)
+        return Page(found, found[-1].key if response["more"] else None, response["revision"])
 
     return Request("GET", path, "", read)
 
@@ -492,20 +492,20 @@ def grant(ttl: float) -> Request[int]:
     # Every reader of JSON can represent 53 bits.
     lease = secrets.randbits(52) | 1 << 52
     body = _object(lease=str(lease), ttl_ms=_milliseconds(ttl))
-    return Request("POST", "/api/leases", body, lambda answer: answer["lease"])
+    return Request("POST", "/api/leases", body, lambda response: response["lease"])
 
 
 def revoke(lease: int) -> Request[int]:
-    """Ends a lease, and deletes its keys. Returns their number."""
+    """Revokes a lease, and deletes its keys. Returns their number."""
     return Request("DELETE", f"/api/leases/{lease}", "", _count)
 
 
-def report(path: str) -> Request[Any]:
+def get_document(path: str) -> Request[Any]:
     """Reads a document about the cluster."""
-    return Request("GET", path, "", lambda answer: answer)
+    return Request("GET", path, "", lambda response: response)
 
 
-def order(path: str, read: Callable[[Any], T], **fields: Any) -> Request[T]:
+def admin_request(path: str, read: Callable[[Any], T], **fields: Any) -> Request[T]:
     """Changes the cluster. The body has the fields that are not None."""
     given = {name: field for name, field in fields.items() if field is not None}
     return Request("POST", path, json.dumps(given), read)
@@ -513,7 +513,7 @@ def order(path: str, read: Callable[[Any], T], **fields: Any) -> Request[T]:
 
 def change_member(node_id: str, **fields: Any) -> Request[int]:
     """Adds or changes a member. Returns the log index of the configuration."""
-    return order("/api/members", _configuration, node_id=text("id", node_id), **fields)
+    return admin_request("/api/members", _configuration, node_id=text("id", node_id), **fields)
 
 
 def remove_member(node_id: str, force: bool) -> Request[int]:
@@ -523,11 +523,11 @@ def remove_member(node_id: str, force: bool) -> Request[int]:
     return Request("DELETE", f"{path}?force=true" if force else path, "{}", _configuration)
 
 
-def _configuration(answer: Any) -> int:
-    return int(answer["configuration_index"])
+def _configuration(response: Any) -> int:
+    return int(response["configuration_index"])
 
 
 def revoke_token(name: str) -> Request[bool]:
     """Revokes an access token. Returns whether it existed."""
     path = f"/api/tokens/{quote(text('name', name), safe='')}"
-    return Request("DELETE", path, "{}", lambda answer: bool(answer["revoked"]))
+    return Request("DELETE", path, "{}", lambda response: bool(response["revoked"]))

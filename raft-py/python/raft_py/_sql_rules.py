@@ -11,13 +11,15 @@ import re
 import sqlite3
 from collections.abc import Iterator
 
-OWN = "raft_state"
+NODE_TABLE = "raft_state"
 """The name of the table and of the savepoints that `Database` uses itself."""
 
 COMMITS = "the node commits at each snapshot, and undoes a command that raises. `with self.db:` undoes a part"
 _DIFFERS = "it differs between nodes. Pass the value as an argument of the command"
 
-_VARYING = re.compile(r"random(blob)?|current_(date|time|timestamp)|total_changes|sqlite_(version|source_id)")
+_NONDETERMINISTIC = re.compile(
+    r"random(blob)?|current_(date|time|timestamp)|total_changes|sqlite_(version|source_id)"
+)
 # Pragmas that only read: with any argument, and without one. Virtual tables use the latter.
 _DESCRIBING = re.compile(r"(table|index)_(x?info|list)|foreign_key_(list|check)|(integrity|quick)_check")
 _SETTINGS = ("data_version", "page_count", "page_size", "user_version")
@@ -33,7 +35,7 @@ _IN_TEXT = (
     (r"\bINITIALLY\s+DEFERRED\b", "it would be checked only at the next snapshot. Leave it out"),
     (r"^VACUUM\b", "it would commit. Set PRAGMA auto_vacuum = FULL in the method `configure`"),
 )
-_FRAME = re.compile(
+_TRANSACTION_CONTROL = re.compile(
     r"(BEGIN(\s+(DEFERRED|IMMEDIATE|EXCLUSIVE))?|COMMIT|END)(\s+TRANSACTION)?|"
     r"PRAGMA\s+(defer_)?foreign_keys\s*=\s*(\w+|'')",
     re.IGNORECASE,
@@ -54,10 +56,10 @@ def refused_setting(pragma: str, value: str) -> str:
     return "" if value in allowed else f"PRAGMA {pragma} = {value} is refused: {reason}"
 
 
-def is_frame(sql: str) -> bool:
+def is_transaction_control(sql: str) -> bool:
     """Whether a statement only begins or commits, or switches foreign keys. Dumps and scripts that rebuild
     tables have those, and the node does the same around them."""
-    return _FRAME.fullmatch(_bare(sql).rstrip("; \t\n")) is not None
+    return _TRANSACTION_CONTROL.fullmatch(_bare(sql).rstrip("; \t\n")) is not None
 
 
 def refused_action(
@@ -67,7 +69,9 @@ def refused_action(
     name = (first or "").lower()
     if action == sqlite3.SQLITE_TRANSACTION:
         return f"{first} is refused: {COMMITS}"
-    if action == sqlite3.SQLITE_SAVEPOINT and (not is_command or (second or "").lower().startswith(OWN)):
+    if action == sqlite3.SQLITE_SAVEPOINT and (
+        not is_command or (second or "").lower().startswith(NODE_TABLE)
+    ):
         return f"the savepoint {second} is refused: {COMMITS}"
     if action == sqlite3.SQLITE_ATTACH or (action == sqlite3.SQLITE_INSERT and schema == "temp"):
         return "temporary and attached tables are refused: no snapshot would contain them"
@@ -75,9 +79,13 @@ def refused_action(
         is_reading = _DESCRIBING.fullmatch(name) or (name in _SETTINGS and second is None)
         return "" if is_reading else f"PRAGMA {first} is refused here: set it in the method `configure`"
     if action == sqlite3.SQLITE_FUNCTION:
-        return f"{second}() is refused: {_DIFFERS}" if is_command and _VARYING.fullmatch(second or "") else ""
-    is_ours = name == OWN or (action == sqlite3.SQLITE_ALTER_TABLE and second == OWN)
-    return f"the table {OWN} belongs to the node" if is_ours and action != sqlite3.SQLITE_READ else ""
+        return (
+            f"{second}() is refused: {_DIFFERS}"
+            if is_command and _NONDETERMINISTIC.fullmatch(second or "")
+            else ""
+        )
+    is_ours = name == NODE_TABLE or (action == sqlite3.SQLITE_ALTER_TABLE and second == NODE_TABLE)
+    return f"the table {NODE_TABLE} belongs to the node" if is_ours and action != sqlite3.SQLITE_READ else ""
 
 
 @functools.lru_cache(maxsize=256)

@@ -1,7 +1,7 @@
 """The base of `RaftNode` and `RaftClient`.
 
-It has the calls that `_calls` cannot share with asyncio: those that return other types there, those that must
-be quick, and those that raise the exceptions of a state machine.
+It has the calls that `_common_api` cannot share with asyncio: those that return other types there, those that
+must be quick, and those that raise the exceptions of a state machine.
 """
 
 from __future__ import annotations
@@ -10,10 +10,10 @@ from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
 
 from raft_py import _models, _native, _requests
-from raft_py._calls import BlockingCalls
-from raft_py._items import Items
+from raft_py._common_api import BlockingCommonApi
 from raft_py._lease import Lease
-from raft_py._messages import MessagesByObject
+from raft_py._machine_protocol import ProtocolsByObject
+from raft_py._pagination import Items
 from raft_py._replicated import check_may_wait
 from raft_py._requests import AnyLease, Page, Request
 from raft_py._types import Consistency, Value
@@ -29,20 +29,20 @@ def addresses(name: str, given: Iterable[str] | None) -> list[str] | None:
     return None if given is None else list(given)
 
 
-class Store(BlockingCalls):
+class Store(BlockingCommonApi):
     """Calls on the replicated store. Any number of threads can make them at the same time.
 
     Calls wait without the GIL, and Ctrl-C interrupts them. `timeout` is in seconds, up to a day. The default
-    is that of the node or client. If a write is sent again because an answer was lost, it is still applied
+    is that of the node or client. If a write is retried because its response was lost, it is still applied
     only once.
     """
 
     __slots__ = ()
 
-    # The time limit of calls that have none.
+    # The timeout of calls that have none.
     _timeout: float
     # By the name of the object. None stands for all others.
-    _messages: MessagesByObject
+    _protocols: ProtocolsByObject
 
     def _calls(self) -> _native.Node | _native.Client:
         raise NotImplementedError
@@ -62,7 +62,7 @@ class Store(BlockingCalls):
         what = (request.method, request.path, request.body)
         return request.read(self._calls().request(*what, consistency, timeout, is_wanted))
 
-    async def _ask(self, request: Request[T], timeout: float | None) -> T:
+    async def _send_request(self, request: Request[T], timeout: float | None) -> T:
         return self._send(request, timeout)
 
     async def _call(self, name: str, *arguments: Any) -> Any:
@@ -72,7 +72,7 @@ class Store(BlockingCalls):
         """Sends a command to the shared object named `on`, or else to the `state_machine`. Returns what its
         `apply` returns, or raises what that raises.
 
-        The command keeps its type, as the answer does: any JSON value, bytes, tuple, set, a dictionary with
+        The command keeps its type, as the result does: any JSON value, bytes, tuple, set, a dictionary with
         any keys, dates and times, Decimal, UUID, and the dataclasses and enums that belong to the state
         machine.
 
@@ -83,9 +83,9 @@ class Store(BlockingCalls):
             OutcomeUnknownError: the command may have been applied, or may still be applied.
         """
         check_may_wait("propose")
-        messages = self._messages[on]
-        answer = self._calls().propose(messages.codec.encode(command, "the command"), timeout, on)
-        return messages.read_answer(answer)
+        protocol = self._protocols[on]
+        response = self._calls().propose(protocol.codec.encode(command, "the command"), timeout, on)
+        return protocol.decode_result(response)
 
     def query(
         self,
@@ -95,17 +95,17 @@ class Store(BlockingCalls):
         consistency: Consistency | None = None,
         timeout: float | None = None,
     ) -> Any:
-        """Asks such an object a question, which changes nothing. Returns what its `query` returns.
+        """Sends a read-only query to such an object. Returns what its `query` returns.
 
         Raises:
             BadRequestError: `query` has failed. The message says how.
             TypeError, OtherStateMachineError: as `propose`.
-            NoLeaderError, UnreachableError, RaftTimeoutError: no node could answer in time.
+            NoLeaderError, UnreachableError, RaftTimeoutError: no node responded in time.
         """
         check_may_wait("query")
-        messages = self._messages[on]
-        data = messages.codec.encode(question, "the question")
-        return messages.read_answer(self._calls().query(data, consistency, timeout, on))
+        protocol = self._protocols[on]
+        data = protocol.codec.encode(question, "the question")
+        return protocol.decode_result(self._calls().query(data, consistency, timeout, on))
 
     def set(
         self,
@@ -119,7 +119,7 @@ class Store(BlockingCalls):
         lease: AnyLease | None = None,
         timeout: float | None = None,
     ) -> int:
-        """Sets a key and returns its revision. Waits until a majority has the write on disk.
+        """Sets a key and returns its revision. Waits until a quorum has the write on disk.
 
         Args:
             key: 1 to 4096 bytes of UTF-8.
@@ -129,11 +129,11 @@ class Store(BlockingCalls):
             if_value: set it only if the key has this value.
             ttl: delete the key after so many seconds, unless it is set again before.
             lease: delete the key when this lease ends. Without `ttl` and `lease`, the key stays.
-            timeout: the time limit in seconds.
+            timeout: the timeout in seconds.
 
         Raises:
             ConditionFailedError: a condition does not hold. `current` is the key as it is.
-            LeaseNotFoundError: the lease is over.
+            LeaseNotFoundError: the lease has expired.
             BadRequestError: the key or value cannot be stored (see `Value`).
             TooLargeError: the key or value is too large.
             NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError: the write did not happen.
@@ -158,7 +158,7 @@ class Store(BlockingCalls):
 
         Raises:
             ValueError: the value does not match `model`.
-            NoLeaderError, UnreachableError, RaftTimeoutError: no node could answer in time.
+            NoLeaderError, UnreachableError, RaftTimeoutError: no node responded in time.
         """
         found = self._calls().get(key, consistency, timeout)
         return default if found is None else _models.load(model, key, found[0])
@@ -194,7 +194,7 @@ class Store(BlockingCalls):
         them, each a `KeyValue`. All are as they were at its `revision`, although they are read in pages.
 
         Raises:
-            CompactedError: the reader took so long that the node has forgotten the revision.
+            CompactedError: the revision was compacted before the last page was read.
         """
 
         def read(page: Page | None) -> Page:
@@ -221,11 +221,11 @@ class Store(BlockingCalls):
             key: the only key to watch, instead of `prefix`.
             since: begin with the first change after this revision, instead of now.
             previous: also return what each key held before.
-            timeout: the time limit for the beginning, in seconds.
+            timeout: the timeout for establishing the watch, in seconds.
 
         Raises:
-            CompactedError: the nodes have forgotten changes since then. Read the keys again, and watch them
-                since then.
+            CompactedError: changes after `since` were compacted. Read the keys again, and watch from that
+                revision.
             OverloadedError: the nodes have as many watches as they allow.
         """
         calls = self._calls()  # after a stop and a start, a node may belong to another cluster
@@ -246,13 +246,13 @@ class Store(BlockingCalls):
         return Watch(begin(since, timeout))
 
     def lease(self, ttl: float, *, on_lost: Callable[[], object] | None = None) -> Lease:
-        """Makes a lease for use in a `with` block. Keys that are set with it are deleted when it ends.
+        """Creates a lease for use in a `with` block. Keys that are set with it are deleted when it ends.
 
         The lease is kept alive until the end of the block, whatever else the program does meanwhile. If this
-        process dies, or cannot reach the cluster for `ttl` seconds, the lease ends by itself.
+        process dies, or cannot reach the cluster for `ttl` seconds, the lease expires.
 
         Args:
-            ttl: how long the lease lasts without this process, in seconds.
-            on_lost: called in another thread if the lease may have ended too early.
+            ttl: the time to live in seconds.
+            on_lost: called in another thread if the lease may have been lost.
         """
         return Lease(self, ttl, on_lost)

@@ -53,16 +53,16 @@ node has."""
 
 @dataclass(frozen=True)
 class Tls:
-    """How a node or a client speaks TLS. The files are in PEM format; `raft-server certs` makes them."""
+    """The TLS settings of a node or client. The files are in PEM format; `raft-server certs` makes them."""
 
     ca: str | os.PathLike[str]
-    """The certificate of the authority that has signed those of the members."""
+    """The certificate authority that signed the members' certificates."""
     cert: str | os.PathLike[str] | None = None
-    """The own certificate. Clients need one only if the nodes ask for it."""
+    """This node's or client's certificate. Clients need one only if the nodes ask for it."""
     key: str | os.PathLike[str] | None = None
-    """The key of the own certificate."""
+    """The private key of `cert`."""
     mode: str = "required"
-    """For nodes: `required`, `optional` (TLS with all who can) or `off`."""
+    """For nodes: `required`, `optional` (TLS where the other side supports it) or `off`."""
     client_auth: bool = False
     """For nodes: refuse clients without a certificate."""
 
@@ -105,7 +105,7 @@ class Members(TypedDict):
 
 
 Role = Union[Literal["read"], Literal["write"], Literal["backup"], Literal["admin"]]
-"""What the owner of an access token may do: read keys, also write them, or read them and get backups. `admin`
+"""The permissions of an access token: read keys, also write them, or read them and get backups. `admin`
 may also change the cluster."""
 
 
@@ -115,7 +115,7 @@ class Token(TypedDict):
     name: str
     role: Role
     prefixes: list[str]
-    """The beginnings of the keys that it is for. Empty for all keys."""
+    """The key prefixes that it may access. Empty for all keys."""
     revision: int
     """The log index at which it was created."""
 
@@ -159,7 +159,7 @@ class RunningObject(RunningStateMachine):
 
 
 class Reason(TypedDict):
-    """One thing that is wrong."""
+    """One diagnosed problem."""
 
     code: str
     detail: str
@@ -205,11 +205,11 @@ class Status(_Status, total=False):
     """A log index at which this node's state differs from that of the others. Only present if that is why
     it failed."""
     problems: list[Reason]
-    """What is wrong, as `explain` lists it. Not present if all is well."""
+    """The problems that `explain` lists. Absent if the node is healthy."""
 
 
 class Explanation(TypedDict):
-    """What is wrong, and what would help: the document of `GET /api/why`."""
+    """Diagnosed problems with advice: the document of `GET /api/why`."""
 
     ok: bool
     summary: str

@@ -14,8 +14,8 @@ from urllib.parse import quote
 
 from raft_py import _native
 from raft_py._errors import (
-    PASSING,
-    PAUSE,
+    RETRY_DELAY,
+    TRANSIENT_ERRORS,
     BadRequestError,
     NotRunningError,
     OverloadedError,
@@ -29,9 +29,9 @@ if TYPE_CHECKING:
     from raft_py._async_client import AsyncRaftClient
 
 
-# With greenlets, a watch waits for the first time, and then lets the others run for the second, in seconds.
-_TURN = 0.001
-_OTHERS = 0.01
+# With greenlets, a watch alternates between a short native wait and a sleep that lets others run.
+_GREENLET_WAIT = 0.001
+_GREENLET_SLEEP = 0.01
 
 
 class Change(NamedTuple):
@@ -45,7 +45,7 @@ class Change(NamedTuple):
     deleted: bool
     """Whether the key was deleted, also by the end of its lease."""
     previous: KeyValue | None = None
-    """What the key held before, if asked for and if it was set."""
+    """The previous value, if requested and if the key existed."""
 
 
 def path(prefix: str, key: str | None, since: int | None, previous: bool) -> str:
@@ -65,7 +65,7 @@ def _change(change: Any, revision: int) -> Change:
     )
 
 
-class _Watch:
+class _WatchBase:
     __slots__ = ("_ready",)
 
     def __init__(self) -> None:
@@ -73,88 +73,90 @@ class _Watch:
 
     @property
     def revision(self) -> int:
-        """All changes up to this revision were returned. `watch(since=…)` goes on from here."""
-        return self._ready[0].revision - 1 if self._ready else self._reached()
+        """All changes up to this revision were returned. `watch(since=…)` continues from here."""
+        return self._ready[0].revision - 1 if self._ready else self._received_revision()
 
-    def _reached(self) -> int:
+    def _received_revision(self) -> int:
         """The revision of the last changes that have arrived."""
         raise NotImplementedError
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} after revision {self.revision}>"
 
-    def _take(self, answer: Any) -> Change:
-        """Returns the first change of an answer, and keeps the others for the next calls."""
-        first, *others = [_change(change, answer["revision"]) for change in answer["changes"]]
+    def _take(self, response: Any) -> Change:
+        """Returns the first change of a response, and keeps the others for the next calls."""
+        first, *others = [_change(change, response["revision"]) for change in response["changes"]]
         self._ready.extend(others)
         return first
 
-    def _with_the_rest(self, first: Change | None) -> list[Change]:
+    def _take_revision(self, first: Change | None) -> list[Change]:
         """Returns a change that `next` has returned, and takes the others of its revision."""
         changes = [] if first is None else [first, *self._ready]
         self._ready.clear()
         return changes
 
 
-class Watch(_Watch):
-    """The changes of keys, each once and in order. `RaftNode.watch` and `RaftClient.watch` make watches.
+class Watch(_WatchBase):
+    """The changes of keys, each once and in order. `RaftNode.watch` and `RaftClient.watch` create watches.
 
-    A loop over a watch goes on however long the cluster is away. It ends with an exception: NotRunningError
-    once the watch or its client is closed or the node has stopped, or CompactedError. A loop over a node's
-    watch ends with NoLeaderError if the node was removed from the cluster, or has lost its data.
+    A loop over a watch continues however long the cluster is unavailable. It ends with an exception:
+    NotRunningError once the watch or its client is closed or the node has stopped, or CompactedError. A loop
+    over a node's watch ends with NoLeaderError if the node was removed from the cluster, or has lost its
+    data.
     """
 
-    __slots__ = ("_again", "_check_node", "_has_ended", "_native")
+    __slots__ = ("_check_node", "_has_ended", "_native", "_resume")
 
     def __init__(
         self,
         native: _native.Watcher,
-        again: Callable[[int, float | None], _native.Watcher] | None = None,
+        resume: Callable[[int, float | None], _native.Watcher] | None = None,
         check_node: Callable[[], None] = lambda: None,
     ) -> None:
         super().__init__()
         self._check_node = check_node
         self._native, self._has_ended = native, False
-        # An error ends the watch of a node, and this begins the next one. That of a client goes on by itself.
-        self._again = again
+        # An error ends the watch of a node, and this begins the next one. That of a client continues by
+        # itself.
+        self._resume = resume
 
     def next(self, timeout: float | None = None) -> Change | None:
         """Waits for the next change. Returns None if there is none in time. Without a timeout, waits up to a
         day.
 
         Raises:
-            NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError: the cluster is away for longer
-                than the time limit of the node or client. The next call tries again, and misses nothing.
-            CompactedError: the nodes have forgotten the next changes, or belong to another cluster now.
+            NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError: the cluster is unavailable for
+                longer than the timeout of the node or client. The next call tries again, and misses nothing.
+            CompactedError: the next changes were compacted, or the nodes belong to another cluster now.
         """
         with contextlib.suppress(IndexError):  # Another thread may take the last one at any time.
             return self._ready.popleft()
         end = time.monotonic() + (math.inf if timeout is None else timeout)
-        if self._has_ended and (again := self._again) is not None:
-            self._native = again(self._native.revision, timeout)
+        if self._has_ended and (resume := self._resume) is not None:
+            self._native = resume(self._native.revision, timeout)
             self._has_ended = False
-            if self._again is None:  # it was closed meanwhile
+            if self._resume is None:  # it was closed meanwhile
                 self._native.close()
-            timeout = max(end - time.monotonic(), _TURN)
+            timeout = max(end - time.monotonic(), _GREENLET_WAIT)
         try:
             # gevent and eventlet replace `sleep`. The greenlet that will make the change has to run, too.
-            while not isinstance(time.sleep, BuiltinFunctionType) and end - time.monotonic() > _TURN:
-                if (answer := self._native.next(_TURN)) is not None:
-                    return self._take(answer)
-                time.sleep(_OTHERS)
-                timeout = max(end - time.monotonic(), _TURN)
-            answer = self._native.next(timeout)
-        except PASSING:
+            while not isinstance(time.sleep, BuiltinFunctionType) and end - time.monotonic() > _GREENLET_WAIT:
+                if (response := self._native.next(_GREENLET_WAIT)) is not None:
+                    return self._take(response)
+                time.sleep(_GREENLET_SLEEP)
+                timeout = max(end - time.monotonic(), _GREENLET_WAIT)
+            response = self._native.next(timeout)
+        except TRANSIENT_ERRORS:
             self._has_ended = True
             raise
-        return None if answer is None else self._take(answer)
+        return None if response is None else self._take(response)
 
-    def _reached(self) -> int:
+    def _received_revision(self) -> int:
         return self._native.revision
 
     def close(self) -> None:
-        """Ends the watch. Whoever waits for it gets `NotRunningError`."""
-        self._again = None
+        """Ends the watch. Waiting calls raise `NotRunningError`."""
+        self._resume = None
         self._native.close()
 
     def __enter__(self) -> Self:
@@ -170,15 +172,15 @@ class Watch(_Watch):
 
     def __next__(self) -> Change:
         while True:
-            with contextlib.suppress(*PASSING):
+            with contextlib.suppress(*TRANSIENT_ERRORS):
                 if (change := self.next()) is not None:
                     return change
             with contextlib.suppress(OverloadedError, RaftTimeoutError):
                 self._check_node()
-            time.sleep(PAUSE)
+            time.sleep(RETRY_DELAY)
 
 
-def call_in(loop: asyncio.AbstractEventLoop, what: Callable[..., object], *arguments: Any) -> None:
+def call_in_loop(loop: asyncio.AbstractEventLoop, what: Callable[..., object], *arguments: Any) -> None:
     """Calls something in an event loop, unless that is closed. Any thread may call this."""
     with contextlib.suppress(RuntimeError):
         loop.call_soon_threadsafe(what, *arguments)
@@ -189,7 +191,7 @@ async def _changes(client: AsyncRaftClient, native: _native.AsyncWatcher, after:
     return await client._wait(client._native.next_changes, native, after)
 
 
-class AsyncWatch(_Watch):
+class AsyncWatch(_WatchBase):
     """A `Watch` for `async for`."""
 
     __slots__ = ("_client", "_is_closed", "_last", "_native", "_pending")
@@ -198,7 +200,7 @@ class AsyncWatch(_Watch):
         super().__init__()
         self._client, self._native, self._is_closed = client, native, False
         self._last = native.began
-        # It goes on when `next` gives up, so that an outage is measured across calls.
+        # It continues when `next` gives up, so that an outage is measured across calls.
         self._pending: asyncio.Task[Any] | None = None
 
     async def next(self, timeout: float | None = None) -> Change | None:
@@ -210,7 +212,7 @@ class AsyncWatch(_Watch):
         if self._pending is None or self._pending.get_loop() is not asyncio.get_running_loop():
             self._cancel()
             self._pending = asyncio.create_task(_changes(self._client, self._native, self._last))
-            # If nobody calls `next` again, an error at the end is no news.
+            # If nobody calls `next` again, asyncio must not log the final error.
             self._pending.add_done_callback(lambda done: done.cancelled() or done.exception())
         pending = self._pending
         await asyncio.wait({pending}, timeout=timeout)
@@ -220,23 +222,23 @@ class AsyncWatch(_Watch):
             return None
         if self._pending is pending:
             self._pending = None
-            answer = pending.result()
-            self._last = answer["revision"]
-            return self._take(answer)
+            response = pending.result()
+            self._last = response["revision"]
+            return self._take(response)
         # Another task has taken the changes, perhaps not all.
         return self._ready.popleft() if self._ready else None
 
-    def _reached(self) -> int:
+    def _received_revision(self) -> int:
         return self._last
 
     def close(self) -> None:
-        """Ends the watch. Whoever waits for it gets `NotRunningError`."""
+        """Ends the watch. Waiting calls raise `NotRunningError`."""
         self._is_closed = True
         self._cancel()
 
     def _cancel(self) -> None:
         if self._pending is not None and not self._pending.done():
-            call_in(self._pending.get_loop(), self._pending.cancel)
+            call_in_loop(self._pending.get_loop(), self._pending.cancel)
 
     async def __aenter__(self) -> Self:
         return self
@@ -254,7 +256,7 @@ class AsyncWatch(_Watch):
 
     async def __anext__(self) -> Change:
         while True:
-            with contextlib.suppress(*PASSING):
+            with contextlib.suppress(*TRANSIENT_ERRORS):
                 if (change := await self.next()) is not None:
                     return change
-            await asyncio.sleep(PAUSE)
+            await asyncio.sleep(RETRY_DELAY)

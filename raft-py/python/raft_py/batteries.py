@@ -26,12 +26,12 @@ from collections.abc import Iterator, Mapping
 from types import FrameType, MappingProxyType
 from typing import Any
 
-from raft_py._classes import Classes, build_model, model_state
+from raft_py._class_registry import ClassRegistry, build_model, model_state
 from raft_py._codec import Codec
-from raft_py._generic import Generic, K, T
 from raft_py._locks import ReplLockManager
 from raft_py._models import is_pydantic
-from raft_py._replicated import here, replicated
+from raft_py._replicated import context, replicated
+from raft_py._type_arguments import Generic, K, T
 
 __all__ = [
     "ReplCounter",
@@ -43,16 +43,16 @@ __all__ = [
     "ReplSet",
 ]
 
-# The texts of these are fixed, because those of Python differ between its versions, and the answers of all
+# The texts of these are fixed, because Python's differ between its versions, and the results of all
 # nodes must be equal.
 _ERRORS: tuple[type[Exception], ...] = (ArithmeticError, IndexError, KeyError, TypeError, ValueError)
-# Types whose values nobody can change.
-_FIXED = frozenset({bool, bytes, float, int, str, type(None)})
+# Types that need no defensive copy.
+_IMMUTABLE_TYPES = frozenset({bool, bytes, float, int, str, type(None)})
 
 
 def _order_of(item: Any) -> bytes:
     """Returns a key that sorts the elements of a set in the same way on every node."""
-    codec = Codec(Classes([])) if here.host is None else here.host.messages.codec
+    codec = Codec(ClassRegistry([])) if context.host is None else context.host.protocol.codec
     return codec.encode(item, "the element")
 
 
@@ -61,7 +61,7 @@ def _copied(value: T) -> T:
 
     A `@replicated` method gets the part itself: what it changes, it changes on every node.
     """
-    if type(value) in _FIXED or here.is_changing or here.mode in ("apply", "snapshot"):
+    if type(value) in _IMMUTABLE_TYPES or context.is_changing or context.mode in ("apply", "snapshot"):
         return value
     copy: T = _copy(value)
     return copy
@@ -69,7 +69,7 @@ def _copied(value: T) -> T:
 
 def _copy(value: Any) -> Any:
     kind: Any = type(value)
-    if kind in _FIXED:
+    if kind in _IMMUTABLE_TYPES:
         return value
     if kind is dict:
         # The first copy is made at once, whatever the node's thread changes meanwhile.
@@ -89,12 +89,12 @@ def _copy(value: Any) -> Any:
 
 
 class _Container:
-    """What every container can do with its content in `_data`, while the node's thread changes it."""
+    """Thread-safe reads of a container's `_data`, which the node's thread changes."""
 
     _data: Any
 
     def _plain(self) -> Any:
-        """Returns a copy of the content, in the type of Python that it is like."""
+        """Returns a copy of the content, as the equivalent built-in type."""
         return _copied(self._data)
 
     def __getstate__(self) -> dict[str, Any]:
@@ -121,23 +121,23 @@ class _Container:
         return f"{type(self).__name__}({self._plain()!r})"
 
 
-class _Merging(threading.local):
+class _KeysSnapshot(threading.local):
     """The keys that `dict(shared)` or `{**shared}` has just got in this thread, with their values.
 
     Python gets the keys first, and then one value after the other. Meanwhile, others may remove some.
     """
 
-    place: object = None
+    call_site: object = None
     data: Mapping[Any, Any] = MappingProxyType({})
 
 
-_merging = _Merging()
-# Of how many keys a thread remembers the values until it gets keys again.
-_MERGED = 1 << 16
+_keys_snapshot = _KeysSnapshot()
+# The largest dictionary whose values a thread retains after `keys()`.
+_MAX_SNAPSHOT_KEYS = 1 << 16
 
 
-def _place(shared: object, caller: FrameType) -> object:
-    """Names the instruction of the program that calls. Only one that copies gets both the keys and values."""
+def _call_site(shared: object, caller: FrameType) -> object:
+    """Identifies the calling bytecode instruction. Only one that copies gets both the keys and values."""
     return id(shared), caller.f_code, caller.f_lasti
 
 
@@ -154,7 +154,7 @@ def _check_key(key: Any) -> None:
 
 
 class ReplCounter:
-    """A number."""
+    """A replicated counter."""
 
     errors = _ERRORS
 
@@ -197,7 +197,7 @@ class ReplCounter:
 
 
 class ReplDict(_Container, Generic[K, T]):
-    """A dictionary."""
+    """A replicated dictionary."""
 
     errors = _ERRORS
 
@@ -258,9 +258,12 @@ class ReplDict(_Container, Generic[K, T]):
 
     def keys(self) -> list[K]:
         """Returns all keys."""
-        if len(self._data) <= _MERGED and not here.mode:
-            _merging.place, _merging.data = _place(self, sys._getframe(1)), self._data.copy()
-            return list(_merging.data)
+        if len(self._data) <= _MAX_SNAPSHOT_KEYS and not context.mode:
+            _keys_snapshot.call_site, _keys_snapshot.data = (
+                _call_site(self, sys._getframe(1)),
+                self._data.copy(),
+            )
+            return list(_keys_snapshot.data)
         return list(self._data)
 
     def values(self) -> list[T]:
@@ -275,16 +278,16 @@ class ReplDict(_Container, Generic[K, T]):
         try:
             return _copied(self._data[key])
         except KeyError:
-            if here.mode or _merging.place != _place(self, sys._getframe(1)):
+            if context.mode or _keys_snapshot.call_site != _call_site(self, sys._getframe(1)):
                 raise
-            removed: T = _merging.data[key]
+            removed: T = _keys_snapshot.data[key]
             return _copied(removed)
 
     def __contains__(self, key: object) -> bool:
         return key in self._data
 
     def copy(self) -> dict[K, T]:
-        """Returns everything, as it is at one moment."""
+        """Returns a consistent copy of the contents."""
         return dict(self._plain())
 
     def __iter__(self) -> Iterator[K]:
@@ -292,7 +295,7 @@ class ReplDict(_Container, Generic[K, T]):
 
 
 class ReplList(_Container, Generic[T]):
-    """A list."""
+    """A replicated list."""
 
     errors = _ERRORS
 
@@ -378,7 +381,7 @@ class ReplList(_Container, Generic[T]):
         return _copied(self._data[position])
 
     def copy(self) -> list[T]:
-        """Returns everything, as it is at one moment."""
+        """Returns a consistent copy of the contents."""
         return list(self._plain())
 
     def __iter__(self) -> Iterator[T]:
@@ -392,7 +395,8 @@ class ReplList(_Container, Generic[T]):
 
 
 class ReplSet(_Container, Generic[T]):
-    """A set. It keeps the order in which elements were added, so that `pop` is the same on every node."""
+    """A replicated set. It keeps the order in which elements were added, so that `pop` is the same on every
+    node."""
 
     errors = _ERRORS
 
@@ -464,7 +468,7 @@ class ReplSet(_Container, Generic[T]):
 
 
 class _Queue(_Container):
-    """What both kinds of queue have in common."""
+    """The base class of both queues."""
 
     errors = _ERRORS
     _maxsize: int
@@ -487,7 +491,7 @@ class _Queue(_Container):
 
 
 class ReplQueue(_Queue, Generic[T]):
-    """A queue: first in, first out. With `maxsize`, it is full at that length."""
+    """A replicated FIFO queue. With `maxsize`, it is full at that length."""
 
     def __init__(self, maxsize: int = 0) -> None:
         self._maxsize = maxsize

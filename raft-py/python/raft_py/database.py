@@ -11,13 +11,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from raft_py._errors import ConfigError
-from raft_py._log import tell
-from raft_py._messages import has_method
+from raft_py._log import warn_in_background
+from raft_py._machine_protocol import has_method
 from raft_py._on_disk import OnDisk
 from raft_py._replicated import latest, wake
-from raft_py._sql import MARK, TABLES, VERSION, Connection, Cursor
+from raft_py._sql_connection import MARK, TABLES, VERSION, Connection, Cursor
 from raft_py._sql_errors import StatementError
-from raft_py._sql_rules import OWN, refused_setting
+from raft_py._sql_rules import NODE_TABLE, refused_setting
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -73,7 +73,7 @@ class Database(OnDisk):
     db: Connection
     """The database. Commands can change it, and every thread can read it."""
 
-    _raft_own_use = (*OnDisk._raft_own_use, "configure")
+    _raft_node_only_methods = (*OnDisk._raft_node_only_methods, "configure")
     _raft_conversions = ((sqlite3.Row, dict),)
     _raft_version = 1
 
@@ -98,20 +98,22 @@ class Database(OnDisk):
         """The node calls this; see `OnDisk`."""
         db = self.db
         with db._lock:
-            # With WAL, a copy reads the last commit while commands go on.
+            # With WAL, a copy reads the last commit while commands continue.
             db._open(self._connect(folder / _FILE, "WAL"), folder / _FILE)
             mark: str | None = db._get(MARK)
             self._raft_version = db._get(VERSION) or 1
             if db._get(TABLES) is None:
                 self._raft_check_first_tables(folder.parent / _FIRST_TABLES)
-                with db._conversion():
+                with db._migration():
                     db.executescript(self.tables)
                     db._put(TABLES, _hash(self.tables))
                     db._put(VERSION, 1)
             self._raft_origin = db._get(TABLES)
             if self._raft_origin != _hash(self.tables):
                 kind = type(self).__name__
-                tell(f"{kind}.tables has changed, which has no effect on the existing database. {_ADVICE}")
+                warn_in_background(
+                    f"{kind}.tables has changed, which has no effect on the existing database. {_ADVICE}"
+                )
         return mark
 
     def _raft_check_first_tables(self, file: Path) -> None:
@@ -134,7 +136,7 @@ class Database(OnDisk):
         with contextlib.closing(self._connect(folder / _FILE, "OFF")) as target:
             target.execute("PRAGMA synchronous = OFF")
             self.db._copy(target)
-            # A backup copies pages without looking at them. Damage must not reach the other nodes.
+            # A backup copies pages without looking at them. Corruption must not reach the other nodes.
             target.row_factory = None
             (verdict,) = target.execute("PRAGMA quick_check(1)").fetchone()
         if verdict != "ok":
@@ -178,13 +180,15 @@ class Database(OnDisk):
             cursor.row_factory = None
             is_wanted = settings.get("auto_vacuum", "none") not in ("none", "0")
             if is_wanted and cursor.execute("PRAGMA auto_vacuum").fetchall() == [(0,)]:
-                tell(f"{kind}.configure sets auto_vacuum, which has no effect on the existing database")
+                warn_in_background(
+                    f"{kind}.configure sets auto_vacuum, which has no effect on the existing database"
+                )
 
     def _raft_check(self) -> None:
         db = Connection(lambda: None, lambda: None)
         try:
             db._open(self._connect(_IN_MEMORY, "MEMORY"), _IN_MEMORY)
-            with db._conversion():
+            with db._migration():
                 db.executescript(self.tables)
         except sqlite3.Error as error:
             raise ConfigError(f"{type(self).__name__}.tables cannot be used: {error}") from None
@@ -194,9 +198,9 @@ class Database(OnDisk):
     @contextlib.contextmanager
     def _raft_changing(self, version: int) -> Iterator[None]:
         is_new = version != self._raft_version
-        with self.db._conversion() if is_new and has_method(self, "run_version") else self.db._command():
+        with self.db._migration() if is_new and has_method(self, "run_version") else self.db._command():
             if is_new:
-                self.db._own(f"UPDATE {OWN} SET value = ? WHERE id = ?", version, VERSION)
+                self.db._internal(f"UPDATE {NODE_TABLE} SET value = ? WHERE id = ?", version, VERSION)
                 self._raft_version = version
             yield
 
@@ -210,12 +214,12 @@ class Database(OnDisk):
         db = self.db
         digest = hashlib.blake2b(digest_size=8)
         with db._lock:
-            tables = db._own("SELECT name, sql FROM sqlite_master WHERE type = 'table' ORDER BY name")
+            tables = db._internal("SELECT name, sql FROM sqlite_master WHERE type = 'table' ORDER BY name")
             # The tables behind a virtual one, such as a text index, depend on the times of the commits.
             hidden = [name for name, sql in tables if sql.upper().startswith("CREATE VIRTUAL")]
             for name, _ in tables:
-                if not name.startswith((OWN, *hidden)):
+                if not name.startswith((NODE_TABLE, *hidden)):
                     quoted = name.replace('"', '""')
-                    rows = sorted(map(repr, db._own(f'SELECT * FROM "{quoted}"')))
+                    rows = sorted(map(repr, db._internal(f'SELECT * FROM "{quoted}"')))
                     digest.update(repr((name, rows)).encode())
         return int.from_bytes(digest.digest(), "little")

@@ -12,11 +12,11 @@ from collections.abc import Awaitable, Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from raft_py import _turns
-from raft_py._calls import run
+from raft_py import _recipe_algorithms
+from raft_py._common_api import run_blocking
 from raft_py._errors import RaftError
-from raft_py._lease import Asynchronous, AsyncLease, Blocking, Clock, Io, Lease, _Lease, now
-from raft_py._owned import _AsyncTurn, _BlockingTurn
+from raft_py._lease import AsyncIo, AsyncLease, BlockingIo, Deadline, Lease, RecipeIo, _LeaseBase, now
+from raft_py._lock_base import _AsyncLockBase, _BlockingLockBase
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -43,15 +43,15 @@ _ASYNC_WORK = "Election.run cannot await an async function: use AsyncElection.ru
 _LOCK_ADVICE = "Do not use `with` after acquire(): call release() at the end. "
 
 
-class _Named:
+class _NamedRecipe:
     _name: str
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._name}>"
 
 
-class Lock(_BlockingTurn):
-    """A lock that one process at a time holds. Those who wait get it in the order in which they came.
+class Lock(_BlockingLockBase):
+    """A distributed lock. Waiters acquire it in first-come, first-served order.
 
     >>> from raft_py import Key, Lock, RaftNode
     >>> with RaftNode("solo", 12000, peers={"solo": "127.0.0.1:12000"}, ephemeral=True) as node:
@@ -59,37 +59,37 @@ class Lock(_BlockingTurn):
     ...         bool(node.txn([lock.guard], [Key("report").set("done")]))
     True
 
-    A process that was paused does not know at once that its lock has ended. So guard what you write: in the
-    store with `guard`, elsewhere with `token`. A lost lock logs a warning and calls `on_lost`.
+    A paused process does not know at once that it has lost the lock. Fence its writes: with `guard` in the
+    store, and with `token` elsewhere. A lost lock logs a warning and calls `on_lost`.
     """
 
     _advice = _LOCK_ADVICE
 
     def acquire(self, timeout: float | None = None) -> bool:
-        """Waits for the lock, also through outages of the cluster. Returns False if the time is up; 0 seconds
-        means one try, which takes up to half a second. Call `release` at the end, not `with`: that waits for
-        the lock itself. If the cluster does not answer, giving up takes up to half a second more.
+        """Waits for the lock, also through outages of the cluster. Returns False on timeout; 0 makes one
+        attempt, which takes up to half a second. Call `release` at the end, not `with`: that waits for the
+        lock itself. If the cluster does not respond, giving up takes up to half a second more.
 
         Raises:
-            NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError, DiskFullError: the time is up,
-                and the cluster is away.
+            NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError, DiskFullError: the timeout
+                expired, and the cluster is unavailable.
             OutcomeUnknownError: the same, during a write. This object does not have the lock. This is a
                 RaftTimeoutError, too.
-            LeaseNotFoundError: the time is up, and the place in the queue was lost.
+            LeaseNotFoundError: the timeout expired, and the lease was lost during the wait.
             CallInterruptedError: another thread has called `release`.
         """
         return self._wait(None, timeout)
 
     def release(self) -> None:
-        """Gives the lock to the next one. If the cluster cannot be reached, the lock ends by itself. If
-        another thread still waits in `acquire`, ends its wait. Otherwise does nothing."""
-        self._end()
+        """Releases the lock. If the cluster is unreachable, the lock expires with its lease. If
+        another thread still waits in `acquire`, interrupts it. Otherwise does nothing."""
+        self._release()
 
     @property
     def is_held(self) -> bool:
-        """Whether this object has the lock. False before its lease can expire, and about a second after
+        """Whether this object holds the lock. False before its lease can expire, and about a second after
         somebody deletes its key."""
-        return self._has_turn()
+        return self._is_holder()
 
     def __enter__(self) -> Self:
         self.acquire()
@@ -101,7 +101,7 @@ class Lock(_BlockingTurn):
         self.release()
 
 
-class AsyncLock(_AsyncTurn):
+class AsyncLock(_AsyncLockBase):
     """A `Lock` for asyncio."""
 
     _advice = _LOCK_ADVICE
@@ -111,13 +111,13 @@ class AsyncLock(_AsyncTurn):
         return await self._wait(None, timeout)
 
     async def release(self) -> None:
-        """As `Lock.release`. If the call is cancelled, the lock is released all the same."""
-        await self._end()
+        """As `Lock.release`. If the call is cancelled, the lock is still released."""
+        await self._release()
 
     @property
     def is_held(self) -> bool:
-        """Whether this object certainly has the lock at this moment."""
-        return self._has_turn()
+        """Whether this object certainly holds the lock at this moment."""
+        return self._is_holder()
 
     async def __aenter__(self) -> Self:
         await self.acquire()
@@ -129,20 +129,19 @@ class AsyncLock(_AsyncTurn):
         await self.release()
 
 
-class Election(_BlockingTurn):
-    """Elects one of several processes as the leader of a task, which has nothing to do with the leader of the
-    Raft cluster."""
+class Election(_BlockingLockBase):
+    """Leader election among application processes. It is independent of the Raft cluster's leader."""
 
     def campaign(self, value: Any = None, timeout: float | None = None) -> bool:
         """Waits until this object leads, also through outages. `value` tells others about the leader, such as
-        its address. Returns False if the time is up. Raises the same errors as `Lock.acquire`."""
+        its address. Returns False on timeout. Raises the same errors as `Lock.acquire`."""
         return self._wait(value, timeout)
 
     def run(self, work: Callable[[Self], T], value: Any = None) -> T:
         """Waits until this object leads, calls `work` with it, and resigns. Returns what `work` returns.
 
-        If the turn was lost when `work` returns, or if `work` raises one of the errors of an outage (see
-        `Lock.acquire`), it waits for its next turn and calls `work` again. `work` should end soon once
+        If leadership was lost when `work` returns, or if `work` raises one of the errors of an outage (see
+        `Lock.acquire`), it campaigns again and calls `work` again. `work` should end soon once
         `is_leader` is false.
 
         Raises:
@@ -151,42 +150,42 @@ class Election(_BlockingTurn):
         """
         if inspect.iscoroutinefunction(work):
             raise TypeError(_ASYNC_WORK)
-        endings, pause = self._endings, 0.0
+        releases, pause = self._releases, 0.0
         while True:
-            Blocking(self._client, lambda: self._endings == endings).rest(pause)
-            self._wait(value, None, endings)
+            BlockingIo(self._client, lambda: self._releases == releases).sleep(pause)
+            self._wait(value, None, releases)
             try:
                 began = now()
                 done = work(self)
                 if inspect.iscoroutine(done):
                     done.close()
                     raise TypeError(_ASYNC_WORK)
-                if self.is_leader or self._endings != endings:
+                if self.is_leader or self._releases != releases:
                     return done
             except RaftError as error:
-                after = self._pause_after(error, began, pause) if self._endings == endings else None
+                after = self._backoff_after(error, began, pause) if self._releases == releases else None
                 if after is None:
                     raise
                 pause = after
             finally:
-                self._return()
+                self._relinquish()
 
     def resign(self) -> None:
         """Lets the next candidate lead. If another thread waits in `campaign` or `run`, its wait ends."""
-        self._end()
+        self._release()
 
     def leader(self) -> Any:
         """Returns the leader's value, or None if there is no leader."""
-        found = run(_turns.first(Blocking(self._client), f"{self._name}/"))
+        found = run_blocking(_recipe_algorithms.current_holder(BlockingIo(self._client), f"{self._name}/"))
         return None if found is None else found.value
 
     @property
     def is_leader(self) -> bool:
         """Whether this object certainly leads at this moment."""
-        return self._has_turn()
+        return self._is_holder()
 
 
-class AsyncElection(_AsyncTurn):
+class AsyncElection(_AsyncLockBase):
     """An `Election` for asyncio."""
 
     async def campaign(self, value: Any = None, timeout: float | None = None) -> bool:
@@ -196,32 +195,34 @@ class AsyncElection(_AsyncTurn):
     async def run(self, work: Callable[[Self], Awaitable[T]], value: Any = None) -> T:
         """As `Election.run`, but cancels `work` as soon as this object no longer leads. After `resign`, this
         raises CallInterruptedError."""
-        endings, pause = self._endings, 0.0
+        releases, pause = self._releases, 0.0
         while True:
-            await self._unless_ended(asyncio.sleep(pause))
-            await self._wait(value, None, endings)
+            await self._unless_released(asyncio.sleep(pause))
+            await self._wait(value, None, releases)
             began = now()
             try:
                 working = asyncio.ensure_future(work(self))
                 if await self._until_lost(working):
                     done = working.result()
-                    if self.is_leader or self._endings != endings:
+                    if self.is_leader or self._releases != releases:
                         return done
             except RaftError as error:
-                after = self._pause_after(error, began, pause) if self._endings == endings else None
+                after = self._backoff_after(error, began, pause) if self._releases == releases else None
                 if after is None:
                     raise
                 pause = after
             finally:
-                await self._return()
+                await self._relinquish()
 
     async def _until_lost(self, working: asyncio.Future[T]) -> bool:
-        """Waits for some work, and cancels it if the turn ends first. Returns whether it ended by itself."""
-        place = self._places.get("")
+        """Awaits a task, and cancels it if leadership is lost first. Returns whether it completed."""
+        waiter = self._waiters.get("")
         waits: set[asyncio.Future[Any]] = {working}
-        if place is not None and place.lease is not None:
-            ended = asyncio.ensure_future(self._client._wait(self._client._native.ended, place.lease._kept))
-            # A closed client is no news.
+        if waiter is not None and waiter.lease is not None:
+            ended = asyncio.ensure_future(
+                self._client._wait(self._client._native.ended, waiter.lease._keep_alive)
+            )
+            # Retrieve the exception, so that asyncio does not log a closed client.
             ended.add_done_callback(lambda done: done.cancelled() or done.exception())
             waits.add(ended)
         try:
@@ -234,21 +235,21 @@ class AsyncElection(_AsyncTurn):
 
     async def resign(self) -> None:
         """As `Election.resign`."""
-        await self._end()
+        await self._release()
 
     async def leader(self) -> Any:
         """As `Election.leader`."""
-        found = await _turns.first(Asynchronous(self._client), f"{self._name}/")
+        found = await _recipe_algorithms.current_holder(AsyncIo(self._client), f"{self._name}/")
         return None if found is None else found.value
 
     @property
     def is_leader(self) -> bool:
         """Whether this object certainly leads at this moment."""
-        return self._has_turn()
+        return self._is_holder()
 
 
-class Counter(_Named):
-    """A number that many processes can change at the same time. It is the value of the key `name`."""
+class Counter(_NamedRecipe):
+    """An atomic counter, stored in the key `name`."""
 
     def __init__(self, client: Store, name: str) -> None:
         self._client, self._name = client, name
@@ -262,7 +263,7 @@ class Counter(_Named):
         return int(self._client.get(self._name, 0))
 
 
-class AsyncCounter(_Named):
+class AsyncCounter(_NamedRecipe):
     """A `Counter` for asyncio."""
 
     def __init__(self, client: AsyncRaftClient, name: str) -> None:
@@ -277,48 +278,49 @@ class AsyncCounter(_Named):
         return int(await self._client.get(self._name, 0))
 
 
-class _Meeting(_Named):
+class _BarrierBase(_NamedRecipe):
     _parties: int
 
-    async def _meet(self, io: Io, lease: _Lease, timeout: float | None) -> int:
-        clock = Clock(timeout)
+    async def _wait_at_barrier(self, io: RecipeIo, lease: _LeaseBase, timeout: float | None) -> int:
+        deadline = Deadline(timeout)
         try:
-            return await _turns.pass_barrier(io, lease, f"{self._name}/", self._parties, clock)
+            return await _recipe_algorithms.wait_at_barrier(
+                io, lease, f"{self._name}/", self._parties, deadline
+            )
         finally:
-            await io.end(lease, clock.grace())
+            await io.end(lease, deadline.cleanup_timeout())
 
 
-class Barrier(_Meeting):
-    """A place where processes wait until enough of them have arrived. Then these go on, and the next ones can
-    gather."""
+class Barrier(_BarrierBase):
+    """A reusable distributed barrier: processes wait until `parties` of them have arrived."""
 
     def __init__(self, client: Store, name: str, parties: int, ttl: float = 10) -> None:
-        """Describes it; nothing is sent yet.
+        """Creates the object without contacting the cluster.
 
         Args:
             client: a node or client.
-            name: what all who take part call it.
+            name: the name that all parties use.
             parties: how many must arrive.
-            ttl: how many seconds after its death a process no longer counts.
+            ttl: seconds until a dead process stops counting as arrived.
         """
         self._client, self._name, self._parties, self._ttl = client, name, parties, ttl
 
     def wait(self, timeout: float | None = None) -> int:
-        """Waits for the others, also through outages of the cluster. Returns how many came before, from 0 to
+        """Waits for the others, also through outages of the cluster. Returns the arrival index, from 0 to
         `parties` - 1.
 
         Raises:
             RaftTimeoutError: not enough have arrived in time.
-            NoLeaderError, UnreachableError, OverloadedError, DiskFullError: the time is up, and the cluster
-                is away.
+            NoLeaderError, UnreachableError, OverloadedError, DiskFullError: the timeout expired, and the
+                cluster is unavailable.
             LeaseNotFoundError: only this process could not reach the cluster, for `ttl` seconds. The others
-                may have gone on.
+                may have passed the barrier.
         """
         lease = Lease(self._client, self._ttl)
-        return run(self._meet(Blocking(self._client, lambda: True), lease, timeout))
+        return run_blocking(self._wait_at_barrier(BlockingIo(self._client, lambda: True), lease, timeout))
 
 
-class AsyncBarrier(_Meeting):
+class AsyncBarrier(_BarrierBase):
     """A `Barrier` for asyncio."""
 
     def __init__(self, client: AsyncRaftClient, name: str, parties: int, ttl: float = 10) -> None:
@@ -327,34 +329,36 @@ class AsyncBarrier(_Meeting):
     async def wait(self, timeout: float | None = None) -> int:
         """As `Barrier.wait`."""
         lease = AsyncLease(self._client, self._ttl)
-        return await self._meet(lease._io, lease, timeout)
+        return await self._wait_at_barrier(lease._io, lease, timeout)
 
 
-class Queue(_Named):
-    """A queue: first in, first out. Each item goes to one reader."""
+class Queue(_NamedRecipe):
+    """A distributed FIFO queue. Each item is delivered to one consumer."""
 
     def __init__(self, client: Store, name: str) -> None:
         self._client, self._name = client, name
 
     def put(self, value: Any) -> None:
         """Adds an item. Raises the same errors as `RaftClient.set`."""
-        run(_turns.put(Blocking(self._client), self._name, value))
+        run_blocking(_recipe_algorithms.put(BlockingIo(self._client), self._name, value))
 
     def get(self, timeout: float | None = None) -> Any:
-        """Removes the oldest item and returns it. Waits if the queue is empty, or the cluster is away. A
-        removal that has begun gets the time limit of the node or client, so that its item is not lost.
+        """Removes the oldest item and returns it. Waits if the queue is empty, or the cluster is unavailable.
+        A removal that has begun gets the timeout of the node or client, so that its item is not lost.
 
         Raises:
             QueueEmptyError: the queue stayed empty.
-            NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError, DiskFullError: the time is up,
-                and the cluster is away.
+            NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError, DiskFullError: the timeout
+                expired, and the cluster is unavailable.
             OutcomeUnknownError: an item may have been removed, and is then lost. This is a RaftTimeoutError,
                 too.
         """
-        return run(_turns.get(Blocking(self._client, lambda: True), self._name, Clock(timeout)))
+        return run_blocking(
+            _recipe_algorithms.get(BlockingIo(self._client, lambda: True), self._name, Deadline(timeout))
+        )
 
 
-class AsyncQueue(_Named):
+class AsyncQueue(_NamedRecipe):
     """A `Queue` for asyncio."""
 
     def __init__(self, client: AsyncRaftClient, name: str) -> None:
@@ -362,8 +366,8 @@ class AsyncQueue(_Named):
 
     async def put(self, value: Any) -> None:
         """As `Queue.put`."""
-        await _turns.put(Asynchronous(self._client), self._name, value)
+        await _recipe_algorithms.put(AsyncIo(self._client), self._name, value)
 
     async def get(self, timeout: float | None = None) -> Any:
-        """As `Queue.get`. If the call is cancelled after it has removed an item, the item goes back."""
-        return await _turns.get(Asynchronous(self._client), self._name, Clock(timeout))
+        """As `Queue.get`. If the call is cancelled after it has removed an item, the item is put back."""
+        return await _recipe_algorithms.get(AsyncIo(self._client), self._name, Deadline(timeout))

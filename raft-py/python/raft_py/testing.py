@@ -13,21 +13,21 @@ from typing import TYPE_CHECKING, Any
 
 from raft_py import _native
 from raft_py._errors import BadRequestError
-from raft_py._machine import Host
+from raft_py._machine_host import MachineHost
 from raft_py._node import RaftNode
-from raft_py._on_disk import DiskHost, host_of
+from raft_py._on_disk import OnDiskHost, create_host
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
 __all__ = ["RaftCluster", "SimulationError", "simulate"]
 
-# How many seconds the nodes of a new cluster may take to meet.
-_FORMING = 20.0
+# How many seconds a new cluster may take to bootstrap.
+_BOOTSTRAP_TIMEOUT = 20.0
 
 
 class SimulationError(AssertionError):
-    """A state machine did not do the same on all servers."""
+    """A state machine behaved nondeterministically."""
 
     def __init__(self, seed: int, message: str) -> None:
         super().__init__(seed, message)  # With these, pickle makes it again in another process.
@@ -46,12 +46,12 @@ def simulate(
     question: Callable[[random.Random], object] | None = None,
     seeds: int | Iterable[int] = 20,
 ) -> None:
-    """Runs a state machine on simulated clusters of 3 to 5 servers, one for each seed. Messages get lost, the
-    network splits, processes crash, and disks are lost. Servers take snapshots often, and restore them.
+    """Runs a state machine on simulated clusters of 3 to 5 servers, one for each seed. It injects message
+    loss, network partitions, crashes and disk loss. Servers take snapshots often, and restore them.
 
-    Fails if two servers answer a command differently, or if a restored state differs from the original.
-    That happens if the class reads a clock, draws random numbers, depends on the order of a set, or forgets
-    something in its snapshots. The same seed always gives the same run.
+    Fails if two servers return different results for a command, or if a restored state differs from the
+    original. That happens if the class reads a clock, draws random numbers, depends on the order of a set, or
+    forgets something in its snapshots. The same seed always gives the same run.
 
     >>> from raft_py.testing import simulate
     >>> class Counter:
@@ -63,66 +63,66 @@ def simulate(
     >>> simulate(Counter, lambda random: random.randrange(10), seeds=3)
 
     Args:
-        make: makes the state machine in its first state; usually the class.
+        make: creates the state machine in its initial state; usually the class.
         command: returns a command, such as `{"call": "add", "args": [1]}` for a class with `@replicated`
             methods. It must use no other random numbers than the given ones.
-        question: returns a question for the method `query`, in the same way.
+        question: returns a query for the method `query`, in the same way.
         seeds: how many seeds to run, or which ones.
 
     Raises:
         SimulationError: servers differ. The message names the command and the seed.
         ValueError: the state machine refused every command with BadRequestError, so nothing was tested.
     """
-    host = host_of(make())
-    encode = host.messages.codec.encode
+    host = create_host(make())
+    encode = host.protocol.codec.encode
 
     def draw(what: str, choose: Callable[[random.Random], object]) -> Callable[[int], bytes]:
         return lambda number: encode(choose(random.Random(number)), what)
 
     ask = None if question is None else draw("the question", question)
     wanted = list(range(seeds)) if isinstance(seeds, int) else list(seeds)
-    answers = _Answers()
-    kind = _ObservedOnDisk if host.is_on_disk else _Observed
+    results = _ResultSummary()
+    kind = _ObservedOnDiskHost if host.is_on_disk else _ObservedHost
     commands = draw("the command", command)
     try:
-        _native.simulate(lambda: kind(make(), answers), commands, ask, host.version, wanted, host.is_on_disk)
+        _native.simulate(lambda: kind(make(), results), commands, ask, host.version, wanted, host.is_on_disk)
     except AssertionError as error:
         if len(error.args) != 2:
             raise
         raise SimulationError(*error.args) from None
-    if answers.refusal is not None and not answers.are_useful:
+    if results.refusal is not None and not results.has_accepted:
         try:
-            host.messages.read_answer(answers.refusal)
+            host.protocol.decode_result(results.refusal)
         except BadRequestError as error:
             raise ValueError(f"the state machine refused every command, at last with: {error}") from None
 
 
-class _Answers:
-    """What the simulated servers have answered to commands."""
+class _ResultSummary:
+    """Whether the simulated servers accepted any command, and the last rejection."""
 
-    are_useful = False
+    has_accepted = False
     refusal: bytes | None = None
 
 
-class _Observed(Host):
-    """A state machine whose answers are observed."""
+class _ObservedHost(MachineHost):
+    """A state machine whose results are recorded."""
 
-    def __init__(self, machine: object, answers: _Answers) -> None:
+    def __init__(self, machine: object, results: _ResultSummary) -> None:
         super().__init__(machine)
-        self._answers = answers
-        self.messages.codec.is_strict = True
+        self._results = results
+        self.protocol.codec.is_strict = True
 
     def apply(self, batch: Sequence[tuple[int, bytes]]) -> list[bytes]:
-        answers = super().apply(batch)
-        for answer in answers:
-            if answer.startswith(b'{"$error":{"type":"BadRequestError",'):
-                self._answers.refusal = answer
+        results = super().apply(batch)
+        for result in results:
+            if result.startswith(b'{"$error":{"type":"BadRequestError",'):
+                self._results.refusal = result
             else:
-                self._answers.are_useful = True
-        return answers
+                self._results.has_accepted = True
+        return results
 
 
-class _ObservedOnDisk(_Observed, DiskHost):
+class _ObservedOnDiskHost(_ObservedHost, OnDiskHost):
     """The same for a state on disk."""
 
 
@@ -144,7 +144,7 @@ class RaftCluster:
         size: int = 3,
         **settings: Any,
     ) -> None:
-        """Describes a cluster; `start` starts it.
+        """Configures a cluster; `start` starts it.
 
         Args:
             make: makes the `state_machine` of each node, if any.
@@ -183,7 +183,7 @@ class RaftCluster:
         """Starts all nodes, and waits until all of them vote and have all parts. So a test can stop any."""
         for node in self.nodes:
             node.start()
-        end = time.monotonic() + _FORMING
+        end = time.monotonic() + _BOOTSTRAP_TIMEOUT
         while not all(map(_is_complete, self.nodes)) and time.monotonic() < end:
             time.sleep(0.01)
         return self
@@ -215,7 +215,7 @@ class RaftCluster:
 
 
 def _is_complete(node: RaftNode) -> bool:
-    """Whether the node votes, and the cluster needs not all its members any more to begin using a part."""
+    """Whether the node votes, and all objects are active."""
     status = node.status()
     votes = all(reason["code"] != "not_admitted" for reason in status.get("problems", []))
     objects = status.get("objects", [])
@@ -224,7 +224,7 @@ def _is_complete(node: RaftNode) -> bool:
 
 
 def _free_ports(count: int) -> list[int]:
-    """Returns ports that nobody used a moment ago."""
+    """Returns ports that were free a moment ago."""
     sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
     ports = [free.getsockname()[1] for free in sockets]
     for free in sockets:

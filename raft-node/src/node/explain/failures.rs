@@ -22,7 +22,7 @@ const COPIES_DIFFER: &str = "\
     copies began in different states? Does a command use the time, random numbers, files or the order of a \
     set? Correct the program, and restart every node with it: each rebuilds its state from its log";
 
-/// How a command begins with which Python nodes compare their objects (`raft_py/_comparison.py`).
+/// How a command begins with which Python nodes compare their objects (`raft_py/_divergence.py`).
 const REPORT: &str = "command compare ";
 
 /// How many entries before a difference are searched for a command.

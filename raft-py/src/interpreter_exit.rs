@@ -10,14 +10,14 @@ use parking_lot::RwLock;
 use pyo3::prelude::*;
 
 /// How long the exit waits for the threads. They may be running handlers of the program.
-const PATIENCE: Duration = Duration::from_secs(1);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Each thread holds a read lock while it is in the interpreter. The value is true once no thread may enter.
-static ENDS: RwLock<bool> = RwLock::new(false);
+static EXITING: RwLock<bool> = RwLock::new(false);
 
 /// Runs `work` in Python, on a thread of this module. Returns `None` if the interpreter exits or has ended.
 pub(crate) fn attach<R>(work: impl FnOnce(Python<'_>) -> R) -> Option<R> {
-    let ends = ENDS.read();
+    let ends = EXITING.read();
     if *ends { None } else { Python::try_attach(work) }
 }
 
@@ -26,7 +26,7 @@ pub(crate) fn attach<R>(work: impl FnOnce(Python<'_>) -> R) -> Option<R> {
 #[pyfunction]
 pub(crate) fn end(py: Python<'_>) {
     py.detach(|| {
-        if let Some(mut ends) = ENDS.try_write_for(PATIENCE) {
+        if let Some(mut ends) = EXITING.try_write_for(LOCK_TIMEOUT) {
             *ends = true;
         }
     });

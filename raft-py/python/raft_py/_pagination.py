@@ -17,8 +17,8 @@ def _all(page: Page, read: Callable[[Page | None], Page]) -> Iterator[KeyValue]:
 
 
 class Items(Iterator[KeyValue]):
-    """Keys with their values, all as they were at one revision. `RaftNode.items` and `RaftClient.items` read
-    keys."""
+    """Keys with their values, all as of one revision. `RaftNode.items` and `RaftClient.items` return this
+    iterator."""
 
     __slots__ = ("_items", "_revision")
 

@@ -18,8 +18,15 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from raft_py._errors import BadRequestError
-from raft_py._sql_errors import DAMAGED, MISSING, OF_THIS_MACHINE, UNBOUND, failed
-from raft_py._sql_rules import COMMITS, OWN, is_frame, refused_action, refused_text, statements
+from raft_py._sql_errors import CORRUPT, HOST_FAILURE, MISSING, UNBOUND, failed
+from raft_py._sql_rules import (
+    COMMITS,
+    NODE_TABLE,
+    is_transaction_control,
+    refused_action,
+    refused_text,
+    statements,
+)
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -92,9 +99,9 @@ class Connection:
     """Works like an `sqlite3.Connection`. Commands can change the database. Everything else can read it, from
     any thread: each statement runs between two commands."""
 
-    def __init__(self, await_open: Callable[[], object], on_damage: Callable[[], object]) -> None:
+    def __init__(self, await_open: Callable[[], object], on_corruption: Callable[[], object]) -> None:
         self._await_open = await_open
-        self._on_damage = on_damage
+        self._on_corruption = on_corruption
         self._lock = threading.RLock()
         self._sqlite: sqlite3.Connection | None = None
         self._saved: sqlite3.Connection | None = None
@@ -102,10 +109,10 @@ class Connection:
         self._file: Path | None = None
         self._readers: list[int] = []
         """The thread that is in `with` outside of a command, once for each block."""
-        self._is_converting = False
+        self._is_migrating = False
         self._is_command = False
         self._is_read_only = False
-        self._is_own = False
+        self._is_internal = False
         self._refusal = ""
         self._problem = ""
         _all.add(self)
@@ -147,7 +154,7 @@ class Connection:
         self._acquire()
         try:
             if self._is_command:
-                self._own(f"SAVEPOINT {OWN}_block")
+                self._internal(f"SAVEPOINT {NODE_TABLE}_block")
             else:
                 self._readers.append(threading.get_ident())
         except BaseException:
@@ -160,7 +167,7 @@ class Connection:
     ) -> None:
         try:
             if self._is_command:
-                self._end_savepoint(f"{OWN}_block", is_kept=kind is None)
+                self._end_savepoint(f"{NODE_TABLE}_block", is_kept=kind is None)
             else:
                 self._readers.pop()
         finally:
@@ -178,7 +185,7 @@ class Connection:
     def _run(self, run: Callable[..., object], sql: str, parameters: Any, result: Cursor) -> None:
         self._acquire()
         try:
-            if self._is_converting and is_frame(sql):
+            if self._is_migrating and is_transaction_control(sql):
                 return
             if self._is_command and (refusal := refused_text(sql)):
                 raise sqlite3.ProgrammingError(refusal)
@@ -189,7 +196,7 @@ class Connection:
                     run(cursor, sql, parameters)
                     result._take(cursor)
                 except (sqlite3.Error, sqlite3.Warning, MemoryError, OverflowError, ValueError) as error:
-                    raise self._explained(sql, error) from None
+                    raise self._translate_error(sql, error) from None
         finally:
             self._lock.release()
 
@@ -202,8 +209,8 @@ class Connection:
             raise sqlite3.OperationalError(self._problem)
         return self._sqlite.cursor()
 
-    def _explained(self, sql: str, error: Exception) -> Exception:
-        """Returns the exception for the program. One that can be an answer is the same on every Python."""
+    def _translate_error(self, sql: str, error: Exception) -> Exception:
+        """Returns the exception for the program. One that can be a result is the same on every Python."""
         text = str(error)
         if self._refusal:
             return sqlite3.ProgrammingError(self._refusal)
@@ -214,10 +221,10 @@ class Connection:
             return BadRequestError("the number or the types of the values do not fit the SQL statement")
         if not self._is_command and "readonly" in text:
             return sqlite3.ProgrammingError("only apply and @replicated methods can change the database")
-        self._note(error)
+        self._record_host_failure(error)
         if self._problem:
             return type(error)(self._problem)
-        if not self._is_command or self._is_converting:
+        if not self._is_command or self._is_migrating:
             return error
         # A ValueError may also come from the program's iterator for `executemany`.
         is_foreign = isinstance(error, ValueError) and "null character" not in text
@@ -232,20 +239,20 @@ class Connection:
                 # With the number, SQLite has not compiled this for earlier tables.
                 cursor.execute(f"EXPLAIN /* {next(_numbers)} */ {sql}")
             except sqlite3.Error as error:
-                self._note(error)
+                self._record_host_failure(error)
                 return not isinstance(error, sqlite3.OperationalError)  # It lacks its parameters.
         return True
 
-    def _note(self, error: Exception) -> None:
-        """Remembers a failure that other nodes do not have. No answer may depend on it."""
-        is_local = isinstance(error, MemoryError) or OF_THIS_MACHINE.match(str(error))
-        if DAMAGED.match(str(error)) and self._file is not None:
+    def _record_host_failure(self, error: Exception) -> None:
+        """Remembers a failure that other nodes do not have. No result may depend on it."""
+        is_local = isinstance(error, MemoryError) or HOST_FAILURE.match(str(error))
+        if CORRUPT.match(str(error)) and self._file is not None:
             self._problem = f"{self._file} was damaged: {error}. Restart the node, which makes it anew"
             with contextlib.suppress(OSError):
                 self._file.unlink()
-            if not self._is_command and not self._is_own:
-                self._on_damage()
-        elif is_local and (self._is_command or self._is_own):
+            if not self._is_command and not self._is_internal:
+                self._on_corruption()
+        elif is_local and (self._is_command or self._is_internal):
             self._problem = (
                 f"cannot write {self._file}: {str(error) or 'out of memory'}. No command is lost. Make room "
                 "or repair the disk, and restart the node"
@@ -254,9 +261,9 @@ class Connection:
     def _authorize(
         self, action: int, first: str | None, second: str | None, schema: str | None, _trigger: object
     ) -> int:
-        if self._is_own:
+        if self._is_internal:
             return sqlite3.SQLITE_OK
-        if action == sqlite3.SQLITE_ANALYZE and first == OWN:
+        if action == sqlite3.SQLITE_ANALYZE and first == NODE_TABLE:
             return sqlite3.SQLITE_IGNORE  # Its number of rows differs between nodes.
         refusal = refused_action(action, first, second, schema, is_command=self._is_command)
         self._refusal = self._refusal or refusal
@@ -265,38 +272,38 @@ class Connection:
     def _allow_writes(self, are_allowed: bool) -> None:
         """The pragma also makes SQLite compile all statements again, so the authorizer sees them again."""
         if self._is_read_only == are_allowed:
-            self._own(f"PRAGMA query_only = {not are_allowed}")
+            self._internal(f"PRAGMA query_only = {not are_allowed}")
             self._is_read_only = not are_allowed
 
-    def _own(self, sql: str, *parameters: object) -> list[Any]:
+    def _internal(self, sql: str, *parameters: object) -> list[Any]:
         """Runs a statement that the rules do not apply to."""
         with contextlib.closing(self._cursor()) as cursor:
             return self._unchecked(cursor, sql, parameters)
 
     def _unchecked(self, cursor: sqlite3.Cursor, sql: str, parameters: Any = ()) -> list[Any]:
         cursor.row_factory = None
-        self._is_own = True
+        self._is_internal = True
         try:
             # With the comment, the program's statements never find this one compiled and authorized.
-            return cursor.execute(f"{sql} -- {OWN}", parameters).fetchall()
+            return cursor.execute(f"{sql} -- {NODE_TABLE}", parameters).fetchall()
         except (sqlite3.Error, MemoryError) as error:
-            self._note(error)
+            self._record_host_failure(error)
             raise
         finally:
-            self._is_own = False
+            self._is_internal = False
 
     def _end_savepoint(self, name: str, *, is_kept: bool) -> None:
         if not is_kept:
-            self._own(f"ROLLBACK TO {name}")
-        self._own(f"RELEASE {name}")
+            self._internal(f"ROLLBACK TO {name}")
+        self._internal(f"RELEASE {name}")
 
     def _get(self, row: int) -> Any:
         """Returns a value from the node's table, or None."""
-        found = self._own(f"SELECT value FROM {OWN} WHERE id = ?", row)
+        found = self._internal(f"SELECT value FROM {NODE_TABLE} WHERE id = ?", row)
         return found[0][0] if found else None
 
     def _put(self, row: int, value: object) -> None:
-        self._own(f"REPLACE INTO {OWN} VALUES (?, ?)", row, value)
+        self._internal(f"REPLACE INTO {NODE_TABLE} VALUES (?, ?)", row, value)
 
     def _open(self, sqlite: sqlite3.Connection, file: Path) -> None:
         """Takes over a connection, and begins its transaction. The caller has the lock."""
@@ -304,7 +311,7 @@ class Connection:
         self._problem, self._is_read_only = "", False
         sqlite.set_authorizer(self._authorize)
         self._begin()
-        self._own(f"CREATE TABLE IF NOT EXISTS {OWN} (id INTEGER PRIMARY KEY, value)")
+        self._internal(f"CREATE TABLE IF NOT EXISTS {NODE_TABLE} (id INTEGER PRIMARY KEY, value)")
 
     @contextlib.contextmanager
     def _command(self) -> Iterator[None]:
@@ -313,34 +320,34 @@ class Connection:
             self._is_command = True
             try:
                 self._allow_writes(True)
-                self._own(f"SAVEPOINT {OWN}")
+                self._internal(f"SAVEPOINT {NODE_TABLE}")
                 # Otherwise `lastrowid` and `changes()` tell of earlier commands, but not after a restart.
                 self._put(_SCRATCH, None)
                 try:
                     yield
                 except BaseException:
-                    self._end_savepoint(OWN, is_kept=False)
+                    self._end_savepoint(NODE_TABLE, is_kept=False)
                     raise
-                self._end_savepoint(OWN, is_kept=True)
+                self._end_savepoint(NODE_TABLE, is_kept=True)
             finally:
                 self._is_command = False
 
     @contextlib.contextmanager
-    def _conversion(self) -> Iterator[None]:
+    def _migration(self) -> Iterator[None]:
         """A command that creates or alters tables. Foreign keys are checked only at its end, and have no
         actions: otherwise, dropping a table to rebuild it would delete the rows that refer to it."""
         with self._lock:
-            ((has_keys,),) = self._own("PRAGMA foreign_keys")
+            ((has_keys,),) = self._internal("PRAGMA foreign_keys")
             if has_keys:
                 self._switch_keys("OFF")
-            self._is_converting = True
+            self._is_migrating = True
             try:
                 with self._command():
                     yield
                     if has_keys:
                         self._check_keys()
             finally:
-                self._is_converting = False
+                self._is_migrating = False
                 if has_keys and not self._problem:
                     self._switch_keys("ON")
 
@@ -351,7 +358,7 @@ class Connection:
         self._begin(f"PRAGMA foreign_keys = {setting}")
 
     def _check_keys(self) -> None:
-        for table, parent in self._own('SELECT "table", parent FROM pragma_foreign_key_check LIMIT 1'):
+        for table, parent in self._internal('SELECT "table", parent FROM pragma_foreign_key_check LIMIT 1'):
             raise sqlite3.IntegrityError(
                 f"a row of {table} refers to no row of {parent}. Foreign keys have no actions in `tables` "
                 "and `run_version`: delete or update such rows yourself"
@@ -360,7 +367,7 @@ class Connection:
     def _commit(self, mark: str | None) -> None:
         self._allow_writes(True)
         self._put(MARK, mark)
-        self._own("COMMIT")
+        self._internal("COMMIT")
 
     def _begin(self, *before: str) -> None:
         assert self._sqlite is not None
@@ -376,7 +383,7 @@ class Connection:
             # A conversion may commit before the copy begins. An open read keeps the saved state for it.
             uri = f"{self._file.absolute().as_uri()}?mode=ro"
             self._saved = sqlite3.connect(uri, uri=True, isolation_level=None, check_same_thread=False)
-            for sql in ("BEGIN", f"SELECT count(*) FROM {OWN}"):
+            for sql in ("BEGIN", f"SELECT count(*) FROM {NODE_TABLE}"):
                 self._unchecked(self._saved.cursor(), sql)
 
     def _copy(self, target: sqlite3.Connection) -> None:

@@ -6,7 +6,7 @@ from types import GenericAlias
 from typing import TYPE_CHECKING, Any, get_args, get_origin
 from weakref import finalize
 
-from raft_py._classes import can_be_sent
+from raft_py._class_registry import is_encodable_class
 from raft_py._models import field_types
 
 __all__ = ["Generic", "K", "T", "class_of", "type_arguments"]
@@ -57,7 +57,7 @@ def type_arguments(part: Any) -> list[type]:
         hint = pending.pop()
         pending += get_args(hint)
         kind = get_origin(hint) or hint
-        if can_be_sent(kind) and kind not in found:
+        if is_encodable_class(kind) and kind not in found:
             found.append(kind)
             pending += field_types(kind).values()
     return found

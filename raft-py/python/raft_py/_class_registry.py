@@ -1,4 +1,4 @@
-"""The dataclasses, pydantic models and enums that commands, answers and states can contain, by name."""
+"""The dataclasses, pydantic models and enums that commands, results and states can contain, by name."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from typing import Any
 from raft_py._models import is_pydantic
 
 
-class Misfit(ValueError):
-    """Data that does not belong to a class, perhaps because an earlier version of the class wrote it."""
+class SchemaMismatch(ValueError):
+    """Data that does not match its class, perhaps because an earlier version of the class wrote it."""
 
 
-class Classes:
-    """Those of a state machine: of its module, of its own attributes, and of its `types`."""
+class ClassRegistry:
+    """The encodable classes of a state machine: from its module, its class attributes and its `types`."""
 
     def __init__(self, owners: Iterable[type], types: Iterable[type] = ()) -> None:
         self._owners = tuple(owners)
@@ -29,7 +29,7 @@ class Classes:
     def name_of(self, kind: type) -> str | None:
         """Returns the name of a class, or None if it is not among them."""
         name = self._names.get(kind)
-        if name is None and can_be_sent(kind) and self.find(kind.__name__) is kind:
+        if name is None and is_encodable_class(kind) and self.find(kind.__name__) is kind:
             name = self._names[kind] = kind.__name__
         return name
 
@@ -38,7 +38,7 @@ class Classes:
         found = self._by_name.get(name)
         if found is None:
             # The module may have defined more since.
-            kinds = [kind for kind in self._all() if can_be_sent(kind)]
+            kinds = [kind for kind in self._all() if is_encodable_class(kind)]
             # A model must not hide a dataclass or enum that stored data refers to.
             kinds.sort(key=is_pydantic, reverse=True)
             self._by_name = {kind.__name__: kind for kind in kinds}
@@ -55,7 +55,9 @@ class Classes:
             try:
                 return kind(content) if issubclass(kind, Flag) else kind[content]
             except (ValueError, LookupError):
-                raise Misfit(f"{kind.__name__} has no member {content!r:.64}: keep all members") from None
+                raise SchemaMismatch(
+                    f"{kind.__name__} has no member {content!r:.64}: keep all members"
+                ) from None
         if is_pydantic(kind):
             return build_model(kind, content)
         value = kind.__new__(kind)
@@ -75,7 +77,7 @@ class Classes:
         return member.value if isinstance(member, Flag) else member.name
 
     def _all(self) -> Iterable[Any]:
-        """Returns all candidates. Of two with the same name, the last counts."""
+        """Returns all candidates. Of two with the same name, the last wins."""
         for base in (base for owner in self._owners for base in reversed(owner.__mro__)):
             module = sys.modules.get(base.__module__)
             if module is not None and base is not object:
@@ -84,21 +86,21 @@ class Classes:
         yield from self._types
 
 
-def can_be_sent(kind: Any) -> bool:
+def is_encodable_class(kind: Any) -> bool:
     """Whether this is a dataclass, an enum or a pydantic model."""
     return isinstance(kind, type) and (
         dataclasses.is_dataclass(kind) or issubclass(kind, Enum) or is_pydantic(kind)
     )
 
 
-def _missing_field(kind: type, name: str) -> Misfit:
-    return Misfit(
+def _missing_field(kind: type, name: str) -> SchemaMismatch:
+    return SchemaMismatch(
         f"{kind.__name__}.{name} has no default value, and the data is from before the field: add one"
     )
 
 
-def _unknown_field(kind: type, name: str) -> Misfit:
-    return Misfit(
+def _unknown_field(kind: type, name: str) -> SchemaMismatch:
+    return SchemaMismatch(
         f"{kind.__name__} has no field {name!r:.64}, and the data does: keep a field that you "
         "remove or rename, with a default value"
     )
@@ -151,7 +153,7 @@ def fields_of(kind: Any) -> Mapping[str, dataclasses.Field[Any]]:
 
 
 @functools.cache
-def added_to(kind: Any) -> Mapping[str, Any]:
+def added_fields(kind: Any) -> Mapping[str, Any]:
     """Returns the fields that earlier versions of a dataclass do not have, with their default values. Earlier
     code can read an object without them."""
     fields = [field for field in dataclasses.fields(kind) if field.metadata.get("raft_py") == "added"]
@@ -159,8 +161,8 @@ def added_to(kind: Any) -> Mapping[str, Any]:
     return {name: default for name, default in defaults.items() if default is not dataclasses.MISSING}
 
 
-def undeclared(value: Any) -> list[str]:
-    """Returns the attributes of a dataclass's object that are no fields, so that nobody else gets them."""
+def undeclared_attributes(value: Any) -> list[str]:
+    """Returns the attributes of a dataclass's object that are not fields, and so are not replicated."""
     kind: Any = type(value)
     attributes, fields = getattr(value, "__dict__", {}), fields_of(kind)
     if attributes.keys() <= fields.keys():

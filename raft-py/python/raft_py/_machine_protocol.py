@@ -1,4 +1,4 @@
-"""The commands, questions, answers and exceptions of a state machine, as JSON."""
+"""Encodes the commands, queries, results and exceptions of a state machine as JSON."""
 
 from __future__ import annotations
 
@@ -6,15 +6,15 @@ import inspect
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from raft_py._classes import Classes
-from raft_py._codec import Codec, Unreadable
+from raft_py._class_registry import ClassRegistry
+from raft_py._codec import Codec, DecodeError
 from raft_py._errors import BadRequestError, ConfigError, ConflictError, ProtocolError
-from raft_py._generic import class_of, type_arguments
 from raft_py._replicated import parts_of
+from raft_py._type_arguments import class_of, type_arguments
 
 _ERROR = b'{"$error":'
 # Exceptions that the package itself raises for a state machine. All programs know them.
-_OWN: dict[str, type[Exception]] = {"BadRequestError": BadRequestError, "TypeError": TypeError}
+_BUILTIN_ERRORS: dict[str, type[Exception]] = {"BadRequestError": BadRequestError, "TypeError": TypeError}
 _SETTINGS: dict[str, tuple[Any, str]] = {
     "name": (str, "a string"),
     "version": (int, "a number"),
@@ -23,8 +23,8 @@ _SETTINGS: dict[str, tuple[Any, str]] = {
 }
 
 
-class Messages:
-    """Encodes and decodes what belongs to a state machine.
+class MachineProtocol:
+    """The codec and the declared exceptions of one state machine.
 
     `machine` is the object or its class, or a mapping of several. With None, only built-in types are known.
     """
@@ -34,19 +34,19 @@ class Messages:
         owners = [class_of(part) for part in known]
         declared = [error for owner in owners for error in _listed(owner, "errors")]
         self.errors: tuple[type[BaseException], ...] = (BadRequestError, *declared)
-        """The exceptions that are answers."""
-        # Of two with the same name, the last counts.
+        """The exceptions that are returned to the caller as results."""
+        # Of two with the same name, the last wins.
         types = [kind for part in known for kind in type_arguments(part)]
         types += [kind for owner in owners for kind in reversed(_listed(owner, "types"))]
-        self.codec = Codec(Classes(owners, types))
+        self.codec = Codec(ClassRegistry(owners, types))
         self.owners = (*owners, *types)
         """All classes with which the program describes the state machine."""
 
     def error(self, error: BaseException) -> bytes:
-        """Encodes an exception as an answer."""
+        """Encodes an exception as a result."""
         content: dict[str, Any] = {"type": type(error).__name__, "args": list(error.args)}
         attributes = {name: part for name, part in vars(error).items() if name != "__notes__"}
-        if attributes and type(error) not in _OWN.values():
+        if attributes and type(error) not in _BUILTIN_ERRORS.values():
             content["attributes"] = attributes
         try:
             text = self.codec.encode(content, type(error).__name__)
@@ -54,13 +54,13 @@ class Messages:
             return self.error(TypeError(f"the exception cannot be sent to the caller: {unfit}"))
         return _ERROR + text + b"}"
 
-    def read_answer(self, data: bytes) -> Any:
+    def decode_result(self, data: bytes) -> Any:
         """Returns what a state machine has returned, or raises what it has raised."""
         try:
             if data.startswith(_ERROR):
                 raise self._exception(self.codec.decode(data[len(_ERROR) : -1], is_state=True))
             return self.codec.decode(data, is_state=True)
-        except Unreadable as error:
+        except DecodeError as error:
             raise ProtocolError(
                 f"the answer cannot be read: {error}. A client needs state_machine=… or shared=… to "
                 "know them",
@@ -69,8 +69,8 @@ class Messages:
 
     def _exception(self, content: dict[str, Any]) -> BaseException:
         name, arguments = content["type"], content["args"]
-        if name in _OWN:
-            return _OWN[name](*arguments)
+        if name in _BUILTIN_ERRORS:
+            return _BUILTIN_ERRORS[name](*arguments)
         kind = _named(name, self.errors)
         if kind is None:
             shown = ", ".join(map(repr, arguments))
@@ -103,13 +103,13 @@ def has_method(machine: object, name: str) -> bool:
     return callable(getattr(type(machine), name, None))
 
 
-class MessagesByObject:
-    """The messages of each object, by its name. Those under None also serve for every unknown name."""
+class ProtocolsByObject:
+    """The protocol of each object by name. The one under None is the fallback for unknown names."""
 
-    def __init__(self, known: Mapping[str | None, Messages]) -> None:
-        self._known = {None: Messages(None), **known}
+    def __init__(self, known: Mapping[str | None, MachineProtocol]) -> None:
+        self._known = {None: MachineProtocol(None), **known}
 
-    def __getitem__(self, name: str | None) -> Messages:
+    def __getitem__(self, name: str | None) -> MachineProtocol:
         return self._known.get(name) or self._known[None]
 
 

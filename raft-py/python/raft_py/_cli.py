@@ -18,8 +18,8 @@ def main() -> int:
 
 
 def _started_by() -> tuple[list[str], list[str]]:
-    """Returns the words that the user has typed, and the command that starts this program again. `cluster`
-    starts its nodes with it."""
+    """Returns the program name as the user typed it, and the command that starts this program again.
+    `cluster` starts its nodes with it."""
     if getattr(sys.modules["__main__"], "__spec__", None) is not None:
         return ["python", "-m", "raft_py"], [sys.executable, "-m", "raft_py"]
     return [sys.argv[0]], [sys.executable, str(Path(sys.argv[0]).absolute())]

@@ -1,4 +1,4 @@
-//! Makes blocking calls without the GIL. They end with an answer, at the deadline, on a signal, or when the
+//! Makes blocking calls without the GIL. They end with a response, at the deadline, on a signal, or when the
 //! interpreter exits.
 
 use std::sync::OnceLock;
@@ -11,27 +11,27 @@ use raft_fork::sync::Mutex;
 use raft_node::blocking::{Call, Failure, FailureCode};
 use raft_node::client::Consistency;
 
-use crate::errors::raised;
+use crate::errors::to_py_err;
 
 /// The thread in which the interpreter exits. Calls in all other threads, which must be daemons, end then.
-static LEAVING: OnceLock<ThreadId> = OnceLock::new();
+static EXITING_THREAD: OnceLock<ThreadId> = OnceLock::new();
 
-/// The longest time limit, as in raft-node. Longer ones are reduced to it, also `inf`.
-const LONGEST: Duration = Duration::from_secs(24 * 3600);
+/// The maximum timeout, as in raft-node. Longer ones are capped, also `inf`.
+const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// Ends the calls of all other threads. Called when the interpreter exits.
 #[pyfunction]
 pub(crate) fn leave() {
-    let _ = LEAVING.set(thread::current().id());
+    let _ = EXITING_THREAD.set(thread::current().id());
 }
 
 /// Whether the interpreter exits.
-pub(crate) fn is_leaving() -> bool {
-    LEAVING.get().is_some()
+pub(crate) fn is_exiting() -> bool {
+    EXITING_THREAD.get().is_some()
 }
 
-fn is_left_behind() -> bool {
-    LEAVING.get().is_some_and(|leaving| *leaving != thread::current().id())
+fn is_daemon_at_exit() -> bool {
+    EXITING_THREAD.get().is_some_and(|leaving| *leaving != thread::current().id())
 }
 
 /// The options of a call from Python.
@@ -43,7 +43,7 @@ pub(crate) struct Options {
 
 /// Parses the options of a call.
 pub(crate) fn options(py: Python<'_>, timeout: Option<f64>, consistency: Option<&str>) -> PyResult<Options> {
-    let raise = |failure| raised(py, failure);
+    let raise = |failure| to_py_err(py, failure);
     Ok(Options {
         timeout: timeout.map(read_timeout).transpose().map_err(raise)?,
         consistency: consistency.map(read_consistency).transpose().map_err(raise)?,
@@ -61,10 +61,10 @@ fn read_consistency(word: &str) -> Result<Consistency, Failure> {
     }
 }
 
-/// Parses a time limit in seconds.
+/// Parses a timeout in seconds.
 fn read_timeout(given: f64) -> Result<Duration, Failure> {
-    if given > LONGEST.as_secs_f64() {
-        return Ok(LONGEST);
+    if given > MAX_TIMEOUT.as_secs_f64() {
+        return Ok(MAX_TIMEOUT);
     }
     match Duration::try_from_secs_f64(given) {
         Ok(time) if !time.is_zero() => Ok(time),
@@ -98,10 +98,10 @@ pub(crate) fn blocking_while<T: Send>(
     if let Some(error) = error.into_inner() {
         return Err(error);
     }
-    done.map_err(|failure| match is_left_behind() {
+    done.map_err(|failure| match is_daemon_at_exit() {
         // The interpreter is exiting, and `threading` ignores this exception.
         true => PySystemExit::new_err(()),
-        false => raised(py, failure),
+        false => to_py_err(py, failure),
     })
 }
 
@@ -109,7 +109,7 @@ pub(crate) fn blocking_while<T: Send>(
 pub(crate) fn while_wanted(wanted: Option<&Py<PyAny>>) -> impl Sync + Fn(Python<'_>) -> PyResult<()> {
     move |py| match wanted {
         Some(wanted) if !wanted.call0(py)?.is_truthy(py)? => {
-            Err(raised(py, Failure::new(FailureCode::Interrupted, "nobody wants the answer any more")))
+            Err(to_py_err(py, Failure::new(FailureCode::Interrupted, "the call was cancelled")))
         }
         _ => Ok(()),
     }
@@ -117,7 +117,7 @@ pub(crate) fn while_wanted(wanted: Option<&Py<PyAny>>) -> impl Sync + Fn(Python<
 
 /// Runs the handlers of pending signals. Python does this only in its main thread.
 fn is_interrupted(error: &Mutex<Option<PyErr>>, check: impl Fn(Python<'_>) -> PyResult<()>) -> bool {
-    if is_left_behind() {
+    if is_daemon_at_exit() {
         return true;
     }
     match Python::try_attach(|py| py.check_signals().and_then(|()| check(py))) {

@@ -1,4 +1,5 @@
-"""Runs a state machine of the program. The native module calls `Host` from one thread of the node."""
+"""Adapts a Python state machine to the native module. The native module calls `MachineHost` from one thread
+of the node."""
 
 from __future__ import annotations
 
@@ -12,24 +13,33 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any
 
-from raft_py._codec import Unreadable
-from raft_py._comparison import Comparison, Marks, marks
+from raft_py._codec import DecodeError
+from raft_py._divergence import DivergenceDetector, StateHashes, hash_state
 from raft_py._errors import BadRequestError, ConfigError
-from raft_py._log import tell
-from raft_py._messages import Messages, has_method, setting
-from raft_py._replicated import AT_ONCE, Calls, here, is_replicated, misnamed, newest, parts_of, waits
+from raft_py._log import warn_in_background
+from raft_py._machine_protocol import MachineProtocol, has_method, setting
+from raft_py._replicated import (
+    MUST_BE_SYNCHRONOUS,
+    MethodDispatcher,
+    context,
+    find_misnamed_method,
+    is_async_or_generator,
+    is_replicated,
+    newest_method_version,
+    parts_of,
+)
 
-NAME = re.compile(r"[A-Za-z0-9._-]{1,64}")
+OBJECT_NAME = re.compile(r"[A-Za-z0-9._-]{1,64}")
 # Up to this log index, the state is checked after every command.
-_FIRST = 16
+_ALWAYS_CHECKED_ENTRIES = 16
 # The longest state that is compared with that of other nodes, in bytes.
-_COMPARED = 1 << 20
+_MAX_COMPARED_BYTES = 1 << 20
 # How many calls of a method are compared, and of how many methods. Clients can send any name.
-_CALLS = 3
-_METHODS = 256
+_SAMPLES_PER_METHOD = 3
+_MAX_SAMPLED_METHODS = 256
 
 
-class Host:
+class MachineHost:
     """A state machine as the native module uses it: everything that it takes and returns is encoded.
 
     A method that raises stops the node. The text of the exception is the reason that the node gives.
@@ -44,9 +54,9 @@ class Host:
         self._parts = dict(sorted(parts_of(machine).items()))
         if not self._parts:
             raise ConfigError("state_machine is an empty dictionary: give it the objects to replicate")
-        self._runs = _runnable(self._parts)
-        self.messages = Messages(machine)
-        self.name, self.version = _described(self._parts, on)
+        self._dispatcher = _create_dispatcher(self._parts)
+        self.protocol = MachineProtocol(machine)
+        self.name, self.version = _name_and_version(self._parts, on)
         self.index = 0
         """The log index of the last command that reached the state machine."""
         self.running = 1
@@ -55,12 +65,12 @@ class Host:
         """Whether a node has run with this state machine."""
         self.failure = ""
         """Why a command or a snapshot has stopped the node."""
-        self.comparison: Comparison | None = None
+        self.detector: DivergenceDetector | None = None
         """Compares the state with that of other nodes. A simulation does that itself."""
-        self._compared: dict[tuple[str, str], int] = {}
+        self._samples_by_method: dict[tuple[str, str], int] = {}
         self._applied = 0
-        # Those who wait for news, each with a lock of its own. The node never waits for a lock that others
-        # take: Ctrl-C could end its owner before it gives the lock back.
+        # One lock per thread that waits for an applied index. The node never waits for a shared lock: Ctrl-C
+        # could interrupt its owner before the release.
         self._waiting: deque[threading.Lock] = deque()
         self._first = [
             (name, set(vars(part)))
@@ -71,64 +81,68 @@ class Host:
         self._length = 0
         try:
             self._initial = self.snapshot()
-        except Stop as stop:
+        except MachineFailure as stop:
             raise TypeError(
                 f"{self.name} cannot be replicated: {stop.__cause__}. Its methods snapshot(self) and "
                 "restore(self, state) can give its state another form"
             ) from None
 
     def reset(self) -> None:
-        """Returns to the state at the beginning. The node then restores its snapshot and its log."""
+        """Restores the initial state. The node then restores its snapshot and its log."""
         self.failure = ""
-        if self.comparison:  # The program may have defined functions again.
-            self.comparison = Comparison(self.messages.owners)
-            self._compared.clear()
+        if self.detector:  # The program may have defined functions again.
+            self.detector = DivergenceDetector(self.protocol.owners)
+            self._samples_by_method.clear()
         self.restore(self._initial)
 
     @property
     def complaint(self) -> str | None:
-        """What is wrong, although the node goes on."""
-        return None if self.comparison is None else self.comparison.complaint
+        """A problem that `why` reports while the node continues."""
+        return None if self.detector is None else self.detector.complaint
 
     def apply(self, batch: Sequence[tuple[int, bytes]]) -> list[bytes]:
-        """Applies commands, each with its log index, and returns their answers."""
-        answers = []
-        with here.doing("apply", self):
+        """Applies commands, each with its log index, and returns their results."""
+        results = []
+        with context.entered("apply", self):
             for index, command in batch:
                 before, self.index = self.index, index
                 is_due = self._is_due(before)
-                answers.append(self._apply(command, is_due))
+                results.append(self._apply(command, is_due))
                 if is_due:
                     self.snapshot()
-        self._tell()
-        return answers
+        self._notify_waiters()
+        return results
 
     def _is_due(self, before: int) -> bool:
         """Whether to check that a snapshot can contain the state: after the first commands, and each time the
         log has doubled. If it cannot, all nodes stop at the same command, and early.
 
-        A command with a TypeError for its caller is no way out. Nodes with corrected code would carry it out
-        when they read their log, and then differ from the others.
+        A command with a TypeError for its caller is not an alternative. Nodes with corrected code would
+        execute it on replay, and then differ from the others.
         """
-        is_turn = self.index <= _FIRST or self.index.bit_length() > before.bit_length()
-        return is_turn and self.index << 16 > len(self._initial)  # Each check of a large state takes long.
+        is_checkpoint = self.index <= _ALWAYS_CHECKED_ENTRIES or self.index.bit_length() > before.bit_length()
+        return is_checkpoint and self.index << 16 > len(
+            self._initial
+        )  # Each check of a large state takes long.
 
     def _apply(self, data: bytes, is_due: bool) -> bytes:
-        messages = self.messages
-        if self.comparison and (differing := self.comparison.differs(data)):
-            return messages.error(BadRequestError(f"this node differs: {differing}"))
+        protocol = self.protocol
+        if self.detector and (differing := self.detector.differs(data)):
+            return protocol.error(BadRequestError(f"this node differs: {differing}"))
         try:
-            command = messages.codec.decode(data)
-        except Unreadable as error:
+            command = protocol.codec.decode(data)
+        except DecodeError as error:
             # Clients can send anything. That must not stop the cluster.
-            if error.misfit:
-                why = error.misfit
-                tell(f"The command at log index {self.index} has no effect: {why}", once=why.split()[0])
-            return messages.error(BadRequestError(f"the command cannot be read: {error}"))
+            if error.mismatch:
+                why = error.mismatch
+                warn_in_background(
+                    f"The command at log index {self.index} has no effect: {why}", once=why.split()[0]
+                )
+            return protocol.error(BadRequestError(f"the command cannot be read: {error}"))
         try:
-            answer = self._run(command, is_due)
-        except messages.errors as error:
-            return messages.error(error)
+            result = self._run(command, is_due)
+        except protocol.errors as error:
+            return protocol.error(error)
         except BaseException as error:
             where = f"apply, for the command at log index {self.index},"
             why = "The same command stops every node, and would stop it again at each restart. "
@@ -136,58 +150,58 @@ class Host:
             self.failure = str(stop)
             raise stop from error
         try:
-            return messages.codec.encode(answer, "the answer of apply")
+            return protocol.codec.encode(result, "the answer of apply")
         except TypeError as error:
-            return messages.error(TypeError(f"the command was applied, but {error}"))
+            return protocol.error(TypeError(f"the command was applied, but {error}"))
 
     def _run(self, command: Any, is_due: bool) -> Any:
         """Applies a command. Keeps what it changes if the state is checked anyway, and for the first calls of
         each method."""
         call = _call_of(command)
-        count = self._compared.get(call, 0)
-        is_new = count < _CALLS and len(self._compared) < _METHODS
-        if not (is_due or is_new) or self.comparison is None or self._length > _COMPARED:
-            return self._runs.apply(command)
-        self._compared[call] = count + 1
-        before = self._marks()
-        answer = self._runs.apply(command)
-        if before is not None and (after := self._marks()) is not None:
-            self.comparison.remember(self.index, f"{call[1]}()" if call[1] else "a command", before, after)
-        return answer
+        count = self._samples_by_method.get(call, 0)
+        is_new = count < _SAMPLES_PER_METHOD and len(self._samples_by_method) < _MAX_SAMPLED_METHODS
+        if not (is_due or is_new) or self.detector is None or self._length > _MAX_COMPARED_BYTES:
+            return self._dispatcher.apply(command)
+        self._samples_by_method[call] = count + 1
+        before = self._hash_state()
+        result = self._dispatcher.apply(command)
+        if before is not None and (after := self._hash_state()) is not None:
+            self.detector.remember(self.index, f"{call[1]}()" if call[1] else "a command", before, after)
+        return result
 
-    def _marks(self) -> Marks | None:
+    def _hash_state(self) -> StateHashes | None:
         try:
-            with here.doing("snapshot", self):
-                return marks(self._parts, self.messages.codec.plain)
+            with context.entered("snapshot", self):
+                return hash_state(self._parts, self.protocol.codec.plain)
         except Exception:
             return None  # The next snapshot says what is wrong with the state.
 
     def query(self, question: bytes) -> bytes:
-        """Answers a question. No exception of the state machine stops the node."""
-        messages = self.messages
+        """Runs a query. No exception of the state machine stops the node."""
+        protocol = self.protocol
         try:
-            with here.doing("query", self):
-                asked = messages.codec.decode(question)
-                if not has_method(self._runs, "query"):
+            with context.entered("query", self):
+                decoded = protocol.codec.decode(question)
+                if not has_method(self._dispatcher, "query"):
                     raise BadRequestError(f"{self.name} has no method query, so it answers no questions")
-                return messages.codec.encode(self._runs.query(asked), "the answer of query")
-        except Unreadable as error:
-            return messages.error(BadRequestError(f"the question cannot be read: {error}"))
-        except messages.errors as error:
-            return messages.error(error)
+                return protocol.codec.encode(self._dispatcher.query(decoded), "the answer of query")
+        except DecodeError as error:
+            return protocol.error(BadRequestError(f"the question cannot be read: {error}"))
+        except protocol.errors as error:
+            return protocol.error(error)
         except BaseException as error:
-            return messages.error(BadRequestError(f"query failed: {_shown(error)}"))
+            return protocol.error(BadRequestError(f"query failed: {_describe_error(error)}"))
 
     def snapshot(self) -> bytes:
         """Returns the state."""
         try:
-            with here.doing("snapshot", self):
+            with context.entered("snapshot", self):
                 states = [self._encoded(name, part) for name, part in self._parts.items()]
                 deleted = {
                     name: sorted(first - vars(self._parts[name]).keys()) for name, first in self._first
                 }
             if any(deleted.values()):
-                states.append(self.messages.codec.encode(deleted, "the names of deleted attributes"))
+                states.append(self.protocol.codec.encode(deleted, "the names of deleted attributes"))
             head = b"%d" % self.index if self.running == 1 else b"[%d,%d]" % (self.index, self.running)
             state = b"[%b,%b]" % (head, b",".join(states))
             self._length = len(state)
@@ -201,20 +215,22 @@ class Host:
     def restore(self, snapshot: bytes) -> None:
         """Replaces the state."""
         try:
-            head, *states = self.messages.codec.decode(snapshot, is_state=True)
+            head, *states = self.protocol.codec.decode(snapshot, is_state=True)
             index, running = head if isinstance(head, list) else (head, 1)
-            _, *first = self.messages.codec.decode(self._initial, is_state=True)
+            _, *first = self.protocol.codec.decode(self._initial, is_state=True)
             deleted = states.pop() if len(states) > len(self._parts) else {}
-            with here.doing("apply", self):
+            with context.entered("apply", self):
                 for (name, part), state, new in zip(self._parts.items(), states, first):
                     _set_state(part, state, new, deleted.get(name, ()))
-        except Unreadable as error:
+        except DecodeError as error:
             why = f"{self.name} cannot read its snapshot: {error}"
-            raise Stop(f"{why}. Correct the code of {self.name}, and restart the node with it") from None
+            raise MachineFailure(
+                f"{why}. Correct the code of {self.name}, and restart the node with it"
+            ) from None
         except BaseException as error:
             raise self._stop("restore", error, "the") from error
         self.index, self.running, self._length = index, running, len(snapshot)
-        self._tell()
+        self._notify_waiters()
 
     def run_version(self, version: int) -> None:
         """Switches to another version of the behaviour. All nodes do this at the same command.
@@ -223,7 +239,7 @@ class Host:
         """
         before, self.running = self.running, version
         try:
-            with here.doing("apply", self):
+            with context.entered("apply", self):
                 for part in self._parts.values():
                     own = min(version, setting(part, "version") or 1)
                     if own > before and has_method(part, "run_version"):
@@ -234,35 +250,35 @@ class Host:
     def _encoded(self, name: str, part: Any) -> bytes:
         # Sorted, because a node that has restored a snapshot may have them in another order.
         state = part.snapshot() if has_method(part, "snapshot") else dict(sorted(vars(part).items()))
-        return self.messages.codec.encode(state, f"the state of {name or self.name}", is_state=True)
+        return self.protocol.codec.encode(state, f"the state of {name or self.name}", is_state=True)
 
-    def _stop(self, where: str, error: BaseException, which: str, why: str = "") -> Stop:
-        trace = "".join(traceback.format_exception(type(error), error, _frames(error))).rstrip()
-        return Stop(
-            f"{self.name}.{where} raised {_shown(error)}. {why}Correct the code of {self.name}, and restart "
-            f"{which} node with it.\n{trace}"
+    def _stop(self, where: str, error: BaseException, which: str, why: str = "") -> MachineFailure:
+        trace = "".join(traceback.format_exception(type(error), error, _user_traceback(error))).rstrip()
+        return MachineFailure(
+            f"{self.name}.{where} raised {_describe_error(error)}. {why}Correct the code of {self.name}, "
+            f"and restart {which} node with it.\n{trace}"
         )
 
-    def _tell(self) -> None:
+    def _notify_waiters(self) -> None:
         self._applied = self.index
         while self._waiting:
             self._waiting.popleft().release()
 
-    def check_free(self) -> None:
+    def check_no_deadlock(self) -> None:
         """Raises RuntimeError if the current thread must not wait for the state machine."""
 
     def wait_for(self, index: int, timeout: float, is_running: Callable[[], bool]) -> None:
         """Waits until the command at a log index was applied here."""
         until = time.monotonic() + timeout
         while self._applied < index and is_running() and (left := until - time.monotonic()) > 0:
-            news = threading.Lock()
-            news.acquire()
-            self._waiting.append(news)
+            wakeup = threading.Lock()
+            wakeup.acquire()
+            self._waiting.append(wakeup)
             if self._applied < index:
-                news.acquire(timeout=min(left, 0.05))
+                wakeup.acquire(timeout=min(left, 0.05))
 
 
-class Stop(Exception):
+class MachineFailure(Exception):
     """Stops the node. The text is the reason."""
 
 
@@ -273,7 +289,7 @@ def _call_of(command: Any) -> tuple[str, str]:
     return str(command.get("on", ""))[:64], command["call"][:64]
 
 
-def _frames(error: BaseException) -> TracebackType | None:
+def _user_traceback(error: BaseException) -> TracebackType | None:
     """Returns the traceback from the first frame on that is not of this package."""
     frames = error.__traceback__
     while frames and Path(frames.tb_frame.f_code.co_filename).parent == Path(__file__).parent:
@@ -281,7 +297,7 @@ def _frames(error: BaseException) -> TracebackType | None:
     return frames or error.__traceback__
 
 
-def _shown(error: BaseException) -> str:
+def _describe_error(error: BaseException) -> str:
     try:
         text = str(error)
     except Exception:
@@ -289,7 +305,7 @@ def _shown(error: BaseException) -> str:
     return f"{type(error).__name__}: {text}" if text else type(error).__name__
 
 
-def _runnable(parts: Mapping[str, Any]) -> Any:
+def _create_dispatcher(parts: Mapping[str, Any]) -> Any:
     """Returns an object with `apply`: the state machine, or what calls its `@replicated` methods."""
     for part in parts.values():
         if isinstance(part, type):
@@ -299,29 +315,29 @@ def _runnable(parts: Mapping[str, Any]) -> Any:
                 f"a {type(part).__name__} cannot be replicated: it needs a method apply(self, command), or "
                 "@replicated before each method that changes it"
             )
-        if not is_replicated(part) and waits(part.apply):
-            raise ConfigError(f"{type(part).__name__}.apply cannot be used: {AT_ONCE}")
-        if found := misnamed(part):
+        if not is_replicated(part) and is_async_or_generator(part.apply):
+            raise ConfigError(f"{type(part).__name__}.apply cannot be used: {MUST_BE_SYNCHRONOUS}")
+        if found := find_misnamed_method(part):
             attribute, name = found
             raise ConfigError(
                 f"{type(part).__name__}.{attribute} is a @replicated function that calls itself {name!r}, so "
                 f"nodes cannot find it: write it as `def {attribute}`, and use functools.wraps in decorators"
             )
     only = parts.get("")
-    return Calls(parts) if only is None or is_replicated(only) else only
+    return MethodDispatcher(parts) if only is None or is_replicated(only) else only
 
 
-def _described(parts: Mapping[str, Any], on: str | None) -> tuple[str, int]:
+def _name_and_version(parts: Mapping[str, Any], on: str | None) -> tuple[str, int]:
     """Returns the name and the version."""
     names = [name or setting(part, "name") or type(part).__name__ for name, part in parts.items()]
     name = on or "-".join(sorted(names))
-    if not NAME.fullmatch(name):
+    if not OBJECT_NAME.fullmatch(name):
         raise ConfigError(
             f"the state machine cannot be named {name!r}: give the class an attribute name, with up to 64 "
             "letters of A-Z a-z, digits, dots, underscores and hyphens"
         )
     version: int = max(setting(part, "version") or 1 for part in parts.values())
-    since = max(map(newest, parts.values()))
+    since = max(map(newest_method_version, parts.values()))
     if since > version:
         raise ConfigError(f"{name} has a method with since={since}: give the class version = {since}")
     if version > 1 >= since and not any(has_method(part, "run_version") for part in parts.values()):

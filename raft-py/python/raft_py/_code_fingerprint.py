@@ -1,5 +1,5 @@
-"""Tells which code a state machine runs. Only nodes with the same code can be compared: while nodes are
-restarted with new code, their objects may differ, as when a class has a new field."""
+"""Fingerprints a state machine's code. Only replicas with the same code can be compared: during a rolling
+upgrade their states may legitimately differ, for example by a new field."""
 
 from __future__ import annotations
 
@@ -21,28 +21,28 @@ _numbers: WeakKeyDictionary[Any, int] = WeakKeyDictionary()
 _next = itertools.count()
 
 
-class Program(NamedTuple):
+class CodeFingerprint(NamedTuple):
     """The code of one node's state machine."""
 
     process: str
     """The process in which it runs."""
     defined: str
-    """Which classes and functions it has there."""
+    """A hash of the identities of its classes and functions in that process."""
     files: str
     """A hash of the files that the process has loaded, or "" if the code is in no file."""
 
-    def is_beside(self, other: Program) -> bool:
+    def is_same_process(self, other: CodeFingerprint) -> bool:
         """Whether both run in one process. Then they also have the same settings."""
         return self.process == other.process
 
-    def is_same(self, other: Program) -> bool:
+    def is_same(self, other: CodeFingerprint) -> bool:
         """Whether both certainly have the same code."""
-        if self.is_beside(other):
+        if self.is_same_process(other):
             return self.defined == other.defined
         return self.files == other.files != ""
 
 
-def program_of(owners: Iterable[type]) -> Program:
+def fingerprint_of(owners: Iterable[type]) -> CodeFingerprint:
     """Returns the code of a state machine with these classes."""
     modules = {base.__module__ for owner in owners for base in owner.__mro__ if base is not object}
     found: list[Any] = [*owners]
@@ -51,7 +51,7 @@ def program_of(owners: Iterable[type]) -> Program:
         found += [value for value in values if isinstance(value, (type, FunctionType))]
     numbers = [_numbers.setdefault(value, next(_next)) for value in found]
     # A forked child has the same _PROCESS.
-    return Program(f"{_PROCESS} {os.getpid()}", _hash(repr(numbers).encode()), _files(modules))
+    return CodeFingerprint(f"{_PROCESS} {os.getpid()}", _hash(repr(numbers).encode()), _files(modules))
 
 
 def _files(modules: Iterable[str]) -> str:
@@ -77,7 +77,7 @@ def _file(module: str, name: str) -> str:
     file = Path(name)
     if not file.is_file():  # It is in an archive.
         return _hash(sys.modules[module].__spec__.loader.get_data(name))  # type: ignore[union-attr]
-    # Compiled libraries are long.
+    # Compiled libraries are too large to hash.
     return _hash(file.read_bytes()) if file.suffix in (".py", ".pyc") else str(file.stat().st_size)
 
 

@@ -10,15 +10,15 @@ use raft_node::machine::StateMachine;
 use raft_sim::Dice;
 use raft_sim::own::{Failure, Trial};
 
-use crate::machine::{Machine, Raised, bytes, keep_interrupt};
+use crate::machine::{Machine, PendingException, bytes, save_interrupt};
 
 /// Ends the trial with this reason, without printing a panic.
 fn fail(reason: String) -> ! {
     resume_unwind(Box::new(reason))
 }
 
-/// Returns a function that draws a command or a question. After an exception, it returns empty ones.
-fn drawn_by(draw: Py<PyAny>, raised: Raised) -> impl FnMut(&mut Dice) -> Bytes + 'static {
+/// Returns a function that generates a command or a query. After an exception, it returns empty ones.
+fn generator(draw: Py<PyAny>, raised: PendingException) -> impl FnMut(&mut Dice) -> Bytes + 'static {
     move |dice| {
         let drawn = Python::attach(|py| bytes(&draw.bind(py).call1((dice.next(),))?));
         drawn.unwrap_or_else(|error| {
@@ -29,15 +29,15 @@ fn drawn_by(draw: Py<PyAny>, raised: Raised) -> impl FnMut(&mut Dice) -> Bytes +
 }
 
 /// Returns what a run has returned, or the exception that has ended it.
-fn result_of<T>(run: Result<T, Failure>, raised: &Raised) -> PyResult<T> {
+fn result_of<T>(run: Result<T, Failure>, raised: &PendingException) -> PyResult<T> {
     match raised.lock().take() {
         Some(error) => Err(error),
         None => run.map_err(|Failure { seed, message, .. }| PyAssertionError::new_err((seed, message))),
     }
 }
 
-/// Runs these seeds. `make` returns a new `Host`; `draw` and `ask` return an encoded command and question.
-/// Returns how many commands were answered, and a number that depends on all answers.
+/// Runs these seeds. `make` returns a new `Host`; `draw` and `ask` return an encoded command and query.
+/// Returns how many commands completed, and a hash of all results.
 #[pyfunction]
 #[pyo3(signature = (make, draw, ask, version, seeds, on_disk=false))]
 pub(crate) fn simulate(
@@ -49,18 +49,18 @@ pub(crate) fn simulate(
     seeds: Vec<u64>,
     on_disk: bool,
 ) -> PyResult<(u64, u64)> {
-    let raised = Raised::default();
+    let raised = PendingException::default();
     let kept = raised.clone();
     let machine = move |folder: &Path| -> Box<dyn StateMachine> {
         let made = Python::attach(|py| {
             let made = make.bind(py).call0().and_then(|host| Machine::new(&host));
-            made.inspect_err(|error| keep_interrupt(py, &kept, error))
+            made.inspect_err(|error| save_interrupt(py, &kept, error))
         });
         let mut made = made.unwrap_or_else(|error| fail(format!("the class raised {error}")));
         made.raised = kept.clone();
         made.into_simulated(folder)
     };
-    let draw = drawn_by(draw, raised.clone());
+    let draw = generator(draw, raised.clone());
     let trial = if on_disk {
         Trial::on_disk(machine, draw)
     } else {
@@ -68,7 +68,7 @@ pub(crate) fn simulate(
     };
     let mut trial = trial.with_version(version);
     if let Some(ask) = ask {
-        trial = trial.with_queries(drawn_by(ask, raised.clone()));
+        trial = trial.with_queries(generator(ask, raised.clone()));
     }
     let mut answered = 0;
     let mut trace = 0_u64;

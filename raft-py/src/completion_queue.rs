@@ -1,5 +1,5 @@
-//! Brings the results of calls to an event loop. The client's thread never runs Python: while the loop is
-//! busy, it would have to wait for the GIL, and nobody would read or write the sockets.
+//! Delivers the results of calls to an asyncio event loop. The client's thread never runs Python: while the
+//! loop is busy, it would have to wait for the GIL, and nobody would read or write the sockets.
 
 use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::sync::Arc;
@@ -9,29 +9,29 @@ use pyo3::intern;
 use pyo3::prelude::*;
 use raft_node::blocking::Mailbox;
 
-use crate::errors::raised;
+use crate::errors::to_py_err;
 
 /// Creates the result of a call in Python.
-pub(crate) type Translate = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
+pub(crate) type ToPyResult = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
 
 /// The results for one event loop. The loop watches `fileno`, and then calls `settle`.
-#[pyclass(frozen, module = "raft_py._native")]
-pub(crate) struct Results(Arc<Arrived>);
+#[pyclass(frozen, name = "Results", module = "raft_py._native")]
+pub(crate) struct CompletionQueue(Arc<Completions>);
 
 /// The results that the event loop has not taken, each with its future.
-type Arrived = Mailbox<(Py<PyAny>, Translate)>;
+type Completions = Mailbox<(Py<PyAny>, ToPyResult)>;
 
-impl Results {
-    pub(crate) fn arrived(&self) -> Arc<Arrived> {
+impl CompletionQueue {
+    pub(crate) fn arrived(&self) -> Arc<Completions> {
         Arc::clone(&self.0)
     }
 }
 
 #[pymethods]
-impl Results {
+impl CompletionQueue {
     #[new]
-    fn new(py: Python<'_>) -> PyResult<Results> {
-        Ok(Results(Arc::new(Mailbox::new().map_err(|failure| raised(py, failure))?)))
+    fn new(py: Python<'_>) -> PyResult<CompletionQueue> {
+        Ok(CompletionQueue(Arc::new(Mailbox::new().map_err(|failure| to_py_err(py, failure))?)))
     }
 
     fn fileno(&self) -> i32 {
@@ -57,7 +57,7 @@ impl Results {
     }
 }
 
-fn settle_one(future: &Bound<'_, PyAny>, translate: Translate) -> PyResult<()> {
+fn settle_one(future: &Bound<'_, PyAny>, translate: ToPyResult) -> PyResult<()> {
     let py = future.py();
     let is_done = || future.call_method0(intern!(py, "done"))?.is_truthy();
     if is_done()? {

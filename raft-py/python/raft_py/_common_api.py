@@ -1,6 +1,6 @@
-"""The calls that are written once for `RaftNode`, `RaftClient` and `AsyncRaftClient`.
+"""The methods shared by `RaftNode`, `RaftClient` and `AsyncRaftClient`.
 
-To add one, write it in `Calls`, and give it a line in `BlockingCalls`.
+To add one, write it in `CommonApi`, and give it a line in `BlockingCommonApi`.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class OfProcess:
-    """What belongs to one process, with its connections and threads."""
+class ProcessLocal:
+    """An object whose connections and threads belong to one process, so it cannot be pickled."""
 
     __slots__ = ()
 
@@ -35,12 +35,12 @@ class OfProcess:
         raise TypeError(f"a {type(self).__name__} cannot be pickled: create one in each process")
 
 
-class Calls(OfProcess):
+class CommonApi(ProcessLocal):
     """The calls as coroutines. `AsyncRaftClient` inherits them."""
 
     __slots__ = ()
 
-    def _ask(self, request: Request[T], timeout: float | None) -> Awaitable[T]:
+    def _send_request(self, request: Request[T], timeout: float | None) -> Awaitable[T]:
         """Sends a request of the HTTP API."""
         raise NotImplementedError
 
@@ -83,16 +83,16 @@ class Calls(OfProcess):
         and returns their number. The conditions and errors are those of `set`."""
         if key is not None and prefix is None and if_revision is None and if_value is ...:
             return bool(await self._call("delete", key, timeout))
-        count = await self._ask(_requests.delete(key, prefix, if_revision, if_value), timeout)
+        count = await self._send_request(_requests.delete(key, prefix, if_revision, if_value), timeout)
         return count if key is None else count > 0
 
     async def increment(self, key: str, by: int = 1, *, timeout: float | None = None) -> int:
-        """Adds to the whole number at a key, and returns the new number. A key that is not set counts as 0.
+        """Adds to the integer at a key, and returns the new number. A key that is not set counts as 0.
 
         Raises:
             ConflictError: the key holds something else, or the number would leave the range of 64 bits.
         """
-        return await self._ask(_requests.increment(key, by), timeout)
+        return await self._send_request(_requests.increment(key, by), timeout)
 
     async def txn(
         self,
@@ -110,7 +110,7 @@ class Calls(OfProcess):
             TooLargeError: a key or value is too large, and nothing was done. Or the transaction has read more
                 than 8 MiB: then `maybe_happened` is true if it also wrote.
         """
-        return await self._ask(_requests.transact(conditions, then, otherwise), timeout)
+        return await self._send_request(_requests.transact(conditions, then, otherwise), timeout)
 
     async def keys(
         self, prefix: str = "", *, consistency: Consistency | None = None, timeout: float | None = None
@@ -121,7 +121,7 @@ class Calls(OfProcess):
 
     async def status(self, *, timeout: float | None = None) -> Status:
         """Returns the node's view of itself and its cluster. For a client, this is the first node that
-        answers."""
+        responds."""
         return cast(Status, await self._call("status", timeout))
 
     async def explain(self, *, timeout: float | None = None) -> Explanation:
@@ -134,19 +134,21 @@ class Calls(OfProcess):
 
         Args:
             to: the new leader; by default the voter with the most complete log.
-            timeout: the time limit in seconds.
+            timeout: the timeout in seconds.
 
         Raises:
             ConflictError: the leader keeps leading, or another server was elected. The message says why.
             OutcomeUnknownError: it may have happened, or may still happen.
         """
         to = None if to is None else _requests.text("id", to)
-        request = _requests.order("/api/transfer", lambda answer: str(answer["leader_id"]), node_id=to)
-        return await self._ask(request, timeout)
+        request = _requests.admin_request(
+            "/api/transfer", lambda response: str(response["leader_id"]), node_id=to
+        )
+        return await self._send_request(request, timeout)
 
     async def members(self, *, timeout: float | None = None) -> Members:
         """Returns the members of the cluster, from the same node as `status`."""
-        return cast(Members, await self._ask(_requests.report("/api/members"), timeout))
+        return cast(Members, await self._send_request(_requests.get_document("/api/members"), timeout))
 
     async def add_member(
         self,
@@ -167,32 +169,35 @@ class Calls(OfProcess):
             learner: add it without a vote. Then this waits only until it is a member.
             priority: members with a higher priority are preferred as leader.
             replaces: a voter that it replaces.
-            timeout: the time limit in seconds.
+            timeout: the timeout in seconds.
 
         Raises:
             ConflictError: the leader refuses the change. The message says why.
-            OutcomeUnknownError, RaftTimeoutError: the change may go on. Call this again to wait for it.
+            OutcomeUnknownError, RaftTimeoutError: the change may still complete. Call this again to wait for
+                it.
         """
         priority = None if priority is None else operator.index(priority)
         request = _requests.change_member(
             node_id, address=address, learner=learner or None, priority=priority, replaces=replaces
         )
-        return await self._ask(request, timeout)
+        return await self._send_request(request, timeout)
 
     async def promote_member(self, node_id: str, *, timeout: float | None = None) -> int:
         """Makes a learner a voter once it has caught up. Returns and raises the same as `add_member`."""
-        return await self._ask(_requests.change_member(node_id, promote=True), timeout)
+        return await self._send_request(_requests.change_member(node_id, promote=True), timeout)
 
     async def set_priority(self, node_id: str, priority: int, *, timeout: float | None = None) -> int:
         """Sets a member's priority, 0 to 255. The cluster prefers the leader with the highest priority.
         Returns and raises the same as `add_member`."""
-        return await self._ask(_requests.change_member(node_id, priority=operator.index(priority)), timeout)
+        return await self._send_request(
+            _requests.change_member(node_id, priority=operator.index(priority)), timeout
+        )
 
     async def remove_member(self, node_id: str, *, force: bool = False, timeout: float | None = None) -> int:
-        """Removes a member. With `force`, does so even if a majority of the remaining members cannot be
-        reached. Then nothing can be written until enough of them are back. Returns and raises the same as
+        """Removes a member. With `force`, does so even if a quorum of the remaining members cannot be
+        reached. Then nothing can be written until a quorum is available. Returns and raises the same as
         `add_member`."""
-        return await self._ask(_requests.remove_member(node_id, force), timeout)
+        return await self._send_request(_requests.remove_member(node_id, force), timeout)
 
     async def snapshot(self, *, timeout: float | None = None) -> Snapshot:
         """Makes all nodes take a snapshot that contains at least everything acknowledged before this call.
@@ -202,24 +207,24 @@ class Calls(OfProcess):
             ConflictError: the leader cannot write a snapshot. The message says why.
             OutcomeUnknownError, RaftTimeoutError: a snapshot may have been taken, or may still be taken.
         """
-        taken = await self._ask(_requests.order("/api/snapshot", dict), timeout)
+        taken = await self._send_request(_requests.admin_request("/api/snapshot", dict), timeout)
         return Snapshot(taken["index"], taken["bytes"], taken["took_ms"])
 
     async def tokens(self, *, timeout: float | None = None) -> Tokens:
         """Returns the access tokens of the cluster, without their secrets. Like `add_token` and
         `revoke_token`, this needs a token with the role `admin`."""
-        return cast(Tokens, await self._ask(_requests.report("/api/tokens"), timeout))
+        return cast(Tokens, await self._send_request(_requests.get_document("/api/tokens"), timeout))
 
     async def add_token(
         self, name: str, role: Role, prefixes: Iterable[str] = (), *, timeout: float | None = None
     ) -> str:
-        """Creates an access token, and returns it. Nobody can read it again.
+        """Creates an access token, and returns it. It cannot be retrieved later.
 
         Args:
             name: the name under which it is listed and revoked: 1 to 64 characters of `A-Za-z0-9_.-`.
-            role: what its owner may do.
-            prefixes: the beginnings of the keys that it is for; by default all keys.
-            timeout: the time limit in seconds.
+            role: its permissions.
+            prefixes: the key prefixes that it may access; by default all keys.
+            timeout: the timeout in seconds.
 
         Raises:
             ConflictError: the name is taken.
@@ -227,15 +232,17 @@ class Calls(OfProcess):
         """
         if isinstance(prefixes, str):
             raise TypeError('prefixes must be a list, such as ["app/"], not a string')
-        request = _requests.order("/api/tokens", dict, name=name, role=role, prefixes=list(prefixes) or None)
-        return str((await self._ask(request, timeout))["token"])
+        request = _requests.admin_request(
+            "/api/tokens", dict, name=name, role=role, prefixes=list(prefixes) or None
+        )
+        return str((await self._send_request(request, timeout))["token"])
 
     async def revoke_token(self, name: str, *, timeout: float | None = None) -> bool:
         """Revokes an access token: the nodes refuse it from now on. Returns whether it existed."""
-        return await self._ask(_requests.revoke_token(name), timeout)
+        return await self._send_request(_requests.revoke_token(name), timeout)
 
 
-def run(work: Coroutine[Any, Any, T]) -> T:
+def run_blocking(work: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine that blocks whenever it waits, and so never yields."""
     try:
         work.send(None)
@@ -246,13 +253,13 @@ def run(work: Coroutine[Any, Any, T]) -> T:
 
 
 def blocking(
-    call: Callable[Concatenate[Calls, _P], Coroutine[Any, Any, T]],
+    call: Callable[Concatenate[CommonApi, _P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[Any, _P], T]:
-    """Makes a blocking method of one of `Calls`, with the same parameters and documentation."""
+    """Creates a blocking method from one of `CommonApi`, with the same parameters and documentation."""
 
     @functools.wraps(call)
     def method(self: Any, /, *arguments: _P.args, **named: _P.kwargs) -> T:
-        return run(call(self, *arguments, **named))
+        return run_blocking(call(self, *arguments, **named))
 
     # Tools such as `unittest.mock` would follow `__wrapped__`, and take the method for a coroutine.
     del method.__wrapped__
@@ -260,24 +267,24 @@ def blocking(
     return method
 
 
-class BlockingCalls(OfProcess):
-    """The same calls for `RaftNode` and `RaftClient`. Their `_ask` and `_call` block."""
+class BlockingCommonApi(ProcessLocal):
+    """The same calls for `RaftNode` and `RaftClient`. Their `_send_request` and `_call` block."""
 
     __slots__ = ()
 
-    item = blocking(Calls.item)
-    increment = blocking(Calls.increment)
-    txn = blocking(Calls.txn)
-    keys = blocking(Calls.keys)
-    status = blocking(Calls.status)
-    explain = blocking(Calls.explain)
-    transfer_leadership = blocking(Calls.transfer_leadership)
-    members = blocking(Calls.members)
-    add_member = blocking(Calls.add_member)
-    promote_member = blocking(Calls.promote_member)
-    set_priority = blocking(Calls.set_priority)
-    remove_member = blocking(Calls.remove_member)
-    snapshot = blocking(Calls.snapshot)
+    item = blocking(CommonApi.item)
+    increment = blocking(CommonApi.increment)
+    txn = blocking(CommonApi.txn)
+    keys = blocking(CommonApi.keys)
+    status = blocking(CommonApi.status)
+    explain = blocking(CommonApi.explain)
+    transfer_leadership = blocking(CommonApi.transfer_leadership)
+    members = blocking(CommonApi.members)
+    add_member = blocking(CommonApi.add_member)
+    promote_member = blocking(CommonApi.promote_member)
+    set_priority = blocking(CommonApi.set_priority)
+    remove_member = blocking(CommonApi.remove_member)
+    snapshot = blocking(CommonApi.snapshot)
 
     if TYPE_CHECKING:  # Type checkers cannot follow overloads through `blocking`.
 
@@ -298,4 +305,4 @@ class BlockingCalls(OfProcess):
         def delete(self, *arguments: Any, **named: Any) -> Any: ...
 
     else:
-        delete = blocking(Calls.delete)
+        delete = blocking(CommonApi.delete)

@@ -19,8 +19,8 @@ _nodes: weakref.WeakSet[RaftNode] = weakref.WeakSet()
 _clients: weakref.WeakSet[AsyncRaftClient] = weakref.WeakSet()
 
 
-def watch_node(node: RaftNode) -> None:
-    """Stops the node at exit if it still runs."""
+def register_node(node: RaftNode) -> None:
+    """Registers a node to be stopped at exit."""
     _nodes.add(node)
 
 
@@ -29,13 +29,13 @@ def has_running_node() -> bool:
     return any(node.is_running for node in list(_nodes))
 
 
-def watch_client(client: AsyncRaftClient) -> None:
-    """Closes the client at exit."""
+def register_client(client: AsyncRaftClient) -> None:
+    """Registers a client to be closed at exit."""
     _clients.add(client)
 
 
 @atexit.register
-def _leave() -> None:
+def _on_exit() -> None:
     _native.leave()
     for client in list(_clients):
         client._native.close()
@@ -50,7 +50,7 @@ def _stop(nodes: list[RaftNode]) -> None:
     # Each node may have to transfer leadership, so stop them at the same time, if threads can still be
     # started.
     threads = [threading.Thread(target=node._stop_at_exit, daemon=True) for node in nodes]
-    # From Python 3.12 on, no threads can be started here. The nodes are then stopped one by one below.
+    # From Python 3.12 on, no threads can be started here. The nodes are then stopped sequentially below.
     with contextlib.suppress(RuntimeError):
         for thread in threads:
             thread.start()

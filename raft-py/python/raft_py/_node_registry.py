@@ -64,7 +64,7 @@ def _hosts_overlap(first: str, second: str) -> bool:
     return one == other or one.is_unspecified or other.is_unspecified
 
 
-def _obstacle(wanted: _Resources, running: list[_Resources]) -> str | None:
+def _start_blocker(wanted: _Resources, running: list[_Resources]) -> str | None:
     """Returns why a node could not start even after replacing the running ones."""
     conflicting = [used for used in running if wanted.conflicts_with(used)]
     for used in conflicting:
@@ -79,7 +79,7 @@ def _obstacle(wanted: _Resources, running: list[_Resources]) -> str | None:
     return None
 
 
-class _Registry:
+class _NodeRegistry:
     def __init__(self) -> None:
         self._nodes: dict[RaftNode, _Resources] = {}
         self._reset_lock()
@@ -97,7 +97,7 @@ class _Registry:
         self._nodes[node] = _Resources.of(node)
 
     def remove(self, node: RaftNode) -> None:
-        """Forgets a node that has stopped."""
+        """Unregisters a node that has stopped."""
         self._nodes.pop(node, None)
 
     def replace_conflicting(self, node: RaftNode) -> str | None:
@@ -106,8 +106,8 @@ class _Registry:
         wanted = _Resources.of(node)
         with self._lock:
             others = [(weakref.ref(other), used) for other, used in self._nodes.copy().items()]
-            if obstacle := _obstacle(wanted, [used for _, used in others]):
-                return obstacle
+            if blocker := _start_blocker(wanted, [used for _, used in others]):
+                return blocker
             for other, used in others:
                 is_replaced = wanted.conflicts_with(used) and self.stop_if_unreferenced(other)
                 if is_replaced and not wanted.has_data_of(used):
@@ -140,4 +140,4 @@ class _Registry:
         return node is None
 
 
-running_nodes = _Registry()
+running_nodes = _NodeRegistry()

@@ -1,4 +1,4 @@
-"""The objects that a node replicates beside the store, and the types by which a client knows them."""
+"""Validates the `state_machine` and `shared` arguments of nodes and clients."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from typing import Any, NoReturn
 
 from raft_py import _native
 from raft_py._errors import ConfigError
-from raft_py._machine import NAME, Host
-from raft_py._messages import Messages, MessagesByObject
-from raft_py._on_disk import host_of
+from raft_py._machine_host import OBJECT_NAME, MachineHost
+from raft_py._machine_protocol import MachineProtocol, ProtocolsByObject
+from raft_py._on_disk import create_host
 from raft_py._replicated import parts_of
 
 _NO_STORE = (
@@ -18,10 +18,10 @@ _NO_STORE = (
 )
 
 
-def hosts_of(state_machine: object | None, shared: Mapping[str, object] | None) -> list[Host]:
+def create_hosts(state_machine: object | None, shared: Mapping[str, object] | None) -> list[MachineHost]:
     """Returns a host for each object of a node."""
-    hosts = [] if state_machine is None else [host_of(state_machine)]
-    hosts += [host_of(machine, name) for name, machine in _checked(shared).items()]
+    hosts = [] if state_machine is None else [create_host(state_machine)]
+    hosts += [create_host(machine, name) for name, machine in _checked(shared).items()]
     if hosts and hosts[0].on is None and hosts[0].name in (shared or ()):
         raise ConfigError(f"shared has the name of state_machine, {hosts[0].name!r}: choose another one")
     parts = [part for host in hosts for part in parts_of(host.machine).values()]
@@ -33,14 +33,14 @@ def hosts_of(state_machine: object | None, shared: Mapping[str, object] | None) 
     return hosts
 
 
-def messages_of(state_machine: object | None, shared: Mapping[str, object] | None) -> MessagesByObject:
+def create_protocols(state_machine: object | None, shared: Mapping[str, object] | None) -> ProtocolsByObject:
     """Returns how a client encodes the calls of each object."""
     machines = [(None, state_machine), *_checked(shared).items()]
-    return MessagesByObject({name: Messages(machine) for name, machine in machines})
+    return ProtocolsByObject({name: MachineProtocol(machine) for name, machine in machines})
 
 
-class NodeInside:
-    """A node as the code of its own objects may use it: only for reports."""
+class RestrictedNode:
+    """The node as seen from inside its own state machines: only status, diagnostics and the member list."""
 
     def __init__(self, node: _native.Node) -> None:
         self.status, self.explain, self._node = node.status, node.explain, node
@@ -61,7 +61,7 @@ def _checked(shared: Mapping[str, object] | None) -> Mapping[str, object]:
     if not isinstance(shared, Mapping) or parts_of(shared) is not shared:
         raise TypeError('shared must be a dictionary of objects, such as {"users": ReplDict()}')
     for name, machine in shared.items():
-        if not (isinstance(name, str) and NAME.fullmatch(name)):
+        if not (isinstance(name, str) and OBJECT_NAME.fullmatch(name)):
             raise ConfigError(
                 f"a shared object cannot be named {name!r}: use 1 to 64 letters of A-Z a-z, digits, dots, "
                 "underscores and hyphens"

@@ -1,0 +1,255 @@
+"""Distributed lock, barrier and queue algorithms, shared by the blocking and async recipes.
+
+Each waiter creates a key with its own lease. The key's creation revision is its position in the wait queue,
+so the order is fair, and a waiter leaves the queue when its process dies.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import re
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
+
+from raft_py import _requests
+from raft_py._errors import (
+    OUTAGE_ERRORS,
+    RETRY_DELAY,
+    CompactedError,
+    ConditionFailedError,
+    ForbiddenError,
+    LeaseNotFoundError,
+    QueueEmptyError,
+    RaftTimeoutError,
+)
+from raft_py._lease import Deadline, RecipeIo, WatchCondition, _LeaseBase, now
+from raft_py._requests import Key, KeyValue
+from raft_py._watch import Change
+
+T = TypeVar("T")
+
+_LOG = logging.getLogger("raft_py.recipes")
+
+# Seconds of outage after which a warning is logged.
+_OUTAGE_WARNING_DELAY = 5.0
+# Seconds between polls by a waiter without a lease, in case the watched node hangs.
+_POLL_INTERVAL = 10.0
+_SIGN_BIT = 1 << 63
+
+
+async def retry_during_outage(io: RecipeIo, deadline: Deadline, attempt: Callable[[], Awaitable[T]]) -> T:
+    """Retries through an outage. After the deadline, raises the last error."""
+    warn_at = now() + _OUTAGE_WARNING_DELAY
+    while True:
+        try:
+            return await attempt()
+        except OUTAGE_ERRORS as error:
+            if deadline.left() <= 0:
+                raise
+            if now() >= warn_at:
+                warn_at = math.inf
+                _LOG.warning("still waiting for the cluster: %s", error)
+        await io.pause(min(RETRY_DELAY, deadline.left()))
+
+
+async def _wait_for_change(
+    io: RecipeIo, condition: WatchCondition, seconds: float, lease: _LeaseBase | None
+) -> list[Change]:
+    """Waits until the condition may be met. Returns the changes of the matching revision, if one was seen.
+
+    With a lease, this takes no longer than the keep-alive interval, so a hung node cannot hide that the lock
+    was released.
+    """
+    poll = _POLL_INTERVAL if lease is None else lease.ttl / 3
+    try:
+        return await io.changes(condition, min(seconds, poll))
+    except (CompactedError, *OUTAGE_ERRORS):
+        await io.pause(min(seconds, RETRY_DELAY))
+        return []
+
+
+def _named_leases(suffix: str) -> set[int]:
+    """Returns the leases that the key `OBJECT_NAME/suffix` may be named after. Our clients write the lease in
+    decimal, and etcd's in signed hexadecimal."""
+    named = set()
+    if re.fullmatch(r"[0-9]{1,20}", suffix):
+        named.add(int(suffix))
+    if re.fullmatch(r"[-+]?[0-9a-fA-F]+", suffix) and -_SIGN_BIT <= int(suffix, 16) < _SIGN_BIT:
+        named.add(int(suffix, 16) % (2 * _SIGN_BIT))
+    return named
+
+
+async def _has_lease(io: RecipeIo, lease: int, limit: float) -> bool:
+    """Whether a lease exists. That includes the leases that the caller's token may not read."""
+    try:
+        await io.send(_requests.get_document(f"/api/leases/{lease}"), limit)
+    except (LeaseNotFoundError, ForbiddenError) as error:
+        return isinstance(error, ForbiddenError)
+    return True
+
+
+async def _is_contender(io: RecipeIo, prefix: str, item: KeyValue, limit: float) -> bool:
+    """Whether a key is in the queue: it has the lease that its name gives. Rust's `is_contender` must
+    agree."""
+    named = _named_leases(item.key[len(prefix) :])
+    if item.lease in named:
+        return True
+    # Overwriting a key detaches it. Its owner may not notice, and relies on the lock while the lease exists.
+    if item.version > 1:
+        for lease in named:
+            if 0 < lease < _SIGN_BIT and await _has_lease(io, lease, limit):
+                return True
+    return False
+
+
+async def _list_contenders(
+    io: RecipeIo, prefix: str, values: bool, limit: float = math.inf
+) -> tuple[list[KeyValue], int]:
+    """Lists the keys of the contenders. Returns their revision, too."""
+    page = await io.send(_requests.items(prefix, values=values), limit)
+    items = page.items
+    while page.after is not None:
+        page = await io.send(_requests.items(prefix, page, values=values), limit)
+        items += page.items
+    return [item for item in items if await _is_contender(io, prefix, item, limit)], page.revision
+
+
+async def _enqueue(io: RecipeIo, lease: _LeaseBase, prefix: str, value: Any, deadline: Deadline) -> int:
+    """Joins the wait queue. Returns the creation revision of the waiter's key."""
+
+    async def create() -> int:
+        try:
+            return await io.send(_requests.create(f"{prefix}{lease.id}", value, lease.id), deadline.limit())
+        except ConditionFailedError as error:  # an earlier attempt has succeeded, but its response was lost
+            if error.current is None:
+                raise
+            return error.current.created
+
+    await retry_during_outage(io, deadline, lambda: lease._begin(io, deadline.limit()))
+    return await retry_during_outage(io, deadline, create)
+
+
+async def _list_waiters(
+    io: RecipeIo, lease: _LeaseBase, prefix: str, token: int, deadline: Deadline, values: bool = False
+) -> tuple[list[KeyValue], int]:
+    """Lists the waiters' keys. Retries through an outage until the deadline.
+
+    Raises:
+        LeaseNotFoundError: this waiter's key is gone.
+        NotRunningError: the node or client was closed.
+    """
+
+    async def poll() -> tuple[list[KeyValue], int]:
+        if lease._has_expired:
+            raise lease._gone(prefix)
+        return await _list_contenders(io, prefix, values, deadline.limit())
+
+    items, revision = await retry_during_outage(io, deadline, poll)
+    if all((item.lease, item.created) != (lease.id, token) for item in items):
+        raise lease._gone(prefix)
+    return items, revision
+
+
+async def acquire(io: RecipeIo, lease: _LeaseBase, prefix: str, value: Any, deadline: Deadline) -> int:
+    """Grants the lease and waits until all earlier waiters are gone. Returns the fencing token, or 0 on
+    timeout."""
+    token = await _enqueue(io, lease, prefix, value, deadline)
+    key = f"{prefix}{lease.id}"
+    lease._cleanup = _requests.transact([Key(key).created == token], [Key(key).delete()], ())
+    while True:
+        items, revision = await _list_waiters(io, lease, prefix, token, deadline)
+        earlier = sorted((item for item in items if item.created < token), key=_created)
+        if not earlier and lease._rely(key):
+            return token
+        if deadline.left() <= 0:
+            return 0
+        if not earlier:
+            await io.pause(RETRY_DELAY)  # after an outage, the lease must be renewed first
+        elif len(earlier) > 1:
+            # Watch the waiter two positions ahead. The list is then read while the direct predecessor holds
+            # the lock, so its release needs no further request. Each release wakes two waiters.
+            await _wait_for_change(io, WatchCondition(revision, key=earlier[-2].key), deadline.left(), lease)
+        else:
+            # Watch all waiters, because this waiter's key may be deleted too.
+            changes = await _wait_for_change(
+                io, WatchCondition(revision, prefix, only_deletions=True), deadline.left(), lease
+            )
+            if [change.key for change in changes] == [earlier[0].key] and lease._rely(key):
+                return token
+
+
+def _created(item: KeyValue) -> int:
+    return item.created
+
+
+async def current_holder(io: RecipeIo, prefix: str) -> KeyValue | None:
+    """Returns the key of the current holder."""
+    return min((await _list_contenders(io, prefix, True))[0], key=_created, default=None)
+
+
+async def wait_at_barrier(
+    io: RecipeIo, lease: _LeaseBase, prefix: str, parties: int, deadline: Deadline
+) -> int:
+    """Grants the lease and waits until enough parties have arrived. Returns this party's arrival index.
+
+    A party's value is None until one party sees enough of them and numbers them in one transaction.
+    """
+    token = await _enqueue(io, lease, prefix, None, deadline)
+    while True:
+        items, revision = await _list_waiters(io, lease, prefix, token, deadline, values=True)
+        passed = next(item.value for item in items if item.created == token)
+        if passed is not None:
+            return int(passed)
+        waiting = sorted((item for item in items if item.value is None), key=_created)[:parties]
+        if len(waiting) == parties:
+            conditions = [Key(item.key).revision == item.revision for item in waiting]
+            numbers = [Key(item.key).set(n, lease=item.lease) for n, item in enumerate(waiting)]
+            try:
+                await io.send(_requests.transact(conditions, numbers, ()), deadline.limit())
+            except LeaseNotFoundError:  # a party has left
+                await io.pause(RETRY_DELAY)
+            except OUTAGE_ERRORS:
+                if deadline.left() <= 0:
+                    raise
+                await io.pause(RETRY_DELAY)
+        elif deadline.left() > 0:
+            await _wait_for_change(io, WatchCondition(revision, prefix), deadline.left(), lease)
+        else:
+            # Another party may count this one at the last moment.
+            own = Key(f"{prefix}{lease.id}")
+            if await io.send(
+                _requests.transact([own.revision == token], [own.delete()], ()), deadline.limit()
+            ):
+                raise RaftTimeoutError(f"{len(waiting)} of {parties} have arrived in time: {prefix}")
+
+
+async def put(io: RecipeIo, name: str, value: Any) -> None:
+    """Adds an item to a queue."""
+    number = await io.send(_requests.increment(f"{name}/last", 1))
+    await io.send(_requests.set_(f"{name}/items/{number:020}", value))
+
+
+async def get(io: RecipeIo, name: str, deadline: Deadline) -> Any:
+    """Removes the first item of a queue and returns it."""
+    prefix = f"{name}/items/"
+    first_page = _requests.items(prefix, limit=1)
+    while True:
+        page = await retry_during_outage(io, deadline, lambda: io.send(first_page, deadline.limit()))
+        if page.items:
+            item = page.items[0]
+            key = Key(item.key)
+            # With a shorter timeout, the response could be missed, and the item lost.
+            deletion = _requests.transact([key.created == item.created], [key.delete()], ())
+            # Putting the item back under the same key restores its position.
+            try:
+                if await io.take(deletion, _requests.set_(item.key, item.value)):
+                    return item.value
+            except OUTAGE_ERRORS as error:
+                if error.maybe_happened or deadline.left() <= 0:
+                    raise  # the item may be gone
+                await io.pause(RETRY_DELAY)
+        elif deadline.left() <= 0:
+            raise QueueEmptyError(f"the queue {name} stayed empty")
+        else:
+            await _wait_for_change(io, WatchCondition(page.revision, prefix), deadline.left(), None)
