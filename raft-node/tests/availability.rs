@@ -13,7 +13,7 @@ use raft_node::{App, Config, Node, RequestError};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Responds with its value, so that copies with different values diverge at the first command.
@@ -40,7 +40,7 @@ async fn until(mut holds: impl AsyncFnMut() -> bool) {
             sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(PATIENCE, polling).await.unwrap();
+    timeout(TIMEOUT, polling).await.unwrap();
 }
 
 fn outcome<T>(result: Result<T, RequestError>) -> String {
@@ -74,15 +74,15 @@ async fn check(reason: &str, error: &str, keep_alive: &str) {
         let differs = reason == "diverged" && config.node_id.as_str() == "c";
         Node::start_with(config, Constant(differs)).unwrap()
     });
-    let write = || WriteOptions { timeout: Some(PATIENCE), ..WriteOptions::default() };
+    let write = || WriteOptions { timeout: Some(TIMEOUT), ..WriteOptions::default() };
     until(async || a.transfer(Some(a.config().node_id.clone()), None).await.is_ok()).await;
-    let lease: LeaseId = a.grant_lease(None, PATIENCE * 10, write()).await.unwrap();
-    node.ready(PATIENCE).await.unwrap();
+    let lease: LeaseId = a.grant_lease(None, TIMEOUT * 10, write()).await.unwrap();
+    node.ready(TIMEOUT).await.unwrap();
     let mut open = Some(node.watch(all_keys()).await.unwrap());
     match reason {
         "removed" => {
             let change = Change::Remove { id: node.config().node_id.clone(), force: true };
-            a.change_members(change, Some(PATIENCE)).await.unwrap();
+            a.change_members(change, Some(TIMEOUT)).await.unwrap();
         }
         "diverged" => drop(a.propose("null".into(), write()).await.unwrap()),
         "data_gone" => std::fs::rename(directory.path().join("c"), directory.path().join("moved")).unwrap(),
@@ -101,7 +101,7 @@ async fn check(reason: &str, error: &str, keep_alive: &str) {
     }
     until(async || node.explain().await.reasons.iter().any(|found| found.code == reason)).await;
     if let Some(mut open) = open {
-        assert_eq!(outcome(timeout(PATIENCE, open.next()).await.unwrap()), error, "{reason}: open watch");
+        assert_eq!(outcome(timeout(TIMEOUT, open.next()).await.unwrap()), error, "{reason}: open watch");
     }
     let read = |consistency| node.get(Key::new("k").unwrap(), ReadOptions { consistency, timeout: None });
     let (read, stale, watch, kept, ready) = tokio::join!(

@@ -19,20 +19,20 @@ use socket2::{Domain, Socket, Type};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn free_port() -> u16 {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
 /// An address at which nobody listens, and no other test can.
-struct Nobody(Socket);
+struct UnreachablePort(Socket);
 
-impl Nobody {
-    fn new() -> Nobody {
+impl UnreachablePort {
+    fn new() -> UnreachablePort {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
-        Nobody(socket)
+        UnreachablePort(socket)
     }
 
     fn address(&self) -> String {
@@ -41,18 +41,18 @@ impl Nobody {
 }
 
 /// A member of a cluster of two. The other member, at address `other`, does not exist.
-struct Lonely {
+struct LeaderlessNode {
     node: Node,
     port: u16,
     other: String,
-    nobody: Nobody,
+    nobody: UnreachablePort,
     runtime: Runtime,
 }
 
-impl Lonely {
-    fn start() -> Lonely {
+impl LeaderlessNode {
+    fn start() -> LeaderlessNode {
         let port = free_port();
-        let nobody = Nobody::new();
+        let nobody = UnreachablePort::new();
         let other = nobody.address();
         let id = |text| NodeId::new(text).unwrap();
         let mut config = Config::new(id("node_0"), port);
@@ -60,11 +60,11 @@ impl Lonely {
             BTreeMap::from([(id("node_0"), format!("127.0.0.1:{port}")), (id("node_1"), other.clone())]);
         config.storage = Storage::Ephemeral;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        Lonely { node: Node::start(config).unwrap(), port, other, nobody, runtime }
+        LeaderlessNode { node: Node::start(config).unwrap(), port, other, nobody, runtime }
     }
 }
 
-impl Drop for Lonely {
+impl Drop for LeaderlessNode {
     fn drop(&mut self) {
         self.runtime.block_on(self.node.stop());
     }
@@ -72,7 +72,7 @@ impl Drop for Lonely {
 
 fn send(port: u16, request: &str) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
     stream
 }
@@ -97,7 +97,7 @@ fn watch_events(port: u16) -> TcpStream {
 /// Reads events until one satisfies the condition.
 fn event(stream: &mut TcpStream, fits: impl Fn(&Json) -> bool) -> Json {
     let mut text = String::new();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let mut buffer = [0; 4096];
     while Instant::now() < deadline {
         let count = stream.read(&mut buffer).unwrap();
@@ -114,7 +114,7 @@ fn event(stream: &mut TcpStream, fits: impl Fn(&Json) -> bool) -> Json {
 
 #[test]
 fn a_node_serves_the_page_under_a_strict_policy() {
-    let lonely = Lonely::start();
+    let lonely = LeaderlessNode::start();
     let (head, body) = ask(lonely.port, "GET", "/", "", "");
     assert!(head.starts_with("http/1.1 200") && body.starts_with("<!doctype html>"), "{head}");
     for line in [
@@ -138,7 +138,7 @@ fn a_node_serves_the_page_under_a_strict_policy() {
 
 #[test]
 fn the_stream_tells_who_is_there_and_why_there_is_no_leader() {
-    let lonely = Lonely::start();
+    let lonely = LeaderlessNode::start();
     let mut stream = watch_events(lonely.port);
     let found = event(&mut stream, |event| {
         let [own, other] = [&event["members"][0], &event["members"][1]];
@@ -155,7 +155,7 @@ fn the_stream_tells_who_is_there_and_why_there_is_no_leader() {
 
 #[test]
 fn a_member_that_takes_connections_and_says_nothing_is_silent() {
-    let lonely = Lonely::start();
+    let lonely = LeaderlessNode::start();
     // The kernel accepts the connection, but nobody answers.
     lonely.nobody.0.listen(8).unwrap();
     event(&mut watch_events(lonely.port), |event| event["members"][1]["reach"] == "silent");
@@ -163,7 +163,7 @@ fn a_member_that_takes_connections_and_says_nothing_is_silent() {
 
 #[test]
 fn the_places_for_viewers_are_bounded_and_given_back() {
-    let lonely = Lonely::start();
+    let lonely = LeaderlessNode::start();
     let mut viewers: Vec<TcpStream> = (0..64).map(|_| watch_events(lonely.port)).collect();
     for viewer in &mut viewers {
         event(viewer, |_| true);
@@ -171,7 +171,7 @@ fn the_places_for_viewers_are_bounded_and_given_back() {
     let (head, body) = ask(lonely.port, "GET", "/api/dashboard/events", "", "");
     assert!(head.starts_with("http/1.1 429") && body.contains("overloaded"), "{head}\n{body}");
     drop(viewers);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let mut stream = watch_events(lonely.port);
         let mut start = [0; 12];
@@ -186,7 +186,7 @@ fn the_places_for_viewers_are_bounded_and_given_back() {
 
 #[test]
 fn a_stream_does_not_delay_the_nodes_stop() {
-    let lonely = Lonely::start();
+    let lonely = LeaderlessNode::start();
     let mut stream = watch_events(lonely.port);
     event(&mut stream, |_| true);
     lonely.runtime.block_on(lonely.node.stop());
@@ -196,7 +196,7 @@ fn a_stream_does_not_delay_the_nodes_stop() {
 }
 
 /// A cluster of one that requires tokens, with two that its owner has made.
-struct Closed {
+struct AuthenticatedNode {
     node: Node,
     port: u16,
     runtime: Runtime,
@@ -206,8 +206,8 @@ struct Closed {
     _file: tempfile::NamedTempFile,
 }
 
-impl Closed {
-    fn start() -> Closed {
+impl AuthenticatedNode {
+    fn start() -> AuthenticatedNode {
         let port = free_port();
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "the-first-token-of-all").unwrap();
@@ -225,11 +225,11 @@ impl Closed {
         };
         let some = token("some", &["web/", "app/"]);
         let all = token("all", &[]);
-        Closed { node, port, some, all, _file: file, runtime }
+        AuthenticatedNode { node, port, some, all, _file: file, runtime }
     }
 }
 
-impl Drop for Closed {
+impl Drop for AuthenticatedNode {
     fn drop(&mut self) {
         self.runtime.block_on(self.node.stop());
     }
@@ -237,7 +237,7 @@ impl Drop for Closed {
 
 #[test]
 fn the_stream_ends_once_its_token_is_revoked() {
-    let closed = Closed::start();
+    let closed = AuthenticatedNode::start();
     let token = &closed.all;
     let request = format!(
         "GET /api/dashboard/events HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\n\r\n"
@@ -253,7 +253,7 @@ fn the_stream_ends_once_its_token_is_revoked() {
 
 #[test]
 fn a_member_that_refuses_the_dashboards_token_is_not_called_down() {
-    let closed = Closed::start();
+    let closed = AuthenticatedNode::start();
     let port = free_port();
     let config = ClientConfig { endpoints: vec![format!("127.0.0.1:{}", closed.port)], ..Default::default() };
     let alone = Alone::bind(port, config).unwrap();
@@ -270,14 +270,14 @@ fn a_member_that_refuses_the_dashboards_token_is_not_called_down() {
 
 #[test]
 fn strangers_do_not_learn_the_addresses_of_the_members() {
-    let closed = Closed::start();
+    let closed = AuthenticatedNode::start();
     let (head, _) = ask(closed.port, "GET", "/", "", "");
     assert!(head.contains("connect-src *;") && !head.contains(&closed.port.to_string()), "{head}");
 }
 
 #[test]
 fn the_contents_are_those_that_the_token_is_for() {
-    let closed = Closed::start();
+    let closed = AuthenticatedNode::start();
     for key in ["app/1", "other", "web/1", "web/2"] {
         let value = Value::Json("1".into());
         let set = closed.node.set(Key::new(key).unwrap(), value, WriteOptions::default());
@@ -306,7 +306,7 @@ fn the_contents_are_those_that_the_token_is_for() {
 
 #[test]
 fn only_members_pages_may_read_and_write() {
-    let lonely = Lonely::start();
+    let lonely = LeaderlessNode::start();
     let ours = format!("Origin: http://{}\r\n", lonely.other);
     let theirs = "Origin: http://evil.example\r\n";
     let wants = "Access-Control-Request-Method: POST\r\nAccess-Control-Request-Headers: content-type\r\n";
@@ -329,16 +329,16 @@ fn only_members_pages_may_read_and_write() {
 }
 
 /// A cluster with one node, and a standalone dashboard for it.
-struct Pair {
+struct TwoNodeCluster {
     node: Node,
     port: u16,
     runtime: Runtime,
-    _dead: Nobody,
+    _dead: UnreachablePort,
     _stop: watch::Sender<bool>,
 }
 
-impl Pair {
-    fn start() -> Pair {
+impl TwoNodeCluster {
+    fn start() -> TwoNodeCluster {
         let node_port = free_port();
         let id = NodeId::new("node_0").unwrap();
         let address = format!("127.0.0.1:{node_port}");
@@ -346,7 +346,7 @@ impl Pair {
         config.peers = BTreeMap::from([(id, address.clone())]);
         config.storage = Storage::Ephemeral;
         let node = Node::start(config).unwrap();
-        let dead = Nobody::new();
+        let dead = UnreachablePort::new();
         let port = free_port();
         let client = ClientConfig { endpoints: vec![dead.address(), address], ..ClientConfig::default() };
         let alone = Alone::bind(port, client).unwrap();
@@ -355,11 +355,11 @@ impl Pair {
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let (stop, stopped) = watch::channel(false);
         runtime.spawn(alone.serve(stopped));
-        Pair { node, port, runtime, _dead: dead, _stop: stop }
+        TwoNodeCluster { node, port, runtime, _dead: dead, _stop: stop }
     }
 }
 
-impl Drop for Pair {
+impl Drop for TwoNodeCluster {
     fn drop(&mut self) {
         self.runtime.block_on(self.node.stop());
     }
@@ -367,7 +367,7 @@ impl Drop for Pair {
 
 #[test]
 fn alone_it_shows_its_nodes_and_passes_requests_on_to_one_that_lives() {
-    let pair = Pair::start();
+    let pair = TwoNodeCluster::start();
     let (head, body) = ask(pair.port, "GET", "/", "", "");
     assert!(body.starts_with("<!doctype html>") && head.contains("connect-src 'self';"), "{head}");
     let found = event(&mut watch_events(pair.port), |event| {
@@ -399,7 +399,7 @@ fn alone_it_shows_its_nodes_and_passes_requests_on_to_one_that_lives() {
 
 #[test]
 fn alone_it_refuses_what_a_node_would_and_what_is_not_its_to_pass_on() {
-    let pair = Pair::start();
+    let pair = TwoNodeCluster::start();
     let json = "Content-Type: application/json\r\n";
     let numbered = format!("{json}Idempotency-Key: a\r\nIdempotency-Sequence: 1\r\n");
     let set = r#"{"key":"k","value":1}"#;

@@ -13,20 +13,20 @@ use raft_node::core::types::NodeId;
 use raft_node::{Config, Node};
 use serde_json::{Value as Json, json};
 
-struct Running {
+struct TestNode {
     node: Node,
     address: String,
     runtime: tokio::runtime::Runtime,
 }
 
 /// A node's answer.
-struct Answer {
+struct HttpResponse {
     status: u16,
     head: String,
     body: Vec<u8>,
 }
 
-impl Answer {
+impl HttpResponse {
     fn json(&self) -> Json {
         serde_json::from_slice(&self.body).unwrap_or_else(|_| panic!("not JSON: {}", self.text()))
     }
@@ -36,9 +36,9 @@ impl Answer {
     }
 }
 
-impl Running {
+impl TestNode {
     /// Starts a cluster with one node, and waits until it leads.
-    fn start() -> Running {
+    fn start() -> TestNode {
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let id = NodeId::new("node_0").unwrap();
         let address = format!("127.0.0.1:{port}");
@@ -47,7 +47,7 @@ impl Running {
         config.storage = Storage::Ephemeral;
         config.max_value_bytes = 1 << 20;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let running = Running { node: Node::start(config).unwrap(), address, runtime };
+        let running = TestNode { node: Node::start(config).unwrap(), address, runtime };
         let deadline = Instant::now() + Duration::from_secs(10);
         while running.get("/health").status != 200 {
             assert!(Instant::now() < deadline, "no leader: {}", running.get("/api/why").text());
@@ -57,7 +57,7 @@ impl Running {
     }
 
     /// Sends the bytes and reads until the node closes the connection.
-    fn raw(&self, request: &[u8]) -> Answer {
+    fn raw(&self, request: &[u8]) -> HttpResponse {
         let mut stream = TcpStream::connect(&self.address).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
         stream.write_all(request).unwrap();
@@ -66,10 +66,10 @@ impl Running {
         let end = answer.windows(4).position(|part| part == b"\r\n\r\n").expect("a whole head");
         let head = String::from_utf8(answer[..end].to_vec()).unwrap();
         let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-        Answer { status, head: head.to_lowercase(), body: answer[end + 4..].to_vec() }
+        HttpResponse { status, head: head.to_lowercase(), body: answer[end + 4..].to_vec() }
     }
 
-    fn send(&self, method: &str, target: &str, headers: &str, body: &[u8]) -> Answer {
+    fn send(&self, method: &str, target: &str, headers: &str, body: &[u8]) -> HttpResponse {
         let head = format!(
             "{method} {target} HTTP/1.1\r\nHost: h\r\nConnection: close\r\nContent-Length: {}\r\n\
              {headers}\r\n",
@@ -78,15 +78,15 @@ impl Running {
         self.raw(&[head.as_bytes(), body].concat())
     }
 
-    fn get(&self, target: &str) -> Answer {
+    fn get(&self, target: &str) -> HttpResponse {
         self.send("GET", target, "", b"")
     }
 
-    fn post(&self, target: &str, body: &str) -> Answer {
+    fn post(&self, target: &str, body: &str) -> HttpResponse {
         self.send("POST", target, "Content-Type: application/json\r\n", body.as_bytes())
     }
 
-    fn post_with(&self, target: &str, headers: &str, body: &str) -> Answer {
+    fn post_with(&self, target: &str, headers: &str, body: &str) -> HttpResponse {
         let headers = format!("Content-Type: application/json\r\n{headers}");
         self.send("POST", target, &headers, body.as_bytes())
     }
@@ -97,7 +97,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for TestNode {
     fn drop(&mut self) {
         self.runtime.block_on(self.node.stop());
     }
@@ -105,7 +105,7 @@ impl Drop for Running {
 
 #[test]
 fn the_documented_requests() {
-    let node = Running::start();
+    let node = TestNode::start();
     let set = node.post("/api/set", r#"{"key":"name","value":"Raft Cluster"}"#).json();
     let revision = set["revision"].as_u64().unwrap();
     // `created` and `version` are missing until the new cluster has reached its level.
@@ -135,7 +135,7 @@ fn the_documented_requests() {
 
 #[test]
 fn values_and_keys_come_back_as_they_were_set() {
-    let node = Running::start();
+    let node = TestNode::start();
     for (key, value) in [
         ("number", "1.0"),
         ("big", "123456789012345678901234567890.5e400"),
@@ -156,7 +156,7 @@ fn values_and_keys_come_back_as_they_were_set() {
 
 #[test]
 fn a_key_in_the_query_is_taken_as_it_is() {
-    let node = Running::start();
+    let node = TestNode::start();
     for (key, encoded) in [
         (".", "."),
         ("..", ".."),
@@ -182,7 +182,7 @@ fn a_key_in_the_query_is_taken_as_it_is() {
 
 #[test]
 fn bytes_are_bytes_at_every_door() {
-    let node = Running::start();
+    let node = TestNode::start();
     node.post("/api/set", r#"{"key":"blob","value":{"$base64":"AP8="}}"#);
     let raw = node.get("/api/raw/blob");
     assert_eq!((raw.status, raw.body.as_slice()), (200, &[0, 255][..]));
@@ -207,7 +207,7 @@ fn bytes_are_bytes_at_every_door() {
 
 #[test]
 fn a_forgotten_or_partial_body_leaves_the_value_alone() {
-    let node = Running::start();
+    let node = TestNode::start();
     let bytes = "Content-Type: application/octet-stream\r\n";
     let put = |version: &str, headers: &str, body: &str| {
         let head = format!("PUT /api/raw/k HTTP/{version}\r\nHost: h\r\nConnection: close\r\n{bytes}");
@@ -279,7 +279,7 @@ const REFUSALS: &[Refusal] = &[
     ("POST /api/append_entries", AS_JSON, "[]", 400, "bad_request", "object"),
 ];
 
-fn check_refusal(node: &Running, (line, headers, body, status, code, part): Refusal) {
+fn check_refusal(node: &TestNode, (line, headers, body, status, code, part): Refusal) {
     let (method, target) = line.split_once(' ').unwrap();
     let answer = node.send(method, target, headers, body.as_bytes());
     assert_eq!(answer.status, status, "{line} {body}: {}", answer.text());
@@ -293,7 +293,7 @@ fn check_refusal(node: &Running, (line, headers, body, status, code, part): Refu
 
 #[test]
 fn bad_requests_are_refused_by_name_and_change_nothing() {
-    let node = Running::start();
+    let node = TestNode::start();
     let before = node.get("/api/status").json();
     for refusal in REFUSALS {
         check_refusal(&node, *refusal);
@@ -309,7 +309,7 @@ fn bad_requests_are_refused_by_name_and_change_nothing() {
 
 #[test]
 fn large_values_fit_and_larger_ones_are_refused_in_words() {
-    let node = Running::start();
+    let node = TestNode::start();
     let text = "x".repeat((1 << 20) - 2);
     let fits = node.post("/api/set", &format!(r#"{{"key":"k","value":"{text}"}}"#));
     assert_eq!(fits.status, 200, "{}", fits.text());
@@ -329,7 +329,7 @@ fn large_values_fit_and_larger_ones_are_refused_in_words() {
 
 #[test]
 fn a_repeated_write_happens_once() {
-    let node = Running::start();
+    let node = TestNode::start();
     let key = "Idempotency-Key: 6f1c\r\n";
     let first = node.post_with("/api/set", key, r#"{"key":"k","value":1}"#).json();
     node.post("/api/set", r#"{"key":"k","value":2}"#);
@@ -342,7 +342,7 @@ fn a_repeated_write_happens_once() {
 
 #[test]
 fn numbered_writes_need_their_session_and_happen_once() {
-    let node = Running::start();
+    let node = TestNode::start();
     let headers = |number: u64, below: u64| {
         format!(
             "Idempotency-Key: s1\r\nIdempotency-Sequence: {number}\r\nIdempotency-Answered-Below: {below}\r\n"
@@ -365,7 +365,7 @@ fn numbered_writes_need_their_session_and_happen_once() {
 
 #[test]
 fn listings_are_paged() {
-    let node = Running::start();
+    let node = TestNode::start();
     for name in ["a/1", "a/2", "a/3", "b"] {
         node.post("/api/set", &format!(r#"{{"key":"{name}","value":0}}"#));
     }
@@ -381,7 +381,7 @@ fn listings_are_paged() {
 
 #[test]
 fn a_loop_reads_exactly_the_selected_keys() {
-    let node = Running::start();
+    let node = TestNode::start();
     let set = |key: &str| format!(r#"{{"set":{{{key},"value":0}}}}"#);
     let names =
         [r#""key":"a""#, r#""key":"b/1""#, r#""key_base64":"Yi//""#, r#""key":"b/2""#, r#""key":"c""#];
@@ -414,7 +414,7 @@ fn a_loop_reads_exactly_the_selected_keys() {
 
 #[test]
 fn descriptions_and_metrics() {
-    let node = Running::start();
+    let node = TestNode::start();
     node.post("/api/set", r#"{"key":"k","value":1}"#);
     let api = node.get("/openapi.json").json();
     assert_eq!(api["openapi"], "3.1.0");
@@ -431,7 +431,7 @@ fn descriptions_and_metrics() {
 
 #[test]
 fn reads_are_not_to_be_kept_and_options_are_answered() {
-    let node = Running::start();
+    let node = TestNode::start();
     for target in [
         "/api/get/k",
         "/api/raw/k",
@@ -453,7 +453,7 @@ fn reads_are_not_to_be_kept_and_options_are_answered() {
 
 #[test]
 fn figure_2_is_answered_by_the_consensus_core() {
-    let node = Running::start();
+    let node = TestNode::start();
     let term = node.get("/health").json()["term"].as_u64().unwrap();
     let vote = r#"{"term":0,"candidate_id":"node_0","last_log_index":0,"last_log_term":0}"#;
     let answer = node.post("/api/vote", vote);
@@ -466,7 +466,7 @@ fn figure_2_is_answered_by_the_consensus_core() {
 
 #[test]
 fn noise_and_idle_connections_do_no_harm() {
-    let node = Running::start();
+    let node = TestNode::start();
     let mut idle = Vec::new();
     for turn in 0..2000_u32 {
         let Ok(mut stream) = TcpStream::connect(&node.address) else { break };
@@ -483,11 +483,11 @@ fn noise_and_idle_connections_do_no_harm() {
 
 #[test]
 fn the_client_over_a_running_node() {
-    let node = Running::start();
+    let node = TestNode::start();
     node.runtime.block_on(use_the_client(&node, node.client()));
 }
 
-async fn use_the_client(node: &Running, client: Client) {
+async fn use_the_client(node: &TestNode, client: Client) {
     let first = client.set("a", "{\"x\": 1.0}").await.unwrap();
     let second = client.set_bytes("b/é", vec![0, 255]).await.unwrap();
     assert!(second.revision > first.revision);
@@ -518,7 +518,7 @@ async fn use_the_client(node: &Running, client: Client) {
 
 #[test]
 fn the_recording_comes_as_a_stream() {
-    let node = Running::start();
+    let node = TestNode::start();
     node.post("/api/set", r#"{"key":"k","value":1}"#);
     let answer = node.get("/api/recording");
     assert_eq!(answer.status, 200);

@@ -7,8 +7,8 @@ use std::ops::{Deref, DerefMut};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::path::Path;
 
-use crate::gate::Opening;
-use crate::{list, standard};
+use crate::atfork::ForkGuard;
+use crate::{descriptors, stdio};
 
 /// A [`std::fs::File`] that is closed in forked children. Otherwise a child would keep its lock, and the disk
 /// space of a deleted file. It never has the descriptor of standard input, output or errors.
@@ -37,18 +37,18 @@ impl File {
     /// # Errors
     /// As [`OpenOptions::open`].
     pub fn with(options: &OpenOptions, path: impl AsRef<Path>) -> io::Result<File> {
-        let _opening = Opening::begin();
-        let file = standard::move_up(options.open(path)?)?;
-        list::note(file.as_raw_fd(), list::FILE);
+        let _guard = ForkGuard::begin();
+        let file = stdio::avoid_stdio_descriptor(options.open(path)?)?;
+        descriptors::register(file.as_raw_fd(), descriptors::FILE);
         Ok(File(ManuallyDrop::new(file)))
     }
 }
 
 impl Drop for File {
     fn drop(&mut self) {
-        let _closing = Opening::begin();
+        let _guard = ForkGuard::begin();
         // In a forked child, the file was already closed, and its descriptor may belong to another file.
-        if list::forget_file(self.0.as_raw_fd()) {
+        if descriptors::unregister_file(self.0.as_raw_fd()) {
             // SAFETY: this is the only place that drops the file, and `self` is not used after this.
             unsafe { ManuallyDrop::drop(&mut self.0) };
         }

@@ -9,7 +9,7 @@
 //!   connection, unlocking a file or running a destructor would affect the parent. After a fork, only
 //!   async-signal-safe calls are allowed, so the child only reads atomics and calls `getsockopt` and `close`.
 //! - **No descriptor is missed.** A fork waits while a descriptor is being opened and registered: see
-//!   [`Opening`].
+//!   [`ForkGuard`].
 //! - **The program's own descriptors stay open.** A [`File`] is removed from the list before it is closed. A
 //!   socket is registered with its cookie, which the kernel never gives to another socket. So a descriptor
 //!   that the program has reused is not closed, and sockets can be passed to any library without reporting
@@ -20,12 +20,16 @@
 #![deny(unsafe_op_in_unsafe_fn, clippy::undocumented_unsafe_blocks)]
 
 mod file;
-mod gate;
-mod list;
+mod atfork;
+mod descriptors;
 mod process;
-mod standard;
+mod stdio;
 pub mod sync;
 
 pub use file::File;
-pub use gate::Opening;
+pub use atfork::ForkGuard;
 pub use process::Process;
+
+/// The former name of [`ForkGuard`].
+pub use atfork::ForkGuard as Opening;
+

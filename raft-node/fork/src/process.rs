@@ -1,6 +1,6 @@
 //! Tells a forked child from its parent.
 
-use crate::gate;
+use crate::atfork;
 
 /// The process in which something was created. A forked child must not use it: the threads that serve it
 /// exist only in the parent.
@@ -16,7 +16,7 @@ impl Process {
     /// Returns this process.
     #[must_use]
     pub fn here() -> Process {
-        gate::watch_forks();
+        atfork::install_fork_handlers();
         Process::now()
     }
 
@@ -27,6 +27,6 @@ impl Process {
     }
 
     fn now() -> Process {
-        Process { id: std::process::id(), forks: gate::forks() }
+        Process { id: std::process::id(), forks: atfork::fork_count() }
     }
 }

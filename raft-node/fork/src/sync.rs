@@ -42,19 +42,19 @@ impl<T: ?Sized> Mutex<T> {
 #[derive(Debug)]
 pub struct MutexGuard<'a, T: ?Sized>(Option<sync::MutexGuard<'a, T>>);
 
-const HELD: &str = "only a waiting thread lacks it";
+const GUARD_INVARIANT: &str = "only a waiting thread lacks it";
 
 impl<T: ?Sized> Deref for MutexGuard<'_, T> {
     type Target = T;
 
     fn deref(&self) -> &T {
-        self.0.as_deref().expect(HELD)
+        self.0.as_deref().expect(GUARD_INVARIANT)
     }
 }
 
 impl<T: ?Sized> DerefMut for MutexGuard<'_, T> {
     fn deref_mut(&mut self) -> &mut T {
-        self.0.as_deref_mut().expect(HELD)
+        self.0.as_deref_mut().expect(GUARD_INVARIANT)
     }
 }
 
@@ -81,13 +81,13 @@ impl Condvar {
 
     /// Lets others have access until this thread is woken. It may wake without a reason.
     pub fn wait<T>(&self, guard: &mut MutexGuard<'_, T>) {
-        let held = guard.0.take().expect(HELD);
+        let held = guard.0.take().expect(GUARD_INVARIANT);
         guard.0 = Some(self.0.wait(held).unwrap_or_else(PoisonError::into_inner));
     }
 
     /// Waits likewise, until `end` at most. Returns whether the time is over.
     pub fn wait_until<T>(&self, guard: &mut MutexGuard<'_, T>, end: Instant) -> bool {
-        let held = guard.0.take().expect(HELD);
+        let held = guard.0.take().expect(GUARD_INVARIANT);
         let left = end.saturating_duration_since(Instant::now());
         let (held, result) = self.0.wait_timeout(held, left).unwrap_or_else(PoisonError::into_inner);
         guard.0 = Some(held);

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use raft_fork::{File, Opening};
+use raft_fork::{File, ForkGuard};
 
 const DESCRIPTORS: RawFd = 1024;
 
@@ -35,7 +35,7 @@ fn objection(objects: impl Fn(RawFd) -> bool) -> Option<RawFd> {
 }
 
 fn listen() -> TcpListener {
-    let opening = Opening::begin();
+    let opening = ForkGuard::begin();
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     opening.note(&listener);
     listener
@@ -85,7 +85,7 @@ fn children_keep_what_is_the_programs_and_nothing_else() {
                 while !stop.load(Ordering::Relaxed) {
                     let listener = listen();
                     let _file = File::create(&path).expect("created");
-                    let opening = Opening::begin();
+                    let opening = ForkGuard::begin();
                     let stream =
                         TcpStream::connect(listener.local_addr().expect("bound")).expect("connected");
                     opening.note(&stream);

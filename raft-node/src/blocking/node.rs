@@ -15,7 +15,7 @@ use super::{
     Call, Deleted, Failure, FailureCode, Item, LONGEST, Store, Value, WatchRequest, Watcher, Written,
 };
 use crate::api::error::StartError;
-use crate::embedded::{Calls, document};
+use crate::embedded::{LocalClient, document};
 use crate::lock::{Leader, LockOptions, queue};
 use crate::machine::{Hosted, Machine};
 use crate::node::{self, Leadership};
@@ -29,7 +29,7 @@ pub const STOP: Duration = Duration::from_secs(10);
 /// changes meanwhile. Dropping it stops the node, and waits for its end, but not within a tokio runtime.
 #[derive(Debug)]
 pub struct Node {
-    pub(super) calls: AtHome<Calls>,
+    pub(super) calls: AtHome<LocalClient>,
     pub(super) waiter: Arc<Waiter>,
     locker: AtHome<Locker>,
 }
@@ -133,7 +133,7 @@ impl Node {
         let address = node.listens_on();
         threads::inside(&node.config().node_id, || tracing::info!(%address, "started"));
         let waiter = Arc::new(waiter);
-        Node { calls: AtHome::new(Calls::new(node)), waiter, locker: AtHome::new(Locker::default()) }
+        Node { calls: AtHome::new(LocalClient::new(node)), waiter, locker: AtHome::new(Locker::default()) }
     }
 
     /// Returns who leads now, as far as this node knows. It does not wait.
@@ -192,7 +192,7 @@ impl Node {
         let deadline = Instant::now() + call.time(STOP)?;
         self.waiter.wait(call, async {
             let late = |_| {
-                let busy = self.inner().objects().iter().find_map(|object| object.at_work());
+                let busy = self.inner().objects().iter().find_map(|object| object.describe_active_call());
                 let cause = busy.unwrap_or_else(|| "disk may hang".to_owned());
                 let detail = format!("the node was told to stop and has not yet: its {cause}");
                 Failure::new(FailureCode::Timeout, detail)

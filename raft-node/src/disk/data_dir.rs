@@ -11,13 +11,13 @@ use raft_core::log::IDENTITY_FILE;
 use raft_fork::File;
 use rustix::io::Errno;
 
-use super::exchange::{self, names};
-use super::files::Files;
-use super::names::{
-    DATABASE, LOCK_FILE, RECORDING, RESERVE_FILE, UNFINISHED, is_log_file, is_saved_recording, is_unfinished,
+use super::atomic_replace::{self, names};
+use super::open_files::OpenFiles;
+use super::file_names::{
+    DATABASE, LOCK_FILE, RECORDING, RESERVE_FILE, TEMP_SUFFIX, is_log_file, is_saved_recording, is_temp_file,
 };
-use super::prepare::prepare;
-use super::{DiskFailure, rights};
+use super::preallocate::prepare;
+use super::{DiskFailure, permissions};
 
 /// A server's data directory. It is locked against other processes until this value is dropped.
 #[derive(Debug)]
@@ -101,16 +101,16 @@ impl DataDir {
         };
         create_durably(&path).map_err(fault("create"))?;
         let directory = File::open(&path).map_err(fault("open"))?;
-        check_ours(&path)?;
+        check_no_foreign_files(&path)?;
         let lock = lock(&path)?;
         check_writable(&path).map_err(fault("write to"))?;
-        remove_unfinished(&path).map_err(fault("clean up"))?;
-        if exchange::complete(&path).map_err(fault("complete the recovery of"))? {
+        remove_temp_files(&path).map_err(fault("clean up"))?;
+        if atomic_replace::complete(&path).map_err(fault("complete the recovery of"))? {
             tracing::warn!(path = %path.display(), "completed a recovery that was interrupted");
         }
         // The previous process may have died after it created a file, but before it synced the name.
         directory.sync_all().map_err(fault("flush"))?;
-        close_to_others(&path);
+        restrict_permissions(&path);
         Ok(DataDir { path, directory, lock })
     }
 
@@ -139,7 +139,7 @@ impl DataDir {
     /// The first operation that failed. The following ones were not started. Do not use the directory after
     /// that.
     pub fn apply(&self, ops: &[DiskOp]) -> Result<(), DiskFailure> {
-        let mut files = Files::default();
+        let mut files = OpenFiles::default();
         for op in ops {
             match op {
                 DiskOp::Prepare { file, size, head } => {
@@ -155,7 +155,7 @@ impl DataDir {
     /// If the disk is full, deletes the reserve and tries again.
     fn with_reserve(&self, mut attempt: impl FnMut() -> Result<(), DiskFailure>) -> Result<(), DiskFailure> {
         match attempt() {
-            Err(failure) if failure.disk_full && !failure.is_limit() && self.release_reserve() => attempt(),
+            Err(failure) if failure.disk_full && !failure.is_process_limit() && self.release_reserve() => attempt(),
             outcome => outcome,
         }
     }
@@ -166,11 +166,11 @@ impl DataDir {
 
     /// Returns the temporary path of a file that is being created.
     pub(super) fn unfinished(&self, name: &str) -> PathBuf {
-        self.path.join(format!("{name}{UNFINISHED}"))
+        self.path.join(format!("{name}{TEMP_SUFFIX}"))
     }
 
     /// Syncs the names in the directory.
-    pub(super) fn flush_names(&self) -> io::Result<()> {
+    pub(super) fn sync_directory(&self) -> io::Result<()> {
         self.directory.sync_all()
     }
 }
@@ -247,7 +247,7 @@ fn unreadable(path: &Path, error: &io::Error) -> ReadError {
 fn create_durably(path: &Path) -> io::Result<()> {
     let missing: Vec<&Path> =
         path.ancestors().take_while(|p| !p.as_os_str().is_empty() && !p.exists()).collect();
-    rights::create_data_dir(path, &missing)?;
+    permissions::create_data_dir(path, &missing)?;
     for made in missing {
         let parent = made.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
         File::open(parent)?.sync_all()?;
@@ -255,47 +255,47 @@ fn create_durably(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn check_ours(path: &Path) -> Result<(), DataDirError> {
+fn check_no_foreign_files(path: &Path) -> Result<(), DataDirError> {
     let names = names(path).map_err(|error| explain(path.to_owned(), "list", error))?;
     if names.iter().any(|name| name == IDENTITY_FILE) {
         return Ok(());
     }
-    let mut strangers: Vec<&str> = names.iter().map(String::as_str).filter(|name| !is_known(name)).collect();
-    if strangers.is_empty() {
+    let mut foreign: Vec<&str> = names.iter().map(String::as_str).filter(|name| !is_known(name)).collect();
+    if foreign.is_empty() {
         return Ok(());
     }
-    strangers.sort_unstable();
-    let more = if strangers.len() > 3 { format!(" and {} more", strangers.len() - 3) } else { String::new() };
-    strangers.truncate(3);
-    let found = format!("{:?}{more}", strangers.iter().collect::<Vec<_>>());
+    foreign.sort_unstable();
+    let more = if foreign.len() > 3 { format!(" and {} more", foreign.len() - 3) } else { String::new() };
+    foreign.truncate(3);
+    let found = format!("{:?}{more}", foreign.iter().collect::<Vec<_>>());
     Err(DataDirError::Foreign { path: path.to_owned(), found })
 }
 
 /// Whether a data directory may contain this name. Recordings and databases may remain after a log was
 /// deleted. The folder of a database is closed to others, so the rights of its files do not matter.
 fn is_known(name: &str) -> bool {
-    is_ours(name) || name == FOUND || name.starts_with(DATABASE)
+    is_node_file(name) || name == LOST_AND_FOUND || name.starts_with(DATABASE)
 }
 
 /// The root of a file system contains this from the start.
-const FOUND: &str = "lost+found";
+const LOST_AND_FOUND: &str = "lost+found";
 
 /// Whether servers create files or directories with this name.
-fn is_ours(name: &str) -> bool {
+fn is_node_file(name: &str) -> bool {
     is_log_file(name)
-        || is_unfinished(name)
+        || is_temp_file(name)
         || [LOCK_FILE, RESERVE_FILE, RECORDING].contains(&name)
         || is_saved_recording(name)
-        || exchange::is_exchange(name)
+        || atomic_replace::is_staging_dir(name)
 }
 
 /// Lets only the owner and the group read what earlier releases let all users read. If other files lie beside
 /// the server's, the directory itself stays open for them.
-fn close_to_others(path: &Path) {
+fn restrict_permissions(path: &Path) {
     // It was just listed without an error.
     let names = names(path).unwrap_or_default();
-    let directory = names.iter().all(|name| is_known(name)).then(|| rights::close_alone(path));
-    let files = names.iter().filter(|name| is_ours(name)).map(|name| rights::close(&path.join(name)));
+    let directory = names.iter().all(|name| is_known(name)).then(|| permissions::revoke_other_users_on_dir(path));
+    let files = names.iter().filter(|name| is_node_file(name)).map(|name| permissions::revoke_other_users(&path.join(name)));
     let closed: Vec<io::Result<bool>> = directory.into_iter().chain(files).collect();
     let path = path.display();
     if let Some(error) = closed.iter().find_map(|closed| closed.as_ref().err()) {
@@ -309,7 +309,7 @@ fn close_to_others(path: &Path) {
 fn lock(path: &Path) -> Result<File, DataDirError> {
     let name = path.join(LOCK_FILE);
     let mut options = OpenOptions::new();
-    let file = rights::create_with(options.read(true).write(true).create(true).truncate(false), &name);
+    let file = permissions::create_with(options.read(true).write(true).create(true).truncate(false), &name);
     let file = file.map_err(|error| explain(name.clone(), "open", error))?;
     match file.try_lock() {
         Ok(()) => {}
@@ -337,12 +337,12 @@ fn holder(lock: &File) -> String {
 
 /// Checks that files can be created. If the lock file already existed, no earlier step has shown this.
 fn check_writable(path: &Path) -> io::Result<()> {
-    let probe = path.join(format!("{IDENTITY_FILE}{UNFINISHED}"));
-    tolerate_full(rights::create(&probe).map(drop))
+    let probe = path.join(format!("{IDENTITY_FILE}{TEMP_SUFFIX}"));
+    tolerate_full(permissions::create(&probe).map(drop))
 }
 
-fn remove_unfinished(path: &Path) -> io::Result<()> {
-    for name in names(path)?.iter().filter(|name| is_unfinished(name)) {
+fn remove_temp_files(path: &Path) -> io::Result<()> {
+    for name in names(path)?.iter().filter(|name| is_temp_file(name)) {
         fs::remove_file(path.join(name))?;
     }
     Ok(())
@@ -358,11 +358,11 @@ fn tolerate_full(result: io::Result<()>) -> io::Result<()> {
 /// Whether the error means that there is no room, or no file descriptor, until somebody makes some.
 pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge)
-        || lacks_descriptors(error)
+        || is_out_of_descriptors(error)
 }
 
 /// Whether the path no longer leads to this open file. An error that leaves this open is no proof.
-pub(super) fn has_left(file: &File, path: &Path) -> bool {
+pub(super) fn is_unlinked_or_moved(file: &File, path: &Path) -> bool {
     match (file.metadata(), fs::metadata(path)) {
         (Ok(open), Ok(found)) => (open.dev(), open.ino()) != (found.dev(), found.ino()),
         (_, Err(error)) => matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),
@@ -371,7 +371,7 @@ pub(super) fn has_left(file: &File, path: &Path) -> bool {
 }
 
 /// Whether this process or the machine has too many open files.
-pub(super) fn lacks_descriptors(error: &io::Error) -> bool {
+pub(super) fn is_out_of_descriptors(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }
 

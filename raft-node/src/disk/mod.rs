@@ -18,17 +18,17 @@ use std::fmt;
 
 use raft_core::disk::{AsideOp, AsideOutcome, AsideSeq, DiskBatch, WriteSeq};
 
-mod aside;
+mod snapshot_io;
 mod data_dir;
-pub(crate) mod exchange;
-mod files;
+pub(crate) mod atomic_replace;
+mod open_files;
 mod memory;
-pub(crate) mod names;
+pub(crate) mod file_names;
 pub mod offline;
-mod prepare;
+mod preallocate;
 pub(crate) mod recorder;
-mod reserve;
-pub(crate) mod rights;
+mod reserved_space;
+pub(crate) mod permissions;
 mod thread;
 
 #[cfg(test)]
@@ -91,7 +91,7 @@ pub struct DiskFailure {
 }
 
 /// Replaces the operating system's message "File too large".
-const OVER_LIMIT: &str = "the file would be larger than this process may make files (ulimit -f)";
+const FILE_SIZE_LIMIT: &str = "the file would be larger than this process may make files (ulimit -f)";
 /// Replaces "Too many open files".
 const NO_DESCRIPTORS: &str = "this process may not open more files (ulimit -n)";
 /// The error of a directory or segment that is open, but no longer at its path.
@@ -104,12 +104,12 @@ pub(crate) fn is_gone(message: &str) -> bool {
 
 impl DiskFailure {
     /// Whether a limit of this process is the cause. More room on the disk would not help.
-    fn is_limit(&self) -> bool {
-        [OVER_LIMIT, NO_DESCRIPTORS].contains(&&*self.error)
+    fn is_process_limit(&self) -> bool {
+        [FILE_SIZE_LIMIT, NO_DESCRIPTORS].contains(&&*self.error)
     }
 
     fn advice(&self) -> &'static str {
-        match (self.disk_full, self.is_limit()) {
+        match (self.disk_full, self.is_process_limit()) {
             (false, _) => "",
             (true, false) => ". Make room on this disk: nothing acknowledged is lost",
             (true, true) => {

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 use super::{Completion, DataDir, DataDirError, Disk, DiskHandle, DiskThread, MemoryDisk, Operation};
 
 const OPTIONS: LogOptions = LogOptions { segment_size: 4096 };
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn node_1() -> NodeId {
     NodeId::new("node_1").expect("valid")
@@ -72,7 +72,7 @@ fn found(dir: &DataDir) -> Recovered {
 
 /// Returns the failure. It must be the last report.
 fn failure(handle: DiskHandle, completions: &Receiver<Completion>) -> super::DiskFailure {
-    let reported = completions.recv_timeout(PATIENCE).expect("a report");
+    let reported = completions.recv_timeout(TIMEOUT).expect("a report");
     handle.submit(batch(99, vec![prepare(&segment(9))]));
     drop(handle);
     assert_eq!(completions.try_iter().count(), 0, "something was reported after the failure");
@@ -105,7 +105,7 @@ fn a_log_written_by_the_thread_is_found_again() {
             let (frame, ops) = writer.append(&[term, Record::Entry(entry), peer]);
             disk.submit(batch(last, ops));
             if last % 7 == 0 {
-                while completions.recv_timeout(PATIENCE) != Ok(Completion::Persisted(WriteSeq(last))) {}
+                while completions.recv_timeout(TIMEOUT) != Ok(Completion::Persisted(WriteSeq(last))) {}
                 writer.note_durable(frame);
             }
         }
@@ -128,7 +128,7 @@ fn a_creation_can_be_submitted() {
     let (disk, completions) = spawn(open(root.path()));
     let (_, ops) = create(&identity(), OPTIONS);
     disk.submit(batch(1, ops));
-    assert_eq!(completions.recv_timeout(PATIENCE), Ok(Completion::Persisted(WriteSeq(1))));
+    assert_eq!(completions.recv_timeout(TIMEOUT), Ok(Completion::Persisted(WriteSeq(1))));
     drop(disk);
     assert_eq!(found(&open(root.path())).identity, identity());
 }
@@ -171,7 +171,7 @@ fn what_queues_up_during_a_flush_is_reported_at_once() {
     });
     let disk = disk.expect("a thread");
     disk.submit(batch(1, vec![prepare(&segment(1))]));
-    assert_eq!(completions.recv_timeout(PATIENCE), Ok(Completion::Persisted(WriteSeq(1))));
+    assert_eq!(completions.recv_timeout(TIMEOUT), Ok(Completion::Persisted(WriteSeq(1))));
     for seq in 2..=50 {
         disk.submit(DiskBatch { sync: seq % 3 == 0, ..batch(seq, vec![write(&segment(1), seq * 8, b"x")]) });
     }
@@ -282,7 +282,7 @@ fn a_replacement_waits_for_room() {
     let (disk, completions) = spawn(dir);
     let identity = DiskOp::Replace { file: "identity".into(), content: Bytes::from_static(b"x") };
     disk.submit(batch(1, vec![identity]));
-    match completions.recv_timeout(PATIENCE) {
+    match completions.recv_timeout(TIMEOUT) {
         Ok(Completion::Full(failure)) => {
             assert_eq!((failure.operation, failure.disk_full), (Operation::Replace, true));
             assert!(failure.to_string().contains("Make room on this disk"), "{failure}");
@@ -290,7 +290,7 @@ fn a_replacement_waits_for_room() {
         other => panic!("{other:?}"),
     }
     fs::remove_file(unfinished).expect("removed");
-    assert_eq!(completions.recv_timeout(PATIENCE), Ok(Completion::Persisted(WriteSeq(1))));
+    assert_eq!(completions.recv_timeout(TIMEOUT), Ok(Completion::Persisted(WriteSeq(1))));
     assert_eq!(fs::read(root.path().join("identity")).expect("readable"), b"x");
 }
 
@@ -306,7 +306,7 @@ fn a_preparation_without_room_is_tried_again_when_it_is_needed() {
     without_room_once(&root, &segment(1));
     let (disk, completions) = spawn(dir);
     disk.submit(batch(1, vec![prepare(&segment(1)), write(&segment(1), 4, b"!")]));
-    assert_eq!(completions.recv_timeout(PATIENCE), Ok(Completion::Persisted(WriteSeq(1))));
+    assert_eq!(completions.recv_timeout(TIMEOUT), Ok(Completion::Persisted(WriteSeq(1))));
     drop(disk);
     assert_eq!(fs::read(root.path().join(segment(1))).expect("readable")[..6], *b"head!\0");
 }
@@ -318,14 +318,14 @@ fn a_disk_without_room_is_told_ahead_of_need_and_so_is_room() {
     without_room_once(&root, &segment(1));
     let (disk, completions) = spawn(dir);
     disk.submit(batch(1, vec![prepare(&segment(1))]));
-    assert_eq!(completions.recv_timeout(PATIENCE), Ok(Completion::Persisted(WriteSeq(1))));
-    match completions.recv_timeout(PATIENCE) {
+    assert_eq!(completions.recv_timeout(TIMEOUT), Ok(Completion::Persisted(WriteSeq(1))));
+    match completions.recv_timeout(TIMEOUT) {
         Ok(Completion::Full(failure)) => {
             assert_eq!((failure.operation, failure.disk_full), (Operation::Prepare, true));
         }
         other => panic!("{other:?}"),
     }
-    assert_eq!(completions.recv_timeout(PATIENCE), Ok(Completion::HasRoom));
+    assert_eq!(completions.recv_timeout(TIMEOUT), Ok(Completion::HasRoom));
     assert!(root.path().join("reserve").exists() && root.path().join(segment(1)).exists());
 }
 
@@ -372,7 +372,7 @@ fn a_segment_that_is_deleted_while_the_disk_is_full_is_missed() {
     let directory = temporary();
     let dir = open(directory.path());
     fs::write(dir.file("log-1"), [0; 8]).unwrap();
-    let mut files = super::files::Files::default();
+    let mut files = super::open_files::Files::default();
     files.apply(&dir, &DiskOp::Write { file: "log-1".into(), offset: 0, data: Bytes::from("x") }).unwrap();
     files.flush(&dir).unwrap();
     files.close_unused();

@@ -10,16 +10,16 @@ use std::time::{Duration, Instant};
 use raft_core::disk::{AsideOp, AsideSeq, DiskBatch, DiskOp};
 use raft_fork::sync::{Condvar, Mutex};
 
-use super::aside::Aside;
+use super::snapshot_io::Aside;
 use super::data_dir::DataDir;
-use super::files::Files;
-use super::prepare::Preparer;
+use super::open_files::OpenFiles;
+use super::preallocate::SegmentPreallocator;
 use super::{Completion, Disk, DiskFailure, Operation};
 use crate::api::figures::Figures;
 use crate::system::threads;
 
 /// How often to look for room when the disk is full, and whether the log is still at its path.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Starts the thread `raft-disk`, which writes to a data directory.
 pub struct DiskThread;
@@ -27,19 +27,19 @@ pub struct DiskThread;
 /// A running [`DiskThread`]. Dropping it carries out and reports everything submitted, then releases the
 /// directory.
 pub struct DiskHandle {
-    queue: Arc<Queue>,
+    queue: Arc<BatchQueue>,
     thread: Option<JoinHandle<()>>,
     aside: Aside,
 }
 
 #[derive(Default)]
-struct Queue {
-    state: Mutex<State>,
+struct BatchQueue {
+    state: Mutex<BatchQueueState>,
     changed: Condvar,
 }
 
 #[derive(Default)]
-struct State {
+struct BatchQueueState {
     batches: VecDeque<DiskBatch>,
     /// Whether no more batches will come.
     closed: bool,
@@ -67,20 +67,20 @@ impl DiskThread {
         figures: Arc<Figures>,
         completions: impl Fn(Completion) + Send + Sync + 'static,
     ) -> io::Result<DiskHandle> {
-        let queue = Arc::new(Queue::default());
+        let queue = Arc::new(BatchQueue::default());
         let theirs = queue.clone();
         let dir = Arc::new(dir);
-        let preparer = Preparer::spawn(dir.clone())?;
+        let preallocator = SegmentPreallocator::spawn(dir.clone())?;
         let completions = Arc::new(completions);
         let aside = Aside::spawn(dir.clone(), completions.clone())?;
         let work = move || {
-            let mut writer = Writer::new(dir, preparer, figures);
+            let mut writer = LogWriter::new(dir, preallocator, figures);
             // Report a panic as a failure of the disk. Otherwise the node would wait for ever.
             let run = catch_unwind(AssertUnwindSafe(|| writer.run(&theirs, &*completions)));
             let failure = match run {
                 Ok(Ok(())) => return,
                 Ok(Err(failure)) => failure,
-                Err(_) => writer.broke_down(),
+                Err(_) => writer.panic_error(),
             };
             theirs.fail();
             completions(Completion::Failed(failure));
@@ -116,7 +116,7 @@ impl Drop for DiskHandle {
     }
 }
 
-impl Queue {
+impl BatchQueue {
     /// Waits for batches, but not longer than `until`, and returns all of them. Returns `None` once the queue
     /// is closed and empty.
     fn take(&self, until: Instant) -> Option<VecDeque<DiskBatch>> {
@@ -141,10 +141,10 @@ impl Queue {
     }
 }
 
-struct Writer {
+struct LogWriter {
     dir: Arc<DataDir>,
-    preparer: Preparer,
-    files: Files,
+    preallocator: SegmentPreallocator,
+    files: OpenFiles,
     figures: Arc<Figures>,
     has_reserve: bool,
     /// Whether the full disk was reported.
@@ -152,64 +152,64 @@ struct Writer {
     /// Whether it was reported that the log is no longer at its path.
     is_gone: bool,
     /// When to look for the log and for room again.
-    look_at: Instant,
+    next_check: Instant,
 }
 
-impl Writer {
-    fn new(dir: Arc<DataDir>, preparer: Preparer, figures: Arc<Figures>) -> Writer {
+impl LogWriter {
+    fn new(dir: Arc<DataDir>, preallocator: SegmentPreallocator, figures: Arc<Figures>) -> LogWriter {
         let has_reserve = dir.has_reserve();
-        let files = Files::default();
-        let look_at = Instant::now();
-        Writer { dir, preparer, files, figures, has_reserve, is_full: false, is_gone: false, look_at }
+        let files = OpenFiles::default();
+        let next_check = Instant::now();
+        LogWriter { dir, preallocator, files, figures, has_reserve, is_full: false, is_gone: false, next_check }
     }
 
-    fn run(&mut self, queue: &Queue, completions: &impl Fn(Completion)) -> Result<(), DiskFailure> {
+    fn run(&mut self, queue: &BatchQueue, completions: &impl Fn(Completion)) -> Result<(), DiskFailure> {
         loop {
             let now = Instant::now();
-            let is_due = self.look_at <= now;
+            let is_due = self.next_check <= now;
             if is_due {
-                self.look_at = now + LOOK_AGAIN;
-                self.look_for_log(completions);
+                self.next_check = now + CHECK_INTERVAL;
+                self.check_log_path(completions);
             }
             if !self.is_gone {
-                self.look_for_room(is_due, completions);
+                self.check_free_space(is_due, completions);
             }
-            let Some(batches) = queue.take(self.look_at) else { return Ok(()) };
+            let Some(batches) = queue.take(self.next_check) else { return Ok(()) };
             let Some(last) = batches.back() else { continue };
             let last = last.seq;
             for op in batches.iter().flat_map(|batch| &batch.ops) {
-                self.carry_out(op, queue, completions)?;
+                self.execute(op, queue, completions)?;
             }
             if batches.iter().any(|batch| batch.sync) {
                 let started = Instant::now();
                 while let Err(failure) = self.files.flush(&self.dir) {
-                    self.find_room(failure, queue, completions)?;
+                    self.wait_for_space(failure, queue, completions)?;
                 }
                 self.figures.synced(started.elapsed());
                 // A sync of a deleted file succeeds. The replica must know before it acknowledges the batch.
-                self.look_for_log(completions);
+                self.check_log_path(completions);
             }
             completions(Completion::Persisted(last));
         }
     }
 
-    fn carry_out(
+    fn execute(
         &mut self,
         op: &DiskOp,
-        queue: &Queue,
+        queue: &BatchQueue,
         completions: &impl Fn(Completion),
     ) -> Result<(), DiskFailure> {
         match op {
             DiskOp::Prepare { file, size, head } => {
                 self.files.forget(file);
-                self.preparer.request(file, *size, head);
+                self.preallocator.request(file, *size, head);
                 Ok(())
             }
             DiskOp::Write { file, .. } | DiskOp::Replace { file, .. } | DiskOp::Remove { file } => {
                 self.wait_for(file, queue, completions)?;
                 // Some file systems copy data on each write, so even a prepared segment may need room.
                 while let Err(failure) = self.files.apply(&self.dir, op) {
-                    self.find_room(failure, queue, completions)?;
+                    self.wait_for_space(failure, queue, completions)?;
                 }
                 Ok(())
             }
@@ -222,16 +222,16 @@ impl Writer {
     fn wait_for(
         &mut self,
         file: &str,
-        queue: &Queue,
+        queue: &BatchQueue,
         completions: &impl Fn(Completion),
     ) -> Result<(), DiskFailure> {
         let mut attempts = 0;
-        while let Err(failure) = self.preparer.wait(file) {
+        while let Err(failure) = self.preallocator.wait(file) {
             attempts += 1;
             if attempts > 1 {
-                self.find_room(failure, queue, completions)?;
+                self.wait_for_space(failure, queue, completions)?;
             }
-            self.preparer.again();
+            self.preallocator.retry_failed();
         }
         Ok(())
     }
@@ -239,22 +239,22 @@ impl Writer {
     /// Waits until an operation that failed on a full disk can be tried again. If the reserve would help,
     /// deletes it and returns at once. Otherwise returns after a pause. Returns the failure if it has another
     /// cause, or if the queue was closed.
-    fn find_room(
+    fn wait_for_space(
         &mut self,
         failure: DiskFailure,
-        queue: &Queue,
+        queue: &BatchQueue,
         completions: &impl Fn(Completion),
     ) -> Result<(), DiskFailure> {
         if !failure.disk_full {
             return Err(failure);
         }
         self.report_full(failure.clone(), completions);
-        let has_more_room = !failure.is_limit() && self.give_up_reserve();
-        if has_more_room || queue.pause(LOOK_AGAIN) { Ok(()) } else { Err(failure) }
+        let has_more_space = !failure.is_process_limit() && self.release_reserve();
+        if has_more_space || queue.pause(CHECK_INTERVAL) { Ok(()) } else { Err(failure) }
     }
 
     /// Reports that the log has left its path, or is back.
-    fn look_for_log(&mut self, completions: &impl Fn(Completion)) {
+    fn check_log_path(&mut self, completions: &impl Fn(Completion)) {
         let gone = self.files.gone(&self.dir);
         if self.is_gone != gone.is_some() {
             self.is_gone = gone.is_some();
@@ -266,22 +266,22 @@ impl Writer {
 
     /// Reports a full disk, and looks for room from time to time. Reports room once all files and the reserve
     /// exist. Does not report a disk on which only the reserve is missing.
-    fn look_for_room(&mut self, is_due: bool, completions: &impl Fn(Completion)) {
-        let lacking = self.preparer.lacking();
-        if let Some(failure) = lacking.clone() {
+    fn check_free_space(&mut self, is_due: bool, completions: &impl Fn(Completion)) {
+        let space_error = self.preallocator.space_error();
+        if let Some(failure) = space_error.clone() {
             self.report_full(failure, completions);
         }
-        if self.preparer.is_at_work() {
+        if self.preallocator.is_busy() {
             // Wait for the result.
-        } else if lacking.is_none() && (self.has_reserve || self.dir.has_reserve()) {
+        } else if space_error.is_none() && (self.has_reserve || self.dir.has_reserve()) {
             self.has_reserve = true;
             if std::mem::take(&mut self.is_full) {
                 completions(Completion::HasRoom);
             }
         } else if is_due {
-            match lacking {
-                Some(_) => self.preparer.again(),
-                None => self.preparer.request_reserve(),
+            match space_error {
+                Some(_) => self.preallocator.retry_failed(),
+                None => self.preallocator.request_reserve(),
             }
         }
     }
@@ -290,23 +290,23 @@ impl Writer {
         if self.is_gone {
             return;
         }
-        if !failure.is_limit() {
+        if !failure.is_process_limit() {
             // Segments that were removed since take their room until they are closed.
             self.files.close_unused();
         }
         if !std::mem::replace(&mut self.is_full, true) {
-            self.look_at = Instant::now() + LOOK_AGAIN;
+            self.next_check = Instant::now() + CHECK_INTERVAL;
             completions(Completion::Full(failure));
         }
     }
 
     /// Deletes the reserve. Returns whether it existed.
-    fn give_up_reserve(&mut self) -> bool {
+    fn release_reserve(&mut self) -> bool {
         self.has_reserve = false;
         self.dir.release_reserve()
     }
 
-    fn broke_down(&self) -> DiskFailure {
+    fn panic_error(&self) -> DiskFailure {
         DiskFailure {
             file: self.dir.path().display().to_string(),
             operation: Operation::Work,

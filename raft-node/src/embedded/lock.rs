@@ -7,7 +7,7 @@ use std::time::Duration;
 use raft_core::kv::LeaseId;
 use tokio::time::timeout;
 
-use super::{Calls, Options, Session};
+use super::{LocalClient, Options, Session};
 use crate::api::error::RequestError;
 use crate::api::{Request, Value, WatchRequest};
 use crate::failure::{Failure, FailureCode};
@@ -43,7 +43,7 @@ impl Session {
     }
 }
 
-impl Calls {
+impl LocalClient {
     pub(crate) fn lock_backend(&self) -> Arc<dyn Backend> {
         Arc::new(Session { calls: self.clone(), options: Options::default() })
     }

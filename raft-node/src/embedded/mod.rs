@@ -1,7 +1,7 @@
 //! A node as the program around it uses it: async calls whose writes are applied once, typed calls for a Rust
 //! type, and clusters for tests.
 
-mod calls;
+mod local_client;
 mod lock;
 pub(crate) mod replicated;
 mod session;
@@ -9,5 +9,5 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use calls::{Calls, LONGEST, Options, document, parse_key};
+pub(crate) use local_client::{LocalClient, LONGEST, Options, document, parse_key};
 pub use session::Session;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Calls, Options, Session};
+use super::{LocalClient, Options, Session};
 use crate::failure::{Failure, FailureCode};
 use crate::machine::{App, Machine, decode, encode};
 use crate::node::{Consistency, Node};
@@ -22,18 +22,18 @@ use crate::settings::config::Config;
 /// Clones are cheap and refer to the same node. Dropping the last one stops the node, without waiting for its
 /// end. The node runs on threads of its own, but the calls need a tokio runtime with time enabled.
 pub struct Replicated<A> {
-    calls: Calls,
+    calls: LocalClient,
     /// The object's name.
     name: Arc<str>,
     options: Options,
-    running: Arc<Running>,
+    running: Arc<StopOnDrop>,
     app: PhantomData<fn() -> A>,
 }
 
 /// Stops the node when it is dropped.
-struct Running(Node);
+struct StopOnDrop(Node);
 
-impl Drop for Running {
+impl Drop for StopOnDrop {
     fn drop(&mut self) {
         self.0.begin_stop();
     }
@@ -69,12 +69,12 @@ impl<A: App> Replicated<A> {
     /// As [`Replicated::start`]; `Config` also if no object is an `A`.
     pub fn start_with(config: Config, machine: Machine) -> Result<Replicated<A>, Failure> {
         let name = name_in::<A>(&machine)?;
-        Ok(Replicated::of(Calls::new(Node::start_with(config, machine)?), name))
+        Ok(Replicated::of(LocalClient::new(Node::start_with(config, machine)?), name))
     }
 
     /// Takes over a node that has an `A` of this name.
-    pub(crate) fn of(calls: Calls, name: Arc<str>) -> Replicated<A> {
-        let running = Arc::new(Running(calls.node().clone()));
+    pub(crate) fn of(calls: LocalClient, name: Arc<str>) -> Replicated<A> {
+        let running = Arc::new(StopOnDrop(calls.node().clone()));
         Replicated { calls, name, options: Options::default(), running, app: PhantomData }
     }
 

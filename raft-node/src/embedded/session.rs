@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Calls, Options};
+use super::{LocalClient, Options};
 use crate::api::Request;
 use crate::failure::Failure;
 use crate::node::{Consistency, Deleted, Item, Node, Value, Written};
@@ -16,7 +16,7 @@ use crate::node::{Consistency, Deleted, Item, Node, Value, Written};
 /// stops its node nor keeps it running. [`OnDisk`](crate::machine::OnDisk) has an example.
 #[derive(Clone, Debug)]
 pub struct Session {
-    pub(super) calls: Calls,
+    pub(super) calls: LocalClient,
     pub(super) options: Options,
 }
 
@@ -24,7 +24,7 @@ impl Session {
     /// Creates a session. Its first write opens it in the cluster, so keep it for later calls.
     #[must_use]
     pub fn new(node: Node) -> Session {
-        Session { calls: Calls::new(node), options: Options::default() }
+        Session { calls: LocalClient::new(node), options: Options::default() }
     }
 
     /// Proposes a command to the object of this name, and returns its answer. `None` stands for the founding

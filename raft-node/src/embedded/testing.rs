@@ -46,11 +46,11 @@ use crate::node::sleep;
 use crate::settings::config::{Config, Storage};
 
 /// The time limit of calls and of waiting for nodes. It is long, because tests often run on busy machines.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait before looking at the nodes again.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long one node may take to confirm that it leads.
-const CONFIRM: Duration = Duration::from_millis(500);
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Starts a cluster of `count` nodes, named `node_0`, `node_1` and so on, and waits until all are
 /// [ready](crate::Node::ready). `first` makes the first state, for each start of a node. Calls have a time
@@ -89,7 +89,7 @@ pub async fn start_objects<A: App>(
     if count == 0 {
         return Err(Failure::bad_request("a cluster of 0 nodes cannot start: give it 1 or more"));
     }
-    let ports = (0..count).map(|_| Port::reserve()).collect::<io::Result<Vec<Port>>>();
+    let ports = (0..count).map(|_| ReservedPort::reserve()).collect::<io::Result<Vec<ReservedPort>>>();
     let ports = ports.map_err(|error| Failure::new(FailureCode::Listen, format!("no free port: {error}")))?;
     let members: Vec<(NodeId, SocketAddr)> =
         ports.iter().enumerate().map(|(number, port)| (node_id(number), port.address)).collect();
@@ -100,14 +100,14 @@ pub async fn start_objects<A: App>(
         let mut config = Config {
             peers: members.iter().map(|(id, address)| (id.clone(), address.to_string())).collect(),
             storage: Storage::Directory(cluster.directory.join(id.as_str())),
-            request_timeout: PATIENCE,
+            request_timeout: TIMEOUT,
             ..Config::new(id.clone(), address.port())
         };
         configure(&mut config);
         cluster.nodes.push(Replicated::start_with(config, (cluster.machine)())?);
     }
     for replicated in &cluster.nodes {
-        replicated.node().ready(PATIENCE).await?;
+        replicated.node().ready(TIMEOUT).await?;
     }
     Ok(cluster)
 }
@@ -119,7 +119,7 @@ pub struct Cluster<A> {
     nodes: Vec<Replicated<A>>,
     machine: Box<dyn Fn() -> Machine + Send + Sync>,
     directory: PathBuf,
-    _ports: Vec<Port>,
+    _ports: Vec<ReservedPort>,
 }
 
 impl<A: App> Cluster<A> {
@@ -129,16 +129,16 @@ impl<A: App> Cluster<A> {
     /// `NoLeader` after 30 seconds.
     pub async fn leader(&self) -> Result<usize, Failure> {
         let begun = Instant::now();
-        while begun.elapsed() < PATIENCE {
+        while begun.elapsed() < TIMEOUT {
             for (number, node) in self.nodes.iter().map(Replicated::node).enumerate() {
-                if node.leader().is_leader && node.ready(CONFIRM).await.is_ok() && node.leader().is_leader {
+                if node.leader().is_leader && node.ready(CONFIRM_TIMEOUT).await.is_ok() && node.leader().is_leader {
                     return Ok(number);
                 }
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         let running = self.nodes.iter().filter(|replicated| replicated.node().is_running()).count();
-        let message = format!("no node leads after {PATIENCE:?}, and {running} of {} run", self.nodes.len());
+        let message = format!("no node leads after {TIMEOUT:?}, and {running} of {} run", self.nodes.len());
         Err(Failure::new(FailureCode::NoLeader, message))
     }
 
@@ -194,8 +194,8 @@ impl<A> Drop for Cluster<A> {
         nodes.sort_by_cached_key(|node| node.leader().is_leader);
         for node in nodes {
             node.begin_stop();
-            while !node.has_ended() && begun.elapsed() < PATIENCE {
-                std::thread::sleep(LOOK);
+            while !node.has_ended() && begun.elapsed() < TIMEOUT {
+                std::thread::sleep(POLL_INTERVAL);
             }
         }
         // A directory that stays is no reason to fail a test.
@@ -204,20 +204,20 @@ impl<A> Drop for Cluster<A> {
 }
 
 /// A port that the kernel gives to no other program, even while its node is stopped.
-struct Port {
+struct ReservedPort {
     address: SocketAddr,
     /// Bound, but not listening. Linux lets the node listen beside it. Other systems do not, so there the
     /// port is only known to have been free.
     _reservation: Option<Socket>,
 }
 
-impl Port {
-    fn reserve() -> io::Result<Port> {
+impl ReservedPort {
+    fn reserve() -> io::Result<ReservedPort> {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
         socket.set_reuse_address(true)?;
         socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into())?;
         let address = socket.local_addr()?.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?;
-        Ok(Port { address, _reservation: cfg!(target_os = "linux").then_some(socket) })
+        Ok(ReservedPort { address, _reservation: cfg!(target_os = "linux").then_some(socket) })
     }
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raft_core::state_machine::{Committed, RestoreError, StateMachine};
 
 /// The length of a snapshot's pieces.
-pub(super) const PIECE: usize = 64 << 10;
+pub(super) const PIECE_BYTES: usize = 64 << 10;
 
 /// A state machine that works on a thread of its own, so its calls may take long. The node waits only for
 /// `restore`. An error from any call but `query` and `restore` stops the node, with the error as the reason.
@@ -50,8 +50,8 @@ pub trait Hosted: Send + 'static {
 
     /// Returns where the state machine says what is wrong with it although it goes on. The node asks once,
     /// and reads it at any time.
-    fn complaint(&self) -> Complaint {
-        Complaint::default()
+    fn complaint(&self) -> HealthWarning {
+        HealthWarning::default()
     }
 
     /// Returns what a node runs, for tests with `raft_sim::own`. Errors are panics with the reason.
@@ -65,9 +65,9 @@ pub trait Hosted: Send + 'static {
 
 /// What is wrong with a state machine that goes on. `why` shows it. Clones share the text.
 #[derive(Clone, Debug, Default)]
-pub struct Complaint(Arc<raft_fork::sync::Mutex<Option<String>>>);
+pub struct HealthWarning(Arc<raft_fork::sync::Mutex<Option<String>>>);
 
-impl Complaint {
+impl HealthWarning {
     /// Replaces the text, a sentence without its full stop. `None` if nothing is wrong any more.
     pub fn set(&self, text: Option<String>) {
         *self.0.lock() = text;
@@ -153,5 +153,5 @@ impl StateMachine for HostedMachine {
 /// Takes the next piece from the rest of a snapshot.
 pub(super) fn next_piece(rest: &mut Option<Bytes>) -> Option<Bytes> {
     let rest = rest.as_mut().filter(|rest| !rest.is_empty())?;
-    Some(rest.split_to(rest.len().min(PIECE)))
+    Some(rest.split_to(rest.len().min(PIECE_BYTES)))
 }

@@ -24,31 +24,39 @@
 //! place on every node, and again when a node replays its log.
 
 mod app;
-mod beside;
-mod calls;
-mod envelope;
+mod threaded;
+mod watchdog;
+mod guarded;
 mod hosted;
-mod introduction;
+mod supported_objects;
 mod on_disk;
-mod questions;
-mod replicates;
-mod running;
+mod pending_queries;
+mod machine_set;
+mod running_objects;
 
 use raft_core::parts::{Address, InvalidName};
 
 pub use app::App;
 pub use bytes::Bytes;
-pub use hosted::{Complaint, Hosted};
-pub use on_disk::{Copying, OnDisk};
+pub use hosted::{HealthWarning, Hosted};
+pub use on_disk::{CopyTask, OnDisk};
 pub use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine};
 
+/// The former name of [`CopyTask`].
+pub use on_disk::CopyTask as Copying;
+
+
+/// The former name of [`HealthWarning`].
+pub use hosted::HealthWarning as Complaint;
+
+
 pub(crate) use app::{decode, encode};
-pub(crate) use calls::{ADVICE, describe};
-pub(crate) use envelope::Stop;
-pub(crate) use introduction::Introduction;
-pub(crate) use questions::{Questions, failure};
-pub(crate) use replicates::Replicates;
-pub(crate) use running::{Objects, Running};
+pub(crate) use watchdog::{HUNG_MACHINE_ADVICE, describe};
+pub(crate) use guarded::FatalError;
+pub(crate) use supported_objects::SupportedObjects;
+pub(crate) use pending_queries::{PendingQueries, failure};
+pub(crate) use machine_set::MachineSet;
+pub(crate) use running_objects::{RunningObjects, RunningObject};
 
 /// The objects to start a node with. The key-value store is always there, too.
 ///
@@ -69,11 +77,11 @@ struct Object {
     is_founding: bool,
     version: u32,
     machine: Box<dyn StateMachine>,
-    app: Option<app::Checks>,
+    app: Option<app::AppTypeInfo>,
     has_thread: bool,
-    complaint: Complaint,
+    complaint: HealthWarning,
     /// Where it keeps its files, if it has any.
-    place: on_disk::Place,
+    place: on_disk::DirectoryLocation,
 }
 
 impl std::fmt::Debug for Object {
@@ -94,8 +102,8 @@ impl Object {
             machine: Box::new(machine),
             app: None,
             has_thread: false,
-            complaint: Complaint::default(),
-            place: on_disk::Place::default(),
+            complaint: HealthWarning::default(),
+            place: on_disk::DirectoryLocation::default(),
         }
     }
 
@@ -118,8 +126,8 @@ impl Machine {
     /// Names a state machine that keeps its state in the folder `database-NAME` of the data directory.
     #[must_use]
     pub fn on_disk(name: impl Into<String>, machine: impl OnDisk) -> Machine {
-        let place = on_disk::Place::default();
-        let object = Object::new(name.into(), on_disk::Runner::new(machine, place.clone()));
+        let place = on_disk::DirectoryLocation::default();
+        let object = Object::new(name.into(), on_disk::OnDiskMachine::new(machine, place.clone()));
         Object { place, has_thread: true, ..object }.alone()
     }
 
@@ -174,8 +182,8 @@ impl Machine {
 
 impl<A: App> From<A> for Machine {
     fn from(state: A) -> Machine {
-        let object = Object::new(A::NAME.to_owned(), app::AppMachine::new(state, envelope::stop));
-        Object { version: A::VERSION, app: Some(app::Checks::of::<A>()), ..object }.alone()
+        let object = Object::new(A::NAME.to_owned(), app::AppMachine::new(state, guarded::stop));
+        Object { version: A::VERSION, app: Some(app::AppTypeInfo::of::<A>()), ..object }.alone()
     }
 }
 
@@ -184,14 +192,14 @@ impl From<Box<dyn Hosted>> for Machine {
         let name = hosted.name();
         let version = hosted.version();
         let complaint = hosted.complaint();
-        let object = Object::new(name, hosted::HostedMachine::new(hosted, envelope::stop));
+        let object = Object::new(name, hosted::HostedMachine::new(hosted, guarded::stop));
         Object { version, complaint, has_thread: true, ..object }.alone()
     }
 }
 
 /// What another thread tells the node's event loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Said {
+pub(crate) enum MachineEvent {
     /// There are answers, or another piece of a snapshot, or a call hangs or has ended.
     Ready,
     /// The state machine cannot continue, for this reason.

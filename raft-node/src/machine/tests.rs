@@ -14,7 +14,7 @@ use crate::blocking::{Administration, AppClient, Call, FailureCode, Node, Replic
 use crate::client::ClientConfig;
 use crate::settings::config::{Config, Storage};
 
-mod endings;
+mod shutdown;
 mod hanging;
 mod objects;
 mod timers;
@@ -132,27 +132,27 @@ fn the_version_rises_once_all_members_support_it() {
 
 /// [`Sum`] before and after a version that adds a command.
 #[derive(Default, Serialize, Deserialize)]
-struct Tally<const VERSION: u32>(i64);
+struct VersionedCounter<const VERSION: u32>(i64);
 
 #[derive(Serialize, Deserialize)]
-enum Early {
+enum CommandV1 {
     Add(i64),
 }
 
 #[derive(Serialize, Deserialize)]
-enum Late {
+enum CommandV2 {
     Add(i64),
     Clear,
 }
 
-impl App for Tally<1> {
+impl App for VersionedCounter<1> {
     const NAME: &'static str = "tally";
-    type Command = Early;
+    type Command = CommandV1;
     type Answer = i64;
     type Question = ();
     type Reply = i64;
 
-    fn apply(&mut self, Early::Add(number): Early) -> i64 {
+    fn apply(&mut self, CommandV1::Add(number): CommandV1) -> i64 {
         self.0 += number;
         self.0
     }
@@ -162,18 +162,18 @@ impl App for Tally<1> {
     }
 }
 
-impl App for Tally<2> {
+impl App for VersionedCounter<2> {
     const NAME: &'static str = "tally";
     const VERSION: u32 = 2;
-    type Command = Late;
+    type Command = CommandV2;
     type Answer = i64;
     type Question = ();
     type Reply = i64;
 
-    fn apply(&mut self, command: Late) -> i64 {
+    fn apply(&mut self, command: CommandV2) -> i64 {
         self.0 = match command {
-            Late::Add(number) => self.0 + number,
-            Late::Clear => 0,
+            CommandV2::Add(number) => self.0 + number,
+            CommandV2::Clear => 0,
         };
         self.0
     }
@@ -182,8 +182,8 @@ impl App for Tally<2> {
         self.0
     }
 
-    fn since(command: &Late) -> u32 {
-        if matches!(command, Late::Clear) { 2 } else { 1 }
+    fn since(command: &CommandV2) -> u32 {
+        if matches!(command, CommandV2::Clear) { 2 } else { 1 }
     }
 }
 
@@ -191,10 +191,10 @@ impl App for Tally<2> {
 fn a_new_command_waits_for_its_version_and_stops_no_node() {
     let dir = tempfile::tempdir().unwrap();
     let configs = cluster(&["a", "b"], dir.path());
-    let a = Replicated::start(configs[0].clone(), Tally::<1>::default()).unwrap();
-    let b = Replicated::start(configs[1].clone(), Tally::<2>::default()).unwrap();
-    assert_eq!(b.propose(&Late::Add(5), patient()).unwrap(), 5);
-    let refused = b.propose(&Late::Clear, patient()).unwrap_err();
+    let a = Replicated::start(configs[0].clone(), VersionedCounter::<1>::default()).unwrap();
+    let b = Replicated::start(configs[1].clone(), VersionedCounter::<2>::default()).unwrap();
+    assert_eq!(b.propose(&CommandV2::Add(5), patient()).unwrap(), 5);
+    let refused = b.propose(&CommandV2::Clear, patient()).unwrap_err();
     assert_eq!(refused.code, FailureCode::BadRequest);
     assert!(refused.message.contains("needs version 2 of the state machine tally"), "{refused}");
     // The words of serde list the commands that the code knows.
@@ -208,22 +208,22 @@ fn a_new_command_waits_for_its_version_and_stops_no_node() {
         assert!(question.message.contains("the question cannot be read"), "{question}");
     }
     drop(a);
-    let a = Replicated::start(configs[0].clone(), Tally::<2>::default()).unwrap();
-    until("the version rises", || b.propose(&Late::Clear, patient()).is_ok_and(|now| now == 0));
-    assert_eq!(a.propose(&Late::Clear, patient()).unwrap(), 0, "even if it has not applied the new version");
+    let a = Replicated::start(configs[0].clone(), VersionedCounter::<2>::default()).unwrap();
+    until("the version rises", || b.propose(&CommandV2::Clear, patient()).is_ok_and(|now| now == 0));
+    assert_eq!(a.propose(&CommandV2::Clear, patient()).unwrap(), 0, "even if it has not applied the new version");
 }
 
 #[test]
 fn a_command_whose_version_cannot_be_checked_is_not_sent() {
     let dir = tempfile::tempdir().unwrap();
     let configs = cluster(&["a", "b"], dir.path());
-    let a = Replicated::start(configs[0].clone(), Tally::<1>::default()).unwrap();
-    let b = Replicated::start(configs[1].clone(), Tally::<2>::default()).unwrap();
-    assert_eq!(b.propose(&Late::Add(5), patient()).unwrap(), 5);
+    let a = Replicated::start(configs[0].clone(), VersionedCounter::<1>::default()).unwrap();
+    let b = Replicated::start(configs[1].clone(), VersionedCounter::<2>::default()).unwrap();
+    assert_eq!(b.propose(&CommandV2::Add(5), patient()).unwrap(), 5);
     drop(a);
     let hasty = Call { timeout: Some(Duration::from_millis(50)), ..Call::default() };
     for _ in 0..10 {
-        let late = b.propose(&Late::Clear, hasty).unwrap_err();
+        let late = b.propose(&CommandV2::Clear, hasty).unwrap_err();
         assert_eq!((late.code, late.maybe_happened()), (FailureCode::NoLeader, false), "{late}");
     }
 }
@@ -288,13 +288,13 @@ fn code_that_cannot_read_earlier_commands_loses_none() {
 
 /// Cannot be read without a field that is not always written.
 #[derive(Default, Serialize, Deserialize)]
-struct Diary {
+struct VersionedList {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     lines: Vec<String>,
     pages: u32,
 }
 
-impl App for Diary {
+impl App for VersionedList {
     const NAME: &'static str = "diary";
     /// A line, or `None` for a new page.
     type Command = Option<String>;
@@ -319,7 +319,7 @@ fn a_snapshot_that_cannot_be_read_does_not_replace_the_log() {
     for start in [Replicated::start, Replicated::start_on_its_own_thread] {
         let dir = tempfile::tempdir().unwrap();
         let config = alone(dir.path());
-        let node = start(config.clone(), Diary::default()).unwrap();
+        let node = start(config.clone(), VersionedList::default()).unwrap();
         node.propose(&None, patient()).unwrap();
         let refused = node.node().snapshot(patient()).unwrap_err();
         assert_eq!(refused.code, FailureCode::Conflict, "{refused}");
@@ -327,20 +327,20 @@ fn a_snapshot_that_cannot_be_read_does_not_replace_the_log() {
             assert!(refused.message.contains(part), "{refused}");
         }
         drop(node);
-        let node = start(config.clone(), Diary::default()).unwrap();
+        let node = start(config.clone(), VersionedList::default()).unwrap();
         assert_eq!(node.query(&(), patient()).unwrap(), (1, 0));
         node.propose(&Some("a line".to_owned()), patient()).unwrap();
         node.node().snapshot(patient()).unwrap();
         drop(node);
-        assert_eq!(start(config, Diary::default()).unwrap().query(&(), patient()).unwrap(), (1, 1));
+        assert_eq!(start(config, VersionedList::default()).unwrap().query(&(), patient()).unwrap(), (1, 1));
     }
 }
 
 /// Fails in every way in which only the caller may notice.
 #[derive(Default, Serialize, Deserialize)]
-struct Fragile(u32);
+struct PanickingApp(u32);
 
-impl App for Fragile {
+impl App for PanickingApp {
     const NAME: &'static str = "fragile";
     type Command = u32;
     /// JSON has no such keys.
@@ -363,7 +363,7 @@ impl App for Fragile {
 fn a_question_or_an_answer_that_goes_wrong_stops_no_node() {
     for has_thread in [false, true] {
         let start = if has_thread { Replicated::start_on_its_own_thread } else { Replicated::start };
-        let node = start(Config::for_tests(NodeId::new("a").unwrap()), Fragile::default()).unwrap();
+        let node = start(Config::for_tests(NodeId::new("a").unwrap()), PanickingApp::default()).unwrap();
         assert_eq!(node.propose(&0, patient()).unwrap(), BTreeMap::new());
         for (question, why) in [(1, "cannot be encoded as JSON"), (2, "index out of bounds")] {
             let failed = node.query(&question, patient()).unwrap_err();
@@ -381,9 +381,9 @@ fn a_question_or_an_answer_that_goes_wrong_stops_no_node() {
 }
 
 /// A machine that panics when it is asked.
-struct Mute;
+struct UnresponsiveMachine;
 
-impl StateMachine for Mute {
+impl StateMachine for UnresponsiveMachine {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         batch.iter().map(|committed| committed.command.clone()).collect()
     }
@@ -396,7 +396,7 @@ impl StateMachine for Mute {
 #[test]
 fn any_state_machine_may_fail_to_answer() {
     let config = Config::for_tests(NodeId::new("a").unwrap());
-    let node = Node::start_with(config, Machine::new("mute", Mute), patient()).unwrap();
+    let node = Node::start_with(config, Machine::new("mute", UnresponsiveMachine), patient()).unwrap();
     let failed = node.query(Bytes::new(), patient()).unwrap_err();
     assert_eq!(failed.code, FailureCode::BadRequest);
     assert!(failed.message.contains("mute could not answer: it says nothing"), "{failed}");
@@ -455,7 +455,7 @@ fn a_data_directory_belongs_to_one_state_machine() {
     drop(sum);
     let refused = Node::start(config.clone()).unwrap_err();
     assert_eq!(refused.code, FailureCode::DataDirectory);
-    let other = Machine::new("total", super::app::AppMachine::new(Sum::default(), super::envelope::stop));
+    let other = Machine::new("total", super::app::AppMachine::new(Sum::default(), super::guarded::stop));
     let node = Node::start_with(config, other, patient()).unwrap();
     until("it says what the log belongs to", || {
         node.status(patient()).unwrap().contains("the log belongs to the state machine sum")

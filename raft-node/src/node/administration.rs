@@ -6,9 +6,9 @@ use raft_core::consensus::ChangeRefused;
 use raft_core::replica::{Administered, Refused, Reply, Task, TaskRefused};
 use raft_core::types::{LogIndex, NodeId};
 
-use super::asking::refusal;
+use super::requests::refusal;
 use super::availability::Unavailable;
-use super::{Answer, Change, Consistency, Input, Node, ReadOptions, Snapshot, Transferred, misfit, sleep};
+use super::{Answer, Change, Consistency, Input, Node, ReadOptions, Snapshot, Transferred, unexpected_response, sleep};
 use crate::api::error::RequestError;
 
 /// How soon a local snapshot is requested again while the replica is busy with another.
@@ -32,7 +32,7 @@ impl Node {
         }
         match self.administer(Task::Transfer { to }, timeout).await? {
             Administered::Transferred { leader, term } => Ok(Transferred { leader_id: leader, term }),
-            other => Err(misfit(other)),
+            other => Err(unexpected_response(other)),
         }
     }
 
@@ -65,7 +65,7 @@ impl Node {
         let term = self.leader().term;
         match self.administer(Task::Change(change), timeout).await {
             Ok(Administered::Changed { index }) => Ok(index),
-            Ok(other) => Err(misfit(other)),
+            Ok(other) => Err(unexpected_response(other)),
             // The response of a leader that removes itself can be lost. The replica then retries with the
             // next leader, which no longer has that member.
             Err(RequestError::Declined(TaskRefused::Change(ChangeRefused::NoSuchMember { .. })))
@@ -110,20 +110,20 @@ impl Node {
     async fn request_snapshot(&self, timeout: Option<Duration>) -> Result<Snapshot, RequestError> {
         match self.administer(Task::Snapshot, timeout).await? {
             Administered::SnapshotTaken { index, bytes, took } => Ok(Snapshot { index, bytes, took }),
-            other => Err(misfit(other)),
+            other => Err(unexpected_response(other)),
         }
     }
 
     async fn administer(&self, task: Task, timeout: Option<Duration>) -> Result<Administered, RequestError> {
         let deadline = self.deadline(timeout);
         self.check_can_forward()?;
-        let asked = self.send(|respond| Input::Administer { task, deadline, respond: respond.into() })?;
-        match asked.await.or(Err(RequestError::TaskUnknown))? {
+        let response = self.send(|respond| Input::Administer { task, deadline, respond: respond.into() })?;
+        match response.await.or(Err(RequestError::TaskUnknown))? {
             Answer { reply: Reply::Administered(done), .. } => Ok(done),
             Answer { reply: Reply::Declined(why), .. } => Err(RequestError::Declined(why)),
             Answer { reply: Reply::Refused(Refused::Unknown), .. } => Err(RequestError::TaskUnknown),
             answer @ Answer { reply: Reply::Refused(_), .. } => Err(refusal(answer)),
-            answer => Err(misfit(answer.reply)),
+            answer => Err(unexpected_response(answer.reply)),
         }
     }
 }

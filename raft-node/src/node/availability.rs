@@ -98,7 +98,7 @@ impl Node {
     /// precedence.
     pub(crate) fn unavailable(&self) -> Option<Unavailable> {
         let state = *self.shared.unavailable.borrow();
-        state.filter(|_| !self.is_over())
+        state.filter(|_| !self.is_terminated())
     }
 
     /// Whether clients should use this node.

@@ -23,25 +23,25 @@ use tokio::time::Instant as Moment;
 
 use super::courier::Courier;
 use super::failed_node::{FailedNode, beginning, entries};
-use super::limiter::Limiter;
-use super::notices::{complain, tell_of_a_snapshot, tell_of_the_disk};
-use super::turn_budget::{Cost, TurnBudget};
-use super::vote_times::VoteTimes;
-use super::watching::Herald;
-use super::{Answer, Explanation, Input, Life, Node, contact, ending, explain, members, status};
+use super::limiter::RequestLimiter;
+use super::event_logging::{log_problems, log_snapshot_notice, log_disk_notice};
+use super::iteration_budget::{MessageCost, IterationBudget};
+use super::vote_latency::VoteLatencies;
+use super::watch_dispatch::WatchDispatcher;
+use super::{Answer, Explanation, Input, Lifecycle, Node, peer_reachability, shutdown, explain, members, status};
 use crate::api::error::RequestError;
 use crate::disk::recorder::Recorder;
 use crate::disk::{Completion, Disk};
-use crate::node::transport::{LinkStates, Outgoing, Streams};
+use crate::node::transport::{LinkStates, OutgoingQueues, PeerConnections};
 use intake::{Intake, LastTurn, event_of};
 use waiters::{Waiter, Waiters};
 
 /// How long a node has no leader before it logs the reason, and how often it repeats that.
-const COMPLAIN_AFTER: Duration = Duration::from_secs(2);
-const COMPLAIN_EVERY: Duration = Duration::from_secs(5);
+const NO_LEADER_WARNING_DELAY: Duration = Duration::from_secs(2);
+const NO_LEADER_WARNING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A turn that takes longer is logged, because it can make elections fail.
-const SLOW: Duration = Duration::from_millis(50);
+const SLOW_ITERATION: Duration = Duration::from_millis(50);
 
 /// Returns the replica's time.
 pub(super) fn elapsed(origin: Instant) -> Time {
@@ -50,7 +50,7 @@ pub(super) fn elapsed(origin: Instant) -> Time {
 
 /// What the answers of a turn share. The first answer that needs a part finds it out.
 #[derive(Default)]
-struct Ending {
+struct ResponseCache {
     time: Option<(Time, Instant)>,
     /// Why there is no leader.
     no_leader: Option<String>,
@@ -64,23 +64,23 @@ pub(super) struct Driver {
     /// Declared before `disk`, so that it is dropped first: the disk holds the lock of the data directory.
     recorder: Recorder,
     disk: Box<dyn Disk>,
-    outgoing: Outgoing,
-    streams: Streams,
-    basis: members::Basis,
+    outgoing: OutgoingQueues,
+    streams: PeerConnections,
+    membership: members::MembershipCache,
     states: LinkStates,
-    votes: VoteTimes,
-    life: watch::Sender<Life>,
+    votes: VoteLatencies,
+    lifecycle: watch::Sender<Lifecycle>,
     /// Inputs that the loop has received but not handled.
     pending: VecDeque<Input>,
     /// How much work for peers and watchers this turn has done.
-    budget: TurnBudget,
+    budget: IterationBudget,
     /// Empty between turns, which use its memory again.
     actions: Vec<Action>,
     waiters: Waiters,
     courier: Courier,
-    complain_at: Time,
-    herald: Herald,
-    limiter: Limiter,
+    warn_at: Time,
+    dispatcher: WatchDispatcher,
+    limiter: RequestLimiter,
     stopped: bool,
 }
 
@@ -89,32 +89,32 @@ impl Driver {
         node: Node,
         replica: Replica,
         (recorder, disk): (Recorder, Box<dyn Disk>),
-        (streams, states): (Streams, LinkStates),
-        life: watch::Sender<Life>,
+        (streams, states): (PeerConnections, LinkStates),
+        lifecycle: watch::Sender<Lifecycle>,
     ) -> Driver {
         let now = elapsed(node.shared.origin);
-        let complain_at = now + COMPLAIN_AFTER;
+        let warn_at = now + NO_LEADER_WARNING_DELAY;
         let watchers = Arc::clone(&node.shared.watchers);
-        let limiter = Limiter::new(node.config().limits, Arc::clone(&node.shared.figures));
+        let limiter = RequestLimiter::new(node.config().limits, Arc::clone(&node.shared.figures));
         Driver {
             node,
             chronicle: Chronicle::new(now, &replica),
             replica,
             recorder,
             disk,
-            outgoing: Outgoing::default(),
+            outgoing: OutgoingQueues::default(),
             streams,
-            basis: members::Basis::default(),
+            membership: members::MembershipCache::default(),
             states,
-            votes: VoteTimes::default(),
-            life,
+            votes: VoteLatencies::default(),
+            lifecycle,
             pending: VecDeque::new(),
-            budget: TurnBudget::default(),
+            budget: IterationBudget::default(),
             actions: Vec::new(),
             waiters: Waiters::default(),
             courier: Courier::default(),
-            complain_at,
-            herald: Herald::new(watchers, now),
+            warn_at,
+            dispatcher: WatchDispatcher::new(watchers, now),
             limiter,
             stopped: false,
         }
@@ -135,7 +135,7 @@ impl Driver {
             let has_messages = match turn {
                 Ok(has_messages) => has_messages,
                 Err(panic) => {
-                    self.recorder.break_off();
+                    self.recorder.record_panic();
                     let Driver { replica, recorder: _recorder, disk: _disk, .. } = self;
                     return Err(FailedNode { panic, replica, _recorder, _disk, inbox: intake.inbox });
                 }
@@ -168,9 +168,9 @@ impl Driver {
 
     /// When the next turn is due, if nothing arrives before.
     fn deadline(&self) -> Moment {
-        let others = [self.herald.due(), self.courier.due()].map(|due| due.unwrap_or(self.complain_at));
-        // `complain_at` is always near, so every clock can represent the result.
-        let soonest = others.into_iter().fold(self.replica.deadline().min(self.complain_at), Time::min);
+        let others = [self.dispatcher.due(), self.courier.due()].map(|due| due.unwrap_or(self.warn_at));
+        // `warn_at` is always near, so every clock can represent the result.
+        let soonest = others.into_iter().fold(self.replica.deadline().min(self.warn_at), Time::min);
         Moment::from_std(self.node.shared.origin + soonest.since(Time::ZERO))
     }
 
@@ -185,24 +185,24 @@ impl Driver {
             self.step(now, event_of(completion));
         }
         self.pending.extend(inputs.drain(..));
-        self.budget = TurnBudget::default();
+        self.budget = IterationBudget::default();
         while let Some(input) = self.pending.pop_front() {
             if self.take(now, input).is_break() {
                 break;
             }
         }
-        self.watch_machine(now);
+        self.check_hung_objects(now);
         if self.replica.deadline() <= now {
             self.step(now, Event::Tick);
         }
         let has_messages = self.act(now);
         self.node.tokens_applied(self.replica.tokens());
         // Tasks run in the order in which they are woken, so the messages leave before the changes.
-        self.tell_watchers(now);
-        self.complain(now);
+        self.notify_watchers(now);
+        self.warn_if_leaderless(now);
         let took = self.now().since(now);
         self.node.shared.pace.turn(took);
-        if took > SLOW {
+        if took > SLOW_ITERATION {
             tracing::warn!(
                 ?took,
                 "the replica's thread was busy for this long; if a leader is busy for an election timeout, \
@@ -213,7 +213,7 @@ impl Driver {
     }
 
     /// Tells the replica whether an object on its own thread hangs.
-    fn watch_machine(&mut self, now: Time) {
+    fn check_hung_objects(&mut self, now: Time) {
         let hangs = self.node.objects().iter().any(|object| object.calls.hung().is_some());
         if hangs != self.replica.machine_hangs() {
             self.step(now, if hangs { Event::MachineHangs } else { Event::MachineAnswers });
@@ -271,7 +271,7 @@ impl Driver {
             }
             Input::Disconnected { peer, process_died } => Event::Disconnected { peer, process_died },
             Input::Heard { peer, address } => {
-                self.basis.heard(peer, address);
+                self.membership.heard(peer, address);
                 return ControlFlow::Continue(());
             }
             Input::Fail { reason } => Event::DiskFailed { reason },
@@ -280,14 +280,14 @@ impl Driver {
             Input::Stop => {
                 // Their clients can go on elsewhere while this node transfers leadership.
                 self.node.shared.watchers.end(&RequestError::ShuttingDown, true);
-                Event::Stop { deadline: now + ending::time_to_stop(self.replica.consensus()) }
+                Event::Stop { deadline: now + shutdown::stop_timeout(self.replica.consensus()) }
             }
-            Input::ReadHistory { watched } => {
+            Input::ReadHistory { subscription } => {
                 if let Some(store) = self.replica.machine() {
-                    self.herald.read_history(store, &watched);
+                    self.dispatcher.read_history(store, &subscription);
                 }
                 let is_full =
-                    self.budget.is_full_with(Cost::Part, || elapsed(self.node.shared.origin).since(now));
+                    self.budget.is_full_with(MessageCost::Part, || elapsed(self.node.shared.origin).since(now));
                 return if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
             }
             question => {
@@ -337,7 +337,7 @@ impl Driver {
                 self.outgoing.push(&from, &refusal);
                 continue;
             }
-            let cost = Cost::of(&message);
+            let cost = MessageCost::of(&message);
             self.votes.received(&from, &message, now);
             self.step(now, Event::Received { from: from.clone(), incarnation, message });
             if self.budget.is_full_with(cost, || elapsed(origin).since(now)) {
@@ -362,7 +362,7 @@ impl Driver {
     }
 
     fn explain(&self) -> Explanation {
-        let found = explain::of(explain::Seen {
+        let found = explain::of(explain::NodeView {
             config: self.node.config(),
             replica: &self.replica,
             states: &self.states,
@@ -372,31 +372,31 @@ impl Driver {
             door: self.node.door(),
             objects: self.node.objects(),
         });
-        self.node.shared.apart.added_to(found, &self.node.config().node_id)
+        self.node.shared.join_state.added_to(found, &self.node.config().node_id)
     }
 
     /// Carries out the replica's actions, and those that follow from writes that need no time. Returns
     /// whether there are messages for peers.
     fn act(&mut self, now: Time) -> bool {
-        while let Some(seq) = self.carry_out(now) {
+        while let Some(seq) = self.execute_actions(now) {
             self.node.figures().persisted.set(seq.0);
             self.step(now, Event::Persisted(seq));
         }
         self.node.figures().open_requests.set(self.waiters.len() as u64);
-        self.follow_availability();
-        self.follow_members();
-        self.follow_leadership();
-        self.follow_snapshots();
-        self.recorder.nudge();
+        self.publish_availability();
+        self.update_members();
+        self.publish_leadership();
+        self.publish_snapshots();
+        self.recorder.wake_writer();
         self.courier.leave(now);
         self.outgoing.flush()
     }
 
     /// Carries out the replica's actions in their order. Messages and answers are collected, and leave
     /// together. Returns the last write, if the disk keeps no log.
-    fn carry_out(&mut self, now: Time) -> Option<WriteSeq> {
+    fn execute_actions(&mut self, now: Time) -> Option<WriteSeq> {
         let mut done = None;
-        let mut ending = Ending::default();
+        let mut cache = ResponseCache::default();
         let mut actions = std::mem::take(&mut self.actions);
         self.replica.drain_into(&mut actions);
         self.recorder.drained(&self.replica, actions.len());
@@ -417,14 +417,14 @@ impl Driver {
                     }
                 }
                 Action::Aside { seq, op } => self.disk.submit_aside(seq, op),
-                Action::Answer { token, reply } => self.answer_client(token, reply, &mut ending),
+                Action::Answer { token, reply } => self.answer_client(token, reply, &mut cache),
                 Action::CallReply { token, reply } => {
                     if let Some(Waiter::Call(respond)) = self.waiters.remove(token) {
                         let _ = respond.send(reply);
                     }
                 }
                 Action::Renewed { incarnation } => self.streams.renew(incarnation),
-                Action::Notice(notice) => self.tell(&notice),
+                Action::Notice(notice) => self.handle_notice(&notice),
                 Action::Stopped => self.stopped = true,
             }
         }
@@ -433,13 +433,13 @@ impl Driver {
     }
 
     /// Hands the answer for a client to the courier.
-    fn answer_client(&mut self, token: Token, reply: Reply, ending: &mut Ending) {
+    fn answer_client(&mut self, token: Token, reply: Reply, cache: &mut ResponseCache) {
         let respond = match self.waiters.remove(token) {
             Some(Waiter::Client(respond)) => respond,
             // The figures are about the cluster, and would blame it for a slow object's code.
             Some(Waiter::Proposer(respond, _)) if self.node.objects().any_is_slow() => respond,
             Some(Waiter::Writer(respond, since) | Waiter::Proposer(respond, since)) => {
-                let (now, instant) = *ending.time.get_or_insert_with(|| (self.now(), Instant::now()));
+                let (now, instant) = *cache.time.get_or_insert_with(|| (self.now(), Instant::now()));
                 self.node.figures().answered(&reply, now.since(since), instant);
                 respond
             }
@@ -448,33 +448,33 @@ impl Driver {
         let obstacle = match reply {
             Reply::Refused(Refused::Failed | Refused::Unknown) => self.failure(),
             Reply::Refused(Refused::NoLeader) => {
-                Some(ending.no_leader.get_or_insert_with(|| self.explain().summary).clone())
+                Some(cache.no_leader.get_or_insert_with(|| self.explain().summary).clone())
             }
-            Reply::Refused(Refused::DiskFull) => Some(explain::room_needed(&self.replica)),
+            Reply::Refused(Refused::DiskFull) => Some(explain::disk_full_advice(&self.replica)),
             _ => None,
         };
         self.courier.add(respond, Answer::new(reply, obstacle));
     }
 
     /// Connects to new members, disconnects from removed ones, and publishes the list of members.
-    fn follow_members(&mut self) {
-        self.streams.let_go(&mut self.outgoing);
-        if !self.basis.has_changed(&self.replica) {
+    fn update_members(&mut self) {
+        self.streams.close_expired(&mut self.outgoing);
+        if !self.membership.has_changed(&self.replica) {
             return;
         }
         let config = self.node.config();
-        let addresses = self.basis.with_heard(members::to_dial(config, &self.replica));
+        let addresses = self.membership.with_heard(members::to_dial(config, &self.replica));
         self.streams.follow(addresses, &mut self.outgoing);
-        self.node.shared.apart.awaits_vote.send_replace(self.replica.consensus().awaits_its_vote());
+        self.node.shared.join_state.awaits_vote.send_replace(self.replica.consensus().awaits_its_vote());
         let now = members::of_replica(config, &self.replica);
         self.node.shared.members.send_if_modified(|seen| {
-            let is_news = *seen != now;
+            let has_changed = *seen != now;
             *seen = now;
-            is_news
+            has_changed
         });
     }
 
-    fn tell(&mut self, notice: &Notice) {
+    fn handle_notice(&mut self, notice: &Notice) {
         self.node.figures().note(notice);
         match notice {
             Notice::RoleChanged { role: Role::Leader, term, .. } => tracing::info!(%term, "leads"),
@@ -496,22 +496,22 @@ impl Driver {
                 );
             }
             Notice::WentBack { peer } => {
-                let advice = explain::WENT_BACK_ADVICE;
+                let advice = explain::ROLLBACK_ADVICE;
                 tracing::error!(
                     "this member's disk went back in time: {peer} knows of later writes. {advice}"
                 );
             }
             Notice::LevelRaised { level } => {
-                self.states.level_is(*level);
+                self.states.set_level(*level);
                 tracing::info!(%level, "the cluster runs at a higher level: older releases cannot take part");
             }
             Notice::Unwelcome { peer, reason } => {
                 tracing::warn!(%peer, reason, "this node and a peer refuse each other")
             }
             Notice::FormerMember { peer, address } => {
-                self.streams.bid_farewell(peer, address, &mut self.outgoing);
+                self.streams.notify_removed_peer(peer, address, &mut self.outgoing);
             }
-            // A node that never was a member has no leader, so `complain` regularly logs what to do.
+            // A node that never was a member has no leader, so `warn_if_leaderless` regularly logs what to do.
             Notice::Removed { .. } if self.replica.consensus().configuration_index() == LogIndex::ZERO => {}
             Notice::Removed { peer } => {
                 tracing::warn!(%peer, "this node was removed from the cluster: you can stop it")
@@ -524,20 +524,20 @@ impl Driver {
             Notice::DiskHangs { .. }
             | Notice::DiskAnswers { .. }
             | Notice::DiskFull { .. }
-            | Notice::DiskHasRoom => tell_of_the_disk(notice),
+            | Notice::DiskHasRoom => log_disk_notice(notice),
             Notice::SendingSnapshot { .. }
             | Notice::ReceivingSnapshot { .. }
             | Notice::SnapshotInstalled { .. }
             | Notice::SnapshotNotSent { .. }
             | Notice::SnapshotNotReceived { .. }
             | Notice::SnapshotTaken { .. }
-            | Notice::SnapshotNotTaken { .. } => tell_of_a_snapshot(notice),
+            | Notice::SnapshotNotTaken { .. } => log_snapshot_notice(notice),
             Notice::Failed { reason } => {
                 tracing::error!(
                     reason,
                     "this node has failed and does not take part in the cluster any more"
                 );
-                self.life.send_replace(Life::Failed(self.failure().unwrap_or_else(|| reason.clone())));
+                self.lifecycle.send_replace(Lifecycle::Failed(self.failure().unwrap_or_else(|| reason.clone())));
                 self.node.shared.watchers.end(&self.node.gone(), true);
             }
         }
@@ -545,30 +545,30 @@ impl Driver {
 
     /// Hands the store's changes to the watchers. Ends their watches if there is no leader for so long that
     /// another node may know more.
-    fn tell_watchers(&mut self, now: Time) {
+    fn notify_watchers(&mut self, now: Time) {
         let has_leader = self.replica.consensus().leader().is_some();
-        if self.herald.misses_leader(has_leader, self.node.config().request_timeout, now) {
+        if self.dispatcher.misses_leader(has_leader, self.node.config().request_timeout, now) {
             let reason = self.explain().summary;
             self.node.shared.watchers.end(&RequestError::NoLeader { reason }, false);
         }
         self.node.figures().sessions.set(self.replica.session_count() as u64);
         if let Some(store) = self.replica.machine() {
-            self.herald.hand_out(store, now);
+            self.dispatcher.dispatch(store, now);
             self.node.figures().store_bytes.set(store.bytes());
         }
     }
 
     /// Logs every few seconds why there is no leader, as long as this node does not reach one.
-    fn complain(&mut self, now: Time) {
+    fn warn_if_leaderless(&mut self, now: Time) {
         let consensus = self.replica.consensus();
         if consensus.leader().is_some() {
             self.votes.forget();
         }
-        if contact::has_leader(consensus) {
-            self.complain_at = now + COMPLAIN_AFTER;
-        } else if self.complain_at <= now {
-            self.complain_at = now + COMPLAIN_EVERY;
-            complain(&self.explain());
+        if peer_reachability::has_leader(consensus) {
+            self.warn_at = now + NO_LEADER_WARNING_DELAY;
+        } else if self.warn_at <= now {
+            self.warn_at = now + NO_LEADER_WARNING_INTERVAL;
+            log_problems(&self.explain());
         }
     }
 }

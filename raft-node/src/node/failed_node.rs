@@ -12,8 +12,8 @@ use crate::disk::recorder::Recorder;
 use crate::node::inbox::LogPart;
 
 /// The most entries, and about how many bytes of them, that the reader of a recording gets at once.
-const ENTRIES: usize = 4096;
-const ENTRY_BYTES: usize = 1 << 20;
+const MAX_ENTRIES: usize = 4096;
+const MAX_ENTRY_BYTES: usize = 1 << 20;
 
 /// A node whose replica has panicked. It answers all requests with the failure, and still provides its log to
 /// the reader of a recording.
@@ -27,7 +27,7 @@ pub(super) struct FailedNode {
 
 impl FailedNode {
     /// Answers requests until the host stops the node.
-    pub(super) async fn attend(mut self, node: &Node, reason: &str) {
+    pub(super) async fn serve_failure(mut self, node: &Node, reason: &str) {
         let mut stop_requested = node.shared.stop_requested.subscribe();
         loop {
             tokio::select! {
@@ -67,14 +67,14 @@ pub(super) fn beginning(replica: &Replica) -> (EntryId, Option<EntryId>) {
 pub(super) fn entries(replica: &Replica, first: LogIndex, last: LogIndex) -> LogPart {
     let log = replica.consensus().log();
     if let Some(stored) = replica.stored_entries(first) {
-        let indexes = (first.0..=last.min(log.cold()).0).take(ENTRIES);
+        let indexes = (first.0..=last.min(log.cold()).0).take(MAX_ENTRIES);
         return LogPart::Stored(stored, indexes.map_while(|index| log.term_at(LogIndex(index))).collect());
     }
     let mut bytes = 0;
-    let few = log.range(first..=last.min(log.last_index())).take(ENTRIES).take_while(|entry| {
+    let few = log.range(first..=last.min(log.last_index())).take(MAX_ENTRIES).take_while(|entry| {
         let before = bytes;
         bytes += entry.cost();
-        before < ENTRY_BYTES
+        before < MAX_ENTRY_BYTES
     });
     LogPart::Here(few.cloned().collect())
 }

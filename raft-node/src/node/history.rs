@@ -18,10 +18,10 @@ impl Node {
     /// `Failed` if the event loop has panicked or waits for an object that hangs; `ShuttingDown`.
     pub async fn history(&self, since: u64) -> Result<Report, RequestError> {
         let with_text = self.sees_all_keys();
-        let asked = self.inquire(|respond| Input::History { since, with_text, respond });
-        let Some(report) = Box::pin(self.unless_stuck(asked)).await else {
-            let stuck = || RequestError::Failed { reason: self.explain_silence(None).summary };
-            return Err(if self.is_over() { self.gone() } else { stuck() });
+        let response = self.request_report(|respond| Input::History { since, with_text, respond });
+        let Some(report) = Box::pin(self.unless_hung(response)).await else {
+            let stuck = || RequestError::Failed { reason: self.explain_unresponsive(None).summary };
+            return Err(if self.is_terminated() { self.gone() } else { stuck() });
         };
         let uptime = super::driver::elapsed(self.shared.origin);
         let origin_us = unix_micros().saturating_sub(uptime.as_micros());

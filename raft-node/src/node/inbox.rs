@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 
 use crate::api::{Consistency, Explanation, Status};
 use crate::node::courier::Respond;
-use crate::node::watched::Watched;
+use crate::node::watchers::Subscription;
 
 /// An input of the event loop.
 #[derive(Debug)]
@@ -80,7 +80,7 @@ pub(crate) enum Input {
     },
     /// A watcher needs changes from the history.
     ReadHistory {
-        watched: Arc<Watched>,
+        subscription: Arc<Subscription>,
     },
     /// The state machine has finished work on its own thread.
     MachineReady,

@@ -9,25 +9,25 @@ use crate::client::{Client, ClientConfig, ClientError, Member, NewMember, Status
 use crate::settings::config::{Config, Storage};
 
 /// The time limit for one request. The answer comes once this node has caught up and can vote.
-const PATIENCE: Duration = Duration::from_secs(60);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The pause between requests.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time limit for asking other nodes which cluster they belong to.
-const GLANCE: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a node with data waits for a leader of its own cluster, in longest election timeouts. After that
 /// it fails if `--join` leads to another cluster.
-const LEADERLESS: u32 = 10;
+const MAX_LEADERLESS_TIMEOUTS: u32 = 10;
 
 /// Makes this node a member of the cluster that `--join` names.
 pub(super) async fn join(node: Node) {
     tokio::spawn(lead_if_alone(node.clone()));
     match node.status().await.cluster_id {
-        None => ask(node).await,
+        None => request_until_added(node).await,
         Some(own) => {
-            if let Some(reason) = elsewhere(&node, own).await {
+            if let Some(reason) = detect_other_cluster(&node, own).await {
                 // Ignore the error: the node has stopped.
                 let _ = node.inbox().send(Input::Fail { reason }).await;
             }
@@ -37,7 +37,7 @@ pub(super) async fn join(node: Node) {
 
 /// Returns what asks other nodes in this node's name.
 pub(super) fn client(node: &Node, config: ClientConfig) -> Result<Client, ClientError> {
-    Client::over(config, node.connector().clone(), node.gate().own_tokens())
+    Client::over(config, node.connector().clone(), node.authenticator().own_tokens())
 }
 
 /// The addresses in `--join`, without this node's own.
@@ -49,7 +49,7 @@ pub(super) fn other_addresses(config: &Config) -> Vec<String> {
 /// Returns a client for the status of the nodes at these addresses, if there are any.
 fn status_client(node: &Node) -> Option<Client> {
     let endpoints = other_addresses(node.config());
-    client(node, ClientConfig { endpoints, timeout: GLANCE, ..ClientConfig::default() }).ok()
+    client(node, ClientConfig { endpoints, timeout: PROBE_TIMEOUT, ..ClientConfig::default() }).ok()
 }
 
 /// Lets the only voter of a cluster lead, once all nodes in `--join` have shown that they have no later log
@@ -70,18 +70,18 @@ async fn lead_if_alone(node: Node) {
                 let _ = node.lead_alone().await;
             }
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
 /// Returns the reason to stop a node whose cluster has no leader while `--join` leads to another cluster.
 /// Returns `None` once its own cluster has a leader: then the node stays in it, whatever `--join` says.
-async fn elsewhere(node: &Node, own: ClusterId) -> Option<String> {
+async fn detect_other_cluster(node: &Node, own: ClusterId) -> Option<String> {
     let config = node.config();
     let client = status_client(node)?;
-    let patience = config.timing.election_timeout_max * LEADERLESS;
+    let max_wait = config.timing.election_timeout_max * MAX_LEADERLESS_TIMEOUTS;
     let began = Instant::now();
-    let mut members = node.members_seen();
+    let mut members = node.subscribe_members();
     while node.status().await.leader_id.is_none() {
         let views = client.status_of_all().await.into_iter();
         let clusters = views.filter_map(|view| {
@@ -99,7 +99,7 @@ async fn elsewhere(node: &Node, own: ClusterId) -> Option<String> {
             let _ = node.inbox().send(heard).await;
         }
         match others.first() {
-            Some((endpoint, _, theirs)) if same.is_empty() && began.elapsed() >= patience => {
+            Some((endpoint, _, theirs)) if same.is_empty() && began.elapsed() >= max_wait => {
                 let data = match &config.storage {
                     Storage::Directory(path) => path.display().to_string(),
                     Storage::Ephemeral => "memory".to_owned(),
@@ -115,7 +115,7 @@ async fn elsewhere(node: &Node, own: ClusterId) -> Option<String> {
             _ => {}
         }
         tokio::select! {
-            () = tokio::time::sleep(AGAIN) => {}
+            () = tokio::time::sleep(RETRY_INTERVAL) => {}
             // The node has stopped.
             changed = members.changed() => if changed.is_err() { return None },
         }
@@ -124,14 +124,14 @@ async fn elsewhere(node: &Node, own: ClusterId) -> Option<String> {
 }
 
 /// How long to look for a member that answers.
-const KNOCK: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Asks until the cluster has added this node, or this node stops. Repeated requests do no harm: the cluster
 /// continues the change that it has begun.
-async fn ask(node: Node) {
+async fn request_until_added(node: Node) {
     let config = node.config();
     let endpoints = config.join.clone();
-    let timeout = PATIENCE;
+    let timeout = JOIN_TIMEOUT;
     let asked = ClientConfig { endpoints, timeout, ..ClientConfig::default() };
     let wanted = NewMember {
         node_id: config.node_id.to_string(),
@@ -143,22 +143,22 @@ async fn ask(node: Node) {
         // Cannot happen: the addresses were checked before the node started.
         Err(error) => return tracing::error!(%error, "cannot ask the cluster to add this node"),
     };
-    let mut members = node.members_seen();
-    let mut said = String::new();
+    let mut members = node.subscribe_members();
+    let mut last_error = String::new();
     while members.borrow_and_update().configuration_index.0 == 0 {
         match request_membership(&node, &client, &wanted).await {
             Ok(()) => return tracing::info!(address = wanted.address, "the cluster has added this node"),
             Err(error) => {
                 let error = refusal(&client, &wanted, &error).await;
-                if error != said {
+                if error != last_error {
                     tracing::warn!(error, "the cluster has not added this node yet");
-                    node.shared.apart.is_refused(error.clone());
-                    said = error;
+                    node.shared.join_state.record_refusal(error.clone());
+                    last_error = error;
                 }
             }
         }
         tokio::select! {
-            () = tokio::time::sleep(AGAIN) => {}
+            () = tokio::time::sleep(RETRY_INTERVAL) => {}
             // The node has stopped.
             changed = members.changed() => if changed.is_err() { return },
         }
@@ -168,14 +168,14 @@ async fn ask(node: Node) {
 /// Sends the request to those of `all` nodes that have a leader. Any other would hold it until its timeout,
 /// for example a node that is waiting to join too.
 async fn request_membership(node: &Node, all: &Client, wanted: &NewMember) -> Result<(), ClientError> {
-    let views = all.with_timeout(GLANCE).status_of_all().await.into_iter();
+    let views = all.with_timeout(PROBE_TIMEOUT).status_of_all().await.into_iter();
     let led = views.filter(|view| view.status.as_ref().is_ok_and(|status| status.leader_id.is_some()));
     let endpoints: Vec<String> = led.map(|view| view.endpoint).collect();
     let client = if endpoints.is_empty() {
         // The error then says what is wrong.
-        all.with_timeout(KNOCK)
+        all.with_timeout(CONNECT_TIMEOUT)
     } else {
-        client(node, ClientConfig { endpoints, timeout: PATIENCE, ..ClientConfig::default() })?
+        client(node, ClientConfig { endpoints, timeout: JOIN_TIMEOUT, ..ClientConfig::default() })?
     };
     client.add_member(wanted).await.map(drop)
 }
@@ -222,7 +222,7 @@ mod tests {
             ..NewMember::default()
         };
         let both = start("both", "the-old-token-of-all\nthe-new-token-of-all");
-        let old = both.gate().own_tokens()[..1].to_vec();
+        let old = both.authenticator().own_tokens()[..1].to_vec();
         let client_with_old = Client::over(asked.clone(), both.connector().clone(), old).unwrap();
         let refused = client_with_old.add_member(&wanted).await.unwrap_err();
         assert!(matches!(refused, ClientError::Problem { status: 401, .. }), "{refused}");

@@ -2,7 +2,7 @@
 
 use tokio::sync::watch;
 
-use super::{Leadership, Life, Node};
+use super::{Leadership, Lifecycle, Node};
 
 impl Node {
     /// Returns who leads now, as far as this node knows. It does not wait. A node that has stopped or failed
@@ -10,7 +10,7 @@ impl Node {
     #[must_use]
     pub fn leader(&self) -> Leadership {
         let seen = self.shared.leadership.borrow().clone();
-        if self.is_over() { Leadership { term: seen.term, ..Leadership::default() } } else { seen }
+        if self.is_terminated() { Leadership { term: seen.term, ..Leadership::default() } } else { seen }
     }
 
     /// Follows changes of leadership. See [`LeadershipChanges::next`].
@@ -18,7 +18,7 @@ impl Node {
     pub fn leadership(&self) -> LeadershipChanges {
         let mut seen = self.shared.leadership.subscribe();
         seen.mark_changed();
-        LeadershipChanges { seen, life: self.shared.life.clone() }
+        LeadershipChanges { seen, lifecycle: self.shared.lifecycle.clone() }
     }
 }
 
@@ -26,7 +26,7 @@ impl Node {
 #[derive(Clone, Debug)]
 pub struct LeadershipChanges {
     pub(super) seen: watch::Receiver<Leadership>,
-    pub(super) life: watch::Receiver<Life>,
+    pub(super) lifecycle: watch::Receiver<Lifecycle>,
 }
 
 impl LeadershipChanges {
@@ -35,7 +35,7 @@ impl LeadershipChanges {
     pub async fn next(&mut self) -> Option<Leadership> {
         tokio::select! {
             biased;
-            _ = self.life.wait_for(|life| *life != Life::Running) => None,
+            _ = self.lifecycle.wait_for(|lifecycle| *lifecycle != Lifecycle::Running) => None,
             changed = self.seen.changed() => changed.is_ok().then(|| self.seen.borrow_and_update().clone()),
         }
     }

@@ -16,7 +16,7 @@ use super::Answer;
 use crate::api::figures::Figures;
 use crate::settings::limits::Limits;
 
-pub(super) struct Limiter {
+pub(super) struct RequestLimiter {
     requests: usize,
     /// `None` if the store may become as large as it will.
     room: Option<Room>,
@@ -24,15 +24,15 @@ pub(super) struct Limiter {
     figures: Arc<Figures>,
 }
 
-impl Limiter {
-    pub(super) fn new(limits: Limits, figures: Arc<Figures>) -> Limiter {
+impl RequestLimiter {
+    pub(super) fn new(limits: Limits, figures: Arc<Figures>) -> RequestLimiter {
         let most = |limit: usize, unit: u64| match limit {
             0 => u64::MAX,
             limit => (limit as u64).saturating_mul(unit),
         };
         let room = Room { keys: most(limits.keys, 1), bytes: most(limits.store_mib, 1 << 20) };
         let is_limited = room != Room { keys: u64::MAX, bytes: u64::MAX };
-        Limiter { requests: limits.requests, room: is_limited.then_some(room), limits, figures }
+        RequestLimiter { requests: limits.requests, room: is_limited.then_some(room), limits, figures }
     }
 
     /// Returns the answer to a request for which there is no place beside the `open` ones.

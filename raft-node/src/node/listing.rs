@@ -6,14 +6,14 @@
 use raft_core::kv::{self, Item, Key, KeyValue, Keys, ListPage, Listed, Listing, Page, Show, Store};
 use raft_core::types::LogIndex;
 
-use super::{Consistency, ListRequest, Node, ReadOptions, misfit};
+use super::{Consistency, ListRequest, Node, ReadOptions, unexpected_response};
 use crate::api::error::RequestError;
 
 /// The most keys of a part.
-const PART: u32 = 1024;
+const CHUNK_KEYS: u32 = 1024;
 
 /// How much larger the parts are after each attempt that was too slow.
-const LARGER: u32 = 16;
+const CHUNK_GROWTH: u32 = 16;
 
 impl Node {
     /// Lists keys with all their properties, as they are or as they were at a revision. Returns the revision
@@ -50,9 +50,9 @@ impl Node {
         let (entries, more, revision) = self.list_into(request, options, add).await?;
         // This node has caught up by now.
         let options = ReadOptions { consistency: Consistency::Stale, ..options };
-        match self.ask_store(&nothing, options).await? {
+        match self.query_store(&nothing, options).await? {
             kv::QueryAnswer::Page(page) => Ok(ListPage { entries, more, revision, keys: page.keys }),
-            other => Err(misfit(other)),
+            other => Err(unexpected_response(other)),
         }
     }
 
@@ -99,14 +99,14 @@ impl Node {
         take: impl Fn(&mut T, KeyValue) -> bool,
     ) -> Result<(T, bool, LogIndex), RequestError> {
         // An earlier revision costs a search in the history for each part.
-        let mut most = if revision.is_some() { LARGER * PART } else { PART };
+        let mut most = if revision.is_some() { CHUNK_GROWTH * CHUNK_KEYS } else { CHUNK_KEYS };
         loop {
             let mut taken = T::default();
             let passed = self.pass(listing, revision, options, most, |item| take(&mut taken, item)).await;
             match passed {
                 // So much was written meanwhile that the node has forgotten the revision.
                 Err(RequestError::Compacted { .. }) if revision.is_none() && most < listing.limit => {
-                    most = most.saturating_mul(LARGER);
+                    most = most.saturating_mul(CHUNK_GROWTH);
                 }
                 passed => return passed.map(|(more, revision)| (taken, more, revision)),
             }
@@ -150,13 +150,13 @@ impl Node {
         revision: Option<LogIndex>,
         options: ReadOptions,
     ) -> Result<(Page, LogIndex), RequestError> {
-        match self.ask_store(&kv::Query::Range { listing, revision }, options).await? {
+        match self.query_store(&kv::Query::Range { listing, revision }, options).await? {
             kv::QueryAnswer::Listed(Listed::Page { page, revision }) => Ok((page, revision)),
             kv::QueryAnswer::Listed(Listed::Compacted { oldest }) => Err(RequestError::Compacted { oldest }),
             kv::QueryAnswer::Listed(Listed::Future { current }) => Err(RequestError::Invalid(format!(
                 "the store has not reached this revision: it is at {current}"
             ))),
-            other => Err(misfit(other)),
+            other => Err(unexpected_response(other)),
         }
     }
 }
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
     use crate::node::tests::alone;
 
-    const COUNT: u32 = 3 * PART + 7;
+    const COUNT: u32 = 3 * CHUNK_KEYS + 7;
 
     /// Sets all keys to the same value. One key is not text.
     async fn write(node: &Node, value: &str) {
@@ -195,9 +195,9 @@ mod tests {
     async fn a_long_list_is_of_one_revision() {
         let node = Node::start(alone(crate::settings::config::Storage::Ephemeral)).unwrap();
         write(&node, "0").await;
-        let is_over = std::sync::Arc::new(AtomicBool::new(false));
+        let is_terminated = std::sync::Arc::new(AtomicBool::new(false));
         let writer = node.clone();
-        let told = std::sync::Arc::clone(&is_over);
+        let told = std::sync::Arc::clone(&is_terminated);
         let writing = tokio::spawn(async move {
             for value in 1.. {
                 write(&writer, &value.to_string()).await;
@@ -215,7 +215,7 @@ mod tests {
             seen.insert(page.revision);
         }
         assert!(seen.len() > 1, "nothing was written meanwhile");
-        is_over.store(true, Ordering::Relaxed);
+        is_terminated.store(true, Ordering::Relaxed);
         writing.await.unwrap();
         node.stop().await;
     }
@@ -231,7 +231,7 @@ mod tests {
         };
         let first = |number: u32| Some(format!("key/{number:05}"));
         assert_eq!(list("", None, 0).await, (None, 0, true));
-        assert_eq!(list("", None, PART + 1).await, (first(0), PART + 1, true));
+        assert_eq!(list("", None, CHUNK_KEYS + 1).await, (first(0), CHUNK_KEYS + 1, true));
         assert_eq!(list("key/", Some("a"), COUNT - 1).await, (first(0), COUNT - 1, true));
         assert_eq!(list("key/", Some("key/00006"), u32::MAX).await, (first(7), COUNT - 7, false));
         assert_eq!(list("key/00", Some("key/01"), 1).await, (None, 0, false));
@@ -245,7 +245,7 @@ mod tests {
             (page.items.last().map(|item| item.key.clone()), page.count, page.more)
         };
         let last = |number| first(number).map(Bytes::from);
-        assert_eq!(range(2 * PART, Show::Values).await, (last(PART + 7), 2 * u64::from(PART), true));
+        assert_eq!(range(2 * CHUNK_KEYS, Show::Values).await, (last(CHUNK_KEYS + 7), 2 * u64::from(CHUNK_KEYS), true));
         assert_eq!(range(COUNT, Show::Keys).await, (last(0), COUNT.into(), false));
         assert_eq!(range(1, Show::Count).await, (None, COUNT.into(), false));
         node.stop().await;

@@ -12,7 +12,7 @@ use crate::settings::config::Config;
 /// call takes about a microsecond, which matters in a short turn, so the driver calls them only if this has
 /// changed.
 #[derive(Debug, Default)]
-pub(super) struct Basis {
+pub(super) struct MembershipCache {
     configuration: Configuration,
     index: LogIndex,
     introduced: Vec<(NodeId, String)>,
@@ -23,7 +23,7 @@ pub(super) struct Basis {
     heard: Vec<(NodeId, String)>,
 }
 
-impl Basis {
+impl MembershipCache {
     /// Whether the input has changed since the last call. True for the first call.
     pub(super) fn has_changed(&mut self, replica: &Replica) -> bool {
         let consensus = replica.consensus();
@@ -36,7 +36,7 @@ impl Basis {
             && self.roles == roles
             && self.introduced.iter().map(|(id, address)| (id, address)).eq(introduced());
         if !is_same {
-            *self = Basis {
+            *self = MembershipCache {
                 configuration: consensus.configuration().clone(),
                 index: consensus.configuration_index(),
                 introduced: introduced().map(|(id, address)| (id.clone(), address.clone())).collect(),
@@ -120,8 +120,8 @@ pub(super) fn to_dial(config: &Config, replica: &Replica) -> Addresses {
         if let Some(listed) = config.peers.get(id) {
             add(id, listed);
         }
-        if let Some(said) = consensus.admission().introduced().get(id) {
-            add(id, &said.address);
+        if let Some(hello) = consensus.admission().introduced().get(id) {
+            add(id, &hello.address);
         }
     }
     for (id, peer) in consensus.admission().unlisted() {
@@ -157,7 +157,7 @@ mod tests {
             snapshot_every: SnapshotEvery::default(),
         };
         let mut replica = Replica::new(Stored::fresh(identity, writer), Box::new(Store::new()), options);
-        let mut basis = Basis::default();
+        let mut membership = MembershipCache::default();
         let mut comes = |from: &str, port: u16| {
             let members = ["n1", "n2", "n3"].map(id).to_vec();
             let address = format!("localhost:{port}");
@@ -168,7 +168,7 @@ mod tests {
             replica
                 .step(Time::ZERO, Event::Received { from: id(from), incarnation: Incarnation(3), message });
             replica.drain();
-            (basis.has_changed(&replica), basis.has_changed(&replica), to_dial(&config(), &replica))
+            (membership.has_changed(&replica), membership.has_changed(&replica), to_dial(&config(), &replica))
         };
         let there = |all: &[(&str, u16)]| -> Addresses {
             all.iter().map(|(name, port)| (id(name), vec![format!("localhost:{port}")])).collect()

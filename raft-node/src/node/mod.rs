@@ -2,53 +2,53 @@
 
 pub(crate) mod access;
 mod administration;
-mod apart;
-mod asking;
+mod split_cluster;
+mod requests;
 mod availability;
-mod clock;
-mod contact;
+mod timeouts;
+mod peer_reachability;
 mod courier;
 mod driver;
-mod ending;
+mod shutdown;
 mod explain;
 mod failed_node;
 mod history;
 pub(crate) mod inbox;
 mod join;
-mod leader_reports;
+mod leader_queries;
 mod leadership;
 mod limiter;
 mod listing;
-mod lost_majority;
+mod quorum_loss;
 mod members;
-mod notices;
-mod own_machine;
-mod pace;
-mod port_holder;
-mod reach;
-mod ready;
+mod event_logging;
+mod object_requests;
+mod loop_latency;
+mod port_owner;
+mod listen_address;
+mod readiness;
 mod snapshots;
 mod start;
 mod status;
 #[cfg(test)]
 mod tests;
 mod tokens;
-mod transact;
+mod transactions;
 pub(crate) mod transport;
-mod turn_budget;
-mod vote_times;
-pub(crate) mod watched;
-mod watching;
+mod iteration_budget;
+mod vote_latency;
+pub(crate) mod watchers;
+mod watch_dispatch;
 
 pub use crate::api::*;
-pub(crate) use clock::{sleep, within};
+pub(crate) use timeouts::{sleep, within};
 pub use leadership::LeadershipChanges;
-pub(crate) use pace::Pace;
-pub use ready::Unready;
+pub(crate) use loop_latency::LoopLatency;
+pub use readiness::Unready;
 pub use snapshots::Backup;
 pub(crate) use snapshots::SnapshotSource;
-pub(crate) use start::{Companions, listen};
-pub use watching::Watcher;
+pub(crate) use start::{NodeTasks, listen};
+pub use watch_dispatch::Watcher;
 
 use std::any::Any;
 use std::net::SocketAddr;
@@ -67,19 +67,19 @@ use tokio::sync::{mpsc, watch};
 
 use crate::api::error::RequestError;
 use crate::api::figures::Figures;
-use crate::disk::recorder::Archive;
-use crate::machine::Objects;
+use crate::disk::recorder::RecordingStore;
+use crate::machine::RunningObjects;
 use crate::network::tls::{Connector, Door, Speech};
-use crate::node::access::{Caller, Gate};
+use crate::node::access::{Caller, Authenticator};
 use crate::node::courier::Answer;
 use crate::node::inbox::Input;
 use crate::node::transport::LinkStates;
-use crate::node::watched::Watchers;
+use crate::node::watchers::Watchers;
 use crate::settings::config::Config;
 use crate::system::threads;
 
 /// The most requests and messages that can wait for the replica. Further requests fail with `Overloaded`.
-const INBOX: usize = 16_384;
+const INBOX_CAPACITY: usize = 16_384;
 
 /// How long [`Node::stopped`] waits until a failed node has saved its recording.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -95,13 +95,13 @@ pub struct Node {
 #[derive(Debug)]
 struct Shared {
     config: Config,
-    objects: Arc<Objects>,
+    objects: Arc<RunningObjects>,
     /// The address on which it listens.
     listens_on: SocketAddr,
     inbox: mpsc::Sender<Input>,
     /// The origin of the replica's time.
     origin: Instant,
-    life: watch::Receiver<Life>,
+    lifecycle: watch::Receiver<Lifecycle>,
     /// Set by [`Node::stop`], because a failed replica does not read the inbox.
     stop_requested: watch::Sender<bool>,
     /// The sender is dropped when the node's thread is about to end.
@@ -109,24 +109,24 @@ struct Shared {
     thread: Mutex<Option<JoinHandle<()>>>,
     /// The members, as last published by the driver.
     members: watch::Sender<Members>,
-    apart: apart::Apart,
+    join_state: split_cluster::JoinState,
     /// Why the node serves no data, as last published by the driver.
     unavailable: watch::Sender<Option<availability::Unavailable>>,
     /// Who leads, as last published by the driver.
     leadership: watch::Sender<Leadership>,
     /// Where questions to the leader go, once the node runs.
-    questions: OnceLock<mpsc::Sender<leader_reports::Question>>,
+    leader_queries: OnceLock<mpsc::Sender<leader_queries::LeaderQuery>>,
     /// `None` if the node does not record.
-    archive: Option<Arc<Archive>>,
-    snapshots: snapshots::Kept,
+    archive: Option<Arc<RecordingStore>>,
+    snapshots: snapshots::SnapshotState,
     /// How long turns take.
-    pace: Pace,
+    pace: LoopLatency,
     figures: Arc<Figures>,
     /// What serves HTTP, for its figures. Only the module `server` knows its type.
     server: OnceLock<Weak<dyn Any + Send + Sync>>,
     links: LinkStates,
     speech: Speech,
-    gate: Gate,
+    authenticator: Authenticator,
     watchers: Arc<Watchers>,
     /// A number that distinguishes this process from others with the same node id.
     process: u64,
@@ -138,7 +138,7 @@ struct Shared {
 
 /// The state of the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Life {
+enum Lifecycle {
     Running,
     /// The node cannot continue. It answers requests with this reason.
     Failed(String),
@@ -168,8 +168,8 @@ impl Node {
     }
 
     /// Returns who may use the node.
-    pub(crate) fn gate(&self) -> &Gate {
-        &self.shared.gate
+    pub(crate) fn authenticator(&self) -> &Authenticator {
+        &self.shared.authenticator
     }
 
     /// Returns a handle that does only what this caller may do.
@@ -183,7 +183,7 @@ impl Node {
     }
 
     /// Returns how long the replica's turns take.
-    pub(crate) fn pace(&self) -> &Pace {
+    pub(crate) fn pace(&self) -> &LoopLatency {
         &self.shared.pace
     }
 
@@ -243,7 +243,7 @@ impl Node {
         let outcome = self.commit(command, &options).await?;
         match answer_of(&outcome)? {
             kv::Answer::Deleted(deleted) => Ok(Deleted { deleted, revision: outcome.index }),
-            other => Err(misfit(other)),
+            other => Err(unexpected_response(other)),
         }
     }
 
@@ -277,9 +277,9 @@ impl Node {
     /// # Errors
     /// See [`RequestError`].
     pub async fn get(&self, key: Key, options: ReadOptions) -> Result<Option<Item>, RequestError> {
-        match self.ask_store(&kv::Query::Get { key }, options).await? {
+        match self.query_store(&kv::Query::Get { key }, options).await? {
             kv::QueryAnswer::Item(item) => Ok(item),
-            other => Err(misfit(other)),
+            other => Err(unexpected_response(other)),
         }
     }
 
@@ -293,10 +293,10 @@ impl Node {
         most: u32,
         options: ReadOptions,
     ) -> Result<Option<Option<Item>>, RequestError> {
-        match self.ask_store(&kv::Query::GetShort { key, most }, options).await? {
+        match self.query_store(&kv::Query::GetShort { key, most }, options).await? {
             kv::QueryAnswer::Item(item) => Ok(Some(item)),
             kv::QueryAnswer::Long => Ok(None),
-            other => Err(misfit(other)),
+            other => Err(unexpected_response(other)),
         }
     }
 
@@ -311,36 +311,36 @@ impl Node {
         options: ReadOptions,
     ) -> Result<ExcerptPage, RequestError> {
         let ListRequest { prefix, after, limit, .. } = request;
-        match self.ask_store(&kv::Query::Excerpts { prefix, after, limit, most }, options).await? {
+        match self.query_store(&kv::Query::Excerpts { prefix, after, limit, most }, options).await? {
             kv::QueryAnswer::Excerpts(page) => Ok(page),
-            other => Err(misfit(other)),
+            other => Err(unexpected_response(other)),
         }
     }
 
-    async fn ask_store(
+    async fn query_store(
         &self,
         query: &kv::Query,
         options: ReadOptions,
     ) -> Result<kv::QueryAnswer, RequestError> {
         self.caller.check_query(query)?;
-        Ok(kv::QueryAnswer::decode(&self.ask_machine(query.encode(), options).await?))
+        Ok(kv::QueryAnswer::decode(&self.query_machine(query.encode(), options).await?))
     }
 
     /// Returns why this node cannot continue, if it has failed.
     pub(crate) fn failure(&self) -> Option<RequestError> {
-        let has_failed = matches!(&*self.shared.life.borrow(), Life::Failed(_));
+        let has_failed = matches!(&*self.shared.lifecycle.borrow(), Lifecycle::Failed(_));
         has_failed.then(|| self.gone())
     }
 
     /// Whether the node has failed or stopped.
-    fn is_over(&self) -> bool {
-        *self.shared.life.borrow() != Life::Running
+    fn is_terminated(&self) -> bool {
+        *self.shared.lifecycle.borrow() != Lifecycle::Running
     }
 
     /// Returns once the node has failed.
     pub(crate) async fn until_failed(&self) {
-        let mut life = self.shared.life.clone();
-        let failed = life.wait_for(|life| matches!(life, Life::Failed(_))).await.is_ok();
+        let mut lifecycle = self.shared.lifecycle.clone();
+        let failed = lifecycle.wait_for(|lifecycle| matches!(lifecycle, Lifecycle::Failed(_))).await.is_ok();
         if !failed {
             // The node has stopped, and the caller is about to be dropped too.
             std::future::pending::<()>().await;
@@ -348,22 +348,22 @@ impl Node {
     }
 
     fn gone(&self) -> RequestError {
-        match &*self.shared.life.borrow() {
-            Life::Failed(reason) => RequestError::Failed { reason: reason.clone() },
-            Life::Running | Life::Stopped => RequestError::ShuttingDown,
+        match &*self.shared.lifecycle.borrow() {
+            Lifecycle::Failed(reason) => RequestError::Failed { reason: reason.clone() },
+            Lifecycle::Running | Lifecycle::Stopped => RequestError::ShuttingDown,
         }
     }
 
     /// Returns this node's view of itself and its cluster, even without a leader or after a failure.
     pub async fn status(&self) -> Status {
-        let asked = self.inquire(|respond| Input::Status { respond });
+        let response = self.request_report(|respond| Input::Status { respond });
         // Boxed, because each request has room for what it may wait for.
-        match Box::pin(self.unless_stuck(asked)).await {
+        match Box::pin(self.unless_hung(response)).await {
             Some(status) => status,
             None => {
-                let failure = Box::pin(self.ended_by()).await;
-                let problems = self.explain_silence(failure.as_deref()).reasons;
-                status::of_silent(self, problems, failure, driver::elapsed(self.shared.origin))
+                let failure = Box::pin(self.failure_reason()).await;
+                let problems = self.explain_unresponsive(failure.as_deref()).reasons;
+                status::of_unresponsive(self, problems, failure, driver::elapsed(self.shared.origin))
             }
         }
     }
@@ -375,16 +375,16 @@ impl Node {
     }
 
     /// Returns a channel with the members, which reports each change. It closes when the node ends.
-    pub(crate) fn members_seen(&self) -> watch::Receiver<Members> {
+    pub(crate) fn subscribe_members(&self) -> watch::Receiver<Members> {
         self.shared.members.subscribe()
     }
 
     /// Explains why there is no leader, and what would help.
     pub async fn explain(&self) -> Explanation {
-        let asked = self.inquire(|respond| Input::Explain { respond });
-        match Box::pin(self.unless_stuck(asked)).await {
+        let response = self.request_report(|respond| Input::Explain { respond });
+        match Box::pin(self.unless_hung(response)).await {
             Some(explanation) => explanation,
-            None => self.explain_silence(Box::pin(self.ended_by()).await.as_deref()),
+            None => self.explain_unresponsive(Box::pin(self.failure_reason()).await.as_deref()),
         }
     }
 
@@ -433,7 +433,7 @@ impl Node {
     }
 
     /// Returns the flight recorder's files, or `None` if the node does not record.
-    pub(crate) fn archive(&self) -> Option<&Arc<Archive>> {
+    pub(crate) fn archive(&self) -> Option<&Arc<RecordingStore>> {
         self.shared.archive.as_ref()
     }
 
@@ -446,8 +446,8 @@ impl Node {
     pub async fn stop(&self) {
         self.shared.stop_requested.send_replace(true);
         let _ = self.shared.inbox.send(Input::Stop).await;
-        let mut life = self.shared.life.clone();
-        let _ = life.wait_for(|life| *life == Life::Stopped).await;
+        let mut lifecycle = self.shared.lifecycle.clone();
+        let _ = lifecycle.wait_for(|lifecycle| *lifecycle == Lifecycle::Stopped).await;
     }
 
     /// Tells the node to stop, without waiting.
@@ -474,9 +474,9 @@ impl Node {
 
     /// Waits until the node has stopped or failed. Returns the reason of a failure.
     pub(crate) async fn stopped_or_failed(&self) -> Option<String> {
-        let mut life = self.shared.life.clone();
-        match life.wait_for(|life| *life != Life::Running).await.as_deref() {
-            Ok(Life::Failed(reason)) => Some(reason.clone()),
+        let mut lifecycle = self.shared.lifecycle.clone();
+        match lifecycle.wait_for(|lifecycle| *lifecycle != Lifecycle::Running).await.as_deref() {
+            Ok(Lifecycle::Failed(reason)) => Some(reason.clone()),
             _ => None,
         }
     }
@@ -488,7 +488,7 @@ impl Node {
     pub async fn stopped(&self) -> Result<(), RequestError> {
         let Some(reason) = self.stopped_or_failed().await else { return Ok(()) };
         let mut saved = self.shared.saved.subscribe();
-        clock::within(SAVE_TIMEOUT, saved.wait_for(|saved| *saved)).await;
+        timeouts::within(SAVE_TIMEOUT, saved.wait_for(|saved| *saved)).await;
         Err(RequestError::Failed { reason })
     }
 }
@@ -503,7 +503,7 @@ fn written(outcome: &Outcome) -> Result<Written, RequestError> {
     let properties = match answer_of(outcome)? {
         kv::Answer::Set => None,
         kv::Answer::Written(properties) => Some(properties),
-        other => return Err(misfit(other)),
+        other => return Err(unexpected_response(other)),
     };
     Ok(Written { revision: outcome.index, properties })
 }
@@ -523,13 +523,13 @@ fn session_answer(outcome: &Outcome) -> Result<&Bytes, RequestError> {
     }
 }
 
-fn misfit(answer: impl std::fmt::Debug) -> RequestError {
+fn unexpected_response(answer: impl std::fmt::Debug) -> RequestError {
     RequestError::Failed { reason: format!("internal error: unexpected answer {answer:?}") }
 }
 
 fn call_refused(reply: CallReply) -> RequestError {
     match reply {
         CallReply::Refused { reason } => RequestError::Invalid(reason),
-        other => misfit(other),
+        other => unexpected_response(other),
     }
 }

@@ -14,8 +14,8 @@ use raft_fork::File;
 use tokio::sync::watch;
 
 use super::availability::Unavailable;
-use super::clock::within;
-use super::{Consistency, Input, Life, Node};
+use super::timeouts::within;
+use super::{Consistency, Input, Lifecycle, Node};
 use crate::api::error::RequestError;
 use crate::disk::{MemoryFiles, ReadOnlyDir};
 use crate::node::inbox::LogPart;
@@ -23,7 +23,7 @@ use crate::settings::config::Storage;
 use crate::system::threads::unblocked;
 
 /// How many bytes to read at once.
-const READ: usize = 256 << 10;
+const READ_BYTES: usize = 256 << 10;
 
 /// An open snapshot file. It stays readable if it is deleted.
 #[derive(Debug)]
@@ -48,9 +48,9 @@ impl SnapshotSource {
     fn read(&self, offset: u64) -> io::Result<Vec<u8>> {
         match self {
             SnapshotSource::File(file) => {
-                let mut part = vec![0; READ];
+                let mut part = vec![0; READ_BYTES];
                 let mut length = 0;
-                while length < READ {
+                while length < READ_BYTES {
                     match file.read_at(&mut part[length..], offset + length as u64)? {
                         0 => break,
                         read => length += read,
@@ -61,7 +61,7 @@ impl SnapshotSource {
             }
             SnapshotSource::Memory(bytes) => {
                 let start = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
-                Ok(bytes[start..bytes.len().min(start + READ)].to_vec())
+                Ok(bytes[start..bytes.len().min(start + READ_BYTES)].to_vec())
             }
         }
     }
@@ -69,7 +69,7 @@ impl SnapshotSource {
 
 /// What the node knows about its snapshots, outside the replica.
 #[derive(Debug)]
-pub(super) struct Kept {
+pub(super) struct SnapshotState {
     /// The files of a node without a data directory.
     pub(super) in_memory: MemoryFiles,
     /// The replica's progress, as last published by the driver.
@@ -154,11 +154,11 @@ impl Node {
     /// Waits until this node has a snapshot at `index` or later, or has failed to take one.
     async fn has_snapshot(&self, index: LogIndex) -> Result<SnapshotProgress, RequestError> {
         let mut snapshots = self.shared.snapshots.progress.subscribe();
-        let mut life = self.shared.life.clone();
+        let mut lifecycle = self.shared.lifecycle.clone();
         let settled = snapshots.wait_for(|progress| progress.index >= index || progress.missed >= index);
         tokio::select! {
             Ok(progress) = settled => Ok(progress.clone()),
-            _ = life.wait_for(|life| *life != Life::Running) => Err(self.gone()),
+            _ = lifecycle.wait_for(|lifecycle| *lifecycle != Lifecycle::Running) => Err(self.gone()),
         }
     }
 
@@ -191,12 +191,12 @@ impl Node {
 
     /// Returns at least one entry of the log from `first` to `last`, and maybe not all.
     pub(crate) async fn entries(&self, first: LogIndex, last: LogIndex) -> Result<Vec<Entry>, RequestError> {
-        let part = self.inquire(|respond| Input::Entries { first, last, respond }).await;
+        let part = self.request_report(|respond| Input::Entries { first, last, respond }).await;
         let entries = match (part, &self.config().storage) {
             (Some(LogPart::Stored(stored, terms)), Storage::Directory(directory)) => {
                 let directory = ReadOnlyDir::new(directory);
                 let read =
-                    unblocked(move || read_entries(&directory, &stored, READ).map_err(io::Error::other))
+                    unblocked(move || read_entries(&directory, &stored, READ_BYTES).map_err(io::Error::other))
                         .await;
                 let read = read.map_err(|error| RequestError::Failed { reason: error.to_string() })?;
                 // What follows may have been replaced.
@@ -213,7 +213,7 @@ impl Node {
     pub(crate) async fn beginning(&self) -> Result<(EntryId, Option<SnapshotSource>), RequestError> {
         let mut tried = None;
         loop {
-            let found = self.inquire(|respond| Input::Beginning { respond }).await;
+            let found = self.request_report(|respond| Input::Beginning { respond }).await;
             let (base, oldest) = found.ok_or_else(|| self.gone())?;
             let Some(oldest) = oldest else { return Ok((base, None)) };
             if let Some(source) = self.open_snapshot(oldest.index) {

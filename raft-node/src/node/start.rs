@@ -18,30 +18,30 @@ use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 
 use super::driver::{self, Driver};
-use super::port_holder::Holder;
-use super::snapshots::Kept;
-use super::{INBOX, Life, Node, Pace, Shared, apart, join, members, reach};
+use super::port_owner::PortOwner;
+use super::snapshots::SnapshotState;
+use super::{INBOX_CAPACITY, Lifecycle, Node, LoopLatency, Shared, split_cluster, join, members, listen_address};
 use crate::api::error::StartError;
 use crate::api::figures::Figures;
 use crate::disk::offline;
 use crate::disk::recorder::{self, Recorder};
 use crate::disk::{Completion, DataDir, Disk, DiskThread, MemoryDisk, MemoryFiles};
-use crate::machine::{Replicates, Said, Stop};
+use crate::machine::{MachineSet, MachineEvent, FatalError};
 use crate::network::sockets;
 use crate::network::tls::Speech;
-use crate::node::access::{Caller, Gate};
+use crate::node::access::{Caller, Authenticator};
 use crate::node::inbox::Input;
-use crate::node::transport::{LinkStates, Streams};
-use crate::node::watched::Watchers;
+use crate::node::transport::{LinkStates, PeerConnections};
+use crate::node::watchers::Watchers;
 use crate::settings::config::{Config, Storage, parse_host};
 use crate::system::threads;
 
 /// How long a stopped node waits for tasks on other threads that cannot be cancelled, such as resolving a
 /// host name.
-const LAST_WORK: Duration = Duration::from_secs(1);
+const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Everything that the node's thread needs.
-struct Parts {
+struct ThreadState {
     node: Node,
     replica: Replica,
     recorder: Recorder,
@@ -49,64 +49,64 @@ struct Parts {
     completions: mpsc::UnboundedReceiver<Completion>,
     inbox: mpsc::Receiver<Input>,
     listener: TcpListener,
-    life: watch::Sender<Life>,
+    lifecycle: watch::Sender<Lifecycle>,
 }
 
 /// Functions that run beside the replica and use the node's handle. Their modules import this one, so the
 /// caller passes them in.
 #[derive(Clone, Copy)]
-pub(crate) struct Companions {
+pub(crate) struct NodeTasks {
     /// Serves clients and peers until the last argument becomes true.
-    pub(crate) serve: fn(tokio::net::TcpListener, Node, watch::Receiver<bool>) -> Task,
+    pub(crate) serve: fn(tokio::net::TcpListener, Node, watch::Receiver<bool>) -> BoxedTask,
     /// Saves the recording if the node fails.
-    pub(crate) save_failure: fn(Node) -> Task,
+    pub(crate) save_failure: fn(Node) -> BoxedTask,
 }
 
-type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+type BoxedTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 impl Node {
-    pub(crate) fn start_among(
-        companions: Companions,
+    pub(crate) fn start_with_tasks(
+        tasks: NodeTasks,
         config: Config,
-        replicates: Replicates,
+        machines: MachineSet,
     ) -> Result<Node, StartError> {
         // Use another thread to write files: the caller's thread may get SIGXFSZ when a file is too large.
         let thread = threads::spawn("raft-open", move || {
             let id = config.node_id.clone();
-            threads::inside(&id, || start_here(companions, config, replicates))
+            threads::inside(&id, || start_here(tasks, config, machines))
         })?;
         thread.join().unwrap_or_else(|panic| resume_unwind(panic))
     }
 }
 
 /// Completes and checks the configuration. Returns the listener, if it took one to choose the port.
-fn complete(config: &mut Config, replicates: &Replicates) -> Result<Option<TcpListener>, StartError> {
+fn complete(config: &mut Config, machines: &MachineSet) -> Result<Option<TcpListener>, StartError> {
     let early = choose_port(config)?;
     config.validate()?;
-    replicates.check().map_err(StartError::Machine)?;
+    machines.check().map_err(StartError::Machine)?;
     config.fix_data_dir();
-    replicates.place_in(&config.storage);
+    machines.place_in(&config.storage);
     Ok(early)
 }
 
 fn start_here(
-    companions: Companions,
+    tasks: NodeTasks,
     mut config: Config,
-    replicates: Replicates,
+    machines: MachineSet,
 ) -> Result<Node, StartError> {
-    let early = complete(&mut config, &replicates)?;
+    let early = complete(&mut config, &machines)?;
     let speech = Speech::of(&config.tls, &config.node_id)?;
-    let gate = Gate::new(&config.access)?;
+    let authenticator = Authenticator::new(&config.access)?;
     // Other servers cannot know a port that the system has just chosen.
     let is_unknown = early.is_some() && config.advertise.is_none();
     let listener = early.map_or_else(|| listen(parse_host(&config.host)?, config.port), Ok)?;
-    let listens_on = reach::check(&config, listener.local_addr()?)?;
-    let (stored, dir) = open(&config, &replicates)?;
+    let listens_on = listen_address::check(&config, listener.local_addr()?)?;
+    let (stored, dir) = open(&config, &machines)?;
     let origin = Instant::now();
     let options = options_of(&config, driver::elapsed(origin))?;
-    let (inbox_sender, inbox) = mpsc::channel(INBOX);
+    let (inbox_sender, inbox) = mpsc::channel(INBOX_CAPACITY);
     let (report, completions) = mpsc::unbounded_channel();
-    let (machine, objects) = replicates.build(listener_of(&inbox_sender))?;
+    let (machine, objects) = machines.build(machine_notifier(&inbox_sender))?;
     if !objects.is_empty() {
         // A recording could only be replayed with the same objects.
         config.record_mib = 0;
@@ -117,12 +117,12 @@ fn start_here(
     let (disk, in_memory) = disk_of(dir, &figures, report)?;
     // Open the recorder last: the data directory is locked by then, and known to contain a log.
     let (recorder, archive) = recorder::open(&config);
-    let (life, life_seen) = watch::channel(Life::Running);
+    let (lifecycle, lifecycle_receiver) = watch::channel(Lifecycle::Running);
     let (end, ended) = watch::channel(());
     let shared = Shared {
         leadership: watch::Sender::default(),
-        questions: Default::default(),
-        apart: apart::Apart::default(),
+        leader_queries: Default::default(),
+        join_state: split_cluster::JoinState::default(),
         members: watch::Sender::new(members::of_replica(&config, &replica)),
         unavailable: watch::Sender::new(super::availability::Unavailable::of(&replica)),
         watchers: Watchers::new(config.limits.watchers),
@@ -131,30 +131,30 @@ fn start_here(
         listens_on,
         inbox: inbox_sender,
         origin,
-        life: life_seen,
+        lifecycle: lifecycle_receiver,
         stop_requested: watch::Sender::new(false),
         ended,
         thread: Mutex::new(None),
         archive,
-        snapshots: Kept { in_memory, progress: watch::Sender::new(replica.snapshots()) },
-        pace: Pace::new(),
+        snapshots: SnapshotState { in_memory, progress: watch::Sender::new(replica.snapshots()) },
+        pace: LoopLatency::new(),
         figures,
         server: Default::default(),
         links,
         speech,
-        gate,
+        authenticator,
         process: replica.consensus().run().id,
         cluster_id: Default::default(),
         saved: watch::Sender::new(false),
     };
     let node = Node { shared: Arc::new(shared), caller: Caller::Member };
-    let parts = Parts { node: node.clone(), replica, recorder, disk, completions, inbox, listener, life };
-    *node.shared.thread.lock() = Some(spawn(parts, companions, end)?);
+    let parts = ThreadState { node: node.clone(), replica, recorder, disk, completions, inbox, listener, lifecycle };
+    *node.shared.thread.lock() = Some(spawn(parts, tasks, end)?);
     Ok(node)
 }
 
 /// How many bytes of the log's latest entries a node with a data directory keeps in memory.
-const LOG_MEMORY: usize = 64 << 20;
+const LOG_CACHE_BYTES: usize = 64 << 20;
 
 /// Creates the replica. If it founds a cluster alone, it first waits for the members of an existing one,
 /// unless its address `is_unknown` to them.
@@ -169,13 +169,13 @@ fn replica_of(
     if is_unknown {
         replica.wait_for_nobody();
     } else {
-        replica.wait_for_others(reach::time_to_be_found(config));
+        replica.wait_for_others(listen_address::bootstrap_delay(config));
     }
     if !join::other_addresses(config).is_empty() {
         replica.expect_other_voters();
     }
     if let Storage::Directory(_) = config.storage {
-        replica.limit_log_memory(LOG_MEMORY);
+        replica.limit_log_memory(LOG_CACHE_BYTES);
     }
     replica
 }
@@ -202,34 +202,34 @@ fn choose_port(config: &mut Config) -> Result<Option<TcpListener>, StartError> {
 }
 
 /// Returns what a state machine on its own thread calls to wake the event loop.
-fn listener_of(inbox: &mpsc::Sender<Input>) -> impl Fn(Said) + Send + Sync + 'static {
+fn machine_notifier(inbox: &mpsc::Sender<Input>) -> impl Fn(MachineEvent) + Send + Sync + 'static {
     let inbox = inbox.downgrade();
-    move |said| {
+    move |event| {
         let Some(inbox) = inbox.upgrade() else { return };
-        match said {
+        match event {
             // If the inbox is full, the loop is about to turn anyway.
-            Said::Ready => drop(inbox.try_send(Input::MachineReady)),
+            MachineEvent::Ready => drop(inbox.try_send(Input::MachineReady)),
             // Ignore the error: the node has ended.
-            Said::Failed(reason) => drop(inbox.blocking_send(Input::Fail { reason })),
+            MachineEvent::Failed(reason) => drop(inbox.blocking_send(Input::Fail { reason })),
         }
     }
 }
 
 /// Runs the node in its own thread, which drops `end` at its end.
-fn spawn(parts: Parts, companions: Companions, end: watch::Sender<()>) -> Result<JoinHandle<()>, StartError> {
-    let life = parts.life.clone();
+fn spawn(parts: ThreadState, tasks: NodeTasks, end: watch::Sender<()>) -> Result<JoinHandle<()>, StartError> {
+    let lifecycle = parts.lifecycle.clone();
     let saved = parts.node.shared.saved.clone();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let thread = threads::spawn_inside("raft-node", move || {
         // Report a panic to the node's clients as a failure, instead of ending the host's process.
-        match catch_unwind(AssertUnwindSafe(|| runtime.block_on(run(parts, companions)))) {
-            Ok(Some(workers)) => workers.shutdown_timeout(LAST_WORK),
+        match catch_unwind(AssertUnwindSafe(|| runtime.block_on(run(parts, tasks)))) {
+            Ok(Some(workers)) => workers.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT),
             Ok(None) => {}
             Err(panic) => {
-                life.send_replace(Life::Failed(describe_panic(&*panic)));
+                lifecycle.send_replace(Lifecycle::Failed(describe_panic(&*panic)));
             }
         }
-        runtime.shutdown_timeout(LAST_WORK);
+        runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
         saved.send_replace(true);
         drop(end);
     })?;
@@ -266,15 +266,15 @@ fn bootstrap(config: &Config) -> Configuration {
 
 /// Runs the node until it has stopped. Returns the threads for sockets, because async code cannot wait for
 /// them to end.
-async fn run(parts: Parts, companions: Companions) -> Option<Runtime> {
-    let Parts { node, replica, recorder, disk, completions, inbox, listener, life } = parts;
+async fn run(parts: ThreadState, tasks: NodeTasks) -> Option<Runtime> {
+    let ThreadState { node, replica, recorder, disk, completions, inbox, listener, lifecycle } = parts;
     let config = node.config();
     let states = node.links().clone();
     let connector = node.connector().clone();
-    let streams = Streams::new(
+    let streams = PeerConnections::new(
         config,
         connector,
-        node.gate().badge().cloned(),
+        node.authenticator().node_tokens().cloned(),
         (replica.consensus().incarnation(), node.process()),
         states.clone(),
         node.inbox(),
@@ -284,9 +284,9 @@ async fn run(parts: Parts, companions: Companions) -> Option<Runtime> {
     let serve = {
         let node = node.clone();
         async move {
-            tokio::spawn(node.clone().send_questions());
+            tokio::spawn(node.clone().run_leader_queries());
             match tokio::net::TcpListener::from_std(listener) {
-                Ok(listener) => (companions.serve)(listener, node, shutting_down).await,
+                Ok(listener) => (tasks.serve)(listener, node, shutting_down).await,
                 Err(error) => tracing::error!(%error, "cannot serve"),
             }
         }
@@ -294,7 +294,7 @@ async fn run(parts: Parts, companions: Companions) -> Option<Runtime> {
     let workers = match workers.transpose() {
         Ok(workers) => workers,
         Err(error) => {
-            life.send_replace(Life::Failed(format!("cannot start the threads for sockets: {error}")));
+            lifecycle.send_replace(Lifecycle::Failed(format!("cannot start the threads for sockets: {error}")));
             return None;
         }
     };
@@ -302,9 +302,9 @@ async fn run(parts: Parts, companions: Companions) -> Option<Runtime> {
         Some(workers) => workers.spawn(serve),
         None => tokio::spawn(serve),
     };
-    tokio::spawn(apart::look_around(node.clone(), apart::members_met(&replica)));
-    let driver = Driver::new(node.clone(), replica, (recorder, disk), (streams, states), life.clone());
-    tokio::spawn((companions.save_failure)(node.clone()));
+    tokio::spawn(split_cluster::detect_split_cluster(node.clone(), split_cluster::known_members(&replica)));
+    let driver = Driver::new(node.clone(), replica, (recorder, disk), (streams, states), lifecycle.clone());
+    tokio::spawn((tasks.save_failure)(node.clone()));
     tokio::spawn(node.clone().require_tokens());
     if !config.join.is_empty() {
         tokio::spawn(join::join(node.clone()));
@@ -321,17 +321,17 @@ async fn run(parts: Parts, companions: Companions) -> Option<Runtime> {
     };
     if let Some(reason) = reason {
         tracing::error!(reason, "the node has failed");
-        life.send_replace(Life::Failed(reason.clone()));
+        lifecycle.send_replace(Lifecycle::Failed(reason.clone()));
         node.shared.watchers.end(&node.gone(), true);
         // Report the failure to clients until the host stops the node.
         match failed_node {
-            Some(failed_node) => failed_node.attend(&node, &reason).await,
+            Some(failed_node) => failed_node.serve_failure(&node, &reason).await,
             None => drop(node.shared.stop_requested.subscribe().wait_for(|requested| *requested).await),
         }
     }
     shut_down.send_replace(true);
     let _ = server.await;
-    life.send_replace(Life::Stopped);
+    lifecycle.send_replace(Lifecycle::Stopped);
     workers
 }
 
@@ -343,13 +343,13 @@ fn workers(count: usize) -> std::io::Result<Runtime> {
 
 /// Logs what an operator should change about a node that works.
 fn warn_of_settings(node: &Node) {
-    node.warn_if_out_of_reach();
+    node.warn_if_unreachable();
     let door = Arc::clone(node.door());
     tokio::spawn(async move { door.keep_certificates().await });
 }
 
 fn describe_panic(panic: &(dyn std::any::Any + Send)) -> String {
-    if let Some(Stop(reason)) = panic.downcast_ref() {
+    if let Some(FatalError(reason)) = panic.downcast_ref() {
         return reason.clone();
     }
     format!("a defect: {}. Please report it; the data directory is as it was", threads::panic_text(panic))
@@ -378,7 +378,7 @@ fn explain_bind(error: &std::io::Error, address: SocketAddr) -> String {
     let port = address.port();
     match error.kind() {
         std::io::ErrorKind::AddrInUse => {
-            let holder = Holder::of(address).map(Holder::advice);
+            let holder = PortOwner::of(address).map(PortOwner::advice);
             holder.unwrap_or_else(|| format!(
                 "the port is in use; stop what listens there (ss -ltnp 'sport = :{port}' shows it) or choose another"
             ))
@@ -392,9 +392,9 @@ fn explain_bind(error: &std::io::Error, address: SocketAddr) -> String {
 }
 
 /// Opens the node's data, or creates it.
-fn open(config: &Config, replicates: &Replicates) -> Result<(Stored, Option<DataDir>), StartError> {
+fn open(config: &Config, machines: &MachineSet) -> Result<(Stored, Option<DataDir>), StartError> {
     match &config.storage {
-        Storage::Directory(path) => open_directory(path, config, replicates),
+        Storage::Directory(path) => open_directory(path, config, machines),
         Storage::Ephemeral => {
             let identity = Identity::new(config.node_id.clone(), Incarnation(random()?));
             let (writer, _) = create(&identity, LogOptions::default());
@@ -406,7 +406,7 @@ fn open(config: &Config, replicates: &Replicates) -> Result<(Stored, Option<Data
 fn open_directory(
     path: &Path,
     config: &Config,
-    replicates: &Replicates,
+    machines: &MachineSet,
 ) -> Result<(Stored, Option<DataDir>), StartError> {
     let node_id = &config.node_id;
     let unusable = |error: &dyn std::fmt::Display| StartError::DataDirectory(error.to_string());
@@ -422,7 +422,7 @@ fn open_directory(
         Recovery::Found(recovered) => {
             let check = offline::check_first_start(&dir, path, &recovered, config);
             check.map_err(StartError::DataDirectory)?;
-            replicates.check_log(&recovered).map_err(|error| unusable(&error))?;
+            machines.check_log(&recovered).map_err(|error| unusable(&error))?;
             if let Some(torn) = &recovered.torn {
                 let file = &torn.file;
                 let offset = torn.offset;

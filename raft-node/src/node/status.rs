@@ -9,8 +9,8 @@ use raft_core::parts;
 use raft_core::replica::{Replica, Role, SnapshotPart, SnapshotProgress};
 use raft_core::types::{Level, LogIndex, NodeId, StateHash, Term, Time};
 
-use super::{MachineStatus, Node, ObjectStatus, PeerStatus, Reason, Status, contact, members};
-use crate::machine::Running;
+use super::{MachineStatus, Node, ObjectStatus, PeerStatus, Reason, Status, peer_reachability, members};
+use crate::machine::RunningObject;
 use crate::node::transport::LinkStates;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -59,7 +59,7 @@ pub(super) fn of(
 }
 
 /// Returns the status of a node whose thread does not answer. `problems` says why.
-pub(super) fn of_silent(node: &Node, problems: Vec<Reason>, failure: Option<String>, now: Time) -> Status {
+pub(super) fn of_unresponsive(node: &Node, problems: Vec<Reason>, failure: Option<String>, now: Time) -> Status {
     let config = node.config();
     Status {
         node_id: config.node_id.clone(),
@@ -109,8 +109,8 @@ fn object(
 }
 
 /// Returns what is known about an object without the replica.
-fn unseen_object(running: &Running) -> ObjectStatus {
-    let Running { address, latest, .. } = running;
+fn unseen_object(running: &RunningObject) -> ObjectStatus {
+    let RunningObject { address, latest, .. } = running;
     let version = running.current();
     object(parts::ObjectStatus { address, version, latest: *latest, applied: LogIndex::ZERO, waiting: 0 })
 }
@@ -136,7 +136,7 @@ fn peers(replica: &Replica, states: &LinkStates, now: Time) -> BTreeMap<NodeId, 
             next_index: progress.next_index,
             agreed_index: replica.agreed_index(id),
             last_contact_ms: progress.answered.then(|| u64::try_from(contact).unwrap_or(u64::MAX)),
-            reachable: contact::is_reachable(consensus, id, states, now),
+            reachable: peer_reachability::is_reachable(consensus, id, states, now),
             state: match progress.pace {
                 Pace::Probe { .. } => "probe",
                 Pace::Replicate(_) => "replicate",

@@ -12,14 +12,14 @@ use raft_core::types::{Level, NodeId};
 
 use super::{Key, Node, ReadOptions, Value, WriteOptions};
 use crate::api::error::RequestError;
-use crate::machine::{Machine, Replicates};
-use crate::record::{ReplayError, Told, Which, replay, replay_on};
+use crate::machine::{Machine, MachineSet};
+use crate::record::{ReplayError, Told, RecordingSelector, replay, replay_on};
 use crate::settings::config::{Config, Storage};
 
 /// A store that panics when it applies a certain value.
-struct Defective(Store);
+struct PanickingStore(Store);
 
-impl StateMachine for Defective {
+impl StateMachine for PanickingStore {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         let is_bad = |entry: &Committed<'_>| entry.command.windows(4).any(|part| part == b"boom");
         assert!(!batch.iter().any(is_bad), "it blew up");
@@ -141,7 +141,7 @@ async fn a_call_that_is_left_alone_holds_no_other_up() {
 /// Returns a node whose replica has panicked, and the index that it applied last.
 async fn broken_down(storage: Storage) -> (Node, u64) {
     let node =
-        Node::start_replicating(alone(storage), Replicates::new(Defective(Store::new()), Machine::store()))
+        Node::start_replicating(alone(storage), MachineSet::new(PanickingStore(Store::new()), Machine::store()))
             .unwrap();
     for _ in 0..10 {
         set(&node, "good").await.unwrap();
@@ -170,7 +170,7 @@ fn assert_tells_of_the_end(file: &Path, applied: u64) {
     let mut story = Vec::<String>::new();
     let mut tell = |_, told: Told<'_>| story.push(told.to_string());
     let again =
-        replay_on(file, Which::Current, &mut || Box::new(Defective(Store::new())), &mut tell).unwrap_err();
+        replay_on(file, RecordingSelector::Current, &mut || Box::new(PanickingStore(Store::new())), &mut tell).unwrap_err();
     let ReplayError::BrokeDown { as_recorded: true, reason, .. } = again else { panic!("{again}") };
     assert!(reason.contains("it blew up"), "{reason}");
     let done = format!("is done at {applied}");
@@ -178,7 +178,7 @@ fn assert_tells_of_the_end(file: &Path, applied: u64) {
     assert!(story.iter().any(|line| line.contains("the replica crashed")), "{story:#?}");
     // The effects of the last event are missing, because the replica panicked before it finished.
     assert!(!story.last().unwrap().starts_with(' '), "{story:#?}");
-    let mended = replay(file, Which::Current, &mut |_, _| {}).unwrap_err();
+    let mended = replay(file, RecordingSelector::Current, &mut |_, _| {}).unwrap_err();
     assert!(matches!(&mended, ReplayError::Differs(why) if why.to_string().contains("crashed here")));
 }
 
@@ -221,7 +221,7 @@ async fn a_replay_that_breaks_down_says_when() {
     set(&node, "good").await.unwrap();
     let path = node.save_recording().await.unwrap();
     let mut lines = 0;
-    let error = replay(&path, Which::Current, &mut |_, told| {
+    let error = replay(&path, RecordingSelector::Current, &mut |_, told| {
         lines += 1;
         assert!(!told.to_string().contains("becomes Leader"), "as a failed assertion would");
     });

@@ -15,10 +15,10 @@ use tokio::time::sleep;
 use super::{Node, ReadOptions, WriteOptions, session_answer};
 use crate::api::error::RequestError;
 use crate::api::{CreatedToken, NewToken};
-use crate::node::access::{Caller, Visitor, create, no_token, unknown_token};
+use crate::node::access::{Caller, Authentication, create, no_token, unknown_token};
 
 /// How often a node checks whether the cluster has to require tokens.
-const CHECK: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Node {
     /// Checks that a caller with this header `Authorization` has the role, and all keys if the request
@@ -32,18 +32,18 @@ impl Node {
         role: TokenRole,
         is_about_all: bool,
     ) -> Result<Node, RequestError> {
-        let mut visitor = self.gate().look_at(authorization);
+        let mut authentication = self.authenticator().authenticate(authorization);
         // This node may be behind the others: the token may be new, or revoked. Commands and queries are
         // checked again when this node has caught up.
-        let is_owner = matches!(visitor, Visitor::Known(Caller::Owner(_)));
-        if matches!(visitor, Visitor::Stranger) || (is_owner && (is_about_all || role == TokenRole::Admin)) {
+        let is_owner = matches!(authentication, Authentication::Known(Caller::Owner(_)));
+        if matches!(authentication, Authentication::UnknownToken) || (is_owner && (is_about_all || role == TokenRole::Admin)) {
             Box::pin(self.catch_up(ReadOptions::default())).await?;
-            visitor = self.gate().look_at(authorization);
+            authentication = self.authenticator().authenticate(authorization);
         }
-        let caller = match visitor {
-            Visitor::Known(caller) => caller,
-            Visitor::NeedsToken => return Err(no_token()),
-            Visitor::Stranger => return Err(unknown_token()),
+        let caller = match authentication {
+            Authentication::Known(caller) => caller,
+            Authentication::NeedsToken => return Err(no_token()),
+            Authentication::UnknownToken => return Err(unknown_token()),
         };
         caller.check_role(role)?;
         if is_about_all {
@@ -68,30 +68,30 @@ impl Node {
         let shortened =
             if must_wait { Some(Box::new(Box::pin(self.wait_for_store(options)).await?)) } else { None };
         let options = shortened.as_deref().unwrap_or(options);
-        let called = self.called(data);
-        let asked = self.send_command(called.clone(), options)?;
-        match self.outcome(asked).await? {
+        let called = self.with_caller(data);
+        let response = self.send_command(called.clone(), options)?;
+        match self.outcome(response).await? {
             outcome if is_refused(&outcome) => {}
             outcome => return Ok(outcome),
         }
-        let asked = self.send_command(self.named_at_last(&called)?, options)?;
-        let outcome = self.outcome(asked).await?;
+        let response = self.send_command(self.add_missing_caller(&called)?, options)?;
+        let outcome = self.outcome(response).await?;
         if is_refused(&outcome) { Err(self.unauthorized()) } else { Ok(outcome) }
     }
 
     /// Sends a query in the caller's name.
-    pub(super) async fn ask_machine(
+    pub(super) async fn query_machine(
         &self,
         query: Bytes,
         options: ReadOptions,
     ) -> Result<Bytes, RequestError> {
-        let called = self.called(query);
+        let called = self.with_caller(query);
         let options = self.check_can_read(options)?;
         let answer = self.pass_query(called.clone(), options).await?;
         if !is_refusal(&answer) {
             return Ok(answer);
         }
-        let answer = Box::pin(self.pass_query(self.named_at_last(&called)?, options)).await?;
+        let answer = Box::pin(self.pass_query(self.add_missing_caller(&called)?, options)).await?;
         if is_refusal(&answer) { Err(self.unauthorized()) } else { Ok(answer) }
     }
 
@@ -100,7 +100,7 @@ impl Node {
     ///
     /// # Errors
     /// When the cluster does not accept the caller.
-    fn named_at_last(&self, refused: &Bytes) -> Result<Bytes, RequestError> {
+    fn add_missing_caller(&self, refused: &Bytes) -> Result<Bytes, RequestError> {
         match self.caller.named() {
             Some(caller) if access::Caller::split(refused).is_none() => Ok(caller.call(refused)),
             _ => Err(self.unauthorized()),
@@ -108,9 +108,9 @@ impl Node {
     }
 
     /// Adds the caller to a command or query, if the cluster may check it.
-    fn called(&self, data: Bytes) -> Bytes {
-        let gate = self.gate();
-        let may_check = gate.has_tokens() && self.links().level() >= Level::TRANSACTIONS;
+    fn with_caller(&self, data: Bytes) -> Bytes {
+        let authenticator = self.authenticator();
+        let may_check = authenticator.has_tokens() && self.links().level() >= Level::TRANSACTIONS;
         match self.caller.named().filter(|_| may_check) {
             Some(caller) => caller.call(&data),
             None => data,
@@ -132,7 +132,7 @@ impl Node {
     pub async fn tokens(&self) -> Result<Arc<Tokens>, RequestError> {
         self.caller.check_role(TokenRole::Admin)?;
         self.catch_up(ReadOptions::default()).await?;
-        Ok(self.gate().tokens())
+        Ok(self.authenticator().tokens())
     }
 
     /// Whether the caller may see and revoke a token.
@@ -195,7 +195,7 @@ impl Node {
         change: &Change,
         options: WriteOptions,
     ) -> Result<(Changed, LogIndex), RequestError> {
-        self.caller.check_change(&self.gate().tokens(), change)?;
+        self.caller.check_change(&self.authenticator().tokens(), change)?;
         let outcome = self.commit_at_level(change.encode(), options).await?;
         match Changed::decode(session_answer(&outcome)?).unwrap_or(Changed::Invalid) {
             Changed::Forbidden => Err(self.caller.may_not_manage()),
@@ -214,11 +214,11 @@ impl Node {
 
     /// Notes the tokens that the replica has applied. Ends the watches of those that may not watch any more.
     pub(super) fn tokens_applied(&self, tokens: &Arc<Tokens>) {
-        let was_required = self.gate().tokens().is_required();
-        if !self.gate().know(tokens) {
+        let was_required = self.authenticator().tokens().is_required();
+        if !self.authenticator().update_tokens(tokens) {
             return;
         }
-        if tokens.is_required() && !was_required && self.gate().badge().is_none() {
+        if tokens.is_required() && !was_required && self.authenticator().node_tokens().is_none() {
             tracing::warn!(
                 "clients need an access token, but this node was started without --token-file: it accepts \
                  only tokens that the cluster has made. Start it with the file that the other members have, \
@@ -234,7 +234,7 @@ impl Node {
     /// # Errors
     /// `Unauthorized`.
     pub(crate) fn check_admitted(&self) -> Result<(), RequestError> {
-        if is_admitted(&self.caller, &self.gate().tokens()) { Ok(()) } else { Err(self.unauthorized()) }
+        if is_admitted(&self.caller, &self.authenticator().tokens()) { Ok(()) } else { Err(self.unauthorized()) }
     }
 
     /// Returns the prefixes, in order, of the keys that begin with `prefix` and that the caller may see. If
@@ -254,14 +254,14 @@ impl Node {
     /// Makes the cluster require tokens, or not any more, as this node's configuration says. Returns when it
     /// does.
     pub(super) async fn require_tokens(self) {
-        if self.gate().badge().is_none() {
+        if self.authenticator().node_tokens().is_none() {
             return;
         }
         let is_required = self.config().access.is_closed();
         while self.catch_up(ReadOptions::default()).await.is_err()
-            || self.gate().tokens().is_required() != is_required
+            || self.authenticator().tokens().is_required() != is_required
         {
-            if self.is_over() {
+            if self.is_terminated() {
                 return;
             }
             if self.status().await.state == Role::Leader {
@@ -271,7 +271,7 @@ impl Node {
                     Err(error) => tracing::debug!(%error, "the cluster could not change who may use it"),
                 }
             }
-            sleep(CHECK).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 }
@@ -300,13 +300,13 @@ mod tests {
         std::fs::write(file.path(), "0123456789abcdef").unwrap();
         let access = Access { token_file: Some(file.path().to_owned()), ..Access::default() };
         let node = Node::start(super::super::Config { access, ..alone(Storage::Ephemeral) }).unwrap();
-        while !node.gate().tokens().is_required() {
+        while !node.authenticator().tokens().is_required() {
             sleep(Duration::from_millis(5)).await;
         }
         let client = ClientId::new(b"client").unwrap();
         node.open_session(client.clone(), None).await.unwrap();
         // It has not heard of the level at which callers are named.
-        node.links().level_is(Level::FIRST);
+        node.links().set_level(Level::FIRST);
         let sequence = Sequence::Number { number: 1, answered_below: 0 };
         for session in [None, Some(SessionStep { client, sequence })] {
             let options = WriteOptions { session, timeout: None };

@@ -13,7 +13,7 @@ use crate::node::{Node, SnapshotSource};
 use crate::system::threads::unblocked;
 
 /// How many bytes to read from the ring at once.
-const READ: usize = 256 << 10;
+const READ_BYTES: usize = 256 << 10;
 
 /// A complete recording, read in chunks. It contains everything that was recorded before it was requested.
 #[derive(Debug)]
@@ -66,7 +66,7 @@ impl Recording {
         }
         while let Some(mut piece) = self.pieces.pop_front() {
             let (piece, bytes) = blocking(move || {
-                let bytes = piece.content.next(READ)?;
+                let bytes = piece.content.next(READ_BYTES)?;
                 Ok((piece, bytes))
             })
             .await?;

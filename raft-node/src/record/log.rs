@@ -14,7 +14,7 @@ use super::ReplayError;
 use crate::disk::ReadOnlyDir;
 
 /// How often an invalid log is read. A node may write to one file while another one is read.
-const READS: usize = 5;
+const MAX_READ_ATTEMPTS: usize = 5;
 
 /// The log in a data directory.
 #[derive(Clone, Debug, Default)]
@@ -60,7 +60,7 @@ pub(super) fn stored(path: &Path) -> Result<Option<Box<Recovered>>, ReplayError>
         Identity::decode(&text).map_err(|error| unusable(format!("{IDENTITY_FILE} is {error}")))?;
     let read = || recover(&ReadOnlyDir::new(path), &identity.node_id, LogOptions::default());
     let mut found = read();
-    for _ in 1..READS {
+    for _ in 1..MAX_READ_ATTEMPTS {
         if found.is_ok() {
             break;
         }

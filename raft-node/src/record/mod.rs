@@ -10,8 +10,8 @@ mod save;
 use std::path::PathBuf;
 
 use crate::api::error::RequestError;
-use crate::disk::recorder::READERS;
-pub use crate::disk::recorder::{Which, read_pieces};
+use crate::disk::recorder::MAX_READERS;
+pub use crate::disk::recorder::{RecordingSelector, read_pieces};
 use crate::node::Node;
 use crate::settings::config::Storage;
 use crate::settings::features;
@@ -20,7 +20,11 @@ pub use log::{StoredLog, read_log};
 #[cfg(test)]
 pub(crate) use replay::replay_on;
 pub use replay::{ReplayError, Summary, Told, replay};
-use save::Occasion;
+
+/// The former name of [`RecordingSelector`].
+pub use crate::disk::recorder::RecordingSelector as Which;
+
+use save::SaveReason;
 
 /// Why there is no recording. Each message is one line and says what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -38,7 +42,7 @@ pub enum RecordingError {
     #[error("this node has no recording yet, or cannot write one: its log says why")]
     GivenUp,
     /// Too many others are reading the recording.
-    #[error("{READERS} recordings are being read already: try again later")]
+    #[error("{MAX_READERS} recordings are being read already: try again later")]
     Busy,
     /// The node keeps its recording in memory and has no directory for files.
     #[error("an ephemeral node has no directory for a recording: fetch it with raft-server client record")]
@@ -78,7 +82,7 @@ impl Node {
     /// # Errors
     /// See [`RecordingError`].
     pub async fn save_recording(&self) -> Result<PathBuf, RecordingError> {
-        save(self, Occasion::Request).await
+        save(self, SaveReason::Request).await
     }
 }
 
@@ -91,18 +95,18 @@ fn check_records(node: &Node) -> Result<(), RecordingError> {
     }
 }
 
-async fn save(node: &Node, occasion: Occasion) -> Result<PathBuf, RecordingError> {
+async fn save(node: &Node, cause: SaveReason) -> Result<PathBuf, RecordingError> {
     check_records(node)?;
     let Storage::Directory(directory) = node.config().storage.clone() else {
         return Err(RecordingError::NoDirectory);
     };
-    save::save(node.recording().await?, directory, occasion).await
+    save::save(node.recording().await?, directory, cause).await
 }
 
 /// Waits until the node fails, then saves its recording.
 pub(crate) async fn save_failure(node: Node) {
     if node.stopped_or_failed().await.is_some() && node.archive().is_some() {
-        match save(&node, Occasion::Failure).await {
+        match save(&node, SaveReason::Failure).await {
             Ok(file) => tracing::error!(
                 file = %file.display(),
                 "saved the recording of what led to the failure: raft-server replay shows it"

@@ -15,7 +15,7 @@ use raft_core::types::Time;
 pub use raft_core::record::{Summary, Told};
 
 use super::log::stored;
-use crate::disk::recorder::{Which, read_pieces};
+use crate::disk::recorder::{RecordingSelector, read_pieces};
 use crate::system::threads::panic_text;
 
 /// Why a replay failed.
@@ -80,7 +80,7 @@ pub enum ReplayError {
 /// See [`ReplayError`]. An incomplete end is not an error: the process may have died while it wrote.
 pub fn replay(
     path: &Path,
-    which: Which,
+    which: RecordingSelector,
     tell: &mut dyn FnMut(Time, Told<'_>),
 ) -> Result<Summary, ReplayError> {
     replay_on(path, which, &mut || Box::new(Store::new()), tell)
@@ -89,7 +89,7 @@ pub fn replay(
 /// As [`replay`], with another type of state machine. `machine` creates an empty one.
 pub(crate) fn replay_on(
     path: &Path,
-    which: Which,
+    which: RecordingSelector,
     machine: &mut dyn FnMut() -> Box<dyn StateMachine>,
     tell: &mut dyn FnMut(Time, Told<'_>),
 ) -> Result<Summary, ReplayError> {
@@ -113,7 +113,7 @@ pub(crate) fn replay_on(
 }
 
 /// Returns the bytes of a recording. For a data directory, also returns the log.
-fn read(path: &Path, which: Which) -> Result<(Vec<u8>, Option<Beginning>), ReplayError> {
+fn read(path: &Path, which: RecordingSelector) -> Result<(Vec<u8>, Option<Beginning>), ReplayError> {
     let unreadable = |error| ReplayError::Unreadable { path: path.to_owned(), error };
     if !fs::metadata(path).map_err(unreadable)?.is_dir() {
         return Ok((fs::read(path).map_err(unreadable)?, None));

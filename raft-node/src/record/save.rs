@@ -8,17 +8,17 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use raft_fork::File;
 
 use super::{Recording, RecordingError};
-use crate::disk::names::{FAILURE_RECORDING, REQUESTED_RECORDING, SAVED_RECORDING};
-use crate::disk::rights::create_with;
+use crate::disk::file_names::{FAILURE_RECORDING, REQUESTED_RECORDING, SAVED_RECORDING};
+use crate::disk::permissions::create_with;
 use crate::system::threads::unblocked;
 
 /// How many recordings are kept for each occasion. Otherwise a node that fails after every restart, or gets a
 /// signal every night, would fill its disk.
-const KEPT: usize = 3;
+const MAX_SAVED_RECORDINGS: usize = 3;
 
 /// Why a recording is saved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Occasion {
+pub(super) enum SaveReason {
     Request,
     Failure,
 }
@@ -27,9 +27,9 @@ pub(super) enum Occasion {
 pub(super) async fn save(
     mut recording: Recording,
     directory: PathBuf,
-    occasion: Occasion,
+    cause: SaveReason,
 ) -> Result<PathBuf, RecordingError> {
-    let (mut file, path) = create(&directory, occasion)?;
+    let (mut file, path) = create(&directory, cause)?;
     let unwritable = |error: std::io::Error, path: &Path| RecordingError::Unwritable {
         path: path.to_owned(),
         reason: error.to_string(),
@@ -51,15 +51,15 @@ pub(super) async fn save(
 }
 
 /// Creates the file, and removes the oldest ones to make room for it.
-fn create(directory: &Path, occasion: Occasion) -> Result<(File, PathBuf), RecordingError> {
-    let prefix = match occasion {
-        Occasion::Request => REQUESTED_RECORDING,
-        Occasion::Failure => FAILURE_RECORDING,
+fn create(directory: &Path, cause: SaveReason) -> Result<(File, PathBuf), RecordingError> {
+    let prefix = match cause {
+        SaveReason::Request => REQUESTED_RECORDING,
+        SaveReason::Failure => FAILURE_RECORDING,
     };
     let saved = saved(directory, prefix);
-    for (_, path) in saved.iter().rev().skip(KEPT - 1) {
+    for (_, path) in saved.iter().rev().skip(MAX_SAVED_RECORDINGS - 1) {
         if fs::remove_file(path).is_ok() {
-            tracing::info!(file = %path.display(), "removed an old recording: the last {KEPT} are kept");
+            tracing::info!(file = %path.display(), "removed an old recording: the last {MAX_SAVED_RECORDINGS} are kept");
         }
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();

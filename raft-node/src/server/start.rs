@@ -3,8 +3,8 @@
 use raft_core::kv::Store;
 
 use crate::api::error::StartError;
-use crate::machine::{Machine, Replicates};
-use crate::node::{Companions, Node};
+use crate::machine::{Machine, MachineSet};
+use crate::node::{NodeTasks, Node};
 use crate::record;
 use crate::server::endpoints;
 use crate::settings::config::Config;
@@ -25,14 +25,14 @@ impl Node {
     /// As [`Node::start`].
     pub fn start_with(config: Config, machine: impl Into<Machine>) -> Result<Node, StartError> {
         let store = Store::with_history(config.history_mib.saturating_mul(1 << 20));
-        Node::start_replicating(config, Replicates::new(store, machine.into()))
+        Node::start_replicating(config, MachineSet::new(store, machine.into()))
     }
 
-    pub(crate) fn start_replicating(config: Config, replicates: Replicates) -> Result<Node, StartError> {
-        let companions = Companions {
+    pub(crate) fn start_replicating(config: Config, machines: MachineSet) -> Result<Node, StartError> {
+        let tasks = NodeTasks {
             serve: |listener, node, shutdown| Box::pin(endpoints::serve(listener, node, shutdown)),
             save_failure: |node| Box::pin(record::save_failure(node)),
         };
-        Node::start_among(companions, config, replicates)
+        Node::start_with_tasks(tasks, config, machines)
     }
 }

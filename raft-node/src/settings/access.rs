@@ -54,12 +54,12 @@ impl Access {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AllowedOrigins(Vec<String>);
 
-const ALL: &str = "*";
+const ANY_ORIGIN: &str = "*";
 
 impl AllowedOrigins {
     /// Whether pages of this origin, as browsers write it, are among them.
     pub(crate) fn has(&self, origin: &str) -> bool {
-        self.0.iter().any(|allowed| allowed == ALL || allowed == origin)
+        self.0.iter().any(|allowed| allowed == ANY_ORIGIN || allowed == origin)
     }
 
     /// Returns the `HOST` or `HOST:PORT` of each origin.
@@ -80,7 +80,7 @@ impl FromStr for AllowedOrigins {
     fn from_str(text: &str) -> Result<AllowedOrigins, String> {
         let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
         let read = |part| {
-            as_browsers_write(part).ok_or_else(|| {
+            normalize_origin(part).ok_or_else(|| {
                 format!("{part:?} is no origin: write it as http://localhost:5173, or * for all pages")
             })
         };
@@ -89,9 +89,9 @@ impl FromStr for AllowedOrigins {
 }
 
 /// Returns an origin in lower case, without the usual port and without a slash at its end.
-fn as_browsers_write(text: &str) -> Option<String> {
-    if text == ALL {
-        return Some(ALL.to_owned());
+fn normalize_origin(text: &str) -> Option<String> {
+    if text == ANY_ORIGIN {
+        return Some(ANY_ORIGIN.to_owned());
     }
     let uri: Uri = text.parse().ok()?;
     let scheme = uri.scheme_str()?;

@@ -409,7 +409,7 @@ impl Config {
             self.validate_listing()?;
         } else if !self.peers.is_empty() {
             return Err(ConfigError::JoinAndPeers);
-        } else if self.advertise.is_none() && (is_unspecified(host) || self.joins_from_afar(host)) {
+        } else if self.advertise.is_none() && (is_unspecified(host) || self.joins_remote_from_loopback(host)) {
             return Err(ConfigError::NoAddressToJoinAt { host: self.host.clone() });
         } else {
             split_address(&self.advertised())?;
@@ -453,9 +453,9 @@ impl Config {
     }
 
     /// Whether this node would tell members on other machines an address that only its own can reach.
-    fn joins_from_afar(&self, host: &str) -> bool {
-        let is_afar = |member: &String| split_address(member).is_ok_and(|(host, _)| !is_loopback(host));
-        is_loopback(host) && self.join.iter().any(is_afar)
+    fn joins_remote_from_loopback(&self, host: &str) -> bool {
+        let is_remote = |member: &String| split_address(member).is_ok_and(|(host, _)| !is_loopback(host));
+        is_loopback(host) && self.join.iter().any(is_remote)
     }
 
     /// Returns when to take snapshots.

@@ -10,7 +10,7 @@ use crate::blocking::wait::Waiter;
 use crate::blocking::watch::Source;
 use crate::blocking::{Failure, Request, Value, WatchRequest};
 use crate::client::Client;
-use crate::embedded::{Calls, LONGEST, Options, parse_key};
+use crate::embedded::{LocalClient, LONGEST, Options, parse_key};
 use crate::node::Key;
 use crate::server::endpoints::local::Local;
 
@@ -96,7 +96,7 @@ fn parse<'a>(line: &'a str, json: &'a str) -> Result<Request<'a>, Failure> {
 /// What carries out the calls.
 #[derive(Clone)]
 pub(super) enum Target {
-    Node(Calls),
+    Node(LocalClient),
     /// A client for the queue's thread, and what tells that the blocking client was stopped.
     Client(Client, Arc<Waiter>),
 }
@@ -137,7 +137,7 @@ impl Target {
     }
 }
 
-async fn on_node(calls: &Calls, job: Job, options: Options) -> Result<Outcome, Failure> {
+async fn on_node(calls: &LocalClient, job: Job, options: Options) -> Result<Outcome, Failure> {
     Ok(match job {
         Job::Set { key, value } => Outcome::Written(calls.set(&key, value, options).await?.revision),
         Job::Get { key } => calls.get(&key, options).await?.map_or(Outcome::NotSet(key), Outcome::Found),

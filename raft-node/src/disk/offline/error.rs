@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use raft_core::log::{Contradiction, RebuildError, RecoveryError};
 use raft_core::types::{ClusterId, NodeId};
 
-use super::snapshot::CopyError;
+use super::snapshot_copy::CopyError;
 use crate::disk::{DataDirError, DiskFailure};
 
 /// Why an operation on data directories failed. Each message is one line and says what to do. Nothing was

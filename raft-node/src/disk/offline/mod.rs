@@ -1,16 +1,16 @@
 //! Works with the data directories of stopped nodes. It creates a new cluster from the rest of an old one
 //! that has lost its majority, or from a backup.
 //!
-//! A [`Survey`] locks the directories and reads their logs. It finds the most up-to-date log, and what may be
-//! lost, but changes nothing. [`Survey::refound`] then writes each member's new data beside the old. It
+//! A [`RecoveryPlan`] locks the directories and reads their logs. It finds the most up-to-date log, and what may be
+//! lost, but changes nothing. [`RecoveryPlan::refound`] then writes each member's new data beside the old. It
 //! replaces the old data only when all new data is complete.
 
 mod error;
 mod first_start;
-mod owner;
+mod chown;
 mod restore;
-mod snapshot;
-mod survey;
+mod snapshot_copy;
+mod recovery_plan;
 
 #[cfg(test)]
 mod tests;
@@ -18,5 +18,15 @@ mod tests;
 pub use error::OfflineError;
 pub(crate) use first_start::check_first_start;
 pub use restore::{Restored, restore};
-pub use snapshot::CopyError;
-pub use survey::{Founded, Survey, Survivor};
+pub use snapshot_copy::CopyError;
+pub use recovery_plan::{RecoveredCluster, RecoveryPlan, SurvivingMember};
+
+/// The former name of [`RecoveryPlan`].
+pub use recovery_plan::RecoveryPlan as Survey;
+
+/// The former name of [`SurvivingMember`].
+pub use recovery_plan::SurvivingMember as Survivor;
+
+/// The former name of [`RecoveredCluster`].
+pub use recovery_plan::RecoveredCluster as Founded;
+

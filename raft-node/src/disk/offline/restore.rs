@@ -11,12 +11,12 @@ use raft_core::snapshot::{Header, SnapshotError};
 use raft_core::types::{ClusterId, EntryId, Incarnation, LogIndex, NodeId, StateHash};
 
 use super::error::OfflineError;
-use super::owner::hand_over;
-use super::snapshot::{CopyError, Source};
-use super::survey::{AS_IT_WAS, exchange, random, random_cluster_id, system};
+use super::chown::chown_like;
+use super::snapshot_copy::{CopyError, SnapshotReader};
+use super::recovery_plan::{NOTHING_CHANGED, replace_contents, random, random_cluster_id, system};
 use crate::disk::DataDir;
-use crate::disk::exchange::undecided;
-use crate::disk::names::is_log_file;
+use crate::disk::atomic_replace::clear_staging_dir;
+use crate::disk::file_names::is_log_file;
 
 /// The result of restoring a backup.
 #[derive(Clone, Debug)]
@@ -43,12 +43,12 @@ pub fn restore(
     path: &Path,
     address: &str,
 ) -> Result<Restored, OfflineError> {
-    let mut file = File::open(backup).map_err(system("read", backup, AS_IT_WAS))?;
+    let mut file = File::open(backup).map_err(system("read", backup, NOTHING_CHANGED))?;
     // Read the file only once, because it may be a pipe.
     let mut head = Vec::new();
-    file.by_ref().take(HEAD).read_to_end(&mut head).map_err(system("read", backup, AS_IT_WAS))?;
+    file.by_ref().take(MAGIC_BYTES).read_to_end(&mut head).map_err(system("read", backup, NOTHING_CHANGED))?;
     refuse_compressed(backup, &head)?;
-    let mut source = Source::new(&backup.display().to_string(), Cursor::new(head).chain(file));
+    let mut source = SnapshotReader::new(&backup.display().to_string(), Cursor::new(head).chain(file));
     let old = source.header().map_err(|error| unusable(backup, error))?;
     let missing: Vec<&Path> =
         path.ancestors().take_while(|path| !path.as_os_str().is_empty() && !path.exists()).collect();
@@ -56,7 +56,7 @@ pub fn restore(
     let restored = fill(&dir, (backup, source, &old), node_id, address);
     if restored.is_err() {
         // Ignore errors while cleaning up: the first error is more important.
-        let _ = undecided(path);
+        let _ = clear_staging_dir(path);
         if !missing.is_empty() && dir.remove_empty().is_ok() {
             let _ = missing[1..].iter().try_for_each(fs::remove_dir);
         }
@@ -64,34 +64,34 @@ pub fn restore(
     }
     if let Some(created) = missing.last() {
         let parent = created.parent().filter(|parent| !parent.as_os_str().is_empty());
-        hand_over(created, parent.unwrap_or(Path::new("."))).map_err(system(
+        chown_like(created, parent.unwrap_or(Path::new("."))).map_err(system(
             "change the owner of",
             path,
-            READY,
+            CHOWN_ADVICE,
         ))?;
     }
     restored
 }
 
-const READY: &str = "The data is complete: give it to the user as whom the node runs";
+const CHOWN_ADVICE: &str = "The data is complete: give it to the user as whom the node runs";
 
 /// Creates the new data within the directory, and moves it into place when it is complete.
 fn fill(
     dir: &DataDir,
-    (backup, source, old): (&Path, Source<impl Read>, &Header),
+    (backup, source, old): (&Path, SnapshotReader<impl Read>, &Header),
     node_id: &NodeId,
     address: &str,
 ) -> Result<Restored, OfflineError> {
     let path = dir.path();
     refuse_used(path)?;
-    let place = undecided(path).map_err(system("clear", path, AS_IT_WAS))?;
+    let place = clear_staging_dir(path).map_err(system("clear", path, NOTHING_CHANGED))?;
     let new = DataDir::open(&place)?;
 
     let incarnations = [(node_id.clone(), Incarnation(random()?))].into();
     let configuration = Configuration::with_addresses([(node_id.clone(), address.to_owned())]);
     let configuration = configuration.naming(&incarnations);
     let cluster_id = random_cluster_id()?;
-    let index = continued_at(old.index);
+    let index = first_index_after_restore(old.index);
     source.copy(&place, cluster_id, &configuration, Some(index)).map_err(|error| unusable(backup, error))?;
     let at = EntryId { index: old.index, term: old.term };
     let to = NewCluster { cluster_id, configuration, incarnations, term: at.term };
@@ -100,30 +100,30 @@ fn fill(
     for batch in rebuild(from, node_id, &to, LogOptions::default()).map_err(useless)? {
         new.apply(&batch)?;
     }
-    exchange(path)?;
+    replace_contents(path)?;
     Ok(Restored { from: old.cluster_id, cluster_id, at, state_hash: old.state_hash })
 }
 
 /// How far the new log is above the backup's index if the clock is wrong.
-const GAP: u64 = 1_000_000_000;
+const FALLBACK_INDEX_GAP: u64 = 1_000_000_000;
 
 /// A clock that shows less than this, in microseconds since 1970, was not set: it is a day in 2023.
-const SET_CLOCK: u64 = 1_700_000_000_000_000;
+const MIN_PLAUSIBLE_UNIX_MICROS: u64 = 1_700_000_000_000_000;
 
 /// Returns the index at which the log of the new cluster continues. Clients may remember revisions that the
 /// old cluster, or another one from this backup, has reached since. No new revision may equal one of them, or
 /// lie below it. So the index is the number of microseconds since 1970: no cluster writes faster than that.
 /// JSON can represent it exactly until the year 2255.
-pub(super) fn continued_at(backup: LogIndex) -> LogIndex {
+pub(super) fn first_index_after_restore(backup: LogIndex) -> LogIndex {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = u64::try_from(now.as_micros()).unwrap_or_default();
     // The gap only replaces a wrong clock. An index ahead of a right one would lie above that of the next
     // restore.
-    LogIndex(if now > backup.0.max(SET_CLOCK) { now } else { now.max(backup.0.saturating_add(GAP)) })
+    LogIndex(if now > backup.0.max(MIN_PLAUSIBLE_UNIX_MICROS) { now } else { now.max(backup.0.saturating_add(FALLBACK_INDEX_GAP)) })
 }
 
 /// How many bytes show whether a file is compressed.
-const HEAD: u64 = 8;
+const MAGIC_BYTES: u64 = 8;
 
 /// The first bytes of compressed files, the format, and the program that unpacks it.
 const COMPRESSED: [(&[u8], &str, &str); 5] = [
@@ -158,7 +158,7 @@ fn unusable(backup: &Path, error: CopyError) -> OfflineError {
 
 /// Refuses a directory that already contains a node's data.
 fn refuse_used(path: &Path) -> Result<(), OfflineError> {
-    let names = fs::read_dir(path).map_err(system("list", path, AS_IT_WAS))?;
+    let names = fs::read_dir(path).map_err(system("list", path, NOTHING_CHANGED))?;
     let used = names.filter_map(Result::ok).any(|file| is_log_file(&file.file_name().to_string_lossy()));
     if used { Err(OfflineError::InUse { path: PathBuf::from(path) }) } else { Ok(()) }
 }

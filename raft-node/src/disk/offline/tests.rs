@@ -19,7 +19,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::disk::DataDir;
-use crate::disk::exchange::{FileSystem, Moves, complete_with, decide};
+use crate::disk::atomic_replace::{FileSystem, FileOperations, complete_with, commit};
 
 const OLD: ClusterId = ClusterId(7);
 
@@ -88,7 +88,7 @@ fn the_most_up_to_date_of_two_survivors_makes_the_new_cluster() {
     fs::write(a.join("recording-1.raftrec"), "saved").unwrap();
     let dirs = [a.clone(), b.clone()];
 
-    let survey = Survey::of(&dirs, false).unwrap();
+    let survey = RecoveryPlan::of(&dirs, false).unwrap();
     let told: Vec<_> = survey.survivors().iter().map(|s| (s.node_id.as_str(), s.last.index.0)).collect();
     assert_eq!(told, [("b", 9), ("a", 5)]);
     assert_eq!(survey.missing().collect::<Vec<_>>(), [&id("c")]);
@@ -97,7 +97,7 @@ fn the_most_up_to_date_of_two_survivors_makes_the_new_cluster() {
     assert!(matches!(refused, OfflineError::Majority { here: 2, members: 3 }), "{refused}");
     assert_eq!((cluster_of(&a), cluster_of(&b)), (OLD, OLD), "nothing was changed");
 
-    let founded = Survey::of(&dirs, false).unwrap().refound(&peers(&["a", "b"]), true).unwrap();
+    let founded = RecoveryPlan::of(&dirs, false).unwrap().refound(&peers(&["a", "b"]), true).unwrap();
     assert_eq!(founded.last_index, LogIndex(9));
     let one = found(&a);
     let other = found(&b);
@@ -119,14 +119,14 @@ fn one_survivor_of_three_goes_on_alone() {
     let at = TempDir::new().unwrap();
     let a = member(at.path(), "a", OLD, 5, 4);
     let dirs = [a.clone()];
-    let refused = Survey::of(&dirs, false).unwrap().refound(&peers(&["a", "d"]), false).unwrap_err();
+    let refused = RecoveryPlan::of(&dirs, false).unwrap().refound(&peers(&["a", "d"]), false).unwrap_err();
     assert!(matches!(&refused, OfflineError::NoDirectoryOf { node_id } if *node_id == id("d")), "{refused}");
-    let founded = Survey::of(&dirs, false).unwrap().refound(&peers(&["a"]), false).unwrap();
+    let founded = RecoveryPlan::of(&dirs, false).unwrap().refound(&peers(&["a"]), false).unwrap();
     let alone = founded_in(peers(&["a"]), &[&a]);
     assert_eq!(found(&a).configuration(), Some(&alone));
     assert_ne!(founded.cluster_id, OLD);
     // The new cluster has one member, which is its majority.
-    assert!(Survey::of(&dirs, false).unwrap().is_majority());
+    assert!(RecoveryPlan::of(&dirs, false).unwrap().is_majority());
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn what_is_not_a_cluster_s_is_refused() {
     let at = TempDir::new().unwrap();
     let path = |name: &str| at.path().join(name);
     let of = |paths: &[&PathBuf]| {
-        Survey::of(&paths.iter().map(|p| (*p).clone()).collect::<Vec<_>>(), false).unwrap_err().to_string()
+        RecoveryPlan::of(&paths.iter().map(|p| (*p).clone()).collect::<Vec<_>>(), false).unwrap_err().to_string()
     };
     let a = member(at.path(), "a", OLD, 3, 1);
     let b = member(at.path(), "b", ClusterId(8), 3, 1);
@@ -227,7 +227,7 @@ fn a_log_that_begins_after_a_snapshot_makes_a_new_cluster_too() {
     let a = compacted(at.path(), "a", 9);
     let b = member(at.path(), "b", OLD, 8, 3);
     let dirs = [a.clone(), b.clone()];
-    let survey = Survey::of(&dirs, false).unwrap();
+    let survey = RecoveryPlan::of(&dirs, false).unwrap();
     assert_eq!(survey.members().collect::<Vec<_>>(), [&id("a"), &id("b"), &id("c")]);
     assert_eq!((survey.cluster_id(), survey.survivors()[0].committed), (OLD, LogIndex(6)));
     let founded = survey.refound(&peers(&["a", "b"]), true).unwrap();
@@ -242,7 +242,7 @@ fn a_log_that_begins_after_a_snapshot_makes_a_new_cluster_too() {
         assert_eq!(told, pieces());
         assert!(path.join(format!("replaced-{}", founded.cluster_id)).join("identity").exists());
     }
-    assert!(Survey::of(&dirs, false).unwrap().is_majority());
+    assert!(RecoveryPlan::of(&dirs, false).unwrap().is_majority());
 }
 
 #[test]
@@ -336,18 +336,18 @@ fn a_restored_store_is_above_all_revisions_that_clients_may_know() {
 }
 
 /// Carries out `left` operations, then fails.
-struct Interrupted {
+struct CrashingFileSystem {
     left: usize,
 }
 
-impl Interrupted {
+impl CrashingFileSystem {
     fn then(&mut self, go_on: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         self.left = self.left.checked_sub(1).ok_or_else(|| io::Error::other("interrupted"))?;
         go_on()
     }
 }
 
-impl Moves for Interrupted {
+impl FileOperations for CrashingFileSystem {
     fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         self.then(|| FileSystem.rename(from, to))
     }
@@ -371,11 +371,11 @@ fn an_exchange_cut_off_anywhere_is_the_old_directory_or_the_new_one() {
         fs::create_dir(&new).unwrap();
         fs::rename(member(&new, "a", ClusterId(8), 7, 7), a.join("refounding")).unwrap();
 
-        let mut hands = Interrupted { left: steps };
-        let outcome = decide(&a, &mut hands).and_then(|()| complete_with(&a, &mut hands));
+        let mut hands = CrashingFileSystem { left: steps };
+        let outcome = commit(&a, &mut hands).and_then(|()| complete_with(&a, &mut hands));
         // Interrupt the completion as well, at different steps.
         for again in 0..3 {
-            drop(complete_with(&a, &mut Interrupted { left: again }));
+            drop(complete_with(&a, &mut CrashingFileSystem { left: again }));
         }
         let now = found(&a);
         let (expected, length) = if steps == 0 { (OLD, 5) } else { (ClusterId(8), 7) };
@@ -402,7 +402,7 @@ fn a_recovery_that_reached_only_one_directory_is_completed() {
     let a = member(at.path(), "a", OLD, 5, 4);
     let b = member(at.path(), "b", OLD, 9, 3);
     let dirs = [a.clone(), b.clone()];
-    Survey::of(&dirs, false).unwrap().refound(&peers(&["a", "b"]), true).unwrap();
+    RecoveryPlan::of(&dirs, false).unwrap().refound(&peers(&["a", "b"]), true).unwrap();
     // Restore the state before the directory of `b` was exchanged: its new data is still beside the old.
     let new = cluster_of(&a);
     let kept = b.join(format!("replaced-{new}"));
@@ -412,9 +412,9 @@ fn a_recovery_that_reached_only_one_directory_is_completed() {
         fs::rename(kept.join(name), b.join(name)).unwrap();
     }
     assert_eq!(cluster_of(&b), OLD);
-    let refused = Survey::of(&dirs, false).unwrap_err();
+    let refused = RecoveryPlan::of(&dirs, false).unwrap_err();
     assert!(matches!(&refused, OfflineError::Interrupted { path } if *path == b), "{refused}");
-    let survey = Survey::of(&dirs, true).unwrap();
+    let survey = RecoveryPlan::of(&dirs, true).unwrap();
     assert_eq!(survey.completed(), std::slice::from_ref(&b));
     assert_eq!(survey.cluster_id(), new);
     drop(survey);
@@ -425,7 +425,7 @@ fn a_recovery_that_reached_only_one_directory_is_completed() {
 fn each_restore_continues_above_the_one_before() {
     let after = |backup| {
         std::thread::sleep(std::time::Duration::from_millis(1));
-        super::restore::continued_at(backup)
+        super::restore::first_index_after_restore(backup)
     };
     let first = after(LogIndex(6));
     let indexes = [first, after(first), after(first), after(LogIndex(6))];

@@ -7,16 +7,16 @@ use raft_core::types::LogIndex;
 use raft_fork::sync::{Condvar, Mutex};
 
 /// The most bytes that can wait to be written. Beyond that, the recording gets a gap.
-const MOST: usize = 8 << 20;
+const MAX_BUFFERED_BYTES: usize = 8 << 20;
 /// After a gap, recording continues once this many bytes are free.
-const ENOUGH_ROOM: usize = MOST / 2;
+const RESUME_FREE_BYTES: usize = MAX_BUFFERED_BYTES / 2;
 
 /// How long to wait after a failed write.
-const PAUSE: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 2000 });
+const RETRY_DELAY: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 2000 });
 
 /// The start of a new piece of the recording.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Start {
+pub(super) struct PieceStart {
     /// The piece's checkpoint leaves out the log entries up to this index.
     pub(super) base: LogIndex,
     /// Whether events are missing before this piece.
@@ -26,41 +26,41 @@ pub(super) struct Start {
 /// The capacity of the buffer, with room for another turn beyond the limit. It is allocated at the start,
 /// because growing would copy megabytes and delay the driver. The operating system provides the memory only
 /// when it is written to.
-const CAPACITY: usize = MOST + (1 << 20);
+const CAPACITY: usize = MAX_BUFFERED_BYTES + (1 << 20);
 
 /// Buffered bytes, and the positions at which pieces start.
 #[derive(Debug)]
-pub(super) struct Batch {
+pub(super) struct EventBatch {
     bytes: Vec<u8>,
-    starts: Vec<(usize, Start)>,
+    starts: Vec<(usize, PieceStart)>,
 }
 
 /// A part of a piece.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Part<'a> {
+pub(super) struct PieceBytes<'a> {
     /// Present if a new piece starts here.
-    pub(super) start: Option<Start>,
+    pub(super) start: Option<PieceStart>,
     pub(super) bytes: &'a [u8],
 }
 
-impl Default for Batch {
-    fn default() -> Batch {
-        Batch { bytes: Vec::with_capacity(CAPACITY), starts: Vec::new() }
+impl Default for EventBatch {
+    fn default() -> EventBatch {
+        EventBatch { bytes: Vec::with_capacity(CAPACITY), starts: Vec::new() }
     }
 }
 
-impl Batch {
+impl EventBatch {
     pub(super) fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
     /// Returns the buffered parts of each piece.
-    pub(super) fn parts(&self) -> impl Iterator<Item = Part<'_>> {
+    pub(super) fn parts(&self) -> impl Iterator<Item = PieceBytes<'_>> {
         let first = self.starts.first().map_or(self.bytes.len(), |(at, _)| *at);
-        let before = Part { start: None, bytes: &self.bytes[..first] };
+        let before = PieceBytes { start: None, bytes: &self.bytes[..first] };
         let pieces = self.starts.iter().enumerate().map(|(number, (at, start))| {
             let end = self.starts.get(number + 1).map_or(self.bytes.len(), |(at, _)| *at);
-            Part { start: Some(*start), bytes: &self.bytes[*at..end] }
+            PieceBytes { start: Some(*start), bytes: &self.bytes[*at..end] }
         });
         Some(before).filter(|part| !part.bytes.is_empty()).into_iter().chain(pieces)
     }
@@ -75,14 +75,14 @@ impl Batch {
 
 /// The buffer that the driver and the thread share.
 #[derive(Debug, Default)]
-pub(super) struct Buffer {
-    state: Mutex<State>,
+pub(super) struct EventBuffer {
+    state: Mutex<BufferState>,
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    batch: Batch,
+struct BufferState {
+    batch: EventBatch,
     /// Whether the thread waits to be woken.
     parked: bool,
     /// Whether the driver has ended.
@@ -93,24 +93,24 @@ struct State {
     has_failed: bool,
 }
 
-impl Buffer {
+impl EventBuffer {
     /// Records nothing for a while, because a write has failed. Returns whether the one before had succeeded.
     pub(super) fn pause(&self) -> bool {
         let mut state = self.state.lock();
         state.batch.clear();
-        state.resumes = Some(Instant::now() + PAUSE);
+        state.resumes = Some(Instant::now() + RETRY_DELAY);
         !std::mem::replace(&mut state.has_failed, true)
     }
 
     /// Notes that a write has succeeded.
-    pub(super) fn works(&self) {
+    pub(super) fn record_success(&self) {
         self.state.lock().has_failed = false;
     }
 
     /// Adds to the current piece. Returns false if the buffer is full.
     pub(super) fn append(&self, bytes: &[u8]) -> bool {
-        let State { batch, resumes, .. } = &mut *self.state.lock();
-        let fits = batch.bytes.len() < MOST && resumes.is_none();
+        let BufferState { batch, resumes, .. } = &mut *self.state.lock();
+        let fits = batch.bytes.len() < MAX_BUFFERED_BYTES && resumes.is_none();
         if fits {
             batch.bytes.extend_from_slice(bytes);
         }
@@ -118,21 +118,21 @@ impl Buffer {
     }
 
     /// Starts a new piece.
-    pub(super) fn start(&self, start: Start, bytes: &[u8]) {
-        let State { batch, resumes, .. } = &mut *self.state.lock();
+    pub(super) fn start(&self, start: PieceStart, bytes: &[u8]) {
+        let BufferState { batch, resumes, .. } = &mut *self.state.lock();
         *resumes = None;
         batch.starts.push((batch.bytes.len(), start));
         batch.bytes.extend_from_slice(bytes);
     }
 
     /// Whether recording may continue after a gap.
-    pub(super) fn has_room(&self) -> bool {
-        let State { batch, resumes, .. } = &*self.state.lock();
-        batch.bytes.len() <= MOST - ENOUGH_ROOM && resumes.is_none_or(|at| at <= Instant::now())
+    pub(super) fn can_resume(&self) -> bool {
+        let BufferState { batch, resumes, .. } = &*self.state.lock();
+        batch.bytes.len() <= MAX_BUFFERED_BYTES - RESUME_FREE_BYTES && resumes.is_none_or(|at| at <= Instant::now())
     }
 
     /// Wakes the thread if it sleeps and there is something to write. That is rare, not once for each turn.
-    pub(super) fn nudge(&self) {
+    pub(super) fn wake_writer(&self) {
         let mut state = self.state.lock();
         if state.parked && !state.batch.is_empty() {
             state.parked = false;
@@ -147,7 +147,7 @@ impl Buffer {
     }
 
     /// Takes the buffered events and leaves an empty batch.
-    pub(super) fn take(&self, empty: &mut Batch) {
+    pub(super) fn take(&self, empty: &mut EventBatch) {
         swap(&mut self.state.lock().batch, empty);
     }
 

@@ -9,7 +9,7 @@
 //! Each piece begins with a checkpoint, so a replay can start with any of them. `raft_core::record` defines
 //! the format.
 
-mod archive;
+mod store;
 mod buffer;
 mod ring;
 
@@ -25,34 +25,34 @@ use raft_core::types::{NodeId, Time};
 
 use crate::settings::config::{Config, Storage};
 use crate::settings::features;
-use archive::Writer;
-pub(crate) use archive::{Archive, READERS};
-use buffer::Start;
+use store::WriterThread;
+pub(crate) use store::{RecordingStore, MAX_READERS};
+use buffer::PieceStart;
 pub(crate) use ring::Piece;
-use ring::{PIECES, Ring};
-pub use ring::{Which, read_pieces};
+use ring::{MAX_PIECES, PieceRing};
+pub use ring::{RecordingSelector, read_pieces};
 
 /// Records a replica. Does nothing if recording is switched off.
 #[derive(Debug, Default)]
-pub(crate) struct Recorder(Option<Running>);
+pub(crate) struct Recorder(Option<ActiveRecorder>);
 
 #[derive(Debug)]
-struct Running {
+struct ActiveRecorder {
     encoder: record::Recorder,
     header: Header,
-    archive: Arc<Archive>,
+    archive: Arc<RecordingStore>,
     /// Dropping it ends the thread.
-    _writer: Writer,
+    _writer: WriterThread,
     /// The size of the turns in a piece, after which a new piece starts.
     piece_bytes: usize,
     /// How many more bytes fit into this piece.
     left: usize,
-    stage: Stage,
+    stage: RecorderState,
 }
 
 /// What to do at the end of the turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum RecorderState {
     /// Continue the piece.
     Turns,
     /// Start a new piece. Events are not recorded until then.
@@ -61,17 +61,17 @@ enum Stage {
 
 /// Creates the recorder of a node, and the archive that it writes to. If the recorder cannot start, the node
 /// runs without it.
-pub(crate) fn open(config: &Config) -> (Recorder, Option<Arc<Archive>>) {
+pub(crate) fn open(config: &Config) -> (Recorder, Option<Arc<RecordingStore>>) {
     if config.record_mib == 0 || !features::RECORDER {
         return (Recorder::default(), None);
     }
     let ring = match &config.storage {
-        Storage::Directory(directory) => Ring::in_directory(directory),
-        Storage::Ephemeral => Ok(Ring::in_memory()),
+        Storage::Directory(directory) => PieceRing::in_directory(directory),
+        Storage::Ephemeral => Ok(PieceRing::in_memory()),
     };
-    match ring.and_then(Archive::start) {
+    match ring.and_then(RecordingStore::start) {
         Ok((archive, writer)) => {
-            let piece_bytes = (config.record_mib << 20) / PIECES;
+            let piece_bytes = (config.record_mib << 20) / MAX_PIECES;
             let recorder = Recorder::new(config.node_id.clone(), piece_bytes, archive.clone(), writer);
             (recorder, Some(archive))
         }
@@ -84,7 +84,7 @@ pub(crate) fn open(config: &Config) -> (Recorder, Option<Arc<Archive>>) {
 
 impl Recorder {
     /// Creates a recorder that starts at the end of the first turn.
-    fn new(node_id: NodeId, piece_bytes: usize, archive: Arc<Archive>, writer: Writer) -> Recorder {
+    fn new(node_id: NodeId, piece_bytes: usize, archive: Arc<RecordingStore>, writer: WriterThread) -> Recorder {
         let began = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let header = Header {
             program: env!("CARGO_PKG_VERSION").to_owned(),
@@ -92,17 +92,17 @@ impl Recorder {
             began_unix_ms: u64::try_from(began.as_millis()).unwrap_or(u64::MAX),
         };
         let encoder = record::Recorder::new();
-        let stage = Stage::Piece { after_gap: false };
-        Recorder(Some(Running { encoder, header, archive, _writer: writer, piece_bytes, left: 0, stage }))
+        let stage = RecorderState::Piece { after_gap: false };
+        Recorder(Some(ActiveRecorder { encoder, header, archive, _writer: writer, piece_bytes, left: 0, stage }))
     }
 
-    fn running(&mut self) -> Option<&mut Running> {
+    fn running(&mut self) -> Option<&mut ActiveRecorder> {
         if features::RECORDER { self.0.as_mut() } else { None }
     }
 
     /// Records an event. Call it before each [`Replica::step`].
     pub(crate) fn step(&mut self, now: Time, event: &Event) {
-        if let Some(running) = self.running().filter(|running| running.stage == Stage::Turns) {
+        if let Some(running) = self.running().filter(|running| running.stage == RecorderState::Turns) {
             running.encoder.step(now, event);
         }
     }
@@ -111,9 +111,9 @@ impl Recorder {
     pub(crate) fn drained(&mut self, replica: &Replica, actions: usize) {
         let Some(running) = self.running() else { return };
         match running.stage {
-            Stage::Turns => running.turn(replica, actions),
-            Stage::Piece { after_gap } => {
-                if running.archive.buffer.has_room() && replica.has_checkpoint() {
+            RecorderState::Turns => running.turn(replica, actions),
+            RecorderState::Piece { after_gap } => {
+                if running.archive.buffer.can_resume() && replica.has_checkpoint() {
                     running.start_piece(replica, after_gap);
                 }
             }
@@ -121,22 +121,22 @@ impl Recorder {
     }
 
     /// Wakes the writing thread if necessary. Call it after the turn's actions, which are more urgent.
-    pub(crate) fn nudge(&self) {
+    pub(crate) fn wake_writer(&self) {
         if let Some(running) = &self.0 {
-            running.archive.buffer.nudge();
+            running.archive.buffer.wake_writer();
         }
     }
 
     /// Records that the replica panicked within a turn. The events before it are the most interesting ones.
-    pub(crate) fn break_off(&mut self) {
-        if let Some(running) = self.running().filter(|running| running.stage == Stage::Turns) {
+    pub(crate) fn record_panic(&mut self) {
+        if let Some(running) = self.running().filter(|running| running.stage == RecorderState::Turns) {
             running.archive.buffer.append(running.encoder.broken_off());
-            running.archive.buffer.nudge();
+            running.archive.buffer.wake_writer();
         }
     }
 }
 
-impl Running {
+impl ActiveRecorder {
     fn turn(&mut self, replica: &Replica, actions: usize) {
         let frame = self.encoder.drained(replica, actions);
         if frame.is_empty() {
@@ -144,7 +144,7 @@ impl Running {
         }
         if !self.archive.buffer.append(frame) {
             tracing::warn!("the disk is too slow for the recording: the recording has a gap");
-            self.stage = Stage::Piece { after_gap: true };
+            self.stage = RecorderState::Piece { after_gap: true };
             return;
         }
         self.left = self.left.saturating_sub(frame.len());
@@ -155,18 +155,18 @@ impl Running {
         } else if self.left == 0 && replica.last_applied() < replica.handed_out() {
             // There is none while an object is behind, either. That can last, and the store's writes would
             // make this piece fill the disk.
-            self.stage = Stage::Piece { after_gap: true };
+            self.stage = RecorderState::Piece { after_gap: true };
         }
     }
 
     fn start_piece(&mut self, replica: &Replica, after_gap: bool) {
         let checkpoint = replica.checkpoint();
-        let start = Start { base: checkpoint.base(), after_gap };
+        let start = PieceStart { base: checkpoint.base(), after_gap };
         let bytes = self.encoder.begin(&self.header, &checkpoint);
         self.archive.buffer.start(start, bytes);
         // If the checkpoint is long, because many entries are not committed, make the piece as long.
         // Otherwise the recorder would mostly write checkpoints.
         self.left = self.piece_bytes.max(bytes.len());
-        self.stage = Stage::Turns;
+        self.stage = RecorderState::Turns;
     }
 }

@@ -9,12 +9,12 @@ use bytes::Bytes;
 use raft_core::types::LogIndex;
 use raft_fork::File;
 
-use super::buffer::{Part, Start};
-use crate::disk::names::RECORDING;
-use crate::disk::rights::{create_dir, create_with};
+use super::buffer::{PieceBytes, PieceStart};
+use crate::disk::file_names::RECORDING;
+use crate::disk::permissions::{create_dir, create_with};
 
 /// How many pieces are kept, including the current one.
-pub(super) const PIECES: usize = 4;
+pub(super) const MAX_PIECES: usize = 4;
 
 /// The subdirectory with the recording of this process.
 const CURRENT: &str = "current";
@@ -27,12 +27,12 @@ const AFTER_GAP: &str = "-after-gap";
 #[derive(Debug)]
 pub(crate) struct Piece {
     pub(crate) base: LogIndex,
-    pub(crate) content: Content,
+    pub(crate) content: PieceContent,
 }
 
 /// The bytes of a piece.
 #[derive(Debug)]
-pub(crate) enum Content {
+pub(crate) enum PieceContent {
     /// Read `left` bytes from the file. The rest was written after the reader came.
     File {
         file: File,
@@ -43,14 +43,14 @@ pub(crate) enum Content {
 
 /// The pieces of a recording.
 #[derive(Debug)]
-pub(super) enum Ring {
-    Files(Files),
+pub(super) enum PieceRing {
+    PieceFiles(PieceFiles),
     Memory(VecDeque<(LogIndex, VecDeque<Bytes>)>),
 }
 
 /// Pieces in a directory, each in a file.
 #[derive(Debug)]
-pub(super) struct Files {
+pub(super) struct PieceFiles {
     directory: PathBuf,
     /// The oldest comes first.
     kept: VecDeque<(LogIndex, PathBuf)>,
@@ -59,9 +59,9 @@ pub(super) struct Files {
     begun: u64,
 }
 
-impl Ring {
+impl PieceRing {
     /// Creates a ring in a data directory. The recording of the process before becomes the previous one.
-    pub(super) fn in_directory(data_dir: &Path) -> io::Result<Ring> {
+    pub(super) fn in_directory(data_dir: &Path) -> io::Result<PieceRing> {
         let current = current(data_dir);
         if current.exists() {
             let previous = previous(data_dir);
@@ -72,19 +72,19 @@ impl Ring {
         }
         create_dir(&data_dir.join(RECORDING))?;
         create_dir(&current)?;
-        Ok(Ring::Files(Files { directory: current, kept: VecDeque::new(), open: None, begun: 0 }))
+        Ok(PieceRing::PieceFiles(PieceFiles { directory: current, kept: VecDeque::new(), open: None, begun: 0 }))
     }
 
     /// Creates a ring in memory.
-    pub(super) fn in_memory() -> Ring {
-        Ring::Memory(VecDeque::new())
+    pub(super) fn in_memory() -> PieceRing {
+        PieceRing::Memory(VecDeque::new())
     }
 
     /// Adds to the last piece, or starts a new one. A piece after a gap replaces all earlier ones, because a
     /// replay cannot get across the gap.
-    pub(super) fn add(&mut self, part: &Part<'_>) -> io::Result<()> {
+    pub(super) fn add(&mut self, part: &PieceBytes<'_>) -> io::Result<()> {
         match (self, part.start) {
-            (Ring::Files(files), start) => {
+            (PieceRing::PieceFiles(files), start) => {
                 if let Some(start) = start {
                     files.begin(start)?;
                     // Before the write, which may need the room.
@@ -93,7 +93,7 @@ impl Ring {
                 let Some(open) = &mut files.open else { return Ok(()) };
                 open.write_all(part.bytes)
             }
-            (Ring::Memory(pieces), start) => {
+            (PieceRing::Memory(pieces), start) => {
                 if let Some(start) = start {
                     pieces.push_back((start.base, VecDeque::new()));
                     while pieces.len() > keeps(start) {
@@ -111,11 +111,11 @@ impl Ring {
     /// Returns the pieces, oldest first. Readers can use them while the ring changes.
     pub(super) fn pieces(&self) -> io::Result<VecDeque<Piece>> {
         match self {
-            Ring::Files(files) => files.kept.iter().map(|(base, path)| open_piece(*base, path)).collect(),
-            Ring::Memory(pieces) => {
+            PieceRing::PieceFiles(files) => files.kept.iter().map(|(base, path)| open_piece(*base, path)).collect(),
+            PieceRing::Memory(pieces) => {
                 let piece = |(base, parts): &(LogIndex, VecDeque<Bytes>)| Piece {
                     base: *base,
-                    content: Content::Memory(parts.clone()),
+                    content: PieceContent::Memory(parts.clone()),
                 };
                 Ok(pieces.iter().map(piece).collect())
             }
@@ -124,12 +124,12 @@ impl Ring {
 }
 
 /// Returns how many pieces to keep after this start.
-fn keeps(start: Start) -> usize {
-    if start.after_gap { 1 } else { PIECES }
+fn keeps(start: PieceStart) -> usize {
+    if start.after_gap { 1 } else { MAX_PIECES }
 }
 
-impl Files {
-    fn begin(&mut self, start: Start) -> io::Result<()> {
+impl PieceFiles {
+    fn begin(&mut self, start: PieceStart) -> io::Result<()> {
         self.begun += 1;
         // Somebody may have removed them.
         self.directory.parent().map_or(Ok(()), create_dir)?;
@@ -141,9 +141,9 @@ impl Files {
         Ok(())
     }
 
-    /// Removes the oldest pieces until at most `most` are left.
-    fn forget(&mut self, most: usize) -> io::Result<()> {
-        while self.kept.len() > most {
+    /// Removes the oldest pieces until at most `max` are left.
+    fn forget(&mut self, max: usize) -> io::Result<()> {
+        while self.kept.len() > max {
             if let Some((_, path)) = self.kept.pop_front() {
                 match fs::remove_file(path) {
                     Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
@@ -158,17 +158,17 @@ impl Files {
 fn open_piece(base: LogIndex, path: &Path) -> io::Result<Piece> {
     let file = File::open(path)?;
     let left = file.metadata()?.len();
-    Ok(Piece { base, content: Content::File { file, left } })
+    Ok(Piece { base, content: PieceContent::File { file, left } })
 }
 
-impl Content {
-    /// Returns the next bytes, or `None` at the end. Reads at most `most` bytes from a file.
-    pub(crate) fn next(&mut self, most: usize) -> io::Result<Option<Bytes>> {
+impl PieceContent {
+    /// Returns the next bytes, or `None` at the end. Reads at most `max` bytes from a file.
+    pub(crate) fn next(&mut self, max: usize) -> io::Result<Option<Bytes>> {
         match self {
-            Content::Memory(parts) => Ok(parts.pop_front()),
-            Content::File { left: 0, .. } => Ok(None),
-            Content::File { file, left } => {
-                let mut bytes = vec![0; usize::try_from(*left).unwrap_or(usize::MAX).min(most)];
+            PieceContent::Memory(parts) => Ok(parts.pop_front()),
+            PieceContent::File { left: 0, .. } => Ok(None),
+            PieceContent::File { file, left } => {
+                let mut bytes = vec![0; usize::try_from(*left).unwrap_or(usize::MAX).min(max)];
                 file.read_exact(&mut bytes)?;
                 *left -= bytes.len() as u64;
                 Ok(Some(bytes.into()))
@@ -189,10 +189,10 @@ fn previous(data_dir: &Path) -> PathBuf {
 ///
 /// # Errors
 /// When the files cannot be read.
-pub fn read_pieces(data_dir: &Path, which: Which) -> io::Result<Vec<u8>> {
+pub fn read_pieces(data_dir: &Path, which: RecordingSelector) -> io::Result<Vec<u8>> {
     let directory = match which {
-        Which::Current => current(data_dir),
-        Which::Previous => previous(data_dir),
+        RecordingSelector::Current => current(data_dir),
+        RecordingSelector::Previous => previous(data_dir),
     };
     let names = match fs::read_dir(directory) {
         Ok(names) => names,
@@ -213,7 +213,7 @@ pub fn read_pieces(data_dir: &Path, which: Which) -> io::Result<Vec<u8>> {
 
 /// Selects a recording in a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Which {
+pub enum RecordingSelector {
     /// The recording of the running process, or of the last one.
     Current,
     /// The recording of the process before that.

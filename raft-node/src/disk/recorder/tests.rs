@@ -13,16 +13,16 @@ use raft_core::replica::{Action, Beginning, Event, Options, Replica, SnapshotEve
 use raft_core::state_machine::{Committed, StateMachine};
 use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Time};
 
-use super::buffer::{Batch, Buffer, Part, Start};
-use super::ring::{PIECES, Piece, Ring, Which, read_pieces};
-use super::{Archive, Recorder};
+use super::buffer::{EventBatch, EventBuffer, PieceBytes, PieceStart};
+use super::ring::{MAX_PIECES, Piece, PieceRing, RecordingSelector, read_pieces};
+use super::{RecordingStore, Recorder};
 
-fn start(base: u64) -> Start {
-    Start { base: LogIndex(base), after_gap: false }
+fn start(base: u64) -> PieceStart {
+    PieceStart { base: LogIndex(base), after_gap: false }
 }
 
-fn part(start: Option<Start>, bytes: &[u8]) -> Part<'_> {
-    Part { start, bytes }
+fn part(start: Option<PieceStart>, bytes: &[u8]) -> PieceBytes<'_> {
+    PieceBytes { start, bytes }
 }
 
 fn content(piece: Piece) -> (u64, Vec<u8>) {
@@ -34,25 +34,25 @@ fn content(piece: Piece) -> (u64, Vec<u8>) {
     (base.0, bytes)
 }
 
-fn contents(ring: &Ring) -> Vec<(u64, Vec<u8>)> {
+fn contents(ring: &PieceRing) -> Vec<(u64, Vec<u8>)> {
     ring.pieces().unwrap().into_iter().map(content).collect()
 }
 
-fn on_disk(directory: &Path, which: Which) -> String {
+fn on_disk(directory: &Path, which: RecordingSelector) -> String {
     String::from_utf8(read_pieces(directory, which).unwrap()).unwrap()
 }
 
 #[test]
 fn a_batch_knows_where_pieces_start() {
-    let buffer = Buffer::default();
-    let mut batch = Batch::default();
+    let buffer = EventBuffer::default();
+    let mut batch = EventBatch::default();
     assert!(batch.parts().next().is_none());
     assert!(buffer.append(b"end of one"));
     buffer.start(start(7), b"begin");
     assert!(buffer.append(b" and go on"));
     buffer.start(start(9), b"another");
     buffer.take(&mut batch);
-    let parts: Vec<Part<'_>> = batch.parts().collect();
+    let parts: Vec<PieceBytes<'_>> = batch.parts().collect();
     let expected = [
         part(None, b"end of one"),
         part(Some(start(7)), b"begin and go on"),
@@ -66,38 +66,38 @@ fn a_batch_knows_where_pieces_start() {
 
 #[test]
 fn what_waits_is_bounded_and_a_gap_waits_for_room() {
-    let buffer = Buffer::default();
+    let buffer = EventBuffer::default();
     let turn = vec![0; 1 << 20];
     let taken = (0..100).take_while(|_| buffer.append(&turn)).count();
     assert_eq!(taken, 8);
-    assert!(!buffer.has_room());
-    buffer.take(&mut Batch::default());
-    assert!(buffer.has_room() && buffer.append(&turn));
+    assert!(!buffer.can_resume());
+    buffer.take(&mut EventBatch::default());
+    assert!(buffer.can_resume() && buffer.append(&turn));
 }
 
 #[test]
 fn both_rings_keep_the_last_pieces() {
     let directory = tempfile::tempdir().unwrap();
-    for mut ring in [Ring::in_memory(), Ring::in_directory(directory.path()).unwrap()] {
+    for mut ring in [PieceRing::in_memory(), PieceRing::in_directory(directory.path()).unwrap()] {
         assert!(contents(&ring).is_empty());
         for number in 0..10 {
             ring.add(&part(Some(start(number)), b"piece ")).unwrap();
             ring.add(&part(None, number.to_string().as_bytes())).unwrap();
         }
         let kept: Vec<(u64, Vec<u8>)> =
-            (10 - PIECES as u64..10).map(|number| (number, format!("piece {number}").into_bytes())).collect();
+            (10 - MAX_PIECES as u64..10).map(|number| (number, format!("piece {number}").into_bytes())).collect();
         assert_eq!(contents(&ring), kept);
         // A replay cannot get across the gap, so earlier pieces are removed.
-        ring.add(&part(Some(Start { base: LogIndex(20), after_gap: true }), b"new")).unwrap();
+        ring.add(&part(Some(PieceStart { base: LogIndex(20), after_gap: true }), b"new")).unwrap();
         assert_eq!(contents(&ring), [(20, b"new".to_vec())]);
     }
-    assert_eq!(on_disk(directory.path(), Which::Current), "new");
+    assert_eq!(on_disk(directory.path(), RecordingSelector::Current), "new");
 }
 
 #[test]
 fn a_reader_has_what_was_there_when_it_came() {
     let directory = tempfile::tempdir().unwrap();
-    for mut ring in [Ring::in_memory(), Ring::in_directory(directory.path()).unwrap()] {
+    for mut ring in [PieceRing::in_memory(), PieceRing::in_directory(directory.path()).unwrap()] {
         ring.add(&part(Some(start(1)), b"early")).unwrap();
         let pieces = ring.pieces().unwrap();
         ring.add(&part(None, b" late")).unwrap();
@@ -113,11 +113,11 @@ fn a_reader_has_what_was_there_when_it_came() {
 fn the_recording_of_the_process_before_is_kept_once() {
     let directory = tempfile::tempdir().unwrap();
     for (process, before) in [("first", ""), ("second", "first"), ("third", "second")] {
-        let mut ring = Ring::in_directory(directory.path()).unwrap();
-        assert_eq!(on_disk(directory.path(), Which::Current), "");
+        let mut ring = PieceRing::in_directory(directory.path()).unwrap();
+        assert_eq!(on_disk(directory.path(), RecordingSelector::Current), "");
         ring.add(&part(Some(start(0)), process.as_bytes())).unwrap();
-        assert_eq!(on_disk(directory.path(), Which::Current), process);
-        assert_eq!(on_disk(directory.path(), Which::Previous), before);
+        assert_eq!(on_disk(directory.path(), RecordingSelector::Current), process);
+        assert_eq!(on_disk(directory.path(), RecordingSelector::Previous), before);
     }
 }
 
@@ -134,7 +134,7 @@ fn pieces_before_a_gap_that_a_crash_left_are_not_read() {
     ] {
         fs::write(current.join(name), text).unwrap();
     }
-    assert_eq!(on_disk(directory.path(), Which::Current), "after and on");
+    assert_eq!(on_disk(directory.path(), RecordingSelector::Current), "after and on");
 }
 
 fn until(what: &str, condition: impl Fn() -> bool) {
@@ -148,39 +148,39 @@ fn until(what: &str, condition: impl Fn() -> bool) {
 #[test]
 fn the_thread_writes_by_itself_and_to_the_last() {
     let directory = tempfile::tempdir().unwrap();
-    let (archive, writer) = Archive::start(Ring::in_directory(directory.path()).unwrap()).unwrap();
+    let (archive, writer) = RecordingStore::start(PieceRing::in_directory(directory.path()).unwrap()).unwrap();
     archive.buffer.start(start(0), b"a");
-    archive.buffer.nudge();
-    until("the beginning is written", || on_disk(directory.path(), Which::Current) == "a");
+    archive.buffer.wake_writer();
+    until("the beginning is written", || on_disk(directory.path(), RecordingSelector::Current) == "a");
     assert!(archive.buffer.append(b"b"));
-    archive.buffer.nudge();
-    until("it goes on", || on_disk(directory.path(), Which::Current) == "ab");
+    archive.buffer.wake_writer();
+    until("it goes on", || on_disk(directory.path(), RecordingSelector::Current) == "ab");
     // Readers get events of an unfinished turn, for which the thread was not woken.
     assert!(archive.buffer.append(b"c"));
     let read: Vec<(u64, Vec<u8>)> = archive.pieces().unwrap().into_iter().map(content).collect();
     assert_eq!(read, [(0, b"abc".to_vec())]);
     assert!(archive.buffer.append(b"d"));
     drop(writer);
-    assert_eq!(on_disk(directory.path(), Which::Current), "abcd");
+    assert_eq!(on_disk(directory.path(), RecordingSelector::Current), "abcd");
 }
 
 #[test]
 fn after_a_write_that_fails_the_recording_goes_on_with_a_gap() {
     let directory = tempfile::tempdir().unwrap();
-    let (archive, writer) = Archive::start(Ring::in_directory(directory.path()).unwrap()).unwrap();
+    let (archive, writer) = RecordingStore::start(PieceRing::in_directory(directory.path()).unwrap()).unwrap();
     let recording = directory.path().join("recording");
     fs::remove_dir_all(&recording).unwrap();
     fs::write(&recording, "in the way").unwrap();
     archive.buffer.start(start(0), b"a");
-    archive.buffer.nudge();
+    archive.buffer.wake_writer();
     until("the write fails", || !archive.buffer.append(b"b"));
     fs::remove_file(&recording).unwrap();
-    until("it may go on", || archive.buffer.has_room());
+    until("it may go on", || archive.buffer.can_resume());
     assert!(!archive.buffer.append(b"c"), "a new piece comes first");
-    archive.buffer.start(Start { base: LogIndex(7), after_gap: true }, b"d");
+    archive.buffer.start(PieceStart { base: LogIndex(7), after_gap: true }, b"d");
     assert!(archive.buffer.append(b"e"));
     drop(writer);
-    assert_eq!(on_disk(directory.path(), Which::Current), "de");
+    assert_eq!(on_disk(directory.path(), RecordingSelector::Current), "de");
 }
 
 /// A single replica with its recorder. Its disk answers in the next turn.
@@ -229,7 +229,7 @@ impl Recorded {
                 self.answers.push(Event::Persisted(batch.seq));
             }
         }
-        self.recorder.nudge();
+        self.recorder.wake_writer();
     }
 
     fn turn(&mut self, value_bytes: Option<usize>) {
@@ -267,14 +267,14 @@ impl Recorded {
     }
 }
 
-fn read(archive: &Archive) -> Vec<(u64, Vec<u8>)> {
+fn read(archive: &RecordingStore) -> Vec<(u64, Vec<u8>)> {
     archive.pieces().unwrap().into_iter().map(content).collect()
 }
 
 #[test]
 fn a_disk_that_hangs_makes_a_gap_and_the_recording_goes_on_behind_it() {
     let directory = tempfile::tempdir().unwrap();
-    let (archive, writer) = Archive::start(Ring::in_directory(directory.path()).unwrap()).unwrap();
+    let (archive, writer) = RecordingStore::start(PieceRing::in_directory(directory.path()).unwrap()).unwrap();
     let recorder = Recorder::new(NodeId::new("n1").unwrap(), 1 << 30, archive.clone(), writer);
     let mut recorded = Recorded::new(recorder);
     recorded.turn(Some(1000));
@@ -286,7 +286,7 @@ fn a_disk_that_hangs_makes_a_gap_and_the_recording_goes_on_behind_it() {
         recorded.turn(Some(1 << 20));
     }
     drop(hung);
-    until("there is room again", || archive.buffer.has_room());
+    until("there is room again", || archive.buffer.can_resume());
     // Events within the gap are missing, but the checkpoint after it contains their effects.
     recorded.turn(None);
     recorded.turn(Some(10));
@@ -295,19 +295,19 @@ fn a_disk_that_hangs_makes_a_gap_and_the_recording_goes_on_behind_it() {
     assert_eq!(pieces.len(), 1, "what is before the gap is of no use any more");
     let summary = recorded.again(pieces);
     assert!(summary.from > Time::from_micros(5_000_000) && summary.turns == 2, "{summary:?}");
-    let on_disk = read_pieces(directory.path(), Which::Current).unwrap();
+    let on_disk = read_pieces(directory.path(), RecordingSelector::Current).unwrap();
     assert_eq!(on_disk, read(&archive).remove(0).1);
 }
 
 #[test]
 fn a_piece_that_is_full_is_followed_by_another() {
-    let (archive, writer) = Archive::start(Ring::in_memory()).unwrap();
+    let (archive, writer) = RecordingStore::start(PieceRing::in_memory()).unwrap();
     let recorder = Recorder::new(NodeId::new("n1").unwrap(), 10_000, archive.clone(), writer);
     let mut recorded = Recorded::new(recorder);
     for turn in 1..40 {
         recorded.turn(Some(1000));
         let pieces = read(&archive);
-        assert_eq!(pieces.len(), PIECES.min(1 + turn * 1000 / 10_000), "after {turn} turns");
+        assert_eq!(pieces.len(), MAX_PIECES.min(1 + turn * 1000 / 10_000), "after {turn} turns");
         assert!(pieces.iter().all(|(_, bytes)| bytes.len() < 14_000));
         // A replay can start with any piece.
         for first in 0..pieces.len() {
@@ -335,7 +335,7 @@ impl StateMachine for Hung {
 
 #[test]
 fn a_piece_stays_short_while_the_store_runs_ahead_of_an_object() {
-    let (archive, writer) = Archive::start(Ring::in_memory()).unwrap();
+    let (archive, writer) = RecordingStore::start(PieceRing::in_memory()).unwrap();
     let recorder = Recorder::new(NodeId::new("n1").unwrap(), 10_000, archive.clone(), writer);
     let address = Address::shared("hits").unwrap();
     let command = Command { session: None, data: address.command(b"") };

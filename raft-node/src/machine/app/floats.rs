@@ -15,9 +15,9 @@ use serde::de::{
 /// As [`serde_json::from_slice`], but each float is the nearest one to its text.
 pub(super) fn read_exactly<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
     if json.windows(2).any(|pair| matches!(pair, [b'0'..=b'9', b'.' | b'e' | b'E'])) {
-        let text = Text { json, read: Cell::new(0) };
+        let text = TrackedInput { json, read: Cell::new(0) };
         let mut reader = serde_json::Deserializer::from_reader(&text);
-        let value = T::deserialize(Exact(&mut reader, &text));
+        let value = T::deserialize(ExactFloats(&mut reader, &text));
         // Otherwise serde_json decides: nodes have checked with it that a command can be read.
         if let (Ok(value), Ok(())) = (value, reader.end()) {
             return Ok(value);
@@ -27,12 +27,12 @@ pub(super) fn read_exactly<T: DeserializeOwned>(json: &[u8]) -> serde_json::Resu
 }
 
 /// JSON, and how many of its bytes serde_json has taken. It takes them one by one.
-struct Text<'a> {
+struct TrackedInput<'a> {
     json: &'a [u8],
     read: Cell<usize>,
 }
 
-impl Text<'_> {
+impl TrackedInput<'_> {
     /// Returns the number that was just read.
     fn last_number(&self) -> Option<f64> {
         let read = &self.json[..self.read.get()];
@@ -44,7 +44,7 @@ impl Text<'_> {
     }
 }
 
-impl io::Read for &Text<'_> {
+impl io::Read for &TrackedInput<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let (Some(byte), Some(place)) = (self.json.get(self.read.get()), buffer.first_mut()) else {
             return Ok(0);
@@ -56,13 +56,13 @@ impl io::Read for &Text<'_> {
 }
 
 /// Wraps each of serde's parties, so that all visitors are wrapped too. Only `visit_f64` changes anything.
-struct Exact<'a, T>(T, &'a Text<'a>);
+struct ExactFloats<'a, T>(T, &'a TrackedInput<'a>);
 
 /// Defines methods that pass their arguments on, and then the wrapped visitor.
 macro_rules! with_visitor {
     ($($method:ident($($argument:ident: $kind:ty),*))*) => {$(
         fn $method<V: Visitor<'de>>(self, $($argument: $kind,)* visitor: V) -> Result<V::Value, Self::Error> {
-            self.0.$method($($argument,)* Exact(visitor, self.1))
+            self.0.$method($($argument,)* ExactFloats(visitor, self.1))
         }
     )*};
 }
@@ -78,7 +78,7 @@ macro_rules! with_value {
 
 type Names = &'static [&'static str];
 
-impl<'de, D: Deserializer<'de>> Deserializer<'de> for Exact<'_, D> {
+impl<'de, D: Deserializer<'de>> Deserializer<'de> for ExactFloats<'_, D> {
     type Error = D::Error;
 
     with_visitor! {
@@ -96,7 +96,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Exact<'_, D> {
     }
 }
 
-impl<'de, V: Visitor<'de>> Visitor<'de> for Exact<'_, V> {
+impl<'de, V: Visitor<'de>> Visitor<'de> for ExactFloats<'_, V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -115,65 +115,65 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Exact<'_, V> {
     }
 
     fn visit_some<D: Deserializer<'de>>(self, inner: D) -> Result<V::Value, D::Error> {
-        self.0.visit_some(Exact(inner, self.1))
+        self.0.visit_some(ExactFloats(inner, self.1))
     }
 
     fn visit_newtype_struct<D: Deserializer<'de>>(self, inner: D) -> Result<V::Value, D::Error> {
-        self.0.visit_newtype_struct(Exact(inner, self.1))
+        self.0.visit_newtype_struct(ExactFloats(inner, self.1))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<V::Value, A::Error> {
-        self.0.visit_seq(Exact(items, self.1))
+        self.0.visit_seq(ExactFloats(items, self.1))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, entries: A) -> Result<V::Value, A::Error> {
-        self.0.visit_map(Exact(entries, self.1))
+        self.0.visit_map(ExactFloats(entries, self.1))
     }
 
     fn visit_enum<A: EnumAccess<'de>>(self, variant: A) -> Result<V::Value, A::Error> {
-        self.0.visit_enum(Exact(variant, self.1))
+        self.0.visit_enum(ExactFloats(variant, self.1))
     }
 }
 
-impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Exact<'_, S> {
+impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for ExactFloats<'_, S> {
     type Value = S::Value;
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<S::Value, D::Error> {
-        self.0.deserialize(Exact(from, self.1))
+        self.0.deserialize(ExactFloats(from, self.1))
     }
 }
 
-impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Exact<'_, A> {
+impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for ExactFloats<'_, A> {
     type Error = A::Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
-        self.0.next_element_seed(Exact(seed, self.1))
+        self.0.next_element_seed(ExactFloats(seed, self.1))
     }
 }
 
-impl<'de, A: MapAccess<'de>> MapAccess<'de> for Exact<'_, A> {
+impl<'de, A: MapAccess<'de>> MapAccess<'de> for ExactFloats<'_, A> {
     type Error = A::Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
-        self.0.next_key_seed(Exact(seed, self.1))
+        self.0.next_key_seed(ExactFloats(seed, self.1))
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, A::Error> {
-        self.0.next_value_seed(Exact(seed, self.1))
+        self.0.next_value_seed(ExactFloats(seed, self.1))
     }
 }
 
-impl<'de, 'a, A: EnumAccess<'de>> EnumAccess<'de> for Exact<'a, A> {
+impl<'de, 'a, A: EnumAccess<'de>> EnumAccess<'de> for ExactFloats<'a, A> {
     type Error = A::Error;
-    type Variant = Exact<'a, A::Variant>;
+    type Variant = ExactFloats<'a, A::Variant>;
 
     fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self::Variant), A::Error> {
         let (name, content) = self.0.variant_seed(seed)?;
-        Ok((name, Exact(content, self.1)))
+        Ok((name, ExactFloats(content, self.1)))
     }
 }
 
-impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Exact<'_, A> {
+impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for ExactFloats<'_, A> {
     type Error = A::Error;
 
     fn unit_variant(self) -> Result<(), A::Error> {
@@ -181,7 +181,7 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Exact<'_, A> {
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, A::Error> {
-        self.0.newtype_variant_seed(Exact(seed, self.1))
+        self.0.newtype_variant_seed(ExactFloats(seed, self.1))
     }
 
     with_visitor! { tuple_variant(length: usize) struct_variant(fields: Names) }

@@ -8,10 +8,10 @@ use serde::de::{DeserializeOwned, Deserializer as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::floats::read_exactly;
-use super::survey::{Format, Survey};
+use super::encoding_check::{Format, EncodingCheck};
 
 /// serde_json reads nothing that is nested more deeply.
-const DEEPEST: usize = 128;
+const MAX_DEPTH: usize = 128;
 
 /// Encodes a command or a question.
 ///
@@ -20,7 +20,7 @@ const DEEPEST: usize = 128;
 pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, String> {
     let refused = |reason: String| format!("it cannot be encoded as JSON: {reason}");
     let json = serde_json::to_vec(value).map_err(|error| refused(error.to_string()))?;
-    Survey::of(value, Format::Json).check(|| read_exactly::<T>(&json).ok()).map_err(refused)?;
+    EncodingCheck::of(value, Format::Json).check(|| read_exactly::<T>(&json).ok()).map_err(refused)?;
     Ok(json.into())
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn decode<T: DeserializeOwned>(answer: &Bytes) -> Result<T, String> {
 /// Encodes an answer. If it contains a map, all keys are sorted. So a `HashMap` gives the same bytes on every
 /// node.
 pub(super) fn encode_sorted(answer: &impl Serialize) -> serde_json::Result<Vec<u8>> {
-    if !Survey::of(answer, Format::Json).has_map {
+    if !EncodingCheck::of(answer, Format::Json).has_map {
         return serde_json::to_vec(answer);
     }
     let json = serde_json::to_string(answer)?;
@@ -57,12 +57,12 @@ pub(super) fn encode_sorted(answer: &impl Serialize) -> serde_json::Result<Vec<u
 
 fn push_sorted(out: &mut Vec<u8>, json: &str, depth: usize) -> serde_json::Result<()> {
     let (entries, brackets) = match json.as_bytes().first() {
-        Some(b'{') if depth < DEEPEST => {
-            let mut entries = serde_json::Deserializer::from_str(json).deserialize_map(Entries)?;
+        Some(b'{') if depth < MAX_DEPTH => {
+            let mut entries = serde_json::Deserializer::from_str(json).deserialize_map(RawEntriesVisitor)?;
             entries.sort_by_cached_key(|(key, _)| key.map(rank));
             (entries, b"{}")
         }
-        Some(b'[') if depth < DEEPEST && json.contains('{') => {
+        Some(b'[') if depth < MAX_DEPTH && json.contains('{') => {
             let items: Vec<&RawValue> = serde_json::from_str(json)?;
             (items.into_iter().map(|item| (None, item)).collect(), b"[]")
         }
@@ -94,9 +94,9 @@ fn rank(key: &RawValue) -> (Option<i128>, &str) {
 }
 
 /// Reads the entries of an object as they are written.
-struct Entries;
+struct RawEntriesVisitor;
 
-impl<'de> Visitor<'de> for Entries {
+impl<'de> Visitor<'de> for RawEntriesVisitor {
     /// Each has a key. The items of a list, which are written in the same way, have none.
     type Value = Vec<(Option<&'de RawValue>, &'de RawValue)>;
 

@@ -2,7 +2,7 @@
 
 mod floats;
 mod json;
-mod survey;
+mod encoding_check;
 #[cfg(test)]
 mod tests;
 
@@ -17,15 +17,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::hosted::{fail, next_piece};
-use super::questions::failed;
+use super::pending_queries::failed;
 use floats::read_exactly;
 use json::encode_sorted;
-use survey::{Format, Survey};
+use encoding_check::{Format, EncodingCheck};
 
 pub(crate) use json::{decode, encode};
 
 /// Begins a snapshot that was taken at [`Level::RIGHTS`] or later. No CBOR begins with this byte.
-const EXACT: u8 = 0x1c;
+const EXACT_MARKER: u8 = 0x1c;
 
 /// A replicated type. Each node has a copy, and every copy applies the same commands in the same order.
 ///
@@ -135,15 +135,15 @@ pub trait App: Serialize + DeserializeOwned + Send + 'static {
 
 /// What a node knows about the type of an [`App`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Checks {
+pub(crate) struct AppTypeInfo {
     /// [`since`] for this type.
     pub(crate) since: fn(&Bytes) -> Result<u32, String>,
     kind: TypeId,
 }
 
-impl Checks {
-    pub(super) fn of<A: App>() -> Checks {
-        Checks { since: since::<A>, kind: TypeId::of::<A>() }
+impl AppTypeInfo {
+    pub(super) fn of<A: App>() -> AppTypeInfo {
+        AppTypeInfo { since: since::<A>, kind: TypeId::of::<A>() }
     }
 
     pub(crate) fn is<A: App>(self) -> bool {
@@ -281,7 +281,7 @@ fn exact_snapshot<A: Serialize + DeserializeOwned>(app: &A) -> Result<Bytes, Str
     };
     let taken = snapshot(app).map_err(unreadable)?;
     let copy = read::<A>(&taken).map_err(unreadable)?;
-    Survey::of(app, Format::Cbor).check(|| Some(copy))?;
+    EncodingCheck::of(app, Format::Cbor).check(|| Some(copy))?;
     Ok(taken)
 }
 
@@ -333,7 +333,7 @@ impl<A: App> StateMachine for AppMachine<A> {
             )
         });
         let marked =
-            |taken: Bytes| if self.is_exact { [&[EXACT], &taken[..]].concat().into() } else { taken };
+            |taken: Bytes| if self.is_exact { [&[EXACT_MARKER], &taken[..]].concat().into() } else { taken };
         self.frozen = taken.ok().map(marked);
     }
 
@@ -357,7 +357,7 @@ impl<A: App> StateMachine for AppMachine<A> {
     fn restored(&mut self) -> Result<(), RestoreError> {
         let snapshot = std::mem::take(&mut self.restoring);
         self.frozen = None;
-        let after_mark = snapshot.strip_prefix(&[EXACT]);
+        let after_mark = snapshot.strip_prefix(&[EXACT_MARKER]);
         self.app = read(after_mark.unwrap_or(&snapshot)).map_err(RestoreError::new)?;
         self.is_exact = after_mark.is_some();
         Ok(())

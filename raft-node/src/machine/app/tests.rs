@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 use super::*;
 
 /// serde_json reads this with a wrong last bit.
-const AWKWARD: f64 = 0.014_285_714_285_714_285;
+const HARD_TO_PARSE: f64 = 0.014_285_714_285_714_285;
 
 /// Keeps each command, and answers with it.
 #[derive(Default, Serialize, Deserialize)]
@@ -64,7 +64,7 @@ enum Shape {
 fn floats_arrive_exactly() {
     let mut echo = machine(Echo { last: Vec::<Shape>::new() }, Level::RIGHTS);
     let any_bits = (1..2000_u64).map(|n| f64::from_bits(n.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
-    for x in any_bits.chain([AWKWARD, f64::MAX, f64::MIN_POSITIVE, 5e-324]).filter(|x| x.is_finite()) {
+    for x in any_bits.chain([HARD_TO_PARSE, f64::MAX, f64::MIN_POSITIVE, 5e-324]).filter(|x| x.is_finite()) {
         let named = Shape::Named { z: vec![x, -x], a: json!({ "1.5": [x, 1] }), text: "2.5e\"".into() };
         let sent = vec![Shape::None, Shape::One(Some(x)), Shape::Two(0.1, u128::MAX), named];
         let json = encode(&sent).unwrap();
@@ -76,7 +76,7 @@ fn floats_arrive_exactly() {
 
 #[test]
 fn the_level_decides_how_commands_are_applied_also_after_a_snapshot() {
-    let command = encode(&AWKWARD).unwrap();
+    let command = encode(&HARD_TO_PARSE).unwrap();
     let as_released = encode(&serde_json::from_slice::<f64>(&command).unwrap()).unwrap();
     assert_ne!(as_released, command);
     let levels = [(Level::TRANSACTIONS, Level::RIGHTS), (Level::RIGHTS, Level::TRANSACTIONS)];

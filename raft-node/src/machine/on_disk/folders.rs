@@ -12,8 +12,8 @@ use std::time::SystemTime;
 
 use raft_fork::File;
 
-use crate::disk::names::DATABASE;
-use crate::disk::rights::create_dir;
+use crate::disk::file_names::DATABASE;
+use crate::disk::permissions::create_dir;
 
 /// The state that the state machine works on.
 pub(super) const CURRENT: &str = "current";
@@ -26,9 +26,9 @@ const DISCARDED: &str = "discarded";
 
 /// Where a state keeps its folders. The node says so when it starts. Clones share the place.
 #[derive(Clone, Debug, Default)]
-pub(in super::super) struct Place(Arc<OnceLock<PathBuf>>);
+pub(in super::super) struct DirectoryLocation(Arc<OnceLock<PathBuf>>);
 
-impl Place {
+impl DirectoryLocation {
     /// Chooses the folder of the state machine with this name in a data directory.
     pub(in super::super) fn choose(&self, data_dir: &Path, name: &str) {
         self.0.get_or_init(|| data_dir.join(format!("{DATABASE}{name}")));
@@ -36,15 +36,15 @@ impl Place {
 }
 
 /// The folders of one state machine.
-pub(super) struct Folders {
-    place: Place,
+pub(super) struct StateDirectories {
+    place: DirectoryLocation,
     /// Stands in for the place if the node has no data directory.
     temporary: PathBuf,
 }
 
-impl Folders {
-    pub(super) fn new(place: Place) -> Folders {
-        Folders { place, temporary: std::env::temp_dir().join(format!("raft-{DATABASE}{}", random_text())) }
+impl StateDirectories {
+    pub(super) fn new(place: DirectoryLocation) -> StateDirectories {
+        StateDirectories { place, temporary: std::env::temp_dir().join(format!("raft-{DATABASE}{}", random_hex())) }
     }
 
     /// The folder that has all others.
@@ -57,7 +57,7 @@ impl Folders {
     }
 
     /// Removes what an earlier process has left unfinished.
-    pub(super) fn tidy(&self) -> io::Result<()> {
+    pub(super) fn remove_leftovers(&self) -> io::Result<()> {
         [COPY, UNPACKED, DISCARDED].into_iter().try_for_each(|name| remove(&self.path(name)))
     }
 
@@ -87,9 +87,9 @@ impl Folders {
     }
 }
 
-impl Drop for Folders {
+impl Drop for StateDirectories {
     fn drop(&mut self) {
-        tidy_away(&self.temporary);
+        remove_or_warn(&self.temporary);
     }
 }
 
@@ -103,14 +103,14 @@ fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// Removes a folder that only takes up room.
-pub(super) fn tidy_away(path: &Path) {
+pub(super) fn remove_or_warn(path: &Path) {
     if let Err(error) = remove(path) {
         tracing::warn!(path = %path.display(), %error, "cannot remove a folder that is no longer needed");
     }
 }
 
 /// Returns 32 hexadecimal digits that no other call returns.
-pub(super) fn random_text() -> String {
+pub(super) fn random_hex() -> String {
     // The operating system's random numbers are in each `RandomState`. A forked child has the same ones.
     let half = || RandomState::new().hash_one((SystemTime::now(), std::process::id()));
     format!("{:016x}{:016x}", half(), half())

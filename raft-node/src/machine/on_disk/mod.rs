@@ -7,7 +7,7 @@
 //! | `pieces` | how does a folder become the pieces of a snapshot, and a folder again? |
 
 mod folders;
-mod pieces;
+mod snapshot_format;
 mod runner;
 
 use std::path::{Path, PathBuf};
@@ -15,11 +15,11 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use raft_core::state_machine::{Committed, StateMachine};
 
-pub(super) use folders::Place;
-pub(super) use runner::Runner;
+pub(super) use folders::DirectoryLocation;
+pub(super) use runner::OnDiskMachine;
 
 /// Writes a copy of the saved state. See [`OnDisk::copy`].
-pub type Copying = Box<dyn FnOnce() -> Result<(), String> + Send>;
+pub type CopyTask = Box<dyn FnOnce() -> Result<(), String> + Send>;
 
 /// A state machine that keeps its state in a folder, for example in a database. The state may be larger than
 /// the memory, and a restart applies only the log after the last snapshot. Start it with
@@ -38,7 +38,7 @@ pub type Copying = Box<dyn FnOnce() -> Result<(), String> + Send>;
 /// use std::fs;
 /// use std::path::{Path, PathBuf};
 ///
-/// use raft_node::machine::{Bytes, Committed, Copying, Machine, OnDisk};
+/// use raft_node::machine::{Bytes, Committed, CopyTask, Machine, OnDisk};
 /// use raft_node::{Config, Node, Session};
 ///
 /// /// Counts commands. Its file has the count and the mark.
@@ -70,7 +70,7 @@ pub type Copying = Box<dyn FnOnce() -> Result<(), String> + Send>;
 ///         fs::write(&self.file, format!("{} {mark}", self.count)).map_err(|error| error.to_string())
 ///     }
 ///
-///     fn copy(&mut self, folder: PathBuf) -> Copying {
+///     fn copy(&mut self, folder: PathBuf) -> CopyTask {
 ///         let file = self.file.clone();
 ///         let target = folder.join("count");
 ///         Box::new(move || fs::copy(file, target).map(drop).map_err(|error| error.to_string()))
@@ -120,7 +120,7 @@ pub trait OnDisk: Send + 'static {
     ///
     /// The work runs on another thread, while commands and queries go on. `save` and `close` wait for its
     /// end. If it fails, the node keeps its log, and tries again at the next snapshot.
-    fn copy(&mut self, folder: PathBuf) -> Copying;
+    fn copy(&mut self, folder: PathBuf) -> CopyTask;
 
     /// Closes the files, and drops the changes since the last `save`. One call follows each `open`, also one
     /// that has failed.
@@ -147,7 +147,7 @@ pub trait OnDisk: Send + 'static {
     where
         Self: Sized,
     {
-        Box::new(Runner::simulated(self, folder))
+        Box::new(OnDiskMachine::simulated(self, folder))
     }
 }
 

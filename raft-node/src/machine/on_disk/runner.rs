@@ -13,41 +13,41 @@ use bytes::Bytes;
 use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine};
 use raft_core::types::LogIndex;
 
-use super::super::envelope::stop;
+use super::super::guarded::stop;
 use super::super::hosted::fail;
 use super::OnDisk;
-use super::folders::{COPY, CURRENT, Folders, Place, UNPACKED, random_text, tidy_away};
-use super::pieces::{Head, Packer, Unpacker};
+use super::folders::{COPY, CURRENT, StateDirectories, DirectoryLocation, UNPACKED, random_hex, remove_or_warn};
+use super::snapshot_format::{SnapshotHeader, DirectoryPacker, DirectoryUnpacker};
 use crate::system::threads;
 
-const OTHER_FORM: &str = "it has a state that was in memory, and this state machine keeps its state on \
+const NOT_ON_DISK: &str = "it has a state that was in memory, and this state machine keeps its state on \
     disk. A state machine cannot change that under the same name: start the earlier code";
 
-type Copied = Result<Packer, String>;
+type CopyResult = Result<DirectoryPacker, String>;
 
 /// How far a snapshot is that is being taken.
-enum Taking {
+enum SnapshotProgress {
     /// Another thread writes the copy.
-    Copying(Receiver<Copied>),
+    Copying(Receiver<CopyResult>),
     /// In a simulation, the copy is written when its first piece is due. Commands may come before that.
-    Deferred(Box<dyn FnOnce() -> Copied + Send>),
-    Packing(Packer),
+    Deferred(Box<dyn FnOnce() -> CopyResult + Send>),
+    Packing(DirectoryPacker),
     Failed(String),
 }
 
 /// Where the files are of a snapshot that is being restored.
-enum Restoring {
+enum RestoreProgress {
     /// The current folder has its mark, and is open.
     Current,
     /// That folder had to make way for the first state, and is now the unpacked one.
     Moved,
-    Unpacking(Unpacker),
+    Unpacking(DirectoryUnpacker),
 }
 
 /// The state machine and its files.
-struct State<S: OnDisk> {
+struct OnDiskState<S: OnDisk> {
     machine: S,
-    folders: Folders,
+    folders: StateDirectories,
     /// Whether a call of `close` is due.
     is_open: bool,
     /// Whether the open state is the one that the replica has applied.
@@ -56,15 +56,15 @@ struct State<S: OnDisk> {
     applied: LogIndex,
     /// The thread that writes a copy, or did so last.
     copier: Option<JoinHandle<()>>,
-    restoring: Option<(Head, Restoring)>,
+    restoring: Option<(SnapshotHeader, RestoreProgress)>,
 }
 
-impl<S: OnDisk> State<S> {
+impl<S: OnDisk> OnDiskState<S> {
     /// Returns the state machine for a command or a query. Without a snapshot, it begins in an empty folder.
     fn live(&mut self) -> Result<&mut S, String> {
         if !self.is_live {
             self.close();
-            self.make_way().map_err(|error| self.unusable(&error))?;
+            self.clear_current().map_err(|error| self.unusable(&error))?;
             self.open()?;
             self.is_live = true;
         }
@@ -72,12 +72,12 @@ impl<S: OnDisk> State<S> {
     }
 
     /// Leaves the current folder empty.
-    fn make_way(&mut self) -> io::Result<()> {
+    fn clear_current(&mut self) -> io::Result<()> {
         match &mut self.restoring {
-            None => self.folders.tidy()?,
-            Some((_, restoring @ Restoring::Current)) => {
+            None => self.folders.remove_leftovers()?,
+            Some((_, restoring @ RestoreProgress::Current)) => {
                 self.folders.rename(CURRENT, UNPACKED)?;
-                *restoring = Restoring::Moved;
+                *restoring = RestoreProgress::Moved;
             }
             Some(_) => {}
         }
@@ -109,16 +109,16 @@ impl<S: OnDisk> State<S> {
     }
 
     /// Finds out whether the files of a snapshot are needed.
-    fn begin_restoring(&mut self, mark: &str) -> io::Result<Restoring> {
+    fn begin_restoring(&mut self, mark: &str) -> io::Result<RestoreProgress> {
         if !self.is_live {
             self.close();
-            self.folders.tidy()?;
-            let Err(reason) = self.open_at(mark) else { return Ok(Restoring::Current) };
+            self.folders.remove_leftovers()?;
+            let Err(reason) = self.open_at(mark) else { return Ok(RestoreProgress::Current) };
             tracing::info!(folder = %self.folders.root().display(), reason, "unpacking the snapshot");
             self.close();
             self.folders.discard()?;
         }
-        Ok(Restoring::Unpacking(Unpacker::new(self.folders.empty(UNPACKED)?)))
+        Ok(RestoreProgress::Unpacking(DirectoryUnpacker::new(self.folders.empty(UNPACKED)?)))
     }
 
     /// Opens the current folder. Fails unless it has this mark.
@@ -147,53 +147,53 @@ impl<S: OnDisk> State<S> {
     }
 }
 
-impl<S: OnDisk> Drop for State<S> {
+impl<S: OnDisk> Drop for OnDiskState<S> {
     fn drop(&mut self) {
         self.close();
     }
 }
 
 /// An [`OnDisk`] state machine as the replica sees it.
-pub(in super::super) struct Runner<S: OnDisk> {
+pub(in super::super) struct OnDiskMachine<S: OnDisk> {
     /// The first piece of the snapshot that is being taken, until it is asked for.
     head: Option<Bytes>,
-    taking: Option<Taking>,
+    taking: Option<SnapshotProgress>,
     /// A query may have to open the state.
-    state: RefCell<State<S>>,
+    state: RefCell<OnDiskState<S>>,
     is_simulated: bool,
 }
 
-impl<S: OnDisk> Runner<S> {
-    pub(in super::super) fn new(machine: S, place: Place) -> Runner<S> {
-        let state = State {
+impl<S: OnDisk> OnDiskMachine<S> {
+    pub(in super::super) fn new(machine: S, place: DirectoryLocation) -> OnDiskMachine<S> {
+        let state = OnDiskState {
             machine,
-            folders: Folders::new(place),
+            folders: StateDirectories::new(place),
             is_open: false,
             is_live: false,
             applied: LogIndex::ZERO,
             copier: None,
             restoring: None,
         };
-        Runner { head: None, taking: None, state: RefCell::new(state), is_simulated: false }
+        OnDiskMachine { head: None, taking: None, state: RefCell::new(state), is_simulated: false }
     }
 
-    pub(super) fn simulated(machine: S, folder: &Path) -> Runner<S> {
-        let place = Place::default();
+    pub(super) fn simulated(machine: S, folder: &Path) -> OnDiskMachine<S> {
+        let place = DirectoryLocation::default();
         place.choose(folder, "simulated");
-        Runner { is_simulated: true, ..Runner::new(machine, place) }
+        OnDiskMachine { is_simulated: true, ..OnDiskMachine::new(machine, place) }
     }
 
     /// Changes the state. An error ends everything.
-    fn change<T>(&mut self, change: impl FnOnce(&mut State<S>) -> Result<T, String>) -> T {
+    fn change<T>(&mut self, change: impl FnOnce(&mut OnDiskState<S>) -> Result<T, String>) -> T {
         let end: fn(String) -> ! = if self.is_simulated { fail } else { stop };
         change(self.state.get_mut()).unwrap_or_else(|reason| end(reason))
     }
 
     /// Begins to copy the saved state.
-    fn begin_copy(&mut self) -> Result<Taking, String> {
+    fn begin_copy(&mut self) -> Result<SnapshotProgress, String> {
         let state = self.state.get_mut();
         let folder = state.folders.empty(COPY).map_err(|error| state.unusable(&error))?;
-        let mut packer = Packer::new(folder.clone());
+        let mut packer = DirectoryPacker::new(folder.clone());
         let write = state.machine.copy(folder);
         let copy = move || {
             write()?;
@@ -201,31 +201,31 @@ impl<S: OnDisk> Runner<S> {
             Ok(packer)
         };
         if self.is_simulated {
-            return Ok(Taking::Deferred(Box::new(copy)));
+            return Ok(SnapshotProgress::Deferred(Box::new(copy)));
         }
         let (report, copied) = channel();
         // If the snapshot was abandoned, the packer is dropped here, and removes the copy.
         let copier = threads::spawn_inside("raft-copy", move || drop(report.send(copy())));
         state.copier = Some(copier.map_err(|error| format!("cannot start a thread: {error}"))?);
-        Ok(Taking::Copying(copied))
+        Ok(SnapshotProgress::Copying(copied))
     }
 
     /// Goes on to packing if the copy is complete.
-    fn look_at_copy(&mut self) {
+    fn poll_copy(&mut self) {
         let copied = match self.taking.take() {
-            Some(Taking::Deferred(copy)) => copy(),
-            Some(Taking::Copying(copied)) => match copied.try_recv() {
+            Some(SnapshotProgress::Deferred(copy)) => copy(),
+            Some(SnapshotProgress::Copying(copied)) => match copied.try_recv() {
                 Ok(copied) => copied,
                 Err(TryRecvError::Disconnected) => Err("`copy` panicked".to_owned()),
-                Err(TryRecvError::Empty) => return self.taking = Some(Taking::Copying(copied)),
+                Err(TryRecvError::Empty) => return self.taking = Some(SnapshotProgress::Copying(copied)),
             },
             other => return self.taking = other,
         };
-        self.taking = Some(copied.map_or_else(Taking::Failed, Taking::Packing));
+        self.taking = Some(copied.map_or_else(SnapshotProgress::Failed, SnapshotProgress::Packing));
     }
 }
 
-impl<S: OnDisk> StateMachine for Runner<S> {
+impl<S: OnDisk> StateMachine for OnDiskMachine<S> {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         self.change(|state| {
             let answers = state.live()?.apply(batch)?;
@@ -256,36 +256,36 @@ impl<S: OnDisk> StateMachine for Runner<S> {
     fn freeze(&mut self) {
         let applied = self.state.get_mut().applied;
         // A simulation has one history, in which the index determines the state.
-        let mark = if self.is_simulated { format!("{:032x}", applied.0) } else { random_text() };
+        let mark = if self.is_simulated { format!("{:032x}", applied.0) } else { random_hex() };
         self.change(|state| {
             state.await_copy();
             state.live()?.save(&mark)
         });
-        self.head = Some(Head { applied, mark }.encode());
-        self.taking = Some(self.begin_copy().unwrap_or_else(Taking::Failed));
+        self.head = Some(SnapshotHeader { applied, mark }.encode());
+        self.taking = Some(self.begin_copy().unwrap_or_else(SnapshotProgress::Failed));
     }
 
     fn next_piece(&mut self) -> Option<Bytes> {
         if let Some(head) = self.head.take() {
             return Some(head);
         }
-        self.look_at_copy();
+        self.poll_copy();
         match self.taking.as_mut()? {
-            Taking::Copying(_) | Taking::Deferred(_) => Some(Bytes::new()),
-            Taking::Packing(packer) => packer.next_piece().unwrap_or_else(|error| {
-                self.taking = Some(Taking::Failed(error.to_string()));
+            SnapshotProgress::Copying(_) | SnapshotProgress::Deferred(_) => Some(Bytes::new()),
+            SnapshotProgress::Packing(packer) => packer.next_piece().unwrap_or_else(|error| {
+                self.taking = Some(SnapshotProgress::Failed(error.to_string()));
                 None
             }),
-            Taking::Failed(_) => None,
+            SnapshotProgress::Failed(_) => None,
         }
     }
 
     fn is_busy(&self) -> bool {
-        matches!(self.taking, Some(Taking::Copying(_)))
+        matches!(self.taking, Some(SnapshotProgress::Copying(_)))
     }
 
     fn snapshot_problem(&self) -> Option<String> {
-        let Some(Taking::Failed(reason)) = &self.taking else { return None };
+        let Some(SnapshotProgress::Failed(reason)) = &self.taking else { return None };
         Some(format!(
             "the state in {} cannot be copied: {reason}. If its files are damaged or gone, restart the node, \
              which makes them anew",
@@ -303,10 +303,10 @@ impl<S: OnDisk> StateMachine for Runner<S> {
         // Wait here, and not in `restored`, for which the node's thread waits.
         state.await_copy();
         let added = match &mut state.restoring {
-            Some((_, Restoring::Unpacking(unpacker))) => unpacker.add(piece),
-            Some((_, Restoring::Current | Restoring::Moved)) => Ok(()),
+            Some((_, RestoreProgress::Unpacking(unpacker))) => unpacker.add(piece),
+            Some((_, RestoreProgress::Current | RestoreProgress::Moved)) => Ok(()),
             None => {
-                let head = Head::decode(piece).ok_or_else(|| RestoreError::new(OTHER_FORM))?;
+                let head = SnapshotHeader::decode(piece).ok_or_else(|| RestoreError::new(NOT_ON_DISK))?;
                 state.begin_restoring(&head.mark).map(|restoring| state.restoring = Some((head, restoring)))
             }
         };
@@ -317,9 +317,9 @@ impl<S: OnDisk> StateMachine for Runner<S> {
 
     fn restored(&mut self) -> Result<(), RestoreError> {
         let (head, is_open) = match self.state.get_mut().restoring.take() {
-            Some((head, Restoring::Current)) => (head, true),
-            Some((head, Restoring::Moved)) => (head, false),
-            Some((head, Restoring::Unpacking(unpacker))) if unpacker.is_complete() => (head, false),
+            Some((head, RestoreProgress::Current)) => (head, true),
+            Some((head, RestoreProgress::Moved)) => (head, false),
+            Some((head, RestoreProgress::Unpacking(unpacker))) if unpacker.is_complete() => (head, false),
             _ => {
                 self.abandon_restore();
                 return Err(RestoreError::new("it ends before its last file"));
@@ -341,12 +341,12 @@ impl<S: OnDisk> StateMachine for Runner<S> {
     fn abandon_restore(&mut self) {
         let state = self.state.get_mut();
         state.restoring = None;
-        tidy_away(&state.folders.path(UNPACKED));
+        remove_or_warn(&state.folders.path(UNPACKED));
     }
 
     fn pieces_wanted(&self) -> PiecesWanted {
         match self.state.borrow().restoring {
-            Some((_, Restoring::Current | Restoring::Moved)) => PiecesWanted::None,
+            Some((_, RestoreProgress::Current | RestoreProgress::Moved)) => PiecesWanted::None,
             _ => PiecesWanted::Next,
         }
     }

@@ -8,13 +8,13 @@ use raft_core::state_machine::{Committed, PiecesWanted, StateMachine};
 use raft_core::types::LogIndex;
 use raft_fork::sync::Mutex;
 
-use super::super::beside::Beside;
-use super::pieces::{Head, Unpacker};
-use super::{Copying, OnDisk, Place, Runner};
+use super::super::threaded::ThreadedMachine;
+use super::snapshot_format::{SnapshotHeader, DirectoryUnpacker};
+use super::{CopyTask, OnDisk, DirectoryLocation, OnDiskMachine};
 
 /// The commands, one after the other. It saves them and its mark in two files of a folder of its own.
 #[derive(Clone, Default)]
-struct Diary {
+struct FileBackedList {
     folder: PathBuf,
     text: Vec<u8>,
     /// Copies wait for this lock.
@@ -23,7 +23,7 @@ struct Diary {
     forgets: &'static str,
 }
 
-impl OnDisk for Diary {
+impl OnDisk for FileBackedList {
     fn open(&mut self, folder: &Path) -> Result<Option<String>, String> {
         self.folder = folder.join("pages");
         self.text = fs::read(self.folder.join("text")).unwrap_or_default();
@@ -46,8 +46,8 @@ impl OnDisk for Diary {
         fs::write(self.folder.join("mark"), mark).map_err(|error| error.to_string())
     }
 
-    fn copy(&mut self, folder: PathBuf) -> Copying {
-        let Diary { folder: from, gate, forgets, .. } = self.clone();
+    fn copy(&mut self, folder: PathBuf) -> CopyTask {
+        let FileBackedList { folder: from, gate, forgets, .. } = self.clone();
         Box::new(move || {
             let _passed = gate.lock();
             fs::create_dir(folder.join("pages")).unwrap();
@@ -59,14 +59,14 @@ impl OnDisk for Diary {
     }
 }
 
-fn start_with(diary: Diary, data_dir: &Path) -> Runner<Diary> {
-    let place = Place::default();
+fn start_with(diary: FileBackedList, data_dir: &Path) -> OnDiskMachine<FileBackedList> {
+    let place = DirectoryLocation::default();
     place.choose(data_dir, "diary");
-    Runner::new(diary, place)
+    OnDiskMachine::new(diary, place)
 }
 
-fn start(data_dir: &Path) -> Runner<Diary> {
-    start_with(Diary::default(), data_dir)
+fn start(data_dir: &Path) -> OnDiskMachine<FileBackedList> {
+    start_with(FileBackedList::default(), data_dir)
 }
 
 fn write(machine: &mut dyn StateMachine, text: &str) {
@@ -185,10 +185,10 @@ fn a_command_during_a_transfer_does_not_reach_the_folder_that_has_its_mark() {
 #[test]
 fn commands_go_on_while_the_copy_is_written() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let diary = Diary::default();
+    let diary = FileBackedList::default();
     let gate = diary.gate.clone();
     let machine = Box::new(start_with(diary, dirs[0].path()));
-    let mut beside = Beside::spawn(machine, Arc::default(), |_| {}).unwrap();
+    let mut beside = ThreadedMachine::spawn(machine, Arc::default(), |_| {}).unwrap();
     let closed = gate.lock();
     write(&mut beside, "frozen");
     beside.freeze();
@@ -212,10 +212,10 @@ fn pieces_do_not_pile_up_before_a_busy_thread() {
     let mut leader = start(dirs[0].path());
     write(&mut leader, &"long".repeat(1 << 20));
     let mut taken = snapshot(&mut leader).into_iter();
-    let diary = Diary::default();
+    let diary = FileBackedList::default();
     let gate = diary.gate.clone();
     let machine = Box::new(start_with(diary, dirs[1].path()));
-    let mut beside = Beside::spawn(machine, Arc::default(), |_| {}).unwrap();
+    let mut beside = ThreadedMachine::spawn(machine, Arc::default(), |_| {}).unwrap();
     // The first piece waits for this copy.
     let closed = gate.lock();
     beside.freeze();
@@ -230,7 +230,7 @@ fn pieces_do_not_pile_up_before_a_busy_thread() {
 #[test]
 fn a_copy_that_fails_costs_only_the_snapshot() {
     let dir = tempfile::tempdir().unwrap();
-    let diary = Diary::default();
+    let diary = FileBackedList::default();
     let gate = diary.gate.clone();
     let mut machine = start_with(diary, dir.path());
     let closed = gate.lock();
@@ -247,18 +247,18 @@ fn a_copy_that_fails_costs_only_the_snapshot() {
 #[test]
 fn a_copy_without_the_mark_is_reported() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let forgetful = Diary { forgets: "mark", ..Diary::default() };
+    let forgetful = FileBackedList { forgets: "mark", ..FileBackedList::default() };
     let taken = snapshot(&mut *forgetful.into_state_machine(dirs[0].path()));
-    let restore = || restore(&mut *Diary::default().into_state_machine(dirs[1].path()), &taken);
+    let restore = || restore(&mut *FileBackedList::default().into_state_machine(dirs[1].path()), &taken);
     let panic = std::panic::catch_unwind(std::panic::AssertUnwindSafe(restore)).unwrap_err();
     assert!(panic.downcast_ref::<String>().unwrap().contains("`open` returns no mark"));
 }
 
 #[test]
 fn without_a_data_directory_the_folder_goes_with_the_node() {
-    let mut machine = Runner::new(Diary::default(), Place::default());
+    let mut machine = OnDiskMachine::new(FileBackedList::default(), DirectoryLocation::default());
     write(&mut machine, "gone");
-    let head = Head::decode(&snapshot(&mut machine)[0]).unwrap();
+    let head = SnapshotHeader::decode(&snapshot(&mut machine)[0]).unwrap();
     let is_ours = |path: &PathBuf| {
         fs::read_to_string(path.join("current/pages/mark")).is_ok_and(|mark| mark == head.mark)
     };
@@ -272,7 +272,7 @@ fn without_a_data_directory_the_folder_goes_with_the_node() {
 #[test]
 fn the_pieces_keep_their_form() {
     let dir = tempfile::tempdir().unwrap();
-    let mut machine = Diary::default().into_state_machine(dir.path());
+    let mut machine = FileBackedList::default().into_state_machine(dir.path());
     write(&mut *machine, "text");
     let expected: [&[u8]; 7] = [
         b"\0folder\x01\x07\0\0\0\0\0\0\x0000000000000000000000000000000007",
@@ -295,7 +295,7 @@ fn other_pieces_are_refused() {
     fs::create_dir(&folder).unwrap();
     let absolute = format!("\x02{}/outside", dir.path().display());
     for piece in ["\x02../outside", "\x01../outside", &absolute, "\x03data before a file", "\x05", ""] {
-        Unpacker::new(folder.clone()).add(piece.as_bytes()).unwrap_err();
+        DirectoryUnpacker::new(folder.clone()).add(piece.as_bytes()).unwrap_err();
     }
     assert!(!dir.path().join("outside").exists());
 }

@@ -11,16 +11,16 @@ use crate::settings::config::{Config, Storage};
 
 /// A state machine whose commands wait as long as it is stuck.
 #[derive(Clone, Default)]
-struct Sticky(Arc<AtomicBool>);
+struct HangingMachine(Arc<AtomicBool>);
 
-impl Sticky {
+impl HangingMachine {
     fn machine(&self, has_thread: bool) -> Machine {
         let machine = Machine::new("sticky", self.clone());
         if has_thread { machine.on_its_own_thread() } else { machine }
     }
 }
 
-impl StateMachine for Sticky {
+impl StateMachine for HangingMachine {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         while self.0.load(SeqCst) {
             std::thread::sleep(Duration::from_millis(5));
@@ -40,7 +40,7 @@ fn briefly() -> Call<'static> {
 #[test]
 fn a_node_says_that_its_state_machine_hangs() {
     for has_thread in [true, false] {
-        let sticky = Sticky::default();
+        let sticky = HangingMachine::default();
         let config = Config::for_tests("a".parse().unwrap());
         let node = Node::start_with(config, sticky.machine(has_thread), patient()).unwrap();
         node.propose(Bytes::new(), patient()).unwrap();
@@ -61,9 +61,9 @@ fn a_node_says_that_its_state_machine_hangs() {
 #[test]
 fn a_leader_whose_state_machine_hangs_makes_way() {
     let dir = tempfile::tempdir().unwrap();
-    let machines = [(); 3].map(|()| Sticky::default());
+    let machines = [(); 3].map(|()| HangingMachine::default());
     let configs = cluster(&["a", "b", "c"], dir.path()).into_iter();
-    let start = |(config, sticky): (Config, &Sticky)| {
+    let start = |(config, sticky): (Config, &HangingMachine)| {
         let config = Config { storage: Storage::Ephemeral, ..config };
         Node::start_with(config, sticky.machine(true), patient()).unwrap()
     };

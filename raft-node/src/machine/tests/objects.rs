@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde_json::{Value as Json, json};
 use tokio::task::JoinSet;
 
-use super::{Sum, Tally, alone, cluster, patient, until};
+use super::{Sum, VersionedCounter, alone, cluster, patient, until};
 use crate::blocking::{Administration, AppClient, Call, Client, FailureCode, Node, Replicated, Store, Value};
 use crate::client::ClientConfig;
 use crate::machine::{Committed, Machine, StateMachine};
@@ -41,7 +41,7 @@ fn the_store_and_objects_keep_their_states_through_a_snapshot_and_a_restart() {
     let configs = cluster(&["a", "b", "c"], dir.path());
     let start = |config: &Config| {
         let machine =
-            Machine::from(Sum::default()).and(Tally::<1>::default()).and(Sum::default()).named("more");
+            Machine::from(Sum::default()).and(VersionedCounter::<1>::default()).and(Sum::default()).named("more");
         Replicated::<Sum>::start_with(config.clone(), machine).unwrap()
     };
     let mut sums: Vec<_> = configs.iter().map(start).collect();
@@ -49,7 +49,7 @@ fn the_store_and_objects_keep_their_states_through_a_snapshot_and_a_restart() {
         set(sums[0].node(), round);
         sums[0].propose(&1, patient()).unwrap().unwrap();
         sums[1].object_named::<Sum>("more").unwrap().propose(&10, patient()).unwrap().unwrap();
-        sums[2].object::<Tally<1>>().unwrap().propose(&super::Early::Add(100), patient()).unwrap();
+        sums[2].object::<VersionedCounter<1>>().unwrap().propose(&super::CommandV1::Add(100), patient()).unwrap();
         if round == 1 {
             sums[0].node().snapshot(patient()).unwrap();
         }
@@ -60,14 +60,14 @@ fn the_store_and_objects_keep_their_states_through_a_snapshot_and_a_restart() {
         assert_eq!(get(sum.node()), Value::Json("2".into()));
         assert_eq!(sum.query(&(), patient()).unwrap().0, 2);
         assert_eq!(sum.object_named::<Sum>("more").unwrap().query(&(), patient()).unwrap().0, 20);
-        assert_eq!(sum.object::<Tally<1>>().unwrap().query(&(), patient()).unwrap(), 200);
+        assert_eq!(sum.object::<VersionedCounter<1>>().unwrap().query(&(), patient()).unwrap(), 200);
     }
     let more = AppClient::<Sum>::new(client_of(&configs[0])).unwrap().on("more");
     assert_eq!(more.propose(&10, patient()).unwrap(), Ok(30));
     assert_eq!(more.query(&(), patient()).unwrap().0, 30);
-    let tally = AppClient::<Tally<1>>::new(client_of(&configs[0])).unwrap();
+    let tally = AppClient::<VersionedCounter<1>>::new(client_of(&configs[0])).unwrap();
     assert_eq!(tally.query(&(), patient()), Ok(200), "a client asks the object of its type");
-    tally.propose(&super::Early::Add(1), patient()).unwrap();
+    tally.propose(&super::CommandV1::Add(1), patient()).unwrap();
     assert_eq!(tally.query(&(), patient()), Ok(201));
     assert_eq!(tally.on("less").query(&(), patient()).unwrap_err().code, FailureCode::OtherStateMachine);
     let shown = status(sums[0].node());
@@ -147,11 +147,11 @@ fn objects_need_names_of_their_own_and_keep_their_kind() {
 
 /// Each command takes 200 ms, or longer while the gate is shut.
 #[derive(Clone, Default)]
-struct Gate {
+struct BlockingMachine {
     is_shut: Arc<AtomicBool>,
 }
 
-impl StateMachine for Gate {
+impl StateMachine for BlockingMachine {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         while self.is_shut.load(SeqCst) {
             std::thread::sleep(Duration::from_millis(5));
@@ -167,7 +167,7 @@ impl StateMachine for Gate {
 }
 
 /// Starts a node with the objects `gate` and `sum`.
-fn start_with_gate(config: Config, gate: &Gate) -> Node {
+fn start_with_gate(config: Config, gate: &BlockingMachine) -> Node {
     let machine = Machine::store().and(Machine::new("gate", gate.clone())).and(Sum::default());
     let node = Node::start_with(config, machine, patient()).unwrap();
     add(&node, "gate").unwrap();
@@ -180,7 +180,7 @@ fn waiting(node: &Node) -> u64 {
 
 #[test]
 fn an_object_that_hangs_uses_up_only_its_own_requests() {
-    let gate = Gate::default();
+    let gate = BlockingMachine::default();
     let mut config = Config::for_tests("a".parse().unwrap());
     config.limits.requests = 4;
     let node = start_with_gate(config, &gate);
@@ -201,7 +201,7 @@ fn an_object_that_hangs_uses_up_only_its_own_requests() {
 
 #[test]
 fn a_client_reaches_the_store_while_many_of_its_calls_wait_for_an_object() {
-    let gate = Gate::default();
+    let gate = BlockingMachine::default();
     let node = start_with_gate(Config::for_tests("a".parse().unwrap()), &gate);
     let client = Client::new(client_of(node.inner().config())).unwrap();
     set(&client, 1);
@@ -224,7 +224,7 @@ fn a_client_reaches_the_store_while_many_of_its_calls_wait_for_an_object() {
 
 #[tokio::test]
 async fn a_node_with_a_busy_object_is_well() {
-    let gate = Machine::new("gate", Gate::default()).on_its_own_thread();
+    let gate = Machine::new("gate", BlockingMachine::default()).on_its_own_thread();
     let node = crate::Node::start_with(Config::for_tests("a".parse().unwrap()), gate).unwrap();
     let options = || WriteOptions { timeout: Some(Duration::from_secs(20)), session: None };
     node.propose(Bytes::new(), options()).await.unwrap();

@@ -8,23 +8,23 @@ use crate::blocking::Node;
 use crate::machine::{Committed, Machine, StateMachine};
 use crate::settings::config::Config;
 
-const WAITS: Duration = Duration::from_millis(30);
+const TIMER_DELAY: Duration = Duration::from_millis(30);
 
 /// Rings once, some time after each command `set`.
 #[derive(Default)]
-struct Alarm {
+struct TimerMachine {
     now: Time,
     is_set: bool,
     due: Option<Time>,
     rang: u32,
 }
 
-impl StateMachine for Alarm {
+impl StateMachine for TimerMachine {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         for committed in batch {
             self.is_set = committed.command == "set";
             self.rang += u32::from(committed.command == "ring");
-            self.due = self.is_set.then(|| self.now + WAITS);
+            self.due = self.is_set.then(|| self.now + TIMER_DELAY);
         }
         vec![Bytes::new(); batch.len()]
     }
@@ -39,7 +39,7 @@ impl StateMachine for Alarm {
     }
 
     fn restart_timers(&mut self) {
-        self.due = self.is_set.then(|| self.now + WAITS);
+        self.due = self.is_set.then(|| self.now + TIMER_DELAY);
     }
 
     fn next_due(&self) -> Option<Time> {
@@ -54,14 +54,14 @@ impl StateMachine for Alarm {
 #[test]
 fn a_timer_of_a_state_machine_adds_its_command_to_the_log() {
     for has_thread in [false, true] {
-        let machine = Machine::new("alarm", Alarm::default());
+        let machine = Machine::new("alarm", TimerMachine::default());
         let machine = if has_thread { machine.on_its_own_thread() } else { machine };
         let node =
             Node::start_with(Config::for_tests(NodeId::new("a").unwrap()), machine, patient()).unwrap();
         for times in ["1", "2"] {
             node.propose(Bytes::from_static(b"set"), patient()).unwrap();
             until("it rings", || node.query(Bytes::new(), patient()).unwrap() == times);
-            std::thread::sleep(3 * WAITS);
+            std::thread::sleep(3 * TIMER_DELAY);
             assert_eq!(node.query(Bytes::new(), patient()).unwrap(), times);
         }
     }

@@ -2,18 +2,18 @@
 //!
 //! Clients show an access token. The tokens are a part of the replicated state (`raft_core::access`). One
 //! more is in a file that all nodes of a cluster have. Its owner may do everything, also create the other
-//! tokens. With the same file, nodes prove to each other that they are members (`badge`), unless they do so
+//! tokens. With the same file, nodes prove to each other that they are members (`node_tokens`), unless they do so
 //! with certificates.
 //!
-//! `gate` finds out who calls. `rights` says what a caller may do with the node.
+//! `authenticator` finds out who calls. `rights` says what a caller may do with the node.
 
-mod badge;
-mod gate;
-mod rights;
+mod node_tokens;
+mod authenticator;
+mod authorization;
 
-pub(crate) use badge::Badge;
-pub(crate) use gate::{Gate, Visitor};
-pub(crate) use rights::{Caller, Owner, name_of};
+pub(crate) use node_tokens::NodeTokens;
+pub(crate) use authenticator::{Authenticator, Authentication};
+pub(crate) use permissions::{Caller, TokenOwner, name_of};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -42,7 +42,7 @@ fn hash(token: &str) -> [u8; 32] {
 }
 
 /// Compares two hashes in a time that tells nothing about them.
-fn are_equal(one: &[u8; 32], other: &[u8; 32]) -> bool {
+fn constant_time_eq(one: &[u8; 32], other: &[u8; 32]) -> bool {
     one.iter().zip(other).fold(0, |difference, (one, other)| std::hint::black_box(difference | (one ^ other)))
         == 0
 }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use super::polling::{self, Polling};
 use crate::disk::Completion;
-use crate::node::Pace;
+use crate::node::LoopLatency;
 use crate::node::inbox::Input;
 
 /// A turn takes half of the requests under way, within these bounds. The followers then work on its entries
@@ -86,7 +86,7 @@ impl Intake {
     }
 
     /// Waits until something has arrived or the deadline has come.
-    pub(super) async fn wait(&mut self, deadline: Instant, after: LastTurn, pace: &Pace) {
+    pub(super) async fn wait(&mut self, deadline: Instant, after: LastTurn, pace: &LoopLatency) {
         let began = Instant::now();
         let LastTurn { has_messages, has_answers, open } = after;
         let is_active = has_messages || has_answers || open > 0;

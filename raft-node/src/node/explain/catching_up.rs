@@ -16,7 +16,7 @@ pub(super) fn members(replica: &Replica, known: &[Reason]) -> Vec<Reason> {
     let is_away = |id: &NodeId| away.clone().any(|reason| reason.node_id.as_ref() == Some(id));
     let reason = |(id, member): (&NodeId, &Member)| {
         let sent = sent(consensus, id);
-        // `contact::unreachable` explains those that were never started.
+        // `peer_reachability::unreachable` explains those that were never started.
         let is_to_vote = consensus.awaits_vote(id) && member.incarnation.is_some();
         let detail = match (is_to_vote, sent) {
             (true, None) => format!("{id} has no vote yet: it is still getting the data"),

@@ -49,7 +49,7 @@ pub(super) fn full_disk(node_id: &NodeId, health: &DiskHealth) -> Option<Reason>
 
 /// Returns what has to be done before a cluster whose leader's disk is full accepts writes. Only the leader
 /// knows which limit was reached.
-pub(in crate::node) fn room_needed(replica: &Replica) -> String {
+pub(in crate::node) fn disk_full_advice(replica: &Replica) -> String {
     if let Some(reason) = gone(replica.disk_health()) {
         return format!("{reason}. Do not stop the nodes: raft-server client why says how to save the data");
     }

@@ -10,23 +10,23 @@ use raft_core::types::{LogIndex, NodeId};
 use super::Reason;
 
 /// Advice for a node whose key-value store differs from that of the others.
-const STORE_DIFFERS: &str = "\
+const STORE_DIVERGED_ADVICE: &str = "\
     Start this node again: it rebuilds its state from its log, and no acknowledged write is lost. If \
     this happens again, suspect its memory or disk, and leave it stopped. If it happens while only \
     half of the members run, the other half may be wrong: start the missing members, and the \
     majority decides. If memory and disk are sound, this is a bug: report it with this message";
 
 /// Advice for a program whose copies of the state machine differ.
-const COPIES_DIFFER: &str = "\
+const OBJECT_DIVERGED_ADVICE: &str = "\
     Look for the cause in the program: did it change the object before its node had started, so that the \
     copies began in different states? Does a command use the time, random numbers, files or the order of a \
     set? Correct the program, and restart every node with it: each rebuilds its state from its log";
 
 /// How a command begins with which Python nodes compare their objects (`raft_py/_divergence.py`).
-const REPORT: &str = "command compare ";
+const COMPARISON_PREFIX: &str = "command compare ";
 
 /// How many entries before a difference are searched for a command.
-const NEAR: u64 = 64;
+const SEARCHED_ENTRIES: u64 = 64;
 
 /// Advice for a node whose state differs from that of the others. `machine` has the names of the program's
 /// own objects, whose code is a likelier cause than the computer.
@@ -35,16 +35,16 @@ pub(in crate::node) fn diverged_advice(
     replica: &Replica,
     found: &Divergence,
 ) -> String {
-    let Some(name) = machine else { return STORE_DIFFERS.to_owned() };
+    let Some(name) = machine else { return STORE_DIVERGED_ADVICE.to_owned() };
     let log = replica.consensus().log();
-    let first = LogIndex(found.index.0.saturating_sub(NEAR));
+    let first = LogIndex(found.index.0.saturating_sub(SEARCHED_ENTRIES));
     let mut last = String::new();
     let mut compared = String::new();
     for entry in log.range(first..=found.index) {
         let Payload::Command(command) = &entry.payload else { continue };
         let command = machine_command(&command.data).and_then(|command| object_command(&command));
         let Some(command) = command else { continue };
-        match command.strip_prefix(REPORT) {
+        match command.strip_prefix(COMPARISON_PREFIX) {
             // The second line is for nodes.
             Some(report) => {
                 let report = report.split("\\n").next().unwrap_or_default();
@@ -55,7 +55,7 @@ pub(in crate::node) fn diverged_advice(
     }
     format!(
         "All nodes apply the same commands, but their copies of {name} differ.{last}{compared} \
-         {COPIES_DIFFER}. If only this node fails again, suspect its hardware"
+         {OBJECT_DIVERGED_ADVICE}. If only this node fails again, suspect its hardware"
     )
 }
 
@@ -78,7 +78,7 @@ pub(super) fn diverged(node_id: &NodeId, reason: &str, advice: &str) -> Reason {
 /// Explains a state machine that differs from those of other nodes, although all have given the same answers.
 pub(super) fn copies_differ(node_id: &NodeId, complaint: &str) -> Reason {
     let detail = format!("This node's state machine reports: {complaint}");
-    Reason::about(node_id, "copies_differ", detail, format!("{COPIES_DIFFER}."))
+    Reason::about(node_id, "copies_differ", detail, format!("{OBJECT_DIVERGED_ADVICE}."))
 }
 
 /// Explains a follower whose state differs from the leader's. It stops serving once the leader tells it.

@@ -2,16 +2,16 @@
 
 use raft_core::kv::Store;
 
-use super::{Reason, Seen};
+use super::{Reason, NodeView};
 
 /// The alert `RaftNearLimit` begins at the same part of a limit.
-const NEAR: f64 = 0.8;
+const NEAR_LIMIT: f64 = 0.8;
 
 /// Names the limit on the store that clients have nearly reached.
-pub(super) fn store(seen: Seen<'_>) -> Option<Reason> {
-    let store = seen.replica.machine::<Store>()?;
-    let limits = seen.config.limits;
-    let is_near = |used: u64, most: u64| most > 0 && used as f64 > most as f64 * NEAR;
+pub(super) fn store(view: NodeView<'_>) -> Option<Reason> {
+    let store = view.replica.machine::<Store>()?;
+    let limits = view.config.limits;
+    let is_near = |used: u64, most: u64| most > 0 && used as f64 > most as f64 * NEAR_LIMIT;
     let keys = limits.keys as u64;
     let bytes = (limits.store_mib as u64) << 20;
     let detail = if is_near(store.keys(), keys) {

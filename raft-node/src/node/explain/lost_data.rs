@@ -14,7 +14,7 @@ pub(in crate::node) const WIPED_ADVICE: &str = "\
     directory back";
 
 /// Advice for a member whose disk went back in time.
-pub(in crate::node) const WENT_BACK_ADVICE: &str = "\
+pub(in crate::node) const ROLLBACK_ADVICE: &str = "\
     The member has forgotten votes and entries that the others count on. This happens if its machine \
     is restored from an image, or its data directory from a copy. While a majority of the voters \
     runs without it, you need to do nothing: it catches up and votes again. If the disks of a \
@@ -46,12 +46,12 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
             let detail = format!(
                 "This member came back with an earlier state of its disk: {peer} knows of later writes"
             );
-            ("went_back", detail, format!("{WENT_BACK_ADVICE}."))
+            ("went_back", detail, format!("{ROLLBACK_ADVICE}."))
         }
         (_, Some(Suspension::WentBack)) => {
             let detail =
                 "This member came back with an earlier state of its disk, and waits to be admitted again";
-            ("went_back", detail.to_owned(), format!("{WENT_BACK_ADVICE}."))
+            ("went_back", detail.to_owned(), format!("{ROLLBACK_ADVICE}."))
         }
         // `waiting` explains this.
         (Standing::Waiting { .. }, None) if consensus.is_waiting_to_be_added() => return None,
@@ -101,6 +101,6 @@ pub(super) fn went_back(consensus: &Consensus, peer: &NodeId) -> Option<Reason> 
     consensus.is_gone_back(peer).then(|| {
         let detail =
             format!("The disk of {peer} went back in time: it lacks writes that {peer} had acknowledged");
-        Reason::about(peer, "peer_went_back", detail, format!("{WENT_BACK_ADVICE}."))
+        Reason::about(peer, "peer_went_back", detail, format!("{ROLLBACK_ADVICE}."))
     })
 }

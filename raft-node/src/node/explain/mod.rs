@@ -8,11 +8,11 @@ mod failures;
 mod forks;
 mod limits;
 mod lost_data;
-mod machines;
+mod state_machines;
 mod membership;
 mod peers;
-mod releases;
-mod slow;
+mod mixed_versions;
+mod slow_writes;
 mod snapshots;
 #[cfg(test)]
 mod tests;
@@ -22,44 +22,44 @@ use raft_core::replica::Replica;
 use raft_core::types::{NodeId, Time};
 
 use super::availability::Unavailable;
-use super::vote_times::{self, VoteTimes};
-use super::{Explanation, Reason, contact, lost_majority};
+use super::vote_latency::{self, VoteLatencies};
+use super::{Explanation, Reason, peer_reachability, quorum_loss};
 use crate::api::figures::Figures;
-use crate::machine::Objects;
+use crate::machine::RunningObjects;
 use crate::network::tls::Door;
 use crate::node::transport::LinkStates;
 use crate::settings::config::Config;
 
-pub(super) use disks::{GONE_ADVICE, HUNG_ADVICE, room_needed};
+pub(super) use disks::{GONE_ADVICE, HUNG_ADVICE, disk_full_advice};
 pub(super) use failures::diverged_advice;
-pub(super) use lost_data::{WENT_BACK_ADVICE, WIPED_ADVICE};
+pub(super) use lost_data::{ROLLBACK_ADVICE, WIPED_ADVICE};
 pub(super) use snapshots::SNAPSHOT_ADVICE;
 
 /// What this node knows of itself and of the others.
 #[derive(Clone, Copy)]
-pub(super) struct Seen<'a> {
+pub(super) struct NodeView<'a> {
     pub config: &'a Config,
     pub replica: &'a Replica,
     pub states: &'a LinkStates,
-    pub votes: &'a VoteTimes,
+    pub votes: &'a VoteLatencies,
     pub figures: &'a Figures,
     pub now: Time,
     pub door: &'a Door,
-    pub objects: &'a Objects,
+    pub objects: &'a RunningObjects,
 }
 
 /// Lists everything that is wrong, the most important first: the summary quotes the first reason.
-pub(super) fn of(seen: Seen<'_>) -> Explanation {
-    let Seen { config, replica, states, votes, now, door, .. } = seen;
+pub(super) fn of(view: NodeView<'_>) -> Explanation {
+    let NodeView { config, replica, states, votes, now, door, .. } = view;
     let consensus = replica.consensus();
     let mut reasons = Vec::new();
-    reasons.extend(failure(seen));
+    reasons.extend(failure(view));
     reasons.extend(others(consensus).filter_map(|peer| forks::peer_forked(consensus, peer)));
     reasons.extend(forks::second_cluster(consensus));
-    let hung = machines::hung(&config.node_id, seen.objects);
+    let hung = state_machines::hung(&config.node_id, view.objects);
     let answers = hung.is_empty();
     reasons.extend(hung);
-    reasons.extend(machines::store_waits(seen));
+    reasons.extend(state_machines::store_waits(view));
     reasons.extend(disks::hung_disk(&config.node_id, replica.disk_health(), now));
     reasons.extend(disks::data_gone(&config.node_id, replica.disk_health()));
     let has_data = disks::gone(replica.disk_health()).is_none();
@@ -69,14 +69,14 @@ pub(super) fn of(seen: Seen<'_>) -> Explanation {
     }
     reasons.extend(certificates::refused(&config.node_id, door));
     reasons.extend(membership::removed(config, replica).or_else(|| lost_data::standing(config, replica)));
-    reasons.extend(lost_majority::majority(consensus));
+    reasons.extend(quorum_loss::majority(consensus));
     reasons.extend(membership::waiting(config, consensus));
     reasons.extend(forks::alone_with_join(config, consensus));
     reasons.extend(peers::duplicate(&config.node_id, states));
     // The advice for a fork replaces all other advice about that peer.
     for peer in others(consensus).filter(|peer| !consensus.has_forked_from(peer)) {
         reasons.extend(lost_data::went_back(consensus, peer));
-        reasons.extend(contact::unreachable(config, consensus, peer, states));
+        reasons.extend(peer_reachability::unreachable(config, consensus, peer, states));
         // If this node is not a member, the refusals of its peers add nothing.
         let refusal = consensus.admission().refusals().get(peer).filter(|_| consensus.removed().is_none());
         reasons.extend(refusal.and_then(|refusal| peers::unwelcome(config, consensus, peer, refusal)));
@@ -86,18 +86,18 @@ pub(super) fn of(seen: Seen<'_>) -> Explanation {
             let differing = replica.differing_peers();
             reasons.extend(differing.into_iter().map(|(peer, index)| failures::peer_diverged(&peer, index)));
             reasons.extend(
-                others(consensus).filter_map(|peer| contact::silent_follower(consensus, peer, states, now)),
+                others(consensus).filter_map(|peer| peer_reachability::silent_follower(consensus, peer, states, now)),
             );
             reasons.extend(peers::lagging(replica, now));
         }
         None if consensus.leader().is_none() => {
             let late = votes.late(consensus.timing());
-            reasons.extend(vote_times::explain(&late, consensus.timing()));
+            reasons.extend(vote_latency::explain(&late, consensus.timing()));
             reasons.extend(
                 consensus.vote_refusals().iter().map(|(peer, refusal)| peers::refused(peer, refusal)),
             );
             let others = others(consensus).filter(|peer| !late.contains_key(peer));
-            reasons.extend(others.filter_map(|peer| contact::silent_voter(consensus, peer, states)));
+            reasons.extend(others.filter_map(|peer| peer_reachability::silent_voter(consensus, peer, states)));
         }
         None => {}
     }
@@ -106,19 +106,19 @@ pub(super) fn of(seen: Seen<'_>) -> Explanation {
         reasons.extend(catching_up::own(&config.node_id, replica));
         reasons.extend(catching_up::members(replica, &reasons));
     }
-    let complaints = seen.objects.iter().filter_map(|object| object.complaint.get());
+    let complaints = view.objects.iter().filter_map(|object| object.complaint.get());
     reasons.extend(complaints.map(|complaint| failures::copies_differ(&config.node_id, &complaint)));
-    reasons.extend(slow::writes(seen));
-    reasons.extend(limits::store(seen));
+    reasons.extend(slow_writes::writes(view));
+    reasons.extend(limits::store(view));
     reasons.extend(certificates::expires(&config.node_id, door));
-    reasons.extend(releases::mixed_levels(consensus));
-    reasons.extend(machines::unused(seen));
+    reasons.extend(mixed_versions::mixed_levels(consensus));
+    reasons.extend(state_machines::unused(view));
     let takes_part = consensus.leader().is_some() && !consensus.awaits_its_vote();
     let ok = replica.failed().is_none() && takes_part && answers && Unavailable::of(replica).is_none();
     Explanation { ok, summary: summary(config, consensus, &reasons), reasons }
 }
 
-fn failure(Seen { config, replica, objects, .. }: Seen<'_>) -> Option<Reason> {
+fn failure(NodeView { config, replica, objects, .. }: NodeView<'_>) -> Option<Reason> {
     let reason = replica.failed()?;
     Some(match replica.diverged() {
         Some(found) => {
@@ -141,8 +141,8 @@ fn summary(config: &Config, consensus: &Consensus, reasons: &[Reason]) -> String
 
 /// Explains a node whose thread does not answer: it has ended, because the node has failed or was told to
 /// stop, or it runs a call of an object that hangs.
-pub(super) fn of_silent(node_id: &NodeId, failure: Option<&str>, objects: &Objects) -> Explanation {
-    let hung = machines::hung(node_id, objects).into_iter().next();
+pub(super) fn of_unresponsive(node_id: &NodeId, failure: Option<&str>, objects: &RunningObjects) -> Explanation {
+    let hung = state_machines::hung(node_id, objects).into_iter().next();
     let reason = match failure {
         Some(reason) => failures::failed(node_id, reason),
         None => hung.unwrap_or_else(|| failures::stopping(node_id)),

@@ -8,11 +8,11 @@ use raft_core::types::{NodeId, Time};
 
 use super::Reason;
 use crate::node::transport::{Duplicate, LinkStates};
-use crate::node::{lost_majority, members, status};
+use crate::node::{quorum_loss, members, status};
 use crate::settings::config::Config;
 
 /// A follower that is this many entries behind is mentioned.
-const LAGGING: u64 = 10_000;
+const LAG_THRESHOLD: u64 = 10_000;
 
 /// Explains that another process uses this data directory or a copy of it.
 pub(super) fn duplicate(node_id: &NodeId, states: &LinkStates) -> Option<Reason> {
@@ -30,7 +30,7 @@ pub(super) fn unwelcome(
 ) -> Option<Reason> {
     let address = members::address_of(config, consensus.configuration(), peer);
     let advice = match refusal {
-        Refusal::Here { .. } if lost_majority::is_in_later_cluster(consensus, peer) => format!(
+        Refusal::Here { .. } if quorum_loss::is_in_later_cluster(consensus, peer) => format!(
             "{peer} belongs to a cluster with its new data directory, perhaps a recovered one. To add this \
              node to that cluster, start it with --join {address}."
         ),
@@ -79,7 +79,7 @@ pub(super) fn lagging(replica: &Replica, now: Time) -> Vec<Reason> {
     let Some(leadership) = consensus.leadership() else { return Vec::new() };
     let behind = |(id, progress): (&NodeId, &Progress)| {
         let behind = status::lag(consensus, progress);
-        (behind > LAGGING).then(|| {
+        (behind > LAG_THRESHOLD).then(|| {
             let ago = now.since(progress.last_contact).as_millis();
             let detail = format!("{id} is {behind} entries behind and was last heard {ago} ms ago");
             let advice =

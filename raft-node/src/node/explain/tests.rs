@@ -13,8 +13,8 @@ use raft_core::types::{Applied, ClusterId, Incarnation, Level, LogIndex, StateHa
 
 use super::*;
 use crate::api::figures::Figures;
-use crate::machine::Running;
-use crate::node::transport::Obstacle;
+use crate::machine::RunningObject;
+use crate::node::transport::ConnectFailureKind;
 
 fn id(name: &str) -> NodeId {
     NodeId::new(name).unwrap()
@@ -78,7 +78,7 @@ fn explained_without(links: &LinkStates, replica: &Replica) -> Explanation {
 fn explained_by(config: &Config, states: &LinkStates, figures: &Figures, replica: &Replica) -> Explanation {
     let mut config = config.clone();
     config.peers = [(id("a"), "h:1".into()), (id("b"), "h:2".into())].into();
-    explained_as(&config, states, figures, replica, &Objects::default())
+    explained_as(&config, states, figures, replica, &RunningObjects::default())
 }
 
 /// Explains a node that may have objects.
@@ -87,11 +87,11 @@ fn explained_as(
     states: &LinkStates,
     figures: &Figures,
     replica: &Replica,
-    objects: &Objects,
+    objects: &RunningObjects,
 ) -> Explanation {
-    let votes = &VoteTimes::default();
+    let votes = &VoteLatencies::default();
     let door = &Door::default();
-    of(Seen { config, replica, states, votes, figures, now: Time::ZERO, door, objects })
+    of(NodeView { config, replica, states, votes, figures, now: Time::ZERO, door, objects })
 }
 
 /// The configuration `a`, `b` and this one, as the log has it.
@@ -106,7 +106,7 @@ fn configuration_with(name: &str, member: Member) -> Payload {
 #[test]
 fn a_member_without_data_does_not_miss_those_who_have_left() {
     let links = LinkStates::default();
-    links.failed(&id("c"), "connection refused".to_owned(), Obstacle::Network);
+    links.failed(&id("c"), "connection refused".to_owned(), ConnectFailureKind::Network);
     // `d` has replaced `c`.
     let reasons_of = |present: [&str; 3], configuration_index: u64| {
         let hello = Hello {
@@ -141,7 +141,7 @@ fn a_node_that_was_never_added_can_join_even_if_a_newcomer_says_so() {
     config.peers = [("a", "h:1"), ("c", "h:3"), ("d", "h:4")].map(|(n, at)| (id(n), at.into())).into();
     let replica = receiving(&["a", "c", "d"], [Message::Hello(hello)]);
     let figures = Figures::new(Duration::ZERO);
-    let explanation = explained_as(&config, &LinkStates::default(), &figures, &replica, &Objects::default());
+    let explanation = explained_as(&config, &LinkStates::default(), &figures, &replica, &RunningObjects::default());
     let advice = &explanation.reasons[0].advice;
     assert!(advice.ends_with("start it again with --join h:3,h:4 instead of --peers."), "{advice}");
 }
@@ -201,10 +201,10 @@ fn a_program_whose_copies_differ_learns_the_object_the_call_and_likely_causes() 
 fn a_state_machine_that_complains_is_named_although_it_goes_on() {
     let config = Config::new(id("a"), 1);
     let replica = following([append(1, Payload::Noop)]);
-    let jobs = Running::new(Address::shared("jobs").unwrap(), 1, true);
+    let jobs = RunningObject::new(Address::shared("jobs").unwrap(), 1, true);
     jobs.complaint.set(Some("Jobs.last differs".to_owned()));
     let figures = Figures::new(Duration::ZERO);
-    let objects = Objects::new(vec![jobs.into()]);
+    let objects = RunningObjects::new(vec![jobs.into()]);
     let explanation = explained_as(&config, &LinkStates::default(), &figures, &replica, &objects);
     let reason = explanation.reasons.iter().find(|reason| reason.code == "copies_differ").unwrap();
     assert!(explanation.ok, "it goes on");
@@ -224,7 +224,7 @@ fn every_member_names_one_that_is_still_without_its_data() {
     let reasons = reasons_of(Promotion::Voter);
     assert_eq!((reasons[0].code, reasons[0].node_id.clone()), ("catching_up", Some(id("c"))), "{reasons:?}");
     assert_eq!(reasons_of(Promotion::No), [], "it stays a learner");
-    links.failed(&id("c"), "connection refused".to_owned(), Obstacle::Network);
+    links.failed(&id("c"), "connection refused".to_owned(), ConnectFailureKind::Network);
     let codes: Vec<_> = reasons_of(Promotion::Voter).iter().map(|reason| reason.code).collect();
     assert_eq!(codes, ["peer_unreachable"], "it gets no data while it is down");
 }

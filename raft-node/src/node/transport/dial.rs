@@ -17,14 +17,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
-use super::links::{End, LinkStates, Obstacle};
-use super::outage::Outage;
+use super::link_state::{RemotePeer, LinkStates, ConnectFailureKind};
+use super::outage_log::OutageLog;
 use super::{DUPLICATE_REASON, PATH, frame, header};
 use crate::api::protocol::NEEDS_TLS;
-use crate::machine::Introduction;
+use crate::machine::SupportedObjects;
 use crate::network::lookups::Unresolved;
 use crate::network::tls::{Connector, Stream, of_refusal};
-use crate::node::access::Badge;
+use crate::node::access::NodeTokens;
 use crate::node::inbox::Input;
 use crate::settings::config::{is_loopback, split_address};
 use crate::system::platform;
@@ -34,22 +34,22 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The connection is given up if the peer's kernel does not acknowledge data for this long. Otherwise, after
 /// a network partition, it could wait for the next retransmission although the network works again.
-const SILENCE: Duration = Duration::from_secs(2);
+const TCP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The first pause between attempts. It doubles with each failure, up to the longest.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_millis(400);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_millis(400);
 
 /// The longest pause for a peer on this machine. It is shorter than an election timeout, so that this node
 /// can tell a peer that has lost its disk of its cluster, before the peer founds another one.
-const LONGEST_PAUSE_HERE: Duration = Duration::from_millis(80);
+const MAX_LOOPBACK_BACKOFF: Duration = Duration::from_millis(80);
 
 /// Frames that are shorter than this are written together.
-const TOGETHER: usize = 16 << 10;
+const WRITE_BUFFER_BYTES: usize = 16 << 10;
 
 /// How a node introduces itself.
 #[derive(Clone, Debug)]
-pub(super) struct Caller {
+pub(super) struct LocalIdentity {
     pub(super) id: NodeId,
     /// The node's incarnation. When it changes, the node connects again.
     pub(super) incarnation: watch::Receiver<Incarnation>,
@@ -58,58 +58,58 @@ pub(super) struct Caller {
     /// The address at which others reach the node.
     pub(super) address: String,
     /// How the node proves without a certificate that it is a member.
-    pub(super) badge: Option<Arc<Badge>>,
+    pub(super) node_tokens: Option<Arc<NodeTokens>>,
 }
 
 /// Why a connection could not be opened.
 #[derive(Debug)]
-pub(crate) struct Refused {
+pub(crate) struct DialError {
     reason: String,
-    obstacle: Obstacle,
+    obstacle: ConnectFailureKind,
     /// Whether the peer does not believe that this node is a member.
     is_forbidden: bool,
 }
 
-impl Refused {
-    fn new(obstacle: Obstacle, reason: impl Into<String>) -> Refused {
-        Refused { reason: reason.into(), obstacle, is_forbidden: false }
+impl DialError {
+    fn new(obstacle: ConnectFailureKind, reason: impl Into<String>) -> DialError {
+        DialError { reason: reason.into(), obstacle, is_forbidden: false }
     }
 }
 
-impl From<String> for Refused {
-    fn from(reason: String) -> Refused {
-        Refused::new(Obstacle::Refusal, reason)
+impl From<String> for DialError {
+    fn from(reason: String) -> DialError {
+        DialError::new(ConnectFailureKind::Refusal, reason)
     }
 }
 
-impl From<&io::Error> for Refused {
-    fn from(error: &io::Error) -> Refused {
+impl From<&io::Error> for DialError {
+    fn from(error: &io::Error) -> DialError {
         // rustls uses this kind for all that it does not accept.
         let obstacle = match error.kind() {
-            _ if Unresolved::is_in(error) => Obstacle::Name,
-            ErrorKind::InvalidData => Obstacle::Tls,
-            _ => Obstacle::Network,
+            _ if Unresolved::is_in(error) => ConnectFailureKind::Name,
+            ErrorKind::InvalidData => ConnectFailureKind::Tls,
+            _ => ConnectFailureKind::Network,
         };
-        Refused::new(obstacle, describe(error))
+        DialError::new(obstacle, describe(error))
     }
 }
 
-impl From<hyper::Error> for Refused {
-    fn from(error: hyper::Error) -> Refused {
+impl From<hyper::Error> for DialError {
+    fn from(error: hyper::Error) -> DialError {
         // The peer checks this node's certificate after the handshake has ended on this side.
         if let Some(refusal) = of_refusal(&error) {
-            return Refused::new(Obstacle::Tls, refusal);
+            return DialError::new(ConnectFailureKind::Tls, refusal);
         }
         match error.source().and_then(|cause| cause.downcast_ref::<io::Error>()) {
             Some(cause) => cause.into(),
-            None => Refused::new(Obstacle::Network, error.to_string()),
+            None => DialError::new(ConnectFailureKind::Network, error.to_string()),
         }
     }
 }
 
 /// Keeps the connection to one peer open.
-pub(super) struct Dialler {
-    pub(super) caller: Caller,
+pub(super) struct PeerDialer {
+    pub(super) caller: LocalIdentity,
     pub(super) connector: Connector,
     pub(super) peer: NodeId,
     /// The peer's possible addresses. The dialler ends when the sender of this channel is dropped.
@@ -119,12 +119,12 @@ pub(super) struct Dialler {
     pub(super) queue: mpsc::Receiver<Vec<Bytes>>,
     /// The position of the token to use, in the token file.
     pub(super) token: usize,
-    pub(super) outage: Outage,
+    pub(super) outage: OutageLog,
 }
 
-impl Dialler {
+impl PeerDialer {
     pub(super) async fn run(mut self) {
-        let mut pause = FIRST_PAUSE;
+        let mut pause = INITIAL_BACKOFF;
         let mut turn = 0;
         while !self.inbox.is_closed() && self.addresses.has_changed().is_ok() {
             let address = {
@@ -133,17 +133,17 @@ impl Dialler {
             };
             let dialled = timeout(DIAL_TIMEOUT, self.dial(&address)).await;
             let dialled = dialled.unwrap_or_else(|_| {
-                Err(Refused::new(Obstacle::Network, format!("no answer within {DIAL_TIMEOUT:?}")))
+                Err(DialError::new(ConnectFailureKind::Network, format!("no answer within {DIAL_TIMEOUT:?}")))
             });
             let error = match dialled {
                 Ok((stream, end)) => {
-                    pause = FIRST_PAUSE;
+                    pause = INITIAL_BACKOFF;
                     if self.outage.ends() {
                         tracing::info!(peer = %self.peer, address, "connected to a peer again");
                     }
                     let reason = self.serve(stream, end).await;
                     self.outage.begins();
-                    Refused::new(Obstacle::Network, reason)
+                    DialError::new(ConnectFailureKind::Network, reason)
                 }
                 Err(error) if error.is_forbidden && self.has_next_token() => continue,
                 Err(error) => {
@@ -151,35 +151,35 @@ impl Dialler {
                     error
                 }
             };
-            let Refused { reason, obstacle, .. } = error;
+            let DialError { reason, obstacle, .. } = error;
             if self.states.failed(&self.peer, reason.clone(), obstacle) {
                 tracing::debug!(peer = %self.peer, address, reason, "no stream to a peer");
             }
-            if self.outage.is_to_be_told() {
+            if self.outage.should_log() {
                 tracing::warn!(peer = %self.peer, address, reason, "lost the connection to a peer");
             }
             sleep(pause).await;
             let is_here = split_address(&address).is_ok_and(|(host, _)| is_loopback(host));
-            pause = (pause * 2).min(if is_here { LONGEST_PAUSE_HERE } else { LONGEST_PAUSE });
+            pause = (pause * 2).min(if is_here { MAX_LOOPBACK_BACKOFF } else { MAX_BACKOFF });
         }
     }
 
     /// Turns to the next token of the file. Returns false once all had their turn: then the first one is
     /// next.
     fn has_next_token(&mut self) -> bool {
-        let count = self.caller.badge.as_ref().map_or(1, |badge| badge.tokens().count());
+        let count = self.caller.node_tokens.as_ref().map_or(1, |node_tokens| node_tokens.tokens().count());
         self.token = (self.token + 1) % count;
         self.token != 0
     }
 
-    async fn dial(&mut self, given: &str) -> Result<(Stream, End), Refused> {
+    async fn dial(&mut self, given: &str) -> Result<(Stream, RemotePeer), DialError> {
         self.caller.incarnation.mark_unchanged();
         let (stream, end) = dial(self.request(given)?, &self.connector, (&self.peer, given)).await?;
-        let end = End { token: self.token, ..end };
+        let end = RemotePeer { token: self.token, ..end };
         let level = end.level;
         let cluster = self.states.level();
         if level < cluster {
-            return Err(Refused::from(format!(
+            return Err(DialError::from(format!(
                 "it runs a release that understands levels up to {level}, and the cluster runs at level \
                  {cluster}: install the release of the other members on it"
             )));
@@ -191,17 +191,17 @@ impl Dialler {
     /// Creates the request that opens a connection.
     pub(super) fn request(&self, address: &str) -> Result<Request<Empty<Bytes>>, String> {
         let incarnation = *self.caller.incarnation.borrow();
-        let badge = self.caller.badge.as_deref().map(|badge| (badge, self.token));
-        let request = request(address, (&self.caller.id, incarnation), &self.peer, badge)
+        let node_tokens = self.caller.node_tokens.as_deref().map(|node_tokens| (node_tokens, self.token));
+        let request = request(address, (&self.caller.id, incarnation), &self.peer, node_tokens)
             .header(header::PROCESS, format!("{:016x}", self.caller.process))
             .header(header::ADDRESS, &self.caller.address);
         let mut request = request.body(Empty::new()).map_err(|error| error.to_string())?;
-        header::introduce(&Introduction::of(self.states.objects()), request.headers_mut());
+        header::introduce(&SupportedObjects::of(self.states.objects()), request.headers_mut());
         Ok(request)
     }
 
     /// Sends messages until the connection ends. Returns why it ended.
-    async fn serve(&mut self, stream: Stream, end: End) -> String {
+    async fn serve(&mut self, stream: Stream, end: RemotePeer) -> String {
         // Drop the messages that waited without a connection, because they are out of date.
         while self.queue.try_recv().is_ok() {}
         let level = end.level;
@@ -219,7 +219,7 @@ impl Dialler {
 
     async fn send_all(&mut self, stream: Stream) -> (String, bool) {
         let (mut reader, writer) = tokio::io::split(stream);
-        let mut writer = BufWriter::with_capacity(TOGETHER, writer);
+        let mut writer = BufWriter::with_capacity(WRITE_BUFFER_BYTES, writer);
         let mut unexpected = [0; 64];
         loop {
             let batch = tokio::select! {
@@ -231,7 +231,7 @@ impl Dialler {
                 read = reader.read(&mut unexpected) => match read {
                     Ok(0) => return ("the peer closed the connection".to_owned(), true),
                     Ok(_) => return ("the peer spoke out of turn".to_owned(), false),
-                    Err(error) => return (describe(&error), is_far_end(&error)),
+                    Err(error) => return (describe(&error), is_closed_by_peer(&error)),
                 },
             };
             let Some(batch) = batch else { return ("this node sends nothing more".to_owned(), false) };
@@ -242,7 +242,7 @@ impl Dialler {
                 if self.queue.is_empty() { writer.flush().await } else { Ok(()) }
             };
             if let Err(error) = written.await {
-                return (describe(&error), is_far_end(&error));
+                return (describe(&error), is_closed_by_peer(&error));
             }
         }
     }
@@ -254,11 +254,11 @@ pub(crate) fn request(
     address: &str,
     (from, incarnation): (&NodeId, Incarnation),
     to: &NodeId,
-    badge: Option<(&Badge, usize)>,
+    node_tokens: Option<(&NodeTokens, usize)>,
 ) -> hyper::http::request::Builder {
     let request = Request::get(PATH);
-    let request = match badge {
-        Some((badge, token)) => request.header(AUTHORIZATION, badge.prove(token, from, to)),
+    let request = match node_tokens {
+        Some((node_tokens, token)) => request.header(AUTHORIZATION, node_tokens.prove(token, from, to)),
         None => request,
     };
     request
@@ -278,10 +278,10 @@ pub(crate) async fn dial(
     request: Request<Empty<Bytes>>,
     connector: &Connector,
     (peer, given): (&NodeId, &str),
-) -> Result<(Stream, End), Refused> {
+) -> Result<(Stream, RemotePeer), DialError> {
     let (host, port) = split_address(given).map_err(|error| error.to_string())?;
-    let stream = connector.connect(host, port, Some(peer)).await.map_err(|error| Refused::from(&error))?;
-    configure(&stream).map_err(|error| Refused::from(&error))?;
+    let stream = connector.connect(host, port, Some(peer)).await.map_err(|error| DialError::from(&error))?;
+    configure(&stream).map_err(|error| DialError::from(&error))?;
     let (mut sender, connection) =
         hyper::client::conn::http1::Builder::new().writev(false).handshake(TokioIo::new(stream)).await?;
     let connection = tokio::spawn(connection.with_upgrades());
@@ -299,18 +299,18 @@ pub(crate) async fn dial(
     let objects = header::objects(headers);
     let upgraded = hyper::upgrade::on(response).await?;
     let parts = upgraded.downcast::<TokioIo<Stream>>().map_err(|_| "not a socket".to_owned())?;
-    Ok((parts.io.into_inner(), End { address: given.to_owned(), process, token: 0, level, objects }))
+    Ok((parts.io.into_inner(), RemotePeer { address: given.to_owned(), process, token: 0, level, objects }))
 }
 
 fn configure(stream: &Stream) -> io::Result<()> {
     let socket = SockRef::from(stream.socket());
-    let keepalive = TcpKeepalive::new().with_time(SILENCE).with_interval(SILENCE / 2).with_retries(2);
+    let keepalive = TcpKeepalive::new().with_time(TCP_TIMEOUT).with_interval(TCP_TIMEOUT / 2).with_retries(2);
     socket.set_tcp_keepalive(&keepalive)?;
-    platform::limit_silence(&socket, SILENCE)
+    platform::limit_silence(&socket, TCP_TIMEOUT)
 }
 
 /// Whether the error means that the peer's kernel closed the connection, as it does when the process dies.
-fn is_far_end(error: &io::Error) -> bool {
+fn is_closed_by_peer(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::UnexpectedEof)
 }
 
@@ -322,15 +322,15 @@ fn describe(error: &io::Error) -> String {
 }
 
 /// Returns the reason in the body of a refusal, or its status if there is none.
-fn refusal(status: StatusCode, body: &[u8]) -> Refused {
+fn refusal(status: StatusCode, body: &[u8]) -> DialError {
     let problem: Option<serde_json::Value> = serde_json::from_slice(body).ok();
     let field = |name: &str| problem.as_ref().and_then(|problem| problem.get(name)?.as_str());
     let reason = field("detail").map_or_else(|| format!("HTTP {status}"), ToOwned::to_owned);
     if reason == NEEDS_TLS {
-        return Refused::new(Obstacle::Tls, "it speaks TLS only, and this node does not use TLS");
+        return DialError::new(ConnectFailureKind::Tls, "it speaks TLS only, and this node does not use TLS");
     }
     let is_duplicate = field("reason") == Some(DUPLICATE_REASON);
-    let obstacle = if is_duplicate { Obstacle::Duplicate } else { Obstacle::Refusal };
+    let obstacle = if is_duplicate { ConnectFailureKind::Duplicate } else { ConnectFailureKind::Refusal };
     let is_forbidden = status == StatusCode::FORBIDDEN;
-    Refused { reason: format!("it refused: {reason}"), obstacle, is_forbidden }
+    DialError { reason: format!("it refused: {reason}"), obstacle, is_forbidden }
 }

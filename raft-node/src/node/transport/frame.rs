@@ -16,7 +16,7 @@ const MAX_LENGTH: usize = 32 << 20;
 
 /// How much memory to reserve at once for an announced message. The rest follows as data arrives, so that a
 /// header of eight bytes cannot claim 32 MiB.
-const RESERVED: usize = 1 << 20;
+const MAX_RESERVE_BYTES: usize = 1 << 20;
 
 /// Length and CRC-32C of the message, little-endian.
 const HEADER: usize = 8;
@@ -53,7 +53,7 @@ pub(crate) fn decode(received: &mut BytesMut) -> Result<Option<Message>, FrameEr
         return Err(FrameError::TooLong { length });
     }
     if received.len() < HEADER + length {
-        received.reserve((HEADER + length - received.len()).min(RESERVED));
+        received.reserve((HEADER + length - received.len()).min(MAX_RESERVE_BYTES));
         return Ok(None);
     }
     let body = &received[HEADER..HEADER + length];
@@ -110,7 +110,7 @@ mod tests {
         received.extend_from_slice(&[0; 4]);
         for _ in 0..3 {
             assert!(matches!(decode(&mut received), Ok(None)));
-            assert!(received.capacity() >= RESERVED && received.capacity() < 2 * RESERVED);
+            assert!(received.capacity() >= MAX_RESERVE_BYTES && received.capacity() < 2 * MAX_RESERVE_BYTES);
         }
     }
 

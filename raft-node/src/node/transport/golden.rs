@@ -22,9 +22,9 @@ use tokio::sync::{mpsc, watch};
 
 use self::files::{CONTENT, Files, Golden};
 use self::members::{incarnation, node};
-use super::dial::{Caller, Dialler};
-use super::links::LinkStates;
-use super::outage::Outage;
+use super::dial::{LocalIdentity, PeerDialer};
+use super::link_state::LinkStates;
+use super::outage_log::OutageLog;
 use super::{frame, header};
 use crate::network::tls::Connector;
 use crate::server::endpoints::accept;
@@ -41,14 +41,14 @@ const FIRST_HEADERS: [&str; 7] =
     ["host", "connection", "upgrade", header::VERSION, header::FROM, header::TO, header::INCARNATION];
 
 fn handshake() -> String {
-    let caller = Caller {
+    let caller = LocalIdentity {
         id: node(1),
         incarnation: watch::channel(incarnation(1)).1,
         process: 0x0123_4567_89ab_cdef,
         address: "10.0.0.1:12000".to_owned(),
-        badge: None,
+        node_tokens: None,
     };
-    let dialler = Dialler {
+    let dialer = PeerDialer {
         caller,
         connector: Connector::default(),
         peer: node(0),
@@ -57,9 +57,9 @@ fn handshake() -> String {
         inbox: mpsc::channel(1).0,
         queue: mpsc::channel(1).1,
         token: 0,
-        outage: Outage::default(),
+        outage: OutageLog::default(),
     };
-    let request = dialler.request("10.0.0.0:12000").expect("a request");
+    let request = dialer.request("10.0.0.0:12000").expect("a request");
     let mut head = format!("{} {}\n", request.method(), request.uri());
     for (name, value) in request.headers() {
         let _ = writeln!(head, "{name}: {}", value.to_str().expect("text"));

@@ -16,18 +16,18 @@ pub(crate) mod dial;
 pub(crate) mod frame;
 #[cfg(test)]
 mod golden;
-mod links;
-mod outage;
+mod link_state;
+mod outage_log;
 mod outgoing;
-mod streams;
+mod connections;
 
 use std::collections::BTreeMap;
 
 use raft_core::types::NodeId;
 
-pub(crate) use links::{Duplicate, End, LinkStates, Obstacle};
-pub(crate) use outgoing::Outgoing;
-pub(crate) use streams::Streams;
+pub(crate) use link_state::{Duplicate, RemotePeer, LinkStates, ConnectFailureKind};
+pub(crate) use outgoing::OutgoingQueues;
+pub(crate) use connections::PeerConnections;
 
 /// The addresses of each peer. A node tries them in turn until one answers.
 pub(crate) type Addresses = BTreeMap<NodeId, Vec<String>>;
@@ -43,7 +43,7 @@ pub(crate) mod header {
     use hyper::HeaderMap;
     use raft_core::types::Level;
 
-    use crate::machine::Introduction;
+    use crate::machine::SupportedObjects;
 
     /// The version of the format, a number.
     pub(crate) const VERSION: &str = "raft-version";
@@ -78,12 +78,12 @@ pub(crate) mod header {
     }
 
     /// The objects of the other side, according to its headers.
-    pub(crate) fn objects(headers: &HeaderMap) -> Introduction {
-        Introduction::parse(text(headers, MACHINE), text(headers, OBJECTS))
+    pub(crate) fn objects(headers: &HeaderMap) -> SupportedObjects {
+        SupportedObjects::parse(text(headers, MACHINE), text(headers, OBJECTS))
     }
 
     /// Adds the headers that name this node's objects.
-    pub(crate) fn introduce(objects: &Introduction, headers: &mut HeaderMap) {
+    pub(crate) fn introduce(objects: &SupportedObjects, headers: &mut HeaderMap) {
         let (founding, shared) = objects.texts();
         for (name, text) in [(MACHINE, founding), (OBJECTS, shared)] {
             if let Some(Ok(value)) = text.map(|text| text.parse()) {

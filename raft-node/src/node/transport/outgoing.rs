@@ -11,21 +11,21 @@ use tokio::sync::mpsc;
 use super::frame;
 
 /// The maximum number of batches that wait for one peer. Further ones are dropped, as a network might do.
-const QUEUE: usize = 1024;
+const MAX_QUEUED_BATCHES: usize = 1024;
 
 /// Room for the frame of a message without its entries. Most other messages fit into it, too.
-const SHORT: usize = 96;
+const FRAME_OVERHEAD: usize = 96;
 
 /// The queues of frames to the peers.
 #[derive(Debug, Default)]
-pub(crate) struct Outgoing {
-    queues: BTreeMap<NodeId, Queue>,
+pub(crate) struct OutgoingQueues {
+    queues: BTreeMap<NodeId, PeerQueue>,
     /// The frames of this turn that have entries. Followers that are up to date share them.
-    appends: Vec<(Append, Bytes)>,
+    appends: Vec<(AppendKey, Bytes)>,
 }
 
 #[derive(Debug)]
-struct Queue {
+struct PeerQueue {
     sender: mpsc::Sender<Vec<Bytes>>,
     /// The frames of this turn.
     batch: Vec<Bytes>,
@@ -33,7 +33,7 @@ struct Queue {
 
 /// Identifies an `AppendEntries` of this server. A leader never changes an entry in its term (paper §5.3).
 #[derive(Debug, PartialEq, Eq)]
-struct Append {
+struct AppendKey {
     term: Term,
     after: LogIndex,
     entries: usize,
@@ -41,10 +41,10 @@ struct Append {
     round: Round,
 }
 
-impl Append {
-    fn of(message: &AppendEntries) -> Append {
+impl AppendKey {
+    fn of(message: &AppendEntries) -> AppendKey {
         let AppendEntries { term, prev_log_index, prev_log_term: _, entries, leader_commit, round } = message;
-        Append {
+        AppendKey {
             term: *term,
             after: *prev_log_index,
             entries: entries.len(),
@@ -54,10 +54,10 @@ impl Append {
     }
 }
 
-impl Outgoing {
+impl OutgoingQueues {
     pub(crate) fn add(&mut self, peer: NodeId) -> mpsc::Receiver<Vec<Bytes>> {
-        let (sender, receiver) = mpsc::channel(QUEUE);
-        self.queues.insert(peer, Queue { sender, batch: Vec::new() });
+        let (sender, receiver) = mpsc::channel(MAX_QUEUED_BATCHES);
+        self.queues.insert(peer, PeerQueue { sender, batch: Vec::new() });
         receiver
     }
 
@@ -72,7 +72,7 @@ impl Outgoing {
             Message::AppendEntries(append) if !append.entries.is_empty() => append,
             _ => return queue.batch.push(encoded(message, 0)),
         };
-        let key = Append::of(append);
+        let key = AppendKey::of(append);
         if let Some((_, frame)) = self.appends.iter().find(|(known, _)| *known == key) {
             return queue.batch.push(frame.clone());
         }
@@ -96,7 +96,7 @@ impl Outgoing {
 
 /// Returns the frame of a message whose entries have about so many bytes.
 fn encoded(message: &Message, entry_bytes: usize) -> Bytes {
-    let mut frame = Vec::with_capacity(SHORT + entry_bytes);
+    let mut frame = Vec::with_capacity(FRAME_OVERHEAD + entry_bytes);
     frame::encode(message, &mut frame);
     frame.into()
 }
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn only_equal_messages_share_a_frame() {
-        let mut outgoing = Outgoing::default();
+        let mut outgoing = OutgoingQueues::default();
         let peers = ["a", "b"].map(|name| NodeId::new(name).unwrap());
         let mut queues = peers.clone().map(|peer| outgoing.add(peer));
         let differing_in = |field| append(std::array::from_fn(|at| 1 + u64::from(at == field)));

@@ -102,7 +102,7 @@ impl Dashboard {
 
     fn page(&self) -> Response {
         let members = match &self.node {
-            Some(node) if node.gate().needs_token() => return assets::page(Others::Unnamed),
+            Some(node) if node.authenticator().needs_token() => return assets::page(Others::Unnamed),
             Some(node) => node.members().members,
             None => Vec::new(),
         };

@@ -96,7 +96,7 @@ impl Source {
     /// Returns a channel that reports changes of the members.
     pub(crate) fn members(&self) -> Option<Receiver<Members>> {
         match self {
-            Source::Node(node) => Some(node.members_seen()),
+            Source::Node(node) => Some(node.subscribe_members()),
             Source::Client(_) => None,
         }
     }
@@ -116,7 +116,7 @@ fn of_node(node: &Node, told: &[Told]) -> Targets {
     // Before the node knows its log, these are the members that it was started with. Such an address may be a
     // stranger's, who gets no token in clear text.
     let may_get_token = known.configuration_index.0 > 0 || node.connector().has_tls();
-    let tokens = if may_get_token { node.gate().own_tokens() } else { Vec::new() };
+    let tokens = if may_get_token { node.authenticator().own_tokens() } else { Vec::new() };
     let target = |(id, address): Told| {
         let way = if id == own {
             Way::Own { node: node.clone(), address }

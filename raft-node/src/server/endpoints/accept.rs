@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::duplicate::other_process;
-use crate::machine::Introduction;
+use crate::machine::SupportedObjects;
 use crate::node::Node;
 use crate::node::inbox::Input;
 use crate::node::transport::header::{self, level, text};
@@ -45,7 +45,7 @@ pub(crate) async fn accept(request: Request<RequestBody>, node: &Node) -> Result
         return Err(problem);
     }
     if let Some(address) = text(request.headers(), header::DUPLICATE) {
-        if node.links().told_of_duplicate(address.to_owned()) {
+        if node.links().record_duplicate(address.to_owned()) {
             tracing::error!("{}", Duplicate::warning(&node.config().node_id, address));
         }
     } else if let Some(address) = other_process(request.headers(), &from, node).await {
@@ -59,7 +59,7 @@ pub(crate) async fn accept(request: Request<RequestBody>, node: &Node) -> Result
     if let Some(error) = node.failure() {
         return Err(error.into());
     }
-    let introduction = Introduction::of(node.objects());
+    let introduction = SupportedObjects::of(node.objects());
     let process = node.process();
     let inbox = node.inbox();
     let node = node.clone();
@@ -102,7 +102,7 @@ pub(super) fn check_member(
         if is_proven {
             return Ok(());
         }
-        node.gate().check_member(headers.get(AUTHORIZATION), from, &node.config().node_id)
+        node.authenticator().check_member(headers.get(AUTHORIZATION), from, &node.config().node_id)
     });
     checked.map_err(|why| Problem::new(Code::Forbidden, why))
 }

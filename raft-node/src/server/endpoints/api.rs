@@ -68,7 +68,7 @@ impl Api {
     /// Event streams end when `shutdown` becomes true.
     pub(super) fn new(node: Node, connections: Arc<Connections>, shutdown: Receiver<bool>) -> Api {
         let budgets = Budgets::new(node.config().limits.buffer_mib << 20);
-        let origins = Arc::new(Origins::of_node(node.config()).following(node.members_seen()));
+        let origins = Arc::new(Origins::of_node(node.config()).following(node.subscribe_members()));
         Api {
             etcd: Etcd::new(&node, &origins, &budgets),
             budgets,

@@ -118,7 +118,7 @@ async fn open_metrics(node: &Node, api: Option<&Api>, resident: Option<u64>) -> 
         requests: if let Some(api) = api { &api.answered } else { &Requests::new() },
         etcd_calls: &api.map(|api| api.etcd.tallies()).unwrap_or_default(),
         connections: api.map_or(0, |api| api.connections.open()),
-        watchers: node.watch_figures(),
+        watchers: node.watch_metrics(),
         backlog: node.backlog(),
         expires: node.door().expires(),
         is_refused: node.door().problem().is_some(),

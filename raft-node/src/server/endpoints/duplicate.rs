@@ -15,7 +15,7 @@ use raft_core::types::{Incarnation, NodeId};
 use tokio::time::timeout;
 
 use crate::node::Node;
-use crate::node::transport::{End, dial, header};
+use crate::node::transport::{RemotePeer, dial, header};
 
 /// How long the original process may take to answer. One that has moved or died does not answer at all.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -23,7 +23,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Returns the address of another running process with the caller's id, if there is one.
 pub(super) async fn other_process(headers: &HeaderMap, from: &NodeId, node: &Node) -> Option<String> {
     let caller = header::process(headers)?;
-    let End { address, process, token, .. } = node.links().of(from).end?;
+    let RemotePeer { address, process, token, .. } = node.links().of(from).end?;
     if process? == caller {
         return None;
     }
@@ -33,8 +33,8 @@ pub(super) async fn other_process(headers: &HeaderMap, from: &NodeId, node: &Nod
         .unwrap_or("an unknown address");
     // The incarnation does not matter, because this connection carries no messages.
     let own = (&node.config().node_id, Incarnation(0));
-    let badge = node.gate().badge().map(|badge| (&**badge, token));
-    let question = dial::request(&address, own, from, badge).header(header::DUPLICATE, copy);
+    let node_tokens = node.authenticator().node_tokens().map(|tokens| (&**tokens, token));
+    let question = dial::request(&address, own, from, node_tokens).header(header::DUPLICATE, copy);
     let question = question.body(Empty::<Bytes>::new()).ok()?;
     let answer = timeout(ANSWER_TIMEOUT, dial::dial(question, node.connector(), (from, &address))).await;
     let (_, end) = answer.ok()?.ok()?;

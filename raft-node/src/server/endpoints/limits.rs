@@ -25,7 +25,7 @@ impl Api {
     pub(super) fn limits(&self, status: &Status) -> Vec<Limit> {
         let limits = self.node.config().limits;
         let figures = self.node.figures();
-        let watchers = self.node.watch_figures();
+        let watchers = self.node.watch_metrics();
         let connections = &self.connections;
         let bounds = connections.bounds();
         let limit = |name, most: usize, used, refused| Limit { name, most: most as u64, used, refused };

@@ -6,14 +6,14 @@ use super::limits::{self, Limit};
 use super::requests::Requests;
 use super::scrape::{Scrape, sample};
 use crate::api::figures::Figures;
-use crate::node::watched::WatchFigures;
-use crate::node::{Pace, PeerStatus, Reason, Role, Status};
+use crate::node::watchers::WatchMetrics;
+use crate::node::{LoopLatency, PeerStatus, Reason, Role, Status};
 use crate::server::http::tally::Tally;
 
 /// What a scrape sees.
 pub(super) struct Observed<'a> {
     pub(super) status: &'a Status,
-    pub(super) pace: &'a Pace,
+    pub(super) pace: &'a LoopLatency,
     pub(super) figures: &'a Figures,
     pub(super) requests: &'a Requests,
     /// The paths of etcd's calls that were used, with their counts.
@@ -21,7 +21,7 @@ pub(super) struct Observed<'a> {
     pub(super) limits: &'a [Limit],
     /// Open connections.
     pub(super) connections: usize,
-    pub(super) watchers: WatchFigures,
+    pub(super) watchers: WatchMetrics,
     /// Requests and messages that wait for the event loop.
     pub(super) backlog: usize,
     /// When the node's certificate or its authority's expires, in seconds since 1970. `None` without TLS.
@@ -140,7 +140,7 @@ fn tell_of_problems(scrape: &mut Scrape, problems: &[Reason]) {
     scrape.gauges("problem", help, samples);
 }
 
-fn tell_of_watchers(scrape: &mut Scrape, watchers: WatchFigures) {
+fn tell_of_watchers(scrape: &mut Scrape, watchers: WatchMetrics) {
     scrape.counter("watch_events", "Revisions that watchers got", watchers.told);
     let help =
         "Watches that ended because the watcher was so slow that the store had forgotten its next change";
@@ -148,7 +148,7 @@ fn tell_of_watchers(scrape: &mut Scrape, watchers: WatchFigures) {
     scrape.gauge("watchers", "Those that watch the store of this node", watchers.open);
 }
 
-fn time_turns(scrape: &mut Scrape, pace: &Pace) {
+fn time_turns(scrape: &mut Scrape, pace: &LoopLatency) {
     let help = "The longest time that the replica's thread was busy with one turn, since the node started";
     scrape.seconds("longest_turn_seconds", help, pace.longest().as_secs_f64());
     let help = "The longest time that the replica's clock was kept waiting, since the node started";

@@ -75,7 +75,7 @@ pub(super) async fn tokens(asked: Asked<'_>) -> Answer {
         prefixes: token.prefixes.iter().map(|prefix| String::from_utf8_lossy(prefix)).collect(),
         revision: id.0.0,
     });
-    document(&Tokens { required: asked.node.gate().needs_token(), tokens: known.collect() })
+    document(&Tokens { required: asked.node.authenticator().needs_token(), tokens: known.collect() })
 }
 
 /// `POST /api/tokens`.

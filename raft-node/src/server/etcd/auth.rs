@@ -14,7 +14,7 @@ pub(super) async fn authenticate(
     call: &Call,
     request: AuthenticateRequest,
 ) -> Result<AuthenticateResponse, Error> {
-    if !call.node.gate().has_tokens() {
+    if !call.node.authenticator().has_tokens() {
         return Err(Error::AUTH_NOT_ENABLED);
     }
     match call.node.admit(Some(&bearer(request.password.as_bytes())), TokenRole::Read, false).await {
@@ -28,6 +28,6 @@ pub(super) async fn authenticate(
 
 /// Tells whether calls need a token.
 pub(super) async fn status(call: &Call, _: Empty) -> Result<AuthStatusResponse, Error> {
-    let enabled = call.node.gate().needs_token();
+    let enabled = call.node.authenticator().needs_token();
     Ok(AuthStatusResponse { header: call.origin().header(LogIndex::ZERO), enabled, auth_revision: 1 })
 }

@@ -30,7 +30,7 @@ pub(super) async fn time_to_live(
     let mut found = calls::lease_time_to_live(call, request).await?;
     let lease = LeaseId(found.id.cast_unsigned());
     if found.ttl >= 0
-        && let Some(left_ms) = call.node.leaders_times(lease, 1).await.get(&lease)
+        && let Some(left_ms) = call.node.leader_lease_ttls(lease, 1).await.get(&lease)
     {
         found.ttl = (left_ms / 1000).cast_signed();
     }

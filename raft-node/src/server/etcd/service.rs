@@ -64,7 +64,7 @@ impl Service {
 
     /// Returns the most bytes of a request in protobuf. The longest transaction fits.
     pub(super) fn longest_message(&self) -> usize {
-        self.node.longest_command() + OVERHEAD
+        self.node.max_command_bytes() + OVERHEAD
     }
 
     /// Returns what each response says about this node.

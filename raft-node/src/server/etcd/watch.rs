@@ -16,7 +16,7 @@ use super::call::{Call, ELECTION};
 use super::errors::in_etcd;
 use super::wire::{Duplex, Format};
 use crate::api::error::RequestError;
-use crate::node::watched::Bell;
+use crate::node::watchers::WatchNotifier;
 use crate::node::{Consistency, Watcher};
 
 /// How often a quiet watch reports its progress, if it asks for that. Kubernetes sets etcd to this time.
@@ -136,9 +136,9 @@ impl Watches {
     }
 
     async fn open(&mut self, id: i64, keys: Keys, since: LogIndex, previous: bool) -> Result<(), Error> {
-        let bell = Some(Bell { rings: self.rings.clone(), id });
+        let notifier = Some(WatchNotifier { sender: self.rings.clone(), id });
         let watcher =
-            self.call.node.watch_since(keys.clone(), since, previous, bell).await.map_err(in_etcd)?;
+            self.call.node.watch_since(keys.clone(), since, previous, notifier).await.map_err(in_etcd)?;
         self.sources.insert(id, Source { watcher, keys, previous, has_waited: false });
         Ok(())
     }
@@ -149,7 +149,7 @@ impl Watches {
         while let Some(id) = next {
             if let Some(Source { watcher, .. }) = self.sources.get_mut(&id) {
                 watcher.take_all().iter().for_each(|batch| self.stream.add(id, batch.events()));
-                if let Err(error) = watcher.go_on().await {
+                if let Err(error) = watcher.request_more().await {
                     Box::pin(self.ended(id, error)).await?;
                 }
             }

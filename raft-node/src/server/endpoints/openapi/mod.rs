@@ -87,9 +87,9 @@ mod tests {
     use super::*;
     use crate::api::figures::Figures;
     use crate::client;
-    use crate::node::watched::WatchFigures;
+    use crate::node::watchers::WatchMetrics;
     use crate::node::{
-        AppendOutcome, Explanation, MachineStatus, MemberStatus, Members, ObjectStatus, Pace, PeerStatus,
+        AppendOutcome, Explanation, MachineStatus, MemberStatus, Members, ObjectStatus, LoopLatency, PeerStatus,
         Reason, Role, Status,
     };
     use crate::server::endpoints::limits::Limit;
@@ -305,13 +305,13 @@ mod tests {
         let observed = Observed {
             resident: None,
             status: &status(),
-            pace: &Pace::new(),
+            pace: &LoopLatency::new(),
             figures: &figures,
             requests: &requests,
             etcd_calls: &[],
             limits: &[Limit { name: "keys", most: 0, used: 7, refused: 8 }],
             connections: 3,
-            watchers: WatchFigures::default(),
+            watchers: WatchMetrics::default(),
             backlog: 5,
             expires: Some(1_806_552_097),
             is_refused: true,

@@ -1,0 +1,122 @@
+//! Prevents forks while a descriptor is being opened and registered.
+
+use std::cell::Cell;
+use std::os::fd::{AsFd, AsRawFd};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::{descriptors, stdio};
+
+/// The number of descriptors that are being opened, or [`FORKING`].
+static ACTIVE_GUARDS: AtomicU32 = AtomicU32::new(0);
+const FORKING: u32 = u32::MAX;
+
+/// How often this process's ancestors have forked since they first watched their forks.
+static FORK_COUNT: AtomicU32 = AtomicU32::new(0);
+
+/// How long a fork and an opening wait for each other. If `open` hangs because of the disk, forks must still
+/// work.
+const WAIT_TIMEOUT: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_micros(50);
+
+thread_local! {
+    /// Whether this thread is forking and has closed the gate.
+    static IS_FORKING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Delays forks while a descriptor is opened and registered. Drop it right after that.
+#[derive(Debug)]
+pub struct ForkGuard {
+    counted: bool,
+}
+
+impl ForkGuard {
+    /// Waits until no fork is under way. What is opened next does not get the descriptor of standard input,
+    /// output or errors, even if the program has closed them.
+    #[must_use]
+    pub fn begin() -> ForkGuard {
+        install_fork_handlers();
+        stdio::reopen_closed_stdio();
+        let enter = || {
+            let entered = ACTIVE_GUARDS.fetch_update(Ordering::AcqRel, Ordering::Acquire, |guards| {
+                (guards != FORKING).then(|| guards + 1)
+            });
+            entered.is_ok()
+        };
+        ForkGuard { counted: wait_until(enter) }
+    }
+
+    /// Registers a socket, so that forked children close it.
+    pub fn note(&self, socket: &impl AsFd) {
+        let socket = socket.as_fd().as_raw_fd();
+        if let Some(cookie) = descriptors::cookie(socket) {
+            descriptors::register(socket, cookie);
+        }
+    }
+}
+
+impl Drop for ForkGuard {
+    fn drop(&mut self) {
+        if self.counted {
+            // In a child that was forked meanwhile, the count starts at 0 again.
+            let leave = |guards: u32| guards.checked_sub(1).filter(|_| guards != FORKING);
+            let _ = ACTIVE_GUARDS.fetch_update(Ordering::AcqRel, Ordering::Acquire, leave);
+        }
+    }
+}
+
+/// Tries until it succeeds or the time is up. Returns whether it succeeded.
+fn wait_until(done: impl Fn() -> bool) -> bool {
+    if done() {
+        return true;
+    }
+    let end = Instant::now() + WAIT_TIMEOUT;
+    while Instant::now() < end {
+        thread::sleep(POLL_INTERVAL);
+        if done() {
+            return true;
+        }
+    }
+    false
+}
+
+/// Returns a number that differs between a process and its forked children.
+pub(crate) fn fork_count() -> u32 {
+    FORK_COUNT.load(Ordering::Relaxed)
+}
+
+/// Registers the functions below, which the C library calls around each fork.
+pub(crate) fn install_fork_handlers() {
+    static INSTALLED: AtomicBool = AtomicBool::new(false);
+    // Do not use `Once`: if a child were forked while it runs, the child would wait for ever.
+    if !INSTALLED.load(Ordering::Relaxed) && !INSTALLED.swap(true, Ordering::Relaxed) {
+        // SAFETY: the functions exist as long as this library. If the library is unloaded, the C library
+        // removes them.
+        let failed = unsafe { libc::pthread_atfork(Some(prepare_fork), Some(after_fork_in_parent), Some(after_fork_in_child)) } != 0;
+        // If there was not enough memory, the next opening tries again.
+        INSTALLED.store(!failed, Ordering::Relaxed);
+    }
+}
+
+/// Runs in the parent before the fork. Waits until no descriptor is being opened, and delays further
+/// openings. If one opening hangs, this gives up, and others need not wait for it.
+unsafe extern "C" fn prepare_fork() {
+    let close = || ACTIVE_GUARDS.compare_exchange(0, FORKING, Ordering::AcqRel, Ordering::Acquire).is_ok();
+    IS_FORKING.set(wait_until(close));
+}
+
+/// Runs in the parent after the fork.
+unsafe extern "C" fn after_fork_in_parent() {
+    if IS_FORKING.replace(false) {
+        ACTIVE_GUARDS.store(0, Ordering::Release);
+    }
+}
+
+/// Runs in the child, which has only this thread.
+unsafe extern "C" fn after_fork_in_child() {
+    FORK_COUNT.fetch_add(1, Ordering::Relaxed);
+    descriptors::close_all();
+    IS_FORKING.set(false);
+    ACTIVE_GUARDS.store(0, Ordering::Release);
+}

@@ -1,0 +1,73 @@
+//! The list of descriptors that forked children close.
+
+use std::os::fd::RawFd;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The number of descriptors in a page of the list.
+const PAGE_LEN: usize = 4096;
+/// By default, a process on Linux can have at most 2^20 descriptors.
+const PAGE_COUNT: usize = (1 << 20) / PAGE_LEN;
+
+/// Contains 0, [`FILE`] or the cookie of a socket for each descriptor. Pages are created when they are
+/// needed.
+static REGISTRY: [OnceLock<Box<[AtomicU64]>>; PAGE_COUNT] = [const { OnceLock::new() }; PAGE_COUNT];
+
+/// Marks a file. Cookies start at 1 and increase.
+pub(crate) const FILE: u64 = u64::MAX;
+
+/// Adds an open descriptor.
+pub(crate) fn register(descriptor: RawFd, mark: u64) {
+    let Ok(number) = usize::try_from(descriptor) else { return };
+    if let Some(page) = REGISTRY.get(number / PAGE_LEN) {
+        let page = page.get_or_init(|| (0..PAGE_LEN).map(|_| AtomicU64::new(0)).collect());
+        page[number % PAGE_LEN].store(mark, Ordering::Release);
+    }
+}
+
+/// Removes a file. Returns whether the list contained it.
+pub(crate) fn unregister_file(descriptor: RawFd) -> bool {
+    let number = usize::try_from(descriptor).unwrap_or(usize::MAX);
+    let Some(page) = REGISTRY.get(number / PAGE_LEN) else { return true };
+    page.get().is_some_and(|page| {
+        page[number % PAGE_LEN].compare_exchange(FILE, 0, Ordering::AcqRel, Ordering::Acquire).is_ok()
+    })
+}
+
+/// Closes all registered descriptors. This runs in a forked child, so only async-signal-safe calls are
+/// allowed, and no locks.
+pub(crate) fn close_all() {
+    for (page, first) in REGISTRY.iter().zip((0..).step_by(PAGE_LEN)) {
+        let Some(page) = page.get() else { continue };
+        for (mark, descriptor) in page.iter().zip(first..) {
+            let mark = mark.swap(0, Ordering::AcqRel);
+            // A registered socket may have been closed long ago, and its number reused by the program.
+            if mark == FILE || mark != 0 && cookie(descriptor) == Some(mark) {
+                // SAFETY: the descriptor belongs to a node or client. Their threads do not exist in this
+                // process, and their handles close nothing here.
+                unsafe { libc::close(descriptor) };
+            }
+        }
+    }
+}
+
+/// Returns a number that the kernel gives to only one socket, or `None` if the descriptor is not a socket.
+#[cfg(target_os = "linux")]
+pub(crate) fn cookie(descriptor: RawFd) -> Option<u64> {
+    let mut cookie = 0_u64;
+    let mut size = size_of::<u64>() as libc::socklen_t;
+    // SAFETY: the kernel writes at most `size` bytes to `cookie`, and writes `size` itself. It accepts any
+    // descriptor.
+    let status = unsafe {
+        let cookie = &raw mut cookie;
+        let size = &raw mut size;
+        libc::getsockopt(descriptor, libc::SOL_SOCKET, libc::SO_COOKIE, cookie.cast(), size)
+    };
+    (status == 0 && cookie != 0).then_some(cookie)
+}
+
+/// Other systems cannot identify sockets, so forked children keep them open.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn cookie(_: RawFd) -> Option<u64> {
+    None
+}

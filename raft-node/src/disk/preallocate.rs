@@ -1,0 +1,161 @@
+//! Creates segments before they are needed, on a separate thread.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, Write as _};
+use std::sync::Arc;
+use std::sync::mpsc::Receiver;
+
+use bytes::Bytes;
+use raft_core::disk::FileName;
+use raft_fork::sync::{Condvar, Mutex};
+
+use super::data_dir::DataDir;
+use super::open_files::failure;
+use super::file_names::RESERVE_FILE;
+use super::permissions::create;
+use super::{DiskFailure, Operation};
+use crate::system::threads::JobThread;
+
+/// How many zeros are written and synced at once. A sync of the log may have to wait for that many.
+const CHUNK_BYTES: usize = 256 << 10;
+
+/// The thread that creates segments. Dropping it finishes all requests.
+pub(super) struct SegmentPreallocator {
+    thread: JobThread<Arc<PreallocationJob>>,
+    /// The last request for each file that no operation has waited for.
+    requested: BTreeMap<FileName, Arc<PreallocationJob>>,
+    /// The last request for the reserve.
+    reserve: Option<Arc<PreallocationJob>>,
+}
+
+struct PreallocationJob {
+    file: FileName,
+    size: u64,
+    head: Bytes,
+    outcome: Mutex<Option<Result<(), DiskFailure>>>,
+    done: Condvar,
+}
+
+impl SegmentPreallocator {
+    pub(super) fn spawn(dir: Arc<DataDir>) -> io::Result<SegmentPreallocator> {
+        let work = move |queue: Receiver<Arc<PreallocationJob>>| {
+            for job in queue {
+                let outcome = if job.file == RESERVE_FILE {
+                    let made = dir.create_reserve();
+                    made.map_err(|error| failure(&dir, RESERVE_FILE, Operation::Prepare, &error))
+                } else {
+                    prepare(&dir, &job.file, job.size, &job.head)
+                };
+                *job.outcome.lock() = Some(outcome);
+                job.done.notify_all();
+            }
+        };
+        let thread = JobThread::spawn("raft-disk-prepare", work)?;
+        Ok(SegmentPreallocator { thread, requested: BTreeMap::new(), reserve: None })
+    }
+
+    /// Requests a segment without waiting.
+    pub(super) fn request(&mut self, file: &FileName, size: u64, head: &Bytes) {
+        let job = Arc::new(PreallocationJob::new(file.clone(), size, head.clone()));
+        self.start(&job);
+        self.requested.insert(job.file.clone(), job);
+    }
+
+    /// Waits until a requested file exists. After a failure, the request stays: see [`SegmentPreallocator::retry_failed`].
+    pub(super) fn wait(&mut self, file: &str) -> Result<(), DiskFailure> {
+        let Some(job) = self.requested.get(file) else { return Ok(()) };
+        let outcome = job.wait();
+        if outcome.is_ok() {
+            self.requested.remove(file);
+        }
+        outcome
+    }
+
+    /// Returns the failure of a file for which there was no room.
+    pub(super) fn space_error(&self) -> Option<DiskFailure> {
+        self.requested.values().find_map(|job| job.disk_full_error())
+    }
+
+    /// Whether the thread is creating a file.
+    pub(super) fn is_busy(&self) -> bool {
+        self.requested.values().chain(&self.reserve).any(|job| job.outcome.lock().is_none())
+    }
+
+    /// Repeats the requests that failed.
+    pub(super) fn retry_failed(&self) {
+        for job in self.requested.values().filter(|job| job.has_failed()) {
+            *job.outcome.lock() = None;
+            self.start(job);
+        }
+    }
+
+    /// Requests the reserve without waiting.
+    pub(super) fn request_reserve(&mut self) {
+        let job = Arc::new(PreallocationJob::new(RESERVE_FILE.to_owned(), 0, Bytes::new()));
+        self.start(&job);
+        self.reserve = Some(job);
+    }
+
+    fn start(&self, job: &Arc<PreallocationJob>) {
+        if !self.thread.give(job.clone()) {
+            let error = "the thread that prepares segments has ended".to_owned();
+            let file = job.file.clone();
+            let operation = Operation::Prepare;
+            *job.outcome.lock() = Some(Err(DiskFailure { file, operation, error, disk_full: false }));
+        }
+    }
+}
+
+impl PreallocationJob {
+    fn new(file: FileName, size: u64, head: Bytes) -> PreallocationJob {
+        PreallocationJob { file, size, head, outcome: Mutex::new(None), done: Condvar::new() }
+    }
+
+    fn wait(&self) -> Result<(), DiskFailure> {
+        let mut outcome = self.outcome.lock();
+        loop {
+            if let Some(outcome) = &*outcome {
+                return outcome.clone();
+            }
+            self.done.wait(&mut outcome);
+        }
+    }
+
+    fn has_failed(&self) -> bool {
+        matches!(*self.outcome.lock(), Some(Err(_)))
+    }
+
+    fn disk_full_error(&self) -> Option<DiskFailure> {
+        let outcome = self.outcome.lock();
+        outcome.as_ref()?.as_ref().err().filter(|failure| failure.disk_full).cloned()
+    }
+}
+
+/// Creates a segment with `head`, followed by zeros. Writing the zeros allocates the blocks, so later writes
+/// need no more room. The file gets its name when it is durable.
+pub(super) fn prepare(dir: &DataDir, file: &str, size: u64, head: &[u8]) -> Result<(), DiskFailure> {
+    let made = write_zero_filled(dir, file, size, head);
+    made.map_err(|error| {
+        // Do not let the incomplete file take up room.
+        let _ = fs::remove_file(dir.unfinished(file));
+        failure(dir, file, Operation::Prepare, &error)
+    })
+}
+
+fn write_zero_filled(dir: &DataDir, name: &str, size: u64, head: &[u8]) -> io::Result<()> {
+    let unfinished = dir.unfinished(name);
+    let mut file = create(&unfinished)?;
+    file.write_all(head)?;
+    let zeros = vec![0; CHUNK_BYTES];
+    let mut length = head.len() as u64;
+    while length < size {
+        let piece = usize::try_from(size - length).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
+        file.write_all(&zeros[..piece])?;
+        file.sync_data()?;
+        length += piece as u64;
+    }
+    file.sync_all()?;
+    fs::rename(&unfinished, dir.file(name))?;
+    dir.sync_directory()
+}

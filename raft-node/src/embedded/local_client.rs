@@ -1,0 +1,219 @@
+//! The calls of a program on its own node. Each has a time limit, and each write has a number in a session.
+//! So a write is applied once, even if the node has to send it to several leaders (dissertation §6.3).
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use serde::Serialize;
+
+use crate::api::Request;
+use crate::api::error::RequestError;
+use crate::client::session::{Sessions, Ticket};
+use crate::failure::{Failure, FailureCode};
+use crate::node::{
+    ClientId, Consistency, Deleted, Item, Key, ListRequest, Node, ReadOptions, Sequence, SessionStep, Value,
+    WatchRequest, Watcher, WriteOptions, Written, within,
+};
+use crate::server::endpoints::local::Local;
+
+/// The longest time limit. Longer ones are reduced to it, so that clocks can represent the deadline.
+pub(crate) const LONGEST: Duration = Duration::from_secs(24 * 3600);
+/// How much longer than its deadline a call waits for the node's own answer.
+const DEADLINE_GRACE: Duration = Duration::from_secs(1);
+/// How often a write tries again with a new session because the cluster did not know the old one.
+const MAX_SESSION_ATTEMPTS: usize = 3;
+/// The number of keys in a page of a listing.
+const KEYS_PER_PAGE: u32 = 10_000;
+
+const NO_SESSION: &str = "no answer in time: the write was not begun";
+
+/// The options of a call. `None` means the node's default.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Options {
+    pub(crate) timeout: Option<Duration>,
+    pub(crate) consistency: Option<Consistency>,
+}
+
+impl Options {
+    /// Returns the time limit, or `default` if there is none.
+    pub(crate) fn time(self, default: Duration) -> Result<Duration, Failure> {
+        match self.timeout {
+            Some(Duration::ZERO) => Err(Failure::bad_request("the timeout is zero: it must be longer")),
+            timeout => Ok(timeout.unwrap_or(default).min(LONGEST)),
+        }
+    }
+
+    fn for_read(self, deadline: Instant) -> ReadOptions {
+        ReadOptions { consistency: self.consistency.unwrap_or_default(), timeout: Some(remaining(deadline)) }
+    }
+}
+
+/// A node with the sessions of its program. Clones share both.
+#[derive(Clone, Debug)]
+pub(crate) struct LocalClient {
+    node: Node,
+    sessions: Arc<Sessions>,
+}
+
+impl LocalClient {
+    pub(crate) fn new(node: Node) -> LocalClient {
+        LocalClient { node, sessions: Arc::default() }
+    }
+
+    pub(crate) fn node(&self) -> &Node {
+        &self.node
+    }
+
+    pub(crate) async fn propose(
+        &self,
+        on: Option<&str>,
+        command: Bytes,
+        options: Options,
+    ) -> Result<Bytes, Failure> {
+        self.node.object(on)?;
+        let applied = self.write(options, |write| self.node.propose_on(on, command.clone(), write)).await?;
+        Ok(applied.answer)
+    }
+
+    pub(crate) async fn query(
+        &self,
+        on: Option<&str>,
+        question: Bytes,
+        options: Options,
+    ) -> Result<Bytes, Failure> {
+        self.read(options, |read| self.node.query_on(on, question, read)).await
+    }
+
+    pub(crate) async fn set(&self, key: &str, value: Value, options: Options) -> Result<Written, Failure> {
+        let key = parse_key(key)?;
+        self.write(options, |write| self.node.set(key.clone(), value.clone(), write)).await
+    }
+
+    pub(crate) async fn get(&self, key: &str, options: Options) -> Result<Option<Item>, Failure> {
+        let key = parse_key(key)?;
+        self.read(options, |read| self.node.get(key, read)).await
+    }
+
+    pub(crate) async fn delete(&self, key: &str, options: Options) -> Result<Deleted, Failure> {
+        let key = parse_key(key)?;
+        self.write(options, |write| self.node.delete(key.clone(), write)).await
+    }
+
+    pub(crate) async fn keys(&self, prefix: &str, options: Options) -> Result<Vec<String>, Failure> {
+        let deadline = self.deadline(options)?;
+        let mut keys = Vec::new();
+        let mut after = None;
+        loop {
+            let request = ListRequest { prefix: prefix.to_owned(), after, limit: KEYS_PER_PAGE, values: false };
+            let list = self.node.list(request, options.for_read(deadline));
+            let page = with_deadline(deadline, FailureCode::Timeout, list).await??;
+            keys.extend(page.entries.into_iter().map(|(key, _)| String::from(key)));
+            if !page.more {
+                return Ok(keys);
+            }
+            after = keys.last().cloned();
+        }
+    }
+
+    pub(crate) async fn watch(&self, request: WatchRequest, options: Options) -> Result<Watcher, Failure> {
+        self.read(options, |read| self.node.watch_within(request, read.timeout)).await
+    }
+
+    /// Answers a request of the HTTP API.
+    pub(crate) async fn request(&self, request: Request<'_>, options: Options) -> Result<String, Failure> {
+        let node = &self.node;
+        let local = Local::new(request)?;
+        let answer = if local.is_numbered() {
+            let attempt = |write: WriteOptions| {
+                local.answer(node, Consistency::default(), write.timeout, write.session)
+            };
+            self.write(options, attempt).await?
+        } else {
+            let is_read = matches!(request, Request::Get { .. });
+            let late = if is_read { FailureCode::Timeout } else { FailureCode::OutcomeUnknown };
+            let deadline = self.deadline(options)?;
+            let read = options.for_read(deadline);
+            with_deadline(deadline, late, local.answer(node, read.consistency, read.timeout, None)).await??
+        };
+        String::from_utf8(answer).map_err(|error| Failure::new(FailureCode::Failed, error.to_string()))
+    }
+
+    /// Runs a request that changes nothing.
+    pub(crate) async fn read<T, F>(
+        &self,
+        options: Options,
+        read: impl FnOnce(ReadOptions) -> F,
+    ) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, RequestError>>,
+    {
+        let deadline = self.deadline(options)?;
+        Ok(with_deadline(deadline, FailureCode::Timeout, read(options.for_read(deadline))).await??)
+    }
+
+    /// Sends a write with a new number.
+    async fn write<T, F>(&self, options: Options, attempt: impl Fn(WriteOptions) -> F) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, RequestError>>,
+    {
+        let deadline = self.deadline(options)?;
+        for _ in 0..MAX_SESSION_ATTEMPTS {
+            let ticket = self.ticket(deadline).await?;
+            let sequence =
+                Sequence::Number { number: ticket.number(), answered_below: ticket.answered_below() };
+            let session = Some(SessionStep { client: client_id(ticket.client())?, sequence });
+            let work = attempt(WriteOptions { session, timeout: Some(remaining(deadline)) });
+            match with_deadline(deadline, FailureCode::OutcomeUnknown, work).await? {
+                Err(RequestError::SessionExpired) => self.sessions.forget(&ticket),
+                done => return done.map_err(Failure::from),
+            }
+        }
+        let detail = "the cluster forgets this node's session as soon as it is opened";
+        Err(Failure::new(FailureCode::Conflict, detail))
+    }
+
+    async fn ticket(&self, deadline: Instant) -> Result<Ticket, Failure> {
+        let ticket = self.sessions.begin(|name| Box::pin(self.open_session(name, deadline)));
+        let ticket = within(remaining(deadline + DEADLINE_GRACE), ticket).await;
+        ticket.unwrap_or_else(|| Err(Failure::new(FailureCode::Timeout, NO_SESSION)))
+    }
+
+    /// A failure does not leave the outcome of the write unknown, because the write has not been sent.
+    async fn open_session(&self, name: String, deadline: Instant) -> Result<(), Failure> {
+        let opened = self.node.open_session(client_id(&name)?, Some(remaining(deadline))).await;
+        opened.map_err(|error| match error {
+            RequestError::Unknown => Failure::new(FailureCode::Timeout, NO_SESSION),
+            RequestError::FailedMeanwhile { reason } => RequestError::Failed { reason }.into(),
+            error => Failure::from(error),
+        })
+    }
+
+    fn deadline(&self, options: Options) -> Result<Instant, Failure> {
+        Ok(Instant::now() + options.time(self.node.config().request_timeout)?)
+    }
+}
+
+/// Adds a time limit to `work`. The node's calls end at their own deadline, but this works even if the node
+/// does not respond.
+async fn with_deadline<T>(deadline: Instant, late: FailureCode, work: impl Future<Output = T>) -> Result<T, Failure> {
+    let done = within(remaining(deadline + DEADLINE_GRACE), work).await;
+    done.ok_or_else(|| Failure::new(late, "the node did not answer in time"))
+}
+
+fn remaining(deadline: Instant) -> Duration {
+    deadline.saturating_duration_since(Instant::now())
+}
+
+fn client_id(name: &str) -> Result<ClientId, Failure> {
+    ClientId::new(name.as_bytes()).map_err(|error| Failure::bad_request(error.to_string()))
+}
+
+pub(crate) fn parse_key(text: &str) -> Result<Key, Failure> {
+    Key::new(text).map_err(|error| Failure::bad_request(error.to_string()))
+}
+
+/// Returns a report in JSON.
+pub(crate) fn document(report: &impl Serialize) -> Result<String, Failure> {
+    serde_json::to_string(report).map_err(|error| Failure::new(FailureCode::Failed, error.to_string()))
+}

@@ -1,0 +1,125 @@
+//! Checks what a node is to replicate, and prepares it for the replica.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use raft_core::access::machine_command;
+use raft_core::entry::Payload;
+use raft_core::log::Recovered;
+use raft_core::parts::{self, Parts, is_of_founding};
+use raft_core::state_machine::StateMachine;
+use raft_core::types::{Level, LogIndex};
+
+use super::threaded::ThreadedMachine;
+use super::guarded::GuardedMachine;
+use super::running_objects::{RunningObjects, RunningObject};
+use super::{Machine, Object, MachineEvent, watchdog};
+use crate::settings::config::Storage;
+
+/// The most objects of a node. Their names have to fit into the head of a request.
+const MAX_OBJECTS: usize = 256;
+
+/// The store, and the objects beside it.
+pub(crate) struct MachineSet {
+    store: Box<dyn StateMachine>,
+    objects: Vec<Object>,
+}
+
+impl MachineSet {
+    pub(crate) fn new(store: impl StateMachine + 'static, machine: Machine) -> MachineSet {
+        MachineSet { store: Box::new(store), objects: machine.objects }
+    }
+
+    /// Checks the names and versions.
+    ///
+    /// # Errors
+    /// Why one of them is invalid.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let count = self.objects.len();
+        if count > MAX_OBJECTS {
+            return Err(format!(
+                "the node would have {count} objects, and at most {MAX_OBJECTS} are possible: keep many \
+                 similar things in one object"
+            ));
+        }
+        let mut names = BTreeSet::new();
+        for object in &self.objects {
+            let name = &object.name;
+            object.address().map_err(|invalid| invalid.to_string())?;
+            if object.version == 0 {
+                return Err(format!("the version of the state machine {name} is 0: versions begin with 1"));
+            }
+            if !names.insert(name) {
+                return Err(format!("two objects are named {name}: give each a name of its own"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that a log was begun with a founding object if this node has one, and only then. The replica
+    /// compares the names, and stops if it lacks an object.
+    ///
+    /// # Errors
+    /// What the log belongs to, and what to do.
+    pub(crate) fn check_log(&self, log: &Recovered) -> Result<(), String> {
+        let first = log.entries.iter().find_map(|entry| match &entry.payload {
+            Payload::Command(command) => machine_command(&command.data),
+            _ => None,
+        });
+        let Some(is_own) = first.map(|command| is_of_founding(&command)) else { return Ok(()) };
+        // Later parts of a log can begin with a command of any part.
+        let is_conclusive = log.base.index == LogIndex::ZERO || log.level < Level::RIGHTS;
+        match self.objects.iter().find(|object| object.is_founding) {
+            None if is_own => Err(
+                "the data directory belongs to a state machine of somebody's own, and this node would run \
+                 the key-value store: start the program that it belongs to, or choose another data directory"
+                    .to_owned(),
+            ),
+            Some(Object { name, .. }) if !is_own && is_conclusive => Err(format!(
+                "the data directory belongs to the key-value store, and this node would run the state \
+                 machine {name}: add it as a shared object, or choose another data directory"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Tells the objects on disk where their folders are.
+    pub(crate) fn place_in(&self, storage: &Storage) {
+        if let Storage::Directory(data_dir) = storage {
+            self.objects.iter().for_each(|object| object.place.choose(data_dir, &object.name));
+        }
+    }
+
+    /// Starts the objects' threads. `notify` wakes the event loop.
+    pub(crate) fn build(
+        self,
+        notify: impl Fn(MachineEvent) + Send + Sync + 'static,
+    ) -> io::Result<(Parts, Arc<RunningObjects>)> {
+        let mut parts = Parts::new(self.store);
+        if self.objects.is_empty() {
+            return Ok((parts, Arc::default()));
+        }
+        let all = self.objects.iter().map(running).collect::<io::Result<Vec<_>>>()?;
+        let notify = Arc::new(notify);
+        let wake = Arc::clone(&notify);
+        let watchdog = Arc::new(watchdog::spawn_watchdog(all.clone(), move || wake(MachineEvent::Ready))?);
+        for (object, running) in self.objects.into_iter().zip(&all) {
+            let guarded = GuardedMachine::new(object.machine, Arc::clone(running), Arc::clone(&watchdog));
+            let mut machine: Box<dyn StateMachine> = Box::new(guarded);
+            if let Some(queries) = running.queries.clone() {
+                let notify = Arc::clone(&notify);
+                machine = Box::new(ThreadedMachine::spawn(machine, queries, move |event| notify(event))?);
+            }
+            let address = running.address.clone();
+            parts = parts.with(parts::Object { address, version: object.version, machine });
+        }
+        Ok((parts, Arc::new(RunningObjects::new(all))))
+    }
+}
+
+fn running(object: &Object) -> io::Result<Arc<RunningObject>> {
+    let address = object.address().map_err(io::Error::other)?;
+    let running = RunningObject::new(address, object.version, object.has_thread);
+    Ok(Arc::new(running.with(object.app, object.complaint.clone())))
+}

@@ -1,0 +1,188 @@
+//! The pieces of a snapshot of a folder. Neither direction holds more than one piece in memory.
+//!
+//! ```text
+//! head     "\0folder\x01" · index of the last command u64 (little-endian) · mark
+//! folder   1 · path        for each folder, before all that is in it
+//! file     2 · path        for each file
+//! data     3 · bytes       of the last file, any number of times
+//! end      4
+//! ```
+
+use std::ffi::OsStr;
+use std::fs;
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Component, Path, PathBuf};
+
+use bytes::Bytes;
+use raft_core::types::LogIndex;
+use raft_fork::File;
+
+use super::folders::remove_or_warn;
+use crate::disk::permissions;
+
+const MAGIC: &[u8] = b"\0folder\x01";
+const FOLDER: u8 = 1;
+const FILE: u8 = 2;
+const DATA: u8 = 3;
+const END: u8 = 4;
+
+/// The most bytes of a file in one piece. Pieces take turns with batches of commands, so small ones would
+/// make the snapshots of a busy node slow.
+const DATA_BYTES: usize = 256 << 10;
+
+/// A file is synced after this many bytes, so that the last sync is short: the node waits for that one.
+const SYNC_BYTES: usize = 4 << 20;
+
+/// The first piece.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct SnapshotHeader {
+    /// The log index of the last command in the state; 0 if there was none.
+    pub(super) applied: LogIndex,
+    pub(super) mark: String,
+}
+
+impl SnapshotHeader {
+    pub(super) fn encode(&self) -> Bytes {
+        [MAGIC, &self.applied.0.to_le_bytes(), self.mark.as_bytes()].concat().into()
+    }
+
+    pub(super) fn decode(piece: &[u8]) -> Option<SnapshotHeader> {
+        let (applied, mark) = piece.strip_prefix(MAGIC)?.split_first_chunk()?;
+        let mark = std::str::from_utf8(mark).ok()?.to_owned();
+        Some(SnapshotHeader { applied: LogIndex(u64::from_le_bytes(*applied)), mark })
+    }
+}
+
+/// Turns a folder into pieces. Dropping it removes the folder.
+pub(super) struct DirectoryPacker {
+    folder: PathBuf,
+    /// The pieces without data that are still to come, the next one last.
+    entries: Vec<Bytes>,
+    file: Option<File>,
+}
+
+impl DirectoryPacker {
+    /// Takes over a folder. Its files may come later, until [`DirectoryPacker::list`].
+    pub(super) fn new(folder: PathBuf) -> DirectoryPacker {
+        DirectoryPacker { folder, entries: Vec::new(), file: None }
+    }
+
+    /// Finds all files.
+    pub(super) fn list(&mut self) -> io::Result<()> {
+        self.list_below(Path::new(""))?;
+        if self.entries.is_empty() {
+            return Err(io::Error::other("`copy` has written nothing to its folder"));
+        }
+        self.entries.push(Bytes::from_static(&[END]));
+        self.entries.reverse();
+        Ok(())
+    }
+
+    fn list_below(&mut self, below: &Path) -> io::Result<()> {
+        let mut found = fs::read_dir(self.folder.join(below))?.collect::<io::Result<Vec<_>>>()?;
+        found.sort_by_key(fs::DirEntry::file_name);
+        for entry in found {
+            let path = below.join(entry.file_name());
+            let kind = match entry.file_type()? {
+                kind if kind.is_dir() => FOLDER,
+                kind if kind.is_file() => FILE,
+                _ => return Err(io::Error::other(format!("{path:?} is neither a file nor a folder"))),
+            };
+            self.entries.push([&[kind], path.as_os_str().as_bytes()].concat().into());
+            if kind == FOLDER {
+                self.list_below(&path)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the next piece, or `None` after the last one.
+    pub(super) fn next_piece(&mut self) -> io::Result<Option<Bytes>> {
+        if let Some(file) = &mut self.file {
+            let mut piece = Vec::with_capacity(1 + DATA_BYTES);
+            piece.push(DATA);
+            if file.take(DATA_BYTES as u64).read_to_end(&mut piece)? > 0 {
+                return Ok(Some(piece.into()));
+            }
+        }
+        let entry = self.entries.pop();
+        self.file = match entry.as_deref() {
+            Some([FILE, path @ ..]) => Some(File::open(self.folder.join(OsStr::from_bytes(path)))?),
+            _ => None,
+        };
+        Ok(entry)
+    }
+}
+
+impl Drop for DirectoryPacker {
+    fn drop(&mut self) {
+        remove_or_warn(&self.folder);
+    }
+}
+
+/// Turns the pieces after the head into a folder.
+pub(super) struct DirectoryUnpacker {
+    /// The folder itself, and then those in it.
+    folders: Vec<PathBuf>,
+    file: Option<File>,
+    unsynced: usize,
+    is_complete: bool,
+}
+
+impl DirectoryUnpacker {
+    /// Begins to fill an empty folder.
+    pub(super) fn new(folder: PathBuf) -> DirectoryUnpacker {
+        DirectoryUnpacker { folders: vec![folder], file: None, unsynced: 0, is_complete: false }
+    }
+
+    /// Whether all files are there, and durable.
+    pub(super) fn is_complete(&self) -> bool {
+        self.is_complete
+    }
+
+    pub(super) fn add(&mut self, piece: &[u8]) -> io::Result<()> {
+        match (piece, &mut self.file) {
+            _ if self.is_complete => return Err(io::Error::other("a piece follows the last one")),
+            ([DATA, data @ ..], Some(file)) => {
+                file.write_all(data)?;
+                self.unsynced += data.len();
+                if self.unsynced >= SYNC_BYTES {
+                    self.unsynced = 0;
+                    file.sync_data()?;
+                }
+            }
+            ([FILE, path @ ..], _) => {
+                self.end_file()?;
+                self.file = Some(permissions::create(&self.inside(path)?)?);
+            }
+            ([FOLDER, path @ ..], _) => {
+                self.end_file()?;
+                let folder = self.inside(path)?;
+                permissions::create_dir(&folder)?;
+                self.folders.push(folder);
+            }
+            ([END], _) => {
+                self.end_file()?;
+                self.folders.iter().try_for_each(|folder| File::open(folder)?.sync_all())?;
+                self.is_complete = true;
+            }
+            _ => return Err(io::Error::other("a piece is of no kind that can stand there")),
+        }
+        Ok(())
+    }
+
+    fn end_file(&mut self) -> io::Result<()> {
+        self.unsynced = 0;
+        self.file.take().map_or(Ok(()), |file| file.sync_all())
+    }
+
+    /// Refuses a path that leads out of the folder: a backup can come from anywhere.
+    fn inside(&self, path: &[u8]) -> io::Result<PathBuf> {
+        let path = Path::new(OsStr::from_bytes(path));
+        if !path.components().all(|part| matches!(part, Component::Normal(_))) {
+            return Err(io::Error::other(format!("the path {path:?} leads out of the folder")));
+        }
+        Ok(self.folders[0].join(path))
+    }
+}

@@ -1,0 +1,111 @@
+//! Queries that a state machine answers on its own thread, and queries that fail.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use raft_fork::sync::Mutex;
+use tokio::sync::oneshot;
+
+/// The first bytes of what stands for the answer to a query that has failed. The reason follows. An answer
+/// that begins by chance with them would have to be made for that.
+const FAILURE_PREFIX: &[u8] = b"\xff\xac\xce\x55this query has failed: ";
+
+/// Stands for the answer to a query that has failed.
+pub(super) fn failed(reason: &str) -> Bytes {
+    [FAILURE_PREFIX, reason.as_bytes()].concat().into()
+}
+
+/// Returns why a query has failed, if this stands for its answer.
+pub(crate) fn failure(answer: &Bytes) -> Option<String> {
+    answer.strip_prefix(FAILURE_PREFIX).map(|reason| String::from_utf8_lossy(reason).into_owned())
+}
+
+/// The most bytes of queries that wait for one object. Its callers must leave memory to the others.
+const MAX_BYTES: usize = 64 << 20;
+
+/// The queries under way. Only their numbers travel through the replica, so the queue of an object that hangs
+/// keeps no text that nobody waits for.
+#[derive(Debug, Default)]
+pub(crate) struct PendingQueries(Mutex<QueryTable>);
+
+#[derive(Debug, Default)]
+struct QueryTable {
+    last: u64,
+    all: HashMap<u64, (Bytes, oneshot::Sender<Bytes>)>,
+    bytes: usize,
+}
+
+/// A query under way. Dropping it gives the query up.
+pub(crate) struct PendingQuery<'a> {
+    questions: &'a PendingQueries,
+    number: u64,
+    pub(crate) answer: oneshot::Receiver<Bytes>,
+}
+
+impl PendingQuery<'_> {
+    /// Stands for the query in the replica.
+    pub(crate) fn ticket(&self) -> [u8; 8] {
+        self.number.to_le_bytes()
+    }
+}
+
+impl PendingQueries {
+    /// Opens a query. Returns `None` if `max_queries` are open, or too many bytes.
+    pub(crate) fn open(&self, text: Bytes, max_queries: usize) -> Option<PendingQuery<'_>> {
+        let (respond, answer) = oneshot::channel();
+        let mut open = self.0.lock();
+        if open.all.len() >= max_queries || open.bytes + text.len() > MAX_BYTES {
+            return None;
+        }
+        open.last += 1;
+        open.bytes += text.len();
+        let number = open.last;
+        open.all.insert(number, (text, respond));
+        Some(PendingQuery { questions: self, number, answer })
+    }
+
+    /// Reads a [`PendingQuery::ticket`].
+    pub(super) fn number_in(ticket: &[u8]) -> Option<u64> {
+        ticket.try_into().ok().map(u64::from_le_bytes)
+    }
+
+    /// Returns a query, if somebody still waits for the answer.
+    pub(super) fn text_of(&self, number: u64) -> Option<Bytes> {
+        self.0.lock().all.get(&number).map(|(text, _)| text.clone())
+    }
+
+    pub(super) fn answer(&self, number: u64, answer: Bytes) {
+        if let Some(respond) = self.close(number) {
+            // Ignore the error: the client has gone.
+            let _ = respond.send(answer);
+        }
+    }
+
+    fn close(&self, number: u64) -> Option<oneshot::Sender<Bytes>> {
+        let mut open = self.0.lock();
+        let (text, respond) = open.all.remove(&number)?;
+        open.bytes -= text.len();
+        Some(respond)
+    }
+}
+
+impl Drop for PendingQuery<'_> {
+    fn drop(&mut self) {
+        self.questions.close(self.number);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn queries_that_wait_are_limited_in_number_and_size() {
+        let questions = PendingQueries::default();
+        let large = questions.open(vec![0; MAX_BYTES].into(), 2).unwrap();
+        assert!(questions.open(Bytes::from_static(b"1"), 2).is_none());
+        drop(large);
+        let open = [(); 3].map(|()| questions.open(Bytes::from_static(b"1"), 2));
+        assert_eq!(open.each_ref().map(Option::is_some), [true, true, false]);
+    }
+}

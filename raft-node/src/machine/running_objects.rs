@@ -1,0 +1,169 @@
+//! The objects of a running node, as all its threads see them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use raft_core::parts::Address;
+use raft_core::replica::Replica;
+use tokio::sync::watch;
+
+use super::app::AppTypeInfo;
+use super::watchdog::{CallTracker, describe};
+use super::hosted::HealthWarning;
+use super::pending_queries::PendingQueries;
+use crate::system::under_way::UnderWay;
+
+/// The released log target, which users' filters name.
+const LOG_TARGET: &str = "raft_node::machine::running";
+
+/// An object that a node runs.
+#[derive(Debug)]
+pub(crate) struct RunningObject {
+    pub(crate) address: Address,
+    /// The highest version that this node supports.
+    pub(crate) latest: u32,
+    /// The version that the cluster runs, as far as this node has read the log. 0 until the log names the
+    /// object.
+    current: watch::Sender<u32>,
+    /// What its code does now.
+    pub(crate) calls: CallTracker,
+    /// The queries under way, if it has a thread of its own.
+    pub(crate) queries: Option<Arc<PendingQueries>>,
+    /// What is known about its type, if it is an [`App`](super::App).
+    pub(crate) app: Option<AppTypeInfo>,
+    pub(crate) complaint: HealthWarning,
+    /// The commands and queries of this node's callers that wait for it.
+    requests: AtomicUsize,
+}
+
+impl RunningObject {
+    pub(crate) fn new(address: Address, latest: u32, has_thread: bool) -> RunningObject {
+        RunningObject {
+            address,
+            latest,
+            current: watch::Sender::new(0),
+            calls: CallTracker::new(has_thread),
+            queries: has_thread.then(Arc::default),
+            app: None,
+            complaint: HealthWarning::default(),
+            requests: AtomicUsize::new(0),
+        }
+    }
+
+    pub(super) fn with(self, app: Option<AppTypeInfo>, complaint: HealthWarning) -> RunningObject {
+        RunningObject { app, complaint, ..self }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        self.address.name()
+    }
+
+    pub(crate) fn current(&self) -> u32 {
+        *self.current.borrow()
+    }
+
+    /// Returns once the log names the object.
+    pub(crate) async fn named(&self) {
+        // Cannot fail: the sender lives as long as this.
+        let _ = self.current.subscribe().wait_for(|version| *version > 0).await;
+    }
+
+    pub(super) fn switch(&self, version: u32) {
+        self.current.send_replace(version);
+    }
+
+    /// Counts a request until the result is dropped.
+    pub(crate) fn begin_request(&self) -> UnderWay<'_> {
+        UnderWay::begin(&self.requests)
+    }
+
+    pub(crate) fn requests(&self) -> usize {
+        self.requests.load(Ordering::Relaxed)
+    }
+
+    /// Says what the user's code works on, and for how long it has. This follows "its".
+    pub(crate) fn describe_active_call(&self) -> Option<String> {
+        self.calls.active_call().map(|(work, took)| describe(self.name(), work, took))
+    }
+}
+
+/// The objects of a node, in the order of their names.
+#[derive(Debug)]
+pub(crate) struct RunningObjects {
+    all: Vec<Arc<RunningObject>>,
+    /// The position of the founding object.
+    founding: Option<usize>,
+    /// Whether the store takes commands. Old releases have none beside a founding object.
+    has_store: watch::Sender<bool>,
+}
+
+impl Default for RunningObjects {
+    fn default() -> RunningObjects {
+        RunningObjects::new(Vec::new())
+    }
+}
+
+impl RunningObjects {
+    pub(crate) fn new(mut all: Vec<Arc<RunningObject>>) -> RunningObjects {
+        all.sort_by(|one, other| one.name().cmp(other.name()));
+        let founding = all.iter().position(|object| object.address.is_founding());
+        RunningObjects { all, founding, has_store: watch::Sender::new(founding.is_none()) }
+    }
+
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &RunningObject> {
+        self.all.iter().map(|object| &**object)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub(crate) fn founding(&self) -> Option<&RunningObject> {
+        Some(&self.all[self.founding?])
+    }
+
+    pub(crate) fn named(&self, name: &str) -> Option<&RunningObject> {
+        let position = self.all.binary_search_by(|object| object.name().cmp(name)).ok()?;
+        Some(&self.all[position])
+    }
+
+    /// Lists the names, for messages. Returns `None` if there is no object.
+    pub(crate) fn names(&self) -> Option<String> {
+        let names: Vec<&str> = self.iter().map(RunningObject::name).collect();
+        (!names.is_empty()).then(|| names.join(", "))
+    }
+
+    pub(crate) fn any_is_slow(&self) -> bool {
+        self.iter().any(|object| object.calls.is_slow())
+    }
+
+    pub(crate) fn has_store(&self) -> bool {
+        self.founding.is_none() || *self.has_store.borrow()
+    }
+
+    /// Returns once the store takes commands.
+    pub(crate) async fn store_opens(&self) {
+        // Cannot fail: the sender lives as long as this.
+        let _ = self.has_store.subscribe().wait_for(|has_store| *has_store).await;
+    }
+
+    /// Publishes which parts the replica's cluster runs, and at which versions.
+    pub(crate) fn follow(&self, replica: &Replica) {
+        if self.is_empty() {
+            return;
+        }
+        for (object, status) in self.iter().zip(replica.objects()) {
+            if status.version != object.current() {
+                tracing::info!(target: LOG_TARGET, 
+                    version = status.version,
+                    "the cluster runs this version of {}",
+                    object.name()
+                );
+                object.switch(status.version);
+            }
+        }
+        if replica.has_store() != self.has_store() {
+            self.has_store.send_replace(replica.has_store());
+        }
+    }
+}

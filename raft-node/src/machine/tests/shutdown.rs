@@ -1,0 +1,92 @@
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft_core::types::NodeId;
+
+use super::{cluster, patient, until};
+use crate::blocking::{FailureCode, Node, Store};
+use crate::machine::{Committed, Machine, StateMachine};
+use crate::node::{ReadOptions, WriteOptions};
+use crate::settings::config::Config;
+
+const SHORT_WAIT: Duration = Duration::from_millis(300);
+
+/// Takes its time for each question and for the command `fail`, which breaks it.
+struct FailingMachine;
+
+static IS_FAILING: AtomicBool = AtomicBool::new(false);
+
+impl StateMachine for FailingMachine {
+    fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
+        if batch.iter().any(|committed| committed.command == "fail") {
+            IS_FAILING.store(true, SeqCst);
+            std::thread::sleep(SHORT_WAIT);
+            panic!("it sleeps");
+        }
+        vec![Bytes::new(); batch.len()]
+    }
+
+    fn query(&self, question: &Bytes) -> Bytes {
+        std::thread::sleep(if question == "slow" { SHORT_WAIT * 5 } else { SHORT_WAIT / 10 });
+        question.clone()
+    }
+}
+
+fn tired(has_thread: bool) -> Machine {
+    let machine = Machine::new("tired", FailingMachine);
+    if has_thread { machine.on_its_own_thread() } else { machine }
+}
+
+fn config() -> Config {
+    Config::for_tests(NodeId::new("a").unwrap())
+}
+
+#[test]
+fn a_read_during_which_the_node_fails_says_why() {
+    for has_thread in [false, true] {
+        let node = Node::start_with(config(), tired(has_thread), patient()).unwrap();
+        node.propose(Bytes::new(), patient()).unwrap();
+        std::thread::scope(|scope| {
+            scope.spawn(|| node.propose(Bytes::from_static(b"fail"), patient()).unwrap_err());
+            until("the command is applied", || IS_FAILING.swap(false, SeqCst));
+            let failed = node.query(Bytes::new(), patient()).unwrap_err();
+            assert_eq!(failed.code, FailureCode::Failed, "{failed}");
+            assert!(failed.message.contains("it sleeps"), "{failed}");
+        });
+        let said = node.explain(patient()).unwrap();
+        assert!(said.contains("stopped working: the state machine tired"), "{said}");
+    }
+}
+
+#[test]
+fn a_read_during_which_the_node_stops_says_so() {
+    let dir = tempfile::tempdir().unwrap();
+    // Its peer never starts, so it has no leader.
+    let config = cluster(&["a", "b"], dir.path()).remove(0);
+    let node = Node::start_with(config, tired(false), patient()).unwrap();
+    std::thread::scope(|scope| {
+        let read = scope.spawn(|| node.query(Bytes::new(), patient()).unwrap_err());
+        std::thread::sleep(SHORT_WAIT / 3);
+        node.stop(patient()).unwrap();
+        assert_eq!(read.join().unwrap().code, FailureCode::ShuttingDown);
+    });
+}
+
+/// Tokio's clock then jumps ahead whenever the test waits for the node.
+#[tokio::test(start_paused = true)]
+async fn a_test_may_stop_the_clock() {
+    for has_thread in [false, true] {
+        let node = crate::Node::start_with(config(), tired(has_thread)).unwrap();
+        node.propose(Bytes::new(), WriteOptions::default()).await.unwrap();
+        let question = Bytes::from_static(b"x");
+        assert_eq!(node.query(question.clone(), ReadOptions::default()).await.unwrap(), question);
+        let endless = ReadOptions { timeout: Some(Duration::MAX), ..ReadOptions::default() };
+        assert_eq!(node.query(question.clone(), endless).await.unwrap(), question);
+        let short = ReadOptions { timeout: Some(SHORT_WAIT), ..ReadOptions::default() };
+        let late = node.query(Bytes::from_static(b"slow"), short).await;
+        assert_eq!(late.is_err(), has_thread, "only another thread can give up while it answers");
+        node.stop().await;
+    }
+}

@@ -1,0 +1,203 @@
+//! Notices a call of the user's state machine that does not come back: its code may wait for itself.
+
+use std::fmt;
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::RecvTimeoutError;
+use std::time::{Duration, Instant};
+
+use raft_core::types::LogIndex;
+use raft_fork::sync::Mutex;
+
+use super::running_objects::RunningObject;
+use crate::system::threads::JobThread;
+
+/// The released log target, which users' filters name.
+const LOG_TARGET: &str = "raft_node::machine::calls";
+
+/// How often to look at the call under way.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A call that was seen so often may hang: it has taken more than a second. The clock would not do, because
+/// the whole process may have stood still.
+const CHECKS_UNTIL_HUNG: usize = 5;
+
+/// An object is slow if a command takes so long, and remains so for a while.
+const SLOW_COMMAND: Duration = Duration::from_millis(50);
+const SLOW_STATUS_DURATION: Duration = Duration::from_secs(2);
+
+/// What the user's code works on.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum CallKind {
+    /// Commands of other parts may lie between the first and the last.
+    Commands {
+        first: LogIndex,
+        last: LogIndex,
+        count: usize,
+    },
+    Question,
+    Snapshot,
+    Restore,
+    Version(u32),
+}
+
+impl fmt::Display for CallKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            CallKind::Commands { first, count: 1, .. } => write!(f, "command {first} of the log"),
+            CallKind::Commands { first, last, .. } => write!(f, "the commands {first} to {last} of the log"),
+            CallKind::Question => f.write_str("a question"),
+            CallKind::Snapshot => f.write_str("a snapshot of its state"),
+            CallKind::Restore => f.write_str("a snapshot that replaces its state"),
+            CallKind::Version(version) => write!(f, "the switch to version {version}"),
+        }
+    }
+}
+
+/// The calls of an object's code. There is one at a time.
+#[derive(Debug)]
+pub(crate) struct CallTracker {
+    has_thread: bool,
+    state: Mutex<TrackerState>,
+}
+
+#[derive(Debug, Default)]
+struct TrackerState {
+    active_call: Option<ActiveCall>,
+    /// When slow commands ended last.
+    was_slow: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct ActiveCall {
+    work: CallKind,
+    begun: Instant,
+    /// How often the lookout may still see it before it counts as hanging.
+    checks_left: usize,
+}
+
+impl ActiveCall {
+    fn is_slow(&self) -> bool {
+        matches!(self.work, CallKind::Commands { count, .. } if self.begun.elapsed() > SLOW_COMMAND * count as u32)
+    }
+}
+
+/// A call under way, until it is dropped.
+pub(super) struct CallGuard<'a>(&'a CallTracker);
+
+impl Drop for CallGuard<'_> {
+    fn drop(&mut self) {
+        let mut state = self.0.state.lock();
+        if state.active_call.take().is_some_and(|call| call.is_slow()) {
+            state.was_slow = Some(Instant::now());
+        }
+    }
+}
+
+impl CallTracker {
+    pub(super) fn new(has_thread: bool) -> CallTracker {
+        CallTracker { has_thread, state: Mutex::default() }
+    }
+
+    /// Each further command of a batch may take until the next look, or a busy object would seem to hang. But
+    /// without a thread of its own, the whole node waits, and has to say so.
+    pub(super) fn begin(&self, work: CallKind) -> CallGuard<'_> {
+        let checks_left = match work {
+            CallKind::Commands { count, .. } if self.has_thread => CHECKS_UNTIL_HUNG + count - 1,
+            _ => CHECKS_UNTIL_HUNG,
+        };
+        self.state.lock().active_call = Some(ActiveCall { work, begun: Instant::now(), checks_left });
+        CallGuard(self)
+    }
+
+    /// Returns what the user's code works on, and for how long it has.
+    pub(crate) fn active_call(&self) -> Option<(CallKind, Duration)> {
+        self.state.lock().active_call.as_ref().map(|call| (call.work, call.begun.elapsed()))
+    }
+
+    /// Returns the call under way if it may hang.
+    pub(crate) fn hung(&self) -> Option<(CallKind, Duration)> {
+        let state = self.state.lock();
+        let call = state.active_call.as_ref().filter(|call| call.checks_left == 0)?;
+        Some((call.work, call.begun.elapsed()))
+    }
+
+    /// Whether the object's callers wait for its code, and nobody else does.
+    pub(crate) fn is_slow(&self) -> bool {
+        let state = self.state.lock();
+        let is_slow = state.active_call.as_ref().is_some_and(|call| call.checks_left == 0 || call.is_slow());
+        self.has_thread && (is_slow || state.was_slow.is_some_and(|then| then.elapsed() < SLOW_STATUS_DURATION))
+    }
+
+    fn tick(&self) {
+        if let Some(call) = &mut self.state.lock().active_call {
+            call.checks_left = call.checks_left.saturating_sub(1);
+        }
+    }
+}
+
+/// A thread that logs calls that hang. Dropping it ends the thread.
+pub(super) type Watchdog = JobThread<()>;
+
+/// Starts the lookout. It calls `changed` when a call begins to hang, and when it has ended.
+pub(super) fn spawn_watchdog(
+    objects: Vec<Arc<RunningObject>>,
+    changed: impl Fn() + Send + 'static,
+) -> io::Result<Watchdog> {
+    // It gets no jobs: it only notices when its queue ends.
+    JobThread::spawn("raft-lookout", move |ended| {
+        let mut hung = vec![None; objects.len()];
+        while let Err(RecvTimeoutError::Timeout) = ended.recv_timeout(CHECK_INTERVAL) {
+            for (object, hung) in objects.iter().zip(&mut hung) {
+                if check_object(object, hung) {
+                    changed();
+                }
+            }
+        }
+    })
+}
+
+/// Updates the object's call that is known to hang. Returns whether one has begun to hang, or has ended.
+fn check_object(object: &RunningObject, hung: &mut Option<(CallKind, Duration)>) -> bool {
+    object.calls.tick();
+    let name = object.name();
+    let now = object.calls.hung();
+    match (std::mem::replace(hung, now), now) {
+        (None, Some((work, took))) => tracing::warn!(target: LOG_TARGET, "this node's {}. {HUNG_MACHINE_ADVICE}", describe(name, work, took)),
+        (Some((_, took)), None) => {
+            let took = took.as_millis();
+            tracing::warn!(target: LOG_TARGET, "the state machine {name} answers again, after more than {took} ms");
+        }
+        _ => return false,
+    }
+    true
+}
+
+/// Says for how long the user's code has worked. This follows "this node's".
+pub(crate) fn describe(name: &str, work: CallKind, took: Duration) -> String {
+    let took = took.as_millis();
+    format!("state machine {name} has not answered for {took} ms: it works on {work}")
+}
+
+/// Advice for a state machine that hangs.
+pub(crate) const HUNG_MACHINE_ADVICE: &str = "\
+    Until it answers, its commands and queries wait. No acknowledged write is lost, and the node continues \
+    by itself. If the state machine does not answer, its code waits for something: a lock, another service, \
+    or this node. Correct it, and start the program again";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_has_time_for_each_of_its_commands() {
+        let checks_until_hung = |has_thread, count| {
+            let calls = CallTracker::new(has_thread);
+            let _call = calls.begin(CallKind::Commands { first: LogIndex(1), last: LogIndex(64), count });
+            std::iter::repeat_with(|| calls.tick()).take_while(|()| calls.hung().is_none()).count() + 1
+        };
+        assert_eq!(checks_until_hung(true, 1), 5);
+        assert!(CHECK_INTERVAL * checks_until_hung(true, 64) as u32 > Duration::from_millis(200) * 64 + CHECK_INTERVAL);
+        assert_eq!(checks_until_hung(false, 64), 5);
+    }
+}

@@ -1,0 +1,79 @@
+//! Logs what the replica reports.
+
+use raft_core::replica::Notice;
+
+use super::{Explanation, explain};
+use crate::disk::is_gone;
+
+/// The released log target, which users' filters name.
+const LOG_TARGET: &str = "raft_node::node::notices";
+
+/// Logs what is wrong, and what the operator can do.
+pub(super) fn log_problems(explanation: &Explanation) {
+    tracing::warn!(target: LOG_TARGET, "{}", explanation.summary);
+    for reason in &explanation.reasons {
+        tracing::warn!(target: LOG_TARGET, code = reason.code, "{}. {}", reason.detail, reason.advice);
+    }
+}
+
+/// Logs what happened to the disk.
+pub(super) fn log_disk_notice(notice: &Notice) {
+    match notice {
+        Notice::DiskHangs { waited } => {
+            let advice = explain::HUNG_ADVICE;
+            tracing::error!(target: LOG_TARGET, 
+                "this node's disk has not answered for {waited:?}: until it does, the node neither leads nor \
+                 votes. {advice}"
+            );
+        }
+        Notice::DiskAnswers { waited } => {
+            tracing::warn!(target: LOG_TARGET, "this node's disk has answered after {waited:?}: the node works normally again");
+        }
+        Notice::DiskFull { reason } if is_gone(reason) => {
+            tracing::error!(target: LOG_TARGET, "this node would lose its data in a restart: {reason}. {}", explain::GONE_ADVICE);
+        }
+        Notice::DiskFull { reason } => {
+            tracing::error!(target: LOG_TARGET, "this node's disk is full. Writes go on only if another node can lead. {reason}");
+        }
+        Notice::DiskHasRoom => {
+            tracing::warn!(target: LOG_TARGET, "this node's disk has room again: the node works normally again")
+        }
+        _ => {}
+    }
+}
+
+/// Logs what happened to a snapshot.
+pub(super) fn log_snapshot_notice(notice: &Notice) {
+    match notice {
+        Notice::SendingSnapshot { to, index, bytes } => {
+            tracing::info!(target: LOG_TARGET, %to, %index, bytes, "sends a snapshot, from this byte on");
+        }
+        Notice::ReceivingSnapshot { from, index, bytes } => {
+            tracing::info!(target: LOG_TARGET, %from, %index, bytes, "receives a snapshot, from this byte on");
+        }
+        Notice::SnapshotInstalled { index } => {
+            tracing::info!(target: LOG_TARGET, %index, "installed a snapshot from the leader");
+        }
+        Notice::SnapshotNotSent { peer, reason } => {
+            tracing::error!(target: LOG_TARGET, 
+                %peer,
+                reason,
+                "a member needs this leader's snapshot, but the leader cannot read it. Transfer leadership: \
+                 another node may have a readable snapshot"
+            );
+        }
+        Notice::SnapshotNotReceived { index, reason } => {
+            tracing::warn!(target: LOG_TARGET, 
+                %index,
+                reason,
+                "this node could not use a snapshot from the leader; the transfer is tried again"
+            );
+        }
+        Notice::SnapshotTaken { index, bytes } => tracing::info!(target: LOG_TARGET, %index, bytes, "took a snapshot"),
+        Notice::SnapshotNotTaken { index, reason } => {
+            let advice = explain::SNAPSHOT_ADVICE;
+            tracing::warn!(target: LOG_TARGET, %index, "a snapshot could not be written: {reason}. {advice}");
+        }
+        _ => {}
+    }
+}

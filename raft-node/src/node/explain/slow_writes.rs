@@ -1,0 +1,31 @@
+//! Explains why writes are slow although there is a leader.
+
+use std::time::Duration;
+
+use super::{Reason, NodeView};
+
+/// Syncs of the log that usually take so long are slow. The alert `RaftSlowDisk` has the same limit.
+const SLOW_SYNC: Duration = Duration::from_millis(100);
+/// Writes that usually take so long are slow. The alert `RaftSlowWrites` has the same limit.
+const SLOW_WRITE: Duration = Duration::from_millis(500);
+
+/// Names this node's disk if it is slow, and otherwise the writes of its clients if those are slow.
+pub(super) fn writes(view: NodeView<'_>) -> Option<Reason> {
+    let figures = view.figures;
+    let node_id = &view.config.node_id;
+    if let Some(took) = figures.last_syncs.usual().filter(|took| *took >= SLOW_SYNC) {
+        let detail = format!(
+            "This node's disk is slow: a sync of the log takes {} ms, and each write waits for one",
+            took.as_millis()
+        );
+        let advice = "Look for what else uses the disk: a backup, another database, a neighbour on the same \
+            host. Disks with a limit on their speed behave like this once it is reached.";
+        return Some(Reason::about(node_id, "disk_slow", detail, advice));
+    }
+    let took = figures.last_commits.usual().filter(|took| *took >= SLOW_WRITE)?;
+    let detail = format!("This node's clients wait {} ms for a write", took.as_millis());
+    let advice = "A write waits for the disks of a majority and the network between them. Ask the other \
+        members for why, too: a slow disk is named there. If there is none, the nodes get more than they \
+        can do, or are far apart.";
+    Some(Reason::about(node_id, "writes_slow", detail, advice))
+}

@@ -1,0 +1,42 @@
+//! Explains objects of the user's own that do not answer, or that the cluster does not run yet.
+
+use raft_core::types::NodeId;
+
+use super::{Reason, NodeView, others};
+use crate::machine::{HUNG_MACHINE_ADVICE, RunningObjects, RunningObject, describe};
+
+pub(super) fn hung(node_id: &NodeId, objects: &RunningObjects) -> Vec<Reason> {
+    let reason = |object: &RunningObject| {
+        let (work, took) = object.calls.hung()?;
+        let detail = format!("This node's {}", describe(object.name(), work, took));
+        Some(Reason::about(node_id, "machine_hung", detail, format!("{HUNG_MACHINE_ADVICE}.")))
+    };
+    objects.iter().filter_map(reason).collect()
+}
+
+/// Explains a store that is as far ahead of an object as it may be.
+pub(super) fn store_waits(NodeView { config, replica, .. }: NodeView<'_>) -> Option<Reason> {
+    let last = replica.objects().min_by_key(|object| object.applied).filter(|_| replica.is_held_back())?;
+    let detail = format!(
+        "This node's store waits for the object {}, which has applied the log only up to index {}",
+        last.address.name(),
+        last.applied
+    );
+    let advice = "The node keeps all later entries in memory, and has no room for more. Send fewer commands \
+        to the object, or make it faster.";
+    Some(Reason::about(&config.node_id, "store_waits", detail, advice))
+}
+
+/// Explains the objects that the cluster does not run because a member lacks them.
+pub(super) fn unused(NodeView { replica, states, objects, .. }: NodeView<'_>) -> Vec<Reason> {
+    let reason = |object: &RunningObject| {
+        let name = object.name();
+        let lacks =
+            |peer: &&NodeId| states.of(peer).end.is_some_and(|end| end.objects.version_of(name).is_none());
+        let peer = others(replica.consensus()).find(lacks)?;
+        let detail = format!("The cluster does not run the object {name} yet, because {peer} lacks it");
+        let advice = format!("Restart the members one by one with {name}: from then on, it takes commands.");
+        Some(Reason::about(peer, "object_unused", detail, advice))
+    };
+    objects.iter().filter(|object| object.current() == 0).filter_map(reason).collect()
+}

@@ -1,0 +1,300 @@
+//! Commands and queries for the objects of the user's own, and waiting until the cluster runs a part.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use raft_core::access::TokenRole;
+use raft_core::parts::is_unknown;
+use raft_core::types::{Level, NodeId};
+
+use super::timeouts::{self, within};
+use super::{Explanation, Node, ReadOptions, WriteOptions, explain, session_answer};
+use crate::api::Applied;
+use crate::api::error::RequestError;
+use crate::machine::{RunningObjects, PendingQueries, RunningObject, failure};
+use crate::node::transport::RemotePeer;
+
+/// How long the event loop or an object may take for an answer before the object's code is suspected.
+const HANG_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The time left for a command that has waited for its object until its deadline.
+const MIN_TIMEOUT: Duration = Duration::from_millis(1);
+
+const NOT_SENT: &str = "this node could not catch up with the others in time, so the command was not sent";
+
+/// The end of a request's time.
+#[derive(Clone, Copy)]
+struct TimeBudget {
+    begun: Instant,
+    limit: Duration,
+}
+
+impl TimeBudget {
+    fn left(self) -> Duration {
+        self.limit.saturating_sub(self.begun.elapsed()).max(MIN_TIMEOUT)
+    }
+}
+
+impl Node {
+    /// Proposes a command to the state machine that the cluster was founded with. Any node accepts it and
+    /// forwards it to the leader. Returns the state machine's answer, once the command is committed and
+    /// applied.
+    ///
+    /// # Errors
+    /// As [`Node::set`]; also `OtherStateMachine` if there is no such state machine, and `Invalid` if it
+    /// cannot read the command.
+    pub async fn propose(&self, command: Bytes, options: WriteOptions) -> Result<Applied, RequestError> {
+        self.propose_on(None, command, options).await
+    }
+
+    /// As [`Node::propose`], to the object of this name. `None` stands for the founding object.
+    ///
+    /// # Errors
+    /// As [`Node::propose`]; `OtherStateMachine` also while another member lacks the object.
+    pub async fn propose_on(
+        &self,
+        on: Option<&str>,
+        command: Bytes,
+        mut options: WriteOptions,
+    ) -> Result<Applied, RequestError> {
+        let object = self.object(on)?;
+        self.caller.check_role(TokenRole::Write)?;
+        self.caller.check_all_keys()?;
+        self.check_size("the command", command.len())?;
+        let since = object.app.map_or(Ok(1), |app| (app.since)(&command)).map_err(RequestError::Invalid)?;
+        let _request = object.begin_request();
+        if object.current() < since.max(1) {
+            let budget = self.budget(options.timeout);
+            Box::pin(self.wait_for_version(object, since, budget)).await?;
+            options.timeout = Some(budget.left());
+        }
+        let outcome = self.commit(object.address.command(&command), &options).await?;
+        let answer = session_answer(&outcome)?.clone();
+        if is_unknown(&answer) {
+            return Err(not_in_use(object, "the log has not named it"));
+        }
+        Ok(Applied { answer, revision: outcome.index })
+    }
+
+    /// Waits until the log names an object. Fails if the cluster runs a version before `since`: some members
+    /// could not read the command then, and nothing can remove it from the log.
+    async fn wait_for_version(
+        &self,
+        object: &RunningObject,
+        since: u32,
+        budget: TimeBudget,
+    ) -> Result<(), RequestError> {
+        let name = object.name();
+        let has_it = |peer: &RemotePeer| peer.objects.version_of(name).is_some();
+        let waited = self.wait_for_part(object.named(), has_it, "lacks it", budget).await?;
+        waited.map_err(|obstacle| not_in_use(object, &obstacle))?;
+        let version = object.current();
+        if since > version {
+            return Err(RequestError::Invalid(format!(
+                "the command needs version {since} of the state machine {name}, and the cluster runs version \
+                 {version} until all members have the later code"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Waits until the store takes commands. Beside a founding object, that needs a level which a new cluster
+    /// reaches soon after its first election. Returns the options with the time that is left.
+    pub(super) async fn wait_for_store(&self, options: &WriteOptions) -> Result<WriteOptions, RequestError> {
+        let budget = self.budget(options.timeout);
+        let has_it = |peer: &RemotePeer| peer.level >= Level::RIGHTS;
+        let opens = self.objects().store_opens();
+        let waited = self.wait_for_part(opens, has_it, "runs an older one", budget).await?;
+        waited.map_err(|obstacle| self.no_store(&obstacle))?;
+        Ok(WriteOptions { timeout: Some(budget.left()), ..options.clone() })
+    }
+
+    /// Waits for a part that the cluster runs once every member `has_it`. The inner error says which member
+    /// is in the way: it `lacks` something, or is not connected.
+    async fn wait_for_part(
+        &self,
+        runs: impl Future<Output = ()>,
+        has_it: impl Fn(&RemotePeer) -> bool,
+        lacks: &str,
+        budget: TimeBudget,
+    ) -> Result<Result<(), String>, RequestError> {
+        let not_sent = || RequestError::NoLeader { reason: NOT_SENT.to_owned() };
+        // This node may be behind.
+        match self.catch_up(ReadOptions { timeout: Some(budget.left()), ..ReadOptions::default() }).await {
+            // Clients would take a timeout for that of a command that was sent.
+            Err(RequestError::ReadTimeout) => return Err(not_sent()),
+            caught_up => caught_up?,
+        }
+        let without = self.member_whose_link(|end| end.is_some_and(|end| !has_it(end)));
+        let time = if without.is_some() { Duration::ZERO } else { budget.left() };
+        tokio::select! {
+            biased;
+            () = runs => return Ok(Ok(())),
+            _ = self.stopped_or_failed() => return Err(self.gone()),
+            () = timeouts::sleep(time) => {}
+        }
+        match (without, self.member_whose_link(|end| end.is_none())) {
+            (Some(member), _) => Ok(Err(format!("{member} {lacks}"))),
+            (None, Some(member)) => Ok(Err(format!("{member} is not connected"))),
+            (None, None) => Err(not_sent()),
+        }
+    }
+
+    /// Finds another member by what is known about it while it is connected.
+    fn member_whose_link(&self, is_so: impl Fn(Option<&RemotePeer>) -> bool) -> Option<NodeId> {
+        let members = self.members().members.into_iter().map(|member| member.node_id);
+        let mut others = members.filter(|id| *id != self.config().node_id);
+        others.find(|id| is_so(self.links().of(id).end.as_ref()))
+    }
+
+    fn budget(&self, timeout: Option<Duration>) -> TimeBudget {
+        TimeBudget { begun: Instant::now(), limit: timeout.unwrap_or(self.config().request_timeout) }
+    }
+
+    /// Asks the state machine that the cluster was founded with.
+    ///
+    /// # Errors
+    /// See [`RequestError`]; `OtherStateMachine` if there is no such state machine, and `Invalid` if it
+    /// cannot answer the question.
+    pub async fn query(&self, question: Bytes, options: ReadOptions) -> Result<Bytes, RequestError> {
+        self.query_on(None, question, options).await
+    }
+
+    /// As [`Node::query`], but asks the object of this name. `None` stands for the founding object.
+    ///
+    /// # Errors
+    /// As [`Node::query`].
+    pub async fn query_on(
+        &self,
+        on: Option<&str>,
+        question: Bytes,
+        options: ReadOptions,
+    ) -> Result<Bytes, RequestError> {
+        let object = self.object(on)?;
+        self.caller.check_all_keys()?;
+        self.check_size("the question", question.len())?;
+        let _request = object.begin_request();
+        let answer = match &object.queries {
+            None => self.query_machine(object.address.query(&question), options).await?,
+            Some(queries) => self.query_threaded(object, queries, question, options).await?,
+        };
+        failure(&answer).map_or(Ok(answer), |reason| Err(RequestError::Invalid(reason)))
+    }
+
+    /// Asks an object with a thread of its own, which answers after the replica has allowed the read.
+    async fn query_threaded(
+        &self,
+        object: &RunningObject,
+        queries: &PendingQueries,
+        question: Bytes,
+        options: ReadOptions,
+    ) -> Result<Bytes, RequestError> {
+        let budget = self.budget(options.timeout);
+        let Some(mut asked) = queries.open(question, self.config().limits.requests) else {
+            self.figures().crowded.add_one();
+            return Err(RequestError::Overloaded);
+        };
+        self.query_machine(object.address.query(&asked.ticket()), options).await?;
+        let answer = async {
+            tokio::select! {
+                biased;
+                Ok(answer) = &mut asked.answer => Ok(answer),
+                _ = self.stopped_or_failed() => Err(self.gone()),
+            }
+        };
+        within(budget.left(), answer).await.unwrap_or(Err(RequestError::ReadTimeout))
+    }
+
+    /// Returns once the objects have applied all commands that were acknowledged before the call. Does not
+    /// wait for a slow object: it may never run out of work, and the other parts serve meanwhile.
+    pub(super) async fn catch_up_objects(&self, timeout: Duration) -> Result<(), RequestError> {
+        let budget = self.budget(Some(timeout));
+        for object in self.objects().iter() {
+            let options = ReadOptions { timeout: Some(budget.left()), ..ReadOptions::default() };
+            tokio::select! {
+                biased;
+                () = until(|| object.calls.is_slow()) => {}
+                caught_up = self.pass_query(object.address.nothing(), options) => match caught_up {
+                    // The object has as many requests as it may have.
+                    Ok(_) | Err(RequestError::Overloaded) => {}
+                    Err(error) => return Err(error),
+                },
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for an answer of the event loop. Returns `None` if that waits for a call of an object that
+    /// hangs.
+    pub(super) async fn unless_hung<T>(&self, answer: impl Future<Output = Option<T>>) -> Option<T> {
+        if self.objects().is_empty() {
+            return answer.await;
+        }
+        let is_stuck = async {
+            timeouts::sleep(HANG_CHECK_INTERVAL).await;
+            until(|| self.objects().iter().any(|object| object.calls.hung().is_some())).await;
+        };
+        tokio::select! {
+            biased;
+            answer = answer => answer,
+            () = is_stuck => None,
+        }
+    }
+
+    /// Explains why the event loop does not answer.
+    pub(super) fn explain_unresponsive(&self, failure: Option<&str>) -> Explanation {
+        explain::of_unresponsive(&self.config().node_id, failure, self.objects())
+    }
+
+    /// Returns the objects that the node was started with.
+    pub(crate) fn objects(&self) -> &RunningObjects {
+        &self.shared.objects
+    }
+
+    /// Returns the object of this name, or the founding object.
+    pub(crate) fn object(&self, on: Option<&str>) -> Result<&RunningObject, RequestError> {
+        let objects = self.objects();
+        let found = on.map_or(objects.founding(), |name| objects.named(name));
+        found.ok_or_else(|| {
+            let all = objects.names().map(|names| format!(" with the objects {names}")).unwrap_or_default();
+            let (wanted, advice) = match on {
+                Some(name) => {
+                    let name: String = name.chars().take(80).collect();
+                    ("another object", format!("this node has no object {name:?}"))
+                }
+                None if all.is_empty() => ("a state machine of your own", "use set, get and delete".into()),
+                None => ("an object without a name", "name one with `on`".into()),
+            };
+            RequestError::OtherStateMachine { running: format!("the key-value store{all}: {advice}"), wanted }
+        })
+    }
+
+    /// Returns the error for a command of a store that old releases lack.
+    pub(super) fn no_store(&self, obstacle: &str) -> RequestError {
+        let name = self.objects().founding().map_or("", RunningObject::name);
+        let running =
+            format!("only the state machine {name} until all members have this release: {obstacle}");
+        RequestError::OtherStateMachine { running, wanted: "the key-value store" }
+    }
+
+    /// Checks that a value, command or question is not too large.
+    pub(super) fn check_size(&self, what: &'static str, size: usize) -> Result<(), RequestError> {
+        let limit = self.config().max_value_bytes;
+        if size > limit { Err(RequestError::TooLarge { what, size, limit }) } else { Ok(()) }
+    }
+}
+
+/// Returns the error for a command of an object that the cluster does not run yet.
+fn not_in_use(object: &RunningObject, obstacle: &str) -> RequestError {
+    if object.address.is_founding() {
+        return RequestError::NoLeader { reason: NOT_SENT.to_owned() };
+    }
+    let running = format!("{} only once all members have it: {obstacle}", object.name());
+    RequestError::OtherStateMachine { running, wanted: "a new object" }
+}
+
+async fn until(is_so: impl Fn() -> bool) {
+    while !is_so() {
+        timeouts::sleep(HANG_CHECK_INTERVAL).await;
+    }
+}

@@ -1,0 +1,49 @@
+//! Finds out whether this process or a close relative listens on a port that is in use.
+
+use std::net::SocketAddr;
+use std::os::unix::process::parent_id;
+
+use crate::system::platform;
+
+/// A process that listens on the port, and that the user may not suspect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PortOwner {
+    /// This process, which already runs another node.
+    Itself,
+    /// The parent process. Development servers that reload a program start it in a child process.
+    Parent(u32),
+    /// Another child of the same parent, with the same program. Web servers run it in several workers.
+    Sibling(u32),
+}
+
+impl PortOwner {
+    /// Checks whether this process or a close relative listens on the address. Only Linux tells.
+    pub(super) fn of(address: SocketAddr) -> Option<PortOwner> {
+        let id = platform::listener(address)?;
+        Some(match id {
+            id if id == std::process::id() => PortOwner::Itself,
+            id if id == parent_id() => PortOwner::Parent(id),
+            id => PortOwner::Sibling(id),
+        })
+    }
+
+    /// Returns what the user can do.
+    pub(super) fn advice(self) -> String {
+        match self {
+            PortOwner::Itself => {
+                "this very process listens there already: stop its other node first, or choose \
+                               another port. In a notebook, a cell that is run twice starts a second node"
+                    .to_owned()
+            }
+            PortOwner::Parent(id) => format!(
+                "the port is in use: the parent of this process ({id}) listens there. Start the node in one \
+                 of the two only. Development servers that reload a program run it in both"
+            ),
+            PortOwner::Sibling(id) => format!(
+                "the port is in use: process {id} listens there, another child of the same parent. Web \
+                 servers run a program in each of their workers: run the node as a process of its own, with \
+                 a client in each worker"
+            ),
+        }
+    }
+}

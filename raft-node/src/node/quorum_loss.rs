@@ -1,0 +1,87 @@
+//! Explains whether a cluster can continue after voters have lost their disks, and what to do if it cannot.
+
+use raft_core::consensus::{Consensus, Standing};
+use raft_core::types::{LogIndex, NodeId};
+
+use super::Reason;
+
+/// Advice for a cluster whose majority cannot come back.
+pub(super) const RECOVER_ADVICE: &str = "stop the nodes, and make a new cluster from the data that is left with \
+    raft-server recover: it says what may be lost";
+
+/// Whether a peer's log contains a configuration.
+fn has_a_log(consensus: &Consensus, peer: &NodeId) -> bool {
+    let hello = consensus.admission().introduced().get(peer);
+    hello.is_some_and(|hello| hello.configuration_index > LogIndex::ZERO)
+}
+
+/// Whether a peer with an unknown disk has a later configuration than this node, which may name that disk.
+pub(super) fn is_in_later_cluster(consensus: &Consensus, peer: &NodeId) -> bool {
+    let hello = consensus.admission().introduced().get(peer);
+    hello.is_some_and(|hello| hello.configuration_index > consensus.configuration_index())
+}
+
+/// Whether a voter came back with an earlier state of its disk, as far as this node knows. Such a voter keeps
+/// its log, and draws a new incarnation.
+fn was_rolled_back(consensus: &Consensus, voter: &NodeId) -> bool {
+    if voter == consensus.id() {
+        return !consensus.admission().is_admitted() && consensus.configuration_index() > LogIndex::ZERO;
+    }
+    let hello = consensus.admission().introduced().get(voter);
+    let is_renewed = hello.is_some_and(|hello| hello.is_another_disk) && has_a_log(consensus, voter);
+    consensus.is_gone_back(voter) || (is_renewed && !is_in_later_cluster(consensus, voter))
+}
+
+/// Whether a voter came back with an empty disk, as far as this node knows.
+fn has_lost_its_disk(consensus: &Consensus, voter: &NodeId) -> bool {
+    if voter == consensus.id() {
+        return matches!(consensus.admission().standing(), Standing::Wiped { .. });
+    }
+    let hello = consensus.admission().introduced().get(voter);
+    hello.is_some_and(|hello| hello.is_another_disk) && !has_a_log(consensus, voter)
+}
+
+/// Explains that there is no leader because too few voters still have their data.
+pub(super) fn majority(consensus: &Consensus) -> Option<Reason> {
+    let admission = consensus.admission();
+    let has_later_members = admission.unlisted().any(|(id, hello)| {
+        hello.configuration_index > consensus.configuration_index() && !consensus.configuration().contains(id)
+    });
+    if admission.awaited_by().is_some() || consensus.removed().is_some() || has_later_members {
+        // The members have changed since those that this node knows.
+        return None;
+    }
+    let configuration = consensus.configuration();
+    let is_lost = |id: &NodeId| has_lost_its_disk(consensus, id) || was_rolled_back(consensus, id);
+    let is_there = |id: &NodeId| id == consensus.id() || consensus.connected().contains(id);
+    let names = |wanted: &dyn Fn(&NodeId) -> bool| {
+        let found: Vec<&str> = configuration.voters().filter(|id| wanted(id)).map(NodeId::as_str).collect();
+        found.join(", ")
+    };
+    let lost = names(&is_lost);
+    let away = names(&|id| !is_lost(id) && !is_there(id));
+    let can_go_on = configuration.has_majority(|id| !is_lost(id) && is_there(id));
+    if consensus.leader().is_some() || lost.is_empty() || can_go_on {
+        return None;
+    }
+    let is_rollback = configuration.voters().any(|id| was_rolled_back(consensus, id));
+    let data = if is_rollback { "acknowledged writes" } else { "all data" };
+    let (detail, advice) = if configuration.has_majority(|id| !is_lost(id)) {
+        (
+            format!("{lost} lost {data}, and without {away} there is no majority"),
+            format!(
+                "Start {away}: with a majority the cluster continues, and {lost} will get the data from it. \
+                 If too many data directories are gone for good, {RECOVER_ADVICE}."
+            ),
+        )
+    } else {
+        (
+            format!("{lost} lost {data}, and the other voters are no majority"),
+            format!(
+                "Put their original data directories back if they still exist. If they are gone for good, \
+                 {RECOVER_ADVICE}."
+            ),
+        )
+    };
+    Some(Reason { code: "majority_lost", detail, node_id: None, advice })
+}

@@ -1,0 +1,68 @@
+//! Tells whether clients may be sent to this node, and whether the next node may be restarted.
+
+use std::time::{Duration, Instant};
+
+use super::availability::Unavailable;
+use super::timeouts::within;
+use super::{Node, ReadOptions};
+use crate::api::error::RequestError;
+
+/// Longer time limits are reduced to this, so that clocks can represent the deadline.
+const MAX_TIMEOUT: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+
+/// Why a node is not ready.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Unready {
+    /// It cannot serve requests.
+    #[error(transparent)]
+    Request(RequestError),
+    /// It is to vote, and does not yet.
+    #[error("{0}")]
+    WithoutVote(String),
+    /// Its founding object does not answer.
+    #[error("{0}")]
+    Stuck(String),
+    /// It is alone in a cluster of its own, although it was started to be in one with others.
+    #[error("{0}")]
+    Apart(String),
+    /// Its log is no longer at its path.
+    #[error("{0}")]
+    DataGone(String),
+}
+
+impl Node {
+    /// Returns once this node can serve reads and writes, and votes if it is to vote: it has a leader, and
+    /// has applied everything that was acknowledged before the call. Before it votes, the cluster may need
+    /// every other voter, so none of them may be restarted. `GET /readyz` asks the same.
+    ///
+    /// It does not wait for an object that is slow, or for a shared one that hangs: the other parts serve.
+    ///
+    /// # Errors
+    /// The reason why that does not happen in time.
+    pub async fn ready(&self, timeout: Duration) -> Result<(), Unready> {
+        let timeout = timeout.min(MAX_TIMEOUT);
+        let began = Instant::now();
+        if self.objects().founding().is_some_and(|object| object.calls.hung().is_some()) {
+            return Err(Unready::Stuck(self.explain().await.summary));
+        }
+        if self.unavailable() == Some(Unavailable::DirectoryGone)
+            && let Some(gone) = self.explain().await.reasons.iter().find(|reason| reason.code == "data_gone")
+        {
+            return Err(Unready::DataGone(format!("{}. {}", gone.detail, gone.advice)));
+        }
+        let options = ReadOptions { timeout: Some(timeout), ..ReadOptions::default() };
+        self.catch_up(options).await.map_err(Unready::Request)?;
+        self.catch_up_objects(timeout.saturating_sub(began.elapsed())).await.map_err(Unready::Request)?;
+        if let Some(reason) = self.shared.join_state.reason() {
+            return Err(Unready::Apart(reason.detail));
+        }
+        let mut awaits_vote = self.shared.join_state.awaits_vote.subscribe();
+        let rest = timeout.saturating_sub(began.elapsed());
+        let votes = matches!(within(rest, awaits_vote.wait_for(|awaits| !awaits)).await, Some(Ok(_)));
+        let mut unavailable = self.shared.unavailable.subscribe();
+        let rest = timeout.saturating_sub(began.elapsed());
+        let serves = matches!(within(rest, unavailable.wait_for(Option::is_none)).await, Some(Ok(_)));
+        if votes && serves { Ok(()) } else { Err(Unready::WithoutVote(self.explain().await.summary)) }
+    }
+}

@@ -1,0 +1,96 @@
+//! Passes requests to the event loop, and waits for its answers.
+//!
+//! A future has room for each value that lives across an `await`. So a `match` on an answer ends before the
+//! next `await`.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft_core::entry::Command;
+use raft_core::replica::{Outcome, Refused, Reply};
+use raft_core::types::Time;
+use tokio::sync::{mpsc, oneshot};
+
+use super::{Answer, Input, Node, ReadOptions, RequestError, WriteOptions, driver, unexpected_response};
+
+/// Where the replica's answer arrives.
+type ResponseReceiver<T = Answer> = oneshot::Receiver<T>;
+
+impl Node {
+    pub(super) fn deadline(&self, timeout: Option<Duration>) -> Time {
+        let now = driver::elapsed(self.shared.origin);
+        now + timeout.unwrap_or(self.shared.config.request_timeout)
+    }
+
+    /// Passes a command to the replica.
+    pub(super) fn send_command(&self, data: Bytes, options: &WriteOptions) -> Result<ResponseReceiver, RequestError> {
+        self.check_can_forward()?;
+        let command = Command { session: options.session.clone().map(Box::new), data };
+        let deadline = self.deadline(options.timeout);
+        self.send(|to| Input::Propose { command, deadline, respond: to.into() })
+    }
+
+    /// Waits until a command is committed and applied.
+    pub(super) async fn outcome(&self, response: ResponseReceiver) -> Result<Outcome, RequestError> {
+        match response.await {
+            Ok(Answer { reply: Reply::Done(outcome), .. }) => return Ok(outcome),
+            Ok(answer) => return Err(refusal(answer)),
+            Err(_) => {}
+        }
+        Err(Box::pin(self.lost_write_error()).await)
+    }
+
+    /// Passes a query to the state machine, once the replica allows the read.
+    pub(super) async fn pass_query(&self, query: Bytes, options: ReadOptions) -> Result<Bytes, RequestError> {
+        let consistency = options.consistency;
+        let deadline = self.deadline(options.timeout);
+        let response = self.send(|to| Input::Query { query, deadline, consistency, respond: to.into() })?;
+        match response.await {
+            Ok(Answer { reply: Reply::Found(found), .. }) => return Ok(found),
+            Ok(answer) => return Err(refusal(answer)),
+            Err(_) => {}
+        }
+        Err(Box::pin(self.lost_read_error()).await)
+    }
+
+    /// Sends a request to the replica. No answer arrives if the replica's thread ends first.
+    pub(super) fn send<T>(
+        &self,
+        input: impl FnOnce(oneshot::Sender<T>) -> Input,
+    ) -> Result<ResponseReceiver<T>, RequestError> {
+        let (respond, answer) = oneshot::channel();
+        match self.shared.inbox.try_send(input(respond)) {
+            Ok(()) => Ok(answer),
+            Err(mpsc::error::TrySendError::Full(_)) => Err(RequestError::Overloaded),
+            Err(mpsc::error::TrySendError::Closed(_)) => Err(self.gone()),
+        }
+    }
+
+    /// Waits for room in the queue, and for the answer: a report matters most when the node is busy.
+    pub(super) async fn request_report<T>(&self, input: impl FnOnce(oneshot::Sender<T>) -> Input) -> Option<T> {
+        let (respond, answer) = oneshot::channel();
+        self.shared.inbox.send(input(respond)).await.ok()?;
+        answer.await.ok()
+    }
+}
+
+pub(super) fn refusal(answer: Answer) -> RequestError {
+    let obstacle = answer.obstacle.unwrap_or_default();
+    match answer.reply {
+        Reply::Refused(Refused::NoLeader) => RequestError::NoLeader { reason: obstacle },
+        Reply::Refused(Refused::DiskFull) => RequestError::DiskFull { reason: obstacle },
+        Reply::Refused(Refused::LevelTooLow(too_low)) => RequestError::LevelTooLow(too_low),
+        Reply::Refused(Refused::Unknown) if !obstacle.is_empty() => {
+            RequestError::FailedMeanwhile { reason: obstacle }
+        }
+        Reply::Refused(Refused::Unknown) => RequestError::Unknown,
+        Reply::Refused(Refused::ReadTimeout) => RequestError::ReadTimeout,
+        Reply::Refused(Refused::Overloaded) if !obstacle.is_empty() => {
+            RequestError::StoreFull { reason: obstacle }
+        }
+        Reply::Refused(Refused::Overloaded) => RequestError::Overloaded,
+        Reply::Refused(Refused::ShuttingDown) => RequestError::ShuttingDown,
+        Reply::Refused(Refused::Failed) => RequestError::Failed { reason: obstacle },
+        other => unexpected_response(other),
+    }
+}

@@ -1,0 +1,66 @@
+//! Tells whether the node goes on, and what became of a write if it does not.
+
+use std::time::Duration;
+
+use raft_core::consensus::Consensus;
+
+use super::Node;
+use super::timeouts::within;
+use crate::api::error::RequestError;
+
+/// How long a request waits for the reason why the replica's thread has ended.
+const FAILURE_REASON_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// How long a stopping node waits until another leader takes over and its clients have their answers.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long it waits if the members are changing and the others need it for that. Docker kills a container
+/// 10 s after it told it to stop.
+const STOP_IN_CHANGE_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Returns how long a node may take to stop now.
+pub(super) fn stop_timeout(consensus: &Consensus) -> Duration {
+    if consensus.is_needed_for_change() { STOP_IN_CHANGE_TIMEOUT } else { STOP_TIMEOUT }
+}
+
+impl Node {
+    /// Whether the node works: it has not failed, and was not told to stop.
+    #[must_use]
+    pub fn is_running(&self) -> bool {
+        !self.is_terminated() && !*self.shared.stop_requested.borrow()
+    }
+
+    /// Returns once [`Node::is_running`] is false.
+    #[cfg(feature = "etcd")]
+    pub(crate) async fn until_stopping(&self) {
+        let mut requested = self.shared.stop_requested.subscribe();
+        tokio::select! {
+            biased;
+            _ = requested.wait_for(|requested| *requested) => {}
+            _ = self.stopped_or_failed() => {}
+        }
+    }
+
+    /// Whether the node has released its port and its data directory.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.shared.ended.has_changed().is_err()
+    }
+
+    /// Returns the failure that ended the replica's thread, or nothing if the node was told to stop.
+    pub(super) async fn failure_reason(&self) -> Option<String> {
+        within(FAILURE_REASON_TIMEOUT, self.stopped_or_failed()).await.flatten()
+    }
+
+    /// Returns the error for a write whose answer was lost with the replica.
+    pub(super) async fn lost_write_error(&self) -> RequestError {
+        match self.failure_reason().await {
+            Some(reason) => RequestError::FailedMeanwhile { reason },
+            None => RequestError::Unknown,
+        }
+    }
+
+    /// Returns the error for a read whose answer was lost with the replica.
+    pub(super) async fn lost_read_error(&self) -> RequestError {
+        self.failure_reason().await.map_or(RequestError::ShuttingDown, |reason| RequestError::Failed { reason })
+    }
+}

@@ -1,0 +1,329 @@
+//! Transactions and leases of the key-value store.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use raft_core::kv::{
+    Answer, Attach, Command, LONGEST_TTL, LeaseId, LeaseInfo, Operation, Query, QueryAnswer, Reply, Request,
+    Response, Set, Transacted, Transaction,
+};
+use raft_core::message::LevelTooLow;
+use raft_core::replica::{Consistency, Outcome};
+use raft_core::types::{Level, LogIndex, NodeId};
+use serde::Deserialize;
+
+use super::{Node, ReadOptions, Value, WriteOptions, answer_of, check_json, timeouts, unexpected_response, session_answer};
+use crate::api::error::RequestError;
+use crate::api::protocol::MOST_LEASES;
+use crate::node::access::Caller;
+
+/// A transaction may have twice the size of the longest value, and twice this size in any case.
+const MIN_SIZE_LIMIT: usize = 1 << 20;
+
+/// How long a command waits for the level that it needs. A new cluster reaches it soon after its first
+/// election.
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time between two attempts.
+const LEVEL_RETRY_INTERVAL: Duration = Duration::from_millis(20);
+
+impl Node {
+    /// Checks conditions, and changes or reads keys accordingly, all at one revision. Returns what it did and
+    /// the log index at which it did so.
+    ///
+    /// # Errors
+    /// As [`Node::set`]. `Refused` if the store's state does not allow an operation: nothing was changed.
+    pub async fn transact(
+        &self,
+        transaction: Transaction,
+        options: WriteOptions,
+    ) -> Result<(Transacted, LogIndex), RequestError> {
+        for value in transaction.operations().filter_map(|operation| operation.effect().given_value()) {
+            check_json(value)?;
+        }
+        self.transact_parsed(transaction, options).await
+    }
+
+    /// Runs a transaction whose values were parsed, so that their JSON is valid.
+    pub(crate) async fn transact_parsed(
+        &self,
+        transaction: Transaction,
+        options: WriteOptions,
+    ) -> Result<(Transacted, LogIndex), RequestError> {
+        self.check_operations(&transaction)?;
+        match self.change(Command::Transact(transaction), options).await? {
+            (Answer::Transacted(result), revision) => Ok((result, revision)),
+            (Answer::Unreadable, _) => {
+                Err(RequestError::Invalid("the transaction has an invalid key or block".into()))
+            }
+            (other, _) => Err(unexpected_response(other)),
+        }
+    }
+
+    fn check_operations(&self, transaction: &Transaction) -> Result<(), RequestError> {
+        for operation in transaction.operations() {
+            self.check_size("the value", operation.effect().given_value().map_or(0, Value::len))?;
+            if let Operation::Set(Set { lease: Attach::New { ttl_ms }, .. }) = operation {
+                check_ttl(Duration::from_millis(*ttl_ms))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs a request, and returns its result with the store's revision. A [read](Request::is_read) uses the
+    /// options `read`, and needs no log entry. Any other request uses `write`.
+    ///
+    /// # Errors
+    /// As [`Node::set`] and [`Node::get`]. The store's refusals are in the response.
+    pub async fn execute(
+        &self,
+        request: &Request,
+        read: ReadOptions,
+        write: WriteOptions,
+    ) -> Result<Response, RequestError> {
+        self.caller.check_request(request)?;
+        match request {
+            Request::Transact(transaction) => {
+                let mut values =
+                    transaction.operations().filter_map(|operation| operation.effect().given_value());
+                values.try_for_each(check_json)?;
+                self.check_operations(transaction)?;
+            }
+            Request::Grant { ttl_ms, .. } => check_ttl(Duration::from_millis(*ttl_ms))?,
+            _ => {}
+        }
+        let data = self.check_length(request.encode())?;
+        let answer = if request.is_read() {
+            self.query_machine(data, read).await?
+        } else {
+            session_answer(&self.commit_at_level(data, write).await?)?.clone()
+        };
+        let mut response = Response::decode(&answer).ok_or_else(|| unexpected_response(&answer))?;
+        if let Reply::Found(QueryAnswer::Leases(leases)) = &mut response.reply {
+            self.hide_keys(leases);
+        }
+        Ok(response)
+    }
+
+    /// Creates a lease. Its keys are deleted when it has not been kept for `ttl`. Without an id, it gets a
+    /// free one.
+    ///
+    /// # Errors
+    /// As [`Node::transact`].
+    pub async fn grant_lease(
+        &self,
+        lease: Option<LeaseId>,
+        ttl: Duration,
+        options: WriteOptions,
+    ) -> Result<LeaseId, RequestError> {
+        check_ttl(ttl)?;
+        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+        match self.change(Command::Grant { lease, ttl_ms }, options).await? {
+            (Answer::Leased { lease, .. }, _) => Ok(lease),
+            (other, _) => Err(unexpected_response(other)),
+        }
+    }
+
+    /// Lets a lease last its full time again, and returns that time.
+    ///
+    /// # Errors
+    /// As [`Node::transact`].
+    pub async fn keep_lease(&self, lease: LeaseId, options: WriteOptions) -> Result<Duration, RequestError> {
+        match self.change(Command::Keep { lease }, options).await? {
+            (Answer::Leased { ttl_ms, .. }, _) => Ok(Duration::from_millis(ttl_ms)),
+            (other, _) => Err(unexpected_response(other)),
+        }
+    }
+
+    /// Ends a lease and deletes its keys. Returns their number.
+    ///
+    /// # Errors
+    /// As [`Node::transact`].
+    pub async fn revoke_lease(&self, lease: LeaseId, options: WriteOptions) -> Result<u64, RequestError> {
+        self.check_lease(lease).await?;
+        match self.change(Command::Revoke { lease }, options).await? {
+            (Answer::Ended { keys }, _) => Ok(keys),
+            (other, _) => Err(unexpected_response(other)),
+        }
+    }
+
+    async fn change(
+        &self,
+        command: Command,
+        options: WriteOptions,
+    ) -> Result<(Answer, LogIndex), RequestError> {
+        self.caller.check_command(&command)?;
+        let data = self.check_length(command.encode())?;
+        let outcome = self.commit_at_level(data, options).await?;
+        match answer_of(&outcome)? {
+            Answer::Refused(refusal) => Err(RequestError::Refused(refusal)),
+            answer => Ok((answer, outcome.index)),
+        }
+    }
+
+    /// Commits any command whose values need no check of their JSON. The store's refusals are in the answer.
+    ///
+    /// # Errors
+    /// As [`Node::set`].
+    #[cfg(feature = "etcd")]
+    pub(crate) async fn run_command(
+        &self,
+        command: &Command,
+        options: WriteOptions,
+    ) -> Result<(Answer, LogIndex), RequestError> {
+        let data = self.encode(command)?;
+        let outcome = if let Command::Set { value, .. } = command {
+            self.check_size("the value", value.len())?;
+            self.commit(data, &options).await?
+        } else {
+            if let Command::Transact(transaction) = command {
+                self.check_operations(transaction)?;
+            }
+            if let Command::Revoke { lease } = command {
+                Box::pin(self.check_lease(*lease)).await?;
+            }
+            Box::pin(self.commit_at_level(self.check_length(data)?, options)).await?
+        };
+        Ok((answer_of(&outcome)?, outcome.index))
+    }
+
+    /// Returns the most bytes of an encoded command.
+    pub(crate) fn max_command_bytes(&self) -> usize {
+        2 * self.config().max_value_bytes.max(MIN_SIZE_LIMIT)
+    }
+
+    /// Returns an encoded command, unless it is too long.
+    fn check_length(&self, data: Bytes) -> Result<Bytes, RequestError> {
+        let size = data.len();
+        let limit = self.max_command_bytes();
+        if size > limit {
+            return Err(RequestError::TooLarge { what: "the transaction", size, limit });
+        }
+        Ok(data)
+    }
+
+    /// Commits a command. If the cluster's level is too low for it, tries again for a moment.
+    pub(super) async fn commit_at_level(
+        &self,
+        data: Bytes,
+        options: WriteOptions,
+    ) -> Result<Outcome, RequestError> {
+        let started = Instant::now();
+        let limit = options.timeout.unwrap_or(self.shared.config.request_timeout);
+        let mut first_refusal = None;
+        loop {
+            let timeout = Some(limit.saturating_sub(started.elapsed()));
+            let too_low = match self.commit(data.clone(), &WriteOptions { timeout, ..options.clone() }).await
+            {
+                Err(RequestError::LevelTooLow(too_low)) => too_low,
+                done => return done,
+            };
+            let has_waited = first_refusal.get_or_insert_with(Instant::now).elapsed() >= LEVEL_TIMEOUT;
+            if has_waited || started.elapsed() + LEVEL_RETRY_INTERVAL >= limit {
+                return Err(self.without_level(too_low));
+            }
+            timeouts::sleep(LEVEL_RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Returns the error for a command that has waited in vain for its level. If all members understand that
+    /// level, the leader is about to raise it, and the caller should try again.
+    fn without_level(&self, too_low: LevelTooLow) -> RequestError {
+        let understands = |id: &NodeId| {
+            *id == self.config().node_id
+                || self.links().of(id).end.is_some_and(|end| end.level >= too_low.needed)
+        };
+        if !self.members().members.iter().all(|member| understands(&member.node_id)) {
+            return RequestError::LevelTooLow(too_low);
+        }
+        let reason = format!("the new leader has not raised the cluster to level {} yet", too_low.needed);
+        RequestError::NoLeader { reason }
+    }
+
+    /// Returns the leases after `after`, ordered by their ids. Their remaining times are the leader's, unless
+    /// the read is stale or the leader does not tell them in time.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn leases(
+        &self,
+        after: LeaseId,
+        limit: u32,
+        keys: bool,
+        options: ReadOptions,
+    ) -> Result<Vec<LeaseInfo>, RequestError> {
+        let mut leases = self.stored_leases(after, limit, keys, options).await?;
+        self.hide_keys(&mut leases);
+        if options.consistency == Consistency::Stale {
+            return Ok(leases);
+        }
+        for page in leases.chunks_mut(MOST_LEASES as usize) {
+            let times = self.leader_lease_ttls(page[0].lease, page.len()).await;
+            for info in page {
+                info.remaining_ms = times.get(&info.lease).copied().unwrap_or(info.remaining_ms);
+            }
+        }
+        Ok(leases)
+    }
+
+    async fn stored_leases(
+        &self,
+        after: LeaseId,
+        limit: u32,
+        keys: bool,
+        options: ReadOptions,
+    ) -> Result<Vec<LeaseInfo>, RequestError> {
+        match self.query_store(&Query::Leases { after, limit, keys }, options).await? {
+            QueryAnswer::Leases(leases) => Ok(leases),
+            other => Err(unexpected_response(other)),
+        }
+    }
+
+    /// Asks the leader how many milliseconds so many leases have left, from `first` on. Returns none if this
+    /// node leads. A follower's own timers may be far off: they begin again when it starts, and not when the
+    /// leader changes.
+    pub(crate) async fn leader_lease_ttls(&self, first: LeaseId, count: usize) -> BTreeMap<LeaseId, u64> {
+        #[derive(Deserialize)]
+        struct Page {
+            leases: Vec<LeaseTtl>,
+        }
+        #[derive(Deserialize)]
+        struct LeaseTtl {
+            lease: LeaseId,
+            remaining_ms: u64,
+        }
+        if self.leader().is_leader {
+            return BTreeMap::new();
+        }
+        let target =
+            format!("/api/leases?after={}&limit={count}&consistency=stale", first.0.saturating_sub(1));
+        let leases = self.ask_leader::<Page>(target).await.into_iter().flat_map(|page| page.leases);
+        leases.map(|left| (left.lease, left.remaining_ms)).collect()
+    }
+
+    /// Removes the keys that the caller may not see.
+    fn hide_keys(&self, leases: &mut [LeaseInfo]) {
+        leases.iter_mut().for_each(|lease| lease.keys.retain(|key| self.caller.sees(key)));
+    }
+
+    /// Checks that the caller may use all keys of a lease. From [`Level::RIGHTS`] on, the store does that
+    /// when it applies the command, so that no change can come between.
+    async fn check_lease(&self, lease: LeaseId) -> Result<(), RequestError> {
+        if self.caller.check_all_keys().is_ok() || self.links().level() >= Level::RIGHTS {
+            return Ok(());
+        }
+        let after = LeaseId(lease.0.saturating_sub(1));
+        let everything = self.as_caller(Caller::Member);
+        let leases = everything.stored_leases(after, 1, true, ReadOptions::default()).await?;
+        let mut keys = leases.iter().filter(|found| found.lease == lease).flat_map(|found| &found.keys);
+        keys.try_for_each(|key| self.caller.check_keys(|token| token.has_key(key)))
+    }
+}
+
+fn check_ttl(ttl: Duration) -> Result<(), RequestError> {
+    if ttl.is_zero() || ttl > LONGEST_TTL {
+        let detail = format!("the time of a lease is {ttl:?}: it must be at least 1 ms and at most 10 years");
+        return Err(RequestError::Invalid(detail));
+    }
+    Ok(())
+}

@@ -1,0 +1,156 @@
+//! The connections that this node opens, one to each peer.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_core::types::{Incarnation, NodeId};
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+use super::Addresses;
+use super::dial::{LocalIdentity, PeerDialer};
+use super::link_state::LinkStates;
+use super::outage_log::OutageLog;
+use super::outgoing::OutgoingQueues;
+use crate::network::tls::Connector;
+use crate::node::access::NodeTokens;
+use crate::node::inbox::Input;
+use crate::settings::config::Config;
+
+/// How long to keep the connection to a former peer, so that it learns of its removal.
+const LINGER: Duration = Duration::from_secs(3);
+
+/// The maximum number of connections to former peers. Any server can claim to be one.
+const MAX_FORMER_PEERS: usize = 16;
+
+/// Manages the connections to all peers.
+#[derive(Debug)]
+pub(crate) struct PeerConnections {
+    caller: LocalIdentity,
+    connector: Connector,
+    incarnation: watch::Sender<Incarnation>,
+    states: LinkStates,
+    inbox: mpsc::Sender<Input>,
+    peers: BTreeMap<NodeId, Peer>,
+    wanted: Addresses,
+}
+
+#[derive(Debug)]
+struct Peer {
+    /// The dialler ends when this sender is dropped.
+    addresses: watch::Sender<Vec<String>>,
+    /// When the connection to a former peer ends; `None` for a current peer.
+    ends: Option<Instant>,
+}
+
+impl Peer {
+    fn is_at(&self, addresses: &[String]) {
+        self.addresses.send_if_modified(|known| {
+            let has_changed = known != addresses;
+            addresses.clone_into(known);
+            has_changed
+        });
+    }
+}
+
+impl PeerConnections {
+    /// Creates the connections of a node with this incarnation and process number.
+    pub(crate) fn new(
+        config: &Config,
+        connector: Connector,
+        node_tokens: Option<Arc<NodeTokens>>,
+        (incarnation, process): (Incarnation, u64),
+        states: LinkStates,
+        inbox: mpsc::Sender<Input>,
+    ) -> PeerConnections {
+        let (sender, incarnation) = watch::channel(incarnation);
+        let id = config.node_id.clone();
+        let address = config.advertised();
+        let caller = LocalIdentity { id, incarnation, process, address, node_tokens };
+        PeerConnections {
+            caller,
+            connector,
+            incarnation: sender,
+            states,
+            inbox,
+            peers: BTreeMap::new(),
+            wanted: Addresses::new(),
+        }
+    }
+
+    /// Sets the node's new incarnation, and connects to all peers again.
+    pub(crate) fn renew(&self, incarnation: Incarnation) {
+        self.incarnation.send_replace(incarnation);
+    }
+
+    /// Connects to the peers that are wanted, and ends the other connections after a while. Must be called
+    /// within the tokio runtime.
+    pub(crate) fn follow(&mut self, wanted: Addresses, outgoing: &mut OutgoingQueues) {
+        if wanted == self.wanted {
+            return;
+        }
+        for (id, addresses) in &wanted {
+            match self.peers.get_mut(id) {
+                Some(peer) => {
+                    peer.ends = None;
+                    peer.is_at(addresses);
+                }
+                None => self.dial(id, addresses.clone(), outgoing),
+            }
+        }
+        for (_, peer) in self.peers.iter_mut().filter(|(id, _)| !wanted.contains_key(*id)) {
+            peer.ends.get_or_insert_with(|| Instant::now() + LINGER);
+        }
+        self.wanted = wanted;
+    }
+
+    /// Connects for a while to a server that is no longer a member, to tell it so.
+    pub(crate) fn notify_removed_peer(&mut self, id: &NodeId, address: &str, outgoing: &mut OutgoingQueues) {
+        if address.is_empty() || self.wanted.contains_key(id) || *id == self.caller.id {
+            return;
+        }
+        let addresses = vec![address.to_owned()];
+        let is_room = self.peers.len() < self.wanted.len() + MAX_FORMER_PEERS;
+        match self.peers.get(id) {
+            Some(peer) => peer.is_at(&addresses),
+            None if is_room => self.dial(id, addresses, outgoing),
+            None => return,
+        }
+        self.peers.get_mut(id).expect("just seen to").ends = Some(Instant::now() + LINGER);
+    }
+
+    fn dial(&mut self, id: &NodeId, addresses: Vec<String>, outgoing: &mut OutgoingQueues) {
+        let (sender, receiver) = watch::channel(addresses);
+        let dialer = PeerDialer {
+            caller: self.caller.clone(),
+            connector: self.connector.clone(),
+            peer: id.clone(),
+            addresses: receiver,
+            states: self.states.clone(),
+            inbox: self.inbox.clone(),
+            queue: outgoing.add(id.clone()),
+            token: 0,
+            outage: OutageLog::default(),
+        };
+        tokio::spawn(dialer.run());
+        self.peers.insert(id.clone(), Peer { addresses: sender, ends: None });
+    }
+
+    /// Ends the connections to former peers whose time is over. Must be called regularly.
+    pub(crate) fn close_expired(&mut self, outgoing: &mut OutgoingQueues) {
+        if self.peers.values().all(|peer| peer.ends.is_none()) {
+            return;
+        }
+        let now = Instant::now();
+        let states = &self.states;
+        let ended = |peer: &Peer| peer.ends.is_some_and(|ends| ends <= now);
+        self.peers.retain(|id, peer| {
+            if ended(peer) {
+                outgoing.remove(id);
+                states.forget(id);
+            }
+            !ended(peer)
+        });
+    }
+}

@@ -1,0 +1,147 @@
+//! The state of the connections to the peers, for status reports.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use raft_core::types::{Level, NodeId};
+use raft_fork::sync::Mutex;
+
+use crate::machine::{SupportedObjects, RunningObjects};
+
+/// How long to report a duplicate after a member's last warning. As long as the duplicate runs, it keeps
+/// calling the members, and they repeat the warning.
+const DUPLICATE_WARNING_TTL: Duration = Duration::from_secs(30);
+
+/// The state of the connection to a peer.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LinkState {
+    /// When the connection was opened, as long as it is open.
+    pub(crate) opened: Option<Instant>,
+    /// Why the last attempt failed, or why the connection was closed.
+    pub(crate) error: Option<String>,
+    /// The process at the other end, while the connection is open.
+    pub(crate) end: Option<RemotePeer>,
+    /// The kind of that failure.
+    pub(crate) obstacle: ConnectFailureKind,
+}
+
+/// What is in the way of a connection to a peer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ConnectFailureKind {
+    /// Nobody answers, or the connection broke.
+    #[default]
+    Network,
+    /// The peer's name has no address, or no name server answers.
+    Name,
+    /// Only one side speaks TLS, or one does not accept the other's certificate.
+    Tls,
+    /// The peer refuses this node, or this node the peer. The error says why.
+    Refusal,
+    /// The peer refuses this process because another one has the same data directory.
+    Duplicate,
+}
+
+/// The process at the other end of a connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RemotePeer {
+    pub(crate) address: String,
+    /// `None` if the peer's release does not send it.
+    pub(crate) process: Option<u64>,
+    /// The position of the token that it accepts, in this node's file.
+    pub(crate) token: usize,
+    pub(crate) level: Level,
+    pub(crate) objects: SupportedObjects,
+}
+
+/// Another process with this node's id and a copy of its data directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Duplicate {
+    /// The address that the other process gives.
+    pub(crate) address: String,
+    /// When a member last warned of it.
+    pub(crate) told: Instant,
+}
+
+impl Duplicate {
+    /// What the operator of the original is told.
+    pub(crate) fn warning(node_id: &NodeId, address: &str) -> String {
+        format!(
+            "another process at {address} runs as {node_id} with a copy of this node's data directory, and \
+             the other members refuse it. Stop that process. A new member needs a name of its own and an \
+             empty --data-dir"
+        )
+    }
+}
+
+/// The connections to all peers.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LinkStates(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    links: Mutex<BTreeMap<NodeId, LinkState>>,
+    /// The cluster's level.
+    level: AtomicU32,
+    duplicate: Mutex<Option<Duplicate>>,
+    /// The objects of this node.
+    objects: Arc<RunningObjects>,
+}
+
+impl LinkStates {
+    /// Creates the state for a node whose cluster has this level.
+    pub(crate) fn at(level: Level, objects: Arc<RunningObjects>) -> LinkStates {
+        let states = LinkStates(Arc::new(Shared { objects, ..Shared::default() }));
+        states.set_level(level);
+        states
+    }
+
+    /// The state of the connection to a peer.
+    pub(crate) fn of(&self, peer: &NodeId) -> LinkState {
+        self.0.links.lock().get(peer).cloned().unwrap_or_default()
+    }
+
+    /// The cluster's level. Connections to and from releases that do not understand it are refused.
+    pub(crate) fn level(&self) -> Level {
+        Level(self.0.level.load(Ordering::Relaxed)).max(Level::FIRST)
+    }
+
+    /// The objects of this node.
+    pub(crate) fn objects(&self) -> &RunningObjects {
+        &self.0.objects
+    }
+
+    /// Sets the cluster's level.
+    pub(crate) fn set_level(&self, level: Level) {
+        self.0.level.store(level.0, Ordering::Relaxed);
+    }
+
+    /// Another process with a copy of this node's data directory, if a member has warned of one recently.
+    pub(crate) fn duplicate(&self) -> Option<Duplicate> {
+        self.0.duplicate.lock().clone().filter(|duplicate| duplicate.told.elapsed() < DUPLICATE_WARNING_TTL)
+    }
+
+    /// Records a member's warning of a duplicate. Returns whether it is new.
+    pub(crate) fn record_duplicate(&self, address: String) -> bool {
+        let has_changed = self.duplicate().is_none_or(|known| known.address != address);
+        *self.0.duplicate.lock() = Some(Duplicate { address, told: Instant::now() });
+        has_changed
+    }
+
+    pub(crate) fn opened(&self, peer: &NodeId, end: RemotePeer) {
+        let state = LinkState { opened: Some(Instant::now()), end: Some(end), ..LinkState::default() };
+        self.0.links.lock().insert(peer.clone(), state);
+    }
+
+    pub(crate) fn forget(&self, peer: &NodeId) {
+        self.0.links.lock().remove(peer);
+    }
+
+    /// Records a failure. Returns whether the reason is new.
+    pub(crate) fn failed(&self, peer: &NodeId, error: String, obstacle: ConnectFailureKind) -> bool {
+        let state = LinkState { error: Some(error), obstacle, ..LinkState::default() };
+        let before = self.0.links.lock().insert(peer.clone(), state.clone());
+        before.is_none_or(|before| before.opened.is_some() || before.error != state.error)
+    }
+}
