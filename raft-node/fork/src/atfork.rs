@@ -93,7 +93,9 @@ pub(crate) fn install_fork_handlers() {
     if !INSTALLED.load(Ordering::Relaxed) && !INSTALLED.swap(true, Ordering::Relaxed) {
         // SAFETY: the functions exist as long as this library. If the library is unloaded, the C library
         // removes them.
-        let failed = unsafe { libc::pthread_atfork(Some(prepare_fork), Some(after_fork_in_parent), Some(after_fork_in_child)) } != 0;
+        let failed = unsafe {
+            libc::pthread_atfork(Some(prepare_fork), Some(after_fork_in_parent), Some(after_fork_in_child))
+        } != 0;
         // If there was not enough memory, the next opening tries again.
         INSTALLED.store(!failed, Ordering::Relaxed);
     }

@@ -19,17 +19,16 @@
 //! open, because they keep nothing in use.
 #![deny(unsafe_op_in_unsafe_fn, clippy::undocumented_unsafe_blocks)]
 
-mod file;
 mod atfork;
 mod descriptors;
+mod file;
 mod process;
 mod stdio;
 pub mod sync;
 
-pub use file::File;
 pub use atfork::ForkGuard;
+pub use file::File;
 pub use process::Process;
 
 /// The former name of [`ForkGuard`].
 pub use atfork::ForkGuard as Opening;
-

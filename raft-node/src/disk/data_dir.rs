@@ -12,10 +12,10 @@ use raft_fork::File;
 use rustix::io::Errno;
 
 use super::atomic_replace::{self, names};
-use super::open_files::OpenFiles;
 use super::file_names::{
     DATABASE, LOCK_FILE, RECORDING, RESERVE_FILE, TEMP_SUFFIX, is_log_file, is_saved_recording, is_temp_file,
 };
+use super::open_files::OpenFiles;
 use super::preallocate::prepare;
 use super::{DiskFailure, permissions};
 
@@ -155,7 +155,9 @@ impl DataDir {
     /// If the disk is full, deletes the reserve and tries again.
     fn with_reserve(&self, mut attempt: impl FnMut() -> Result<(), DiskFailure>) -> Result<(), DiskFailure> {
         match attempt() {
-            Err(failure) if failure.disk_full && !failure.is_process_limit() && self.release_reserve() => attempt(),
+            Err(failure) if failure.disk_full && !failure.is_process_limit() && self.release_reserve() => {
+                attempt()
+            }
             outcome => outcome,
         }
     }
@@ -294,8 +296,12 @@ fn is_node_file(name: &str) -> bool {
 fn restrict_permissions(path: &Path) {
     // It was just listed without an error.
     let names = names(path).unwrap_or_default();
-    let directory = names.iter().all(|name| is_known(name)).then(|| permissions::revoke_other_users_on_dir(path));
-    let files = names.iter().filter(|name| is_node_file(name)).map(|name| permissions::revoke_other_users(&path.join(name)));
+    let directory =
+        names.iter().all(|name| is_known(name)).then(|| permissions::revoke_other_users_on_dir(path));
+    let files = names
+        .iter()
+        .filter(|name| is_node_file(name))
+        .map(|name| permissions::revoke_other_users(&path.join(name)));
     let closed: Vec<io::Result<bool>> = directory.into_iter().chain(files).collect();
     let path = path.display();
     if let Some(error) = closed.iter().find_map(|closed| closed.as_ref().err()) {

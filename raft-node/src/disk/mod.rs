@@ -18,17 +18,17 @@ use std::fmt;
 
 use raft_core::disk::{AsideOp, AsideOutcome, AsideSeq, DiskBatch, WriteSeq};
 
-mod snapshot_io;
-mod data_dir;
 pub(crate) mod atomic_replace;
-mod open_files;
-mod memory;
+mod data_dir;
 pub(crate) mod file_names;
+mod memory;
 pub mod offline;
+mod open_files;
+pub(crate) mod permissions;
 mod preallocate;
 pub(crate) mod recorder;
 mod reserved_space;
-pub(crate) mod permissions;
+mod snapshot_io;
 mod thread;
 
 #[cfg(test)]

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use raft_core::disk::{DiskOp, FileName};
 use raft_fork::File;
 
-use super::data_dir::{DataDir, is_unlinked_or_moved, is_full, is_out_of_descriptors};
+use super::data_dir::{DataDir, is_full, is_out_of_descriptors, is_unlinked_or_moved};
 use super::permissions::create;
-use super::{DiskFailure, GONE, NO_DESCRIPTORS, FILE_SIZE_LIMIT, Operation};
+use super::{DiskFailure, FILE_SIZE_LIMIT, GONE, NO_DESCRIPTORS, Operation};
 
 /// How many synced files stay open. Most writes go to the last segment, and some to the one after it.
 const MAX_OPEN_FILES: usize = 4;

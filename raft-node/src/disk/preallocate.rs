@@ -11,8 +11,8 @@ use raft_core::disk::FileName;
 use raft_fork::sync::{Condvar, Mutex};
 
 use super::data_dir::DataDir;
-use super::open_files::failure;
 use super::file_names::RESERVE_FILE;
+use super::open_files::failure;
 use super::permissions::create;
 use super::{DiskFailure, Operation};
 use crate::system::threads::JobThread;

@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 use raft_core::disk::{AsideOp, AsideSeq, DiskBatch, DiskOp};
 use raft_fork::sync::{Condvar, Mutex};
 
-use super::snapshot_io::Aside;
 use super::data_dir::DataDir;
 use super::open_files::OpenFiles;
 use super::preallocate::SegmentPreallocator;
+use super::snapshot_io::Aside;
 use super::{Completion, Disk, DiskFailure, Operation};
 use crate::api::figures::Figures;
 use crate::system::threads;
@@ -160,7 +160,16 @@ impl LogWriter {
         let has_reserve = dir.has_reserve();
         let files = OpenFiles::default();
         let next_check = Instant::now();
-        LogWriter { dir, preallocator, files, figures, has_reserve, is_full: false, is_gone: false, next_check }
+        LogWriter {
+            dir,
+            preallocator,
+            files,
+            figures,
+            has_reserve,
+            is_full: false,
+            is_gone: false,
+            next_check,
+        }
     }
 
     fn run(&mut self, queue: &BatchQueue, completions: &impl Fn(Completion)) -> Result<(), DiskFailure> {

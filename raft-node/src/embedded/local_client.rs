@@ -105,7 +105,8 @@ impl LocalClient {
         let mut keys = Vec::new();
         let mut after = None;
         loop {
-            let request = ListRequest { prefix: prefix.to_owned(), after, limit: KEYS_PER_PAGE, values: false };
+            let request =
+                ListRequest { prefix: prefix.to_owned(), after, limit: KEYS_PER_PAGE, values: false };
             let list = self.node.list(request, options.for_read(deadline));
             let page = with_deadline(deadline, FailureCode::Timeout, list).await??;
             keys.extend(page.entries.into_iter().map(|(key, _)| String::from(key)));
@@ -196,7 +197,11 @@ impl LocalClient {
 
 /// Adds a time limit to `work`. The node's calls end at their own deadline, but this works even if the node
 /// does not respond.
-async fn with_deadline<T>(deadline: Instant, late: FailureCode, work: impl Future<Output = T>) -> Result<T, Failure> {
+async fn with_deadline<T>(
+    deadline: Instant,
+    late: FailureCode,
+    work: impl Future<Output = T>,
+) -> Result<T, Failure> {
     let done = within(remaining(deadline + DEADLINE_GRACE), work).await;
     done.ok_or_else(|| Failure::new(late, "the node did not answer in time"))
 }

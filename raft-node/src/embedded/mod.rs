@@ -9,5 +9,5 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use local_client::{LocalClient, LONGEST, Options, document, parse_key};
+pub(crate) use local_client::{LONGEST, LocalClient, Options, document, parse_key};
 pub use session::Session;

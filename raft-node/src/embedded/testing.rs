@@ -131,7 +131,10 @@ impl<A: App> Cluster<A> {
         let begun = Instant::now();
         while begun.elapsed() < TIMEOUT {
             for (number, node) in self.nodes.iter().map(Replicated::node).enumerate() {
-                if node.leader().is_leader && node.ready(CONFIRM_TIMEOUT).await.is_ok() && node.leader().is_leader {
+                if node.leader().is_leader
+                    && node.ready(CONFIRM_TIMEOUT).await.is_ok()
+                    && node.leader().is_leader
+                {
                     return Ok(number);
                 }
             }

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine};
 use raft_core::types::{Level, LogIndex, Time};
 
-use super::watchdog::{Watchdog, CallKind};
 use super::pending_queries::failed;
 use super::running_objects::RunningObject;
+use super::watchdog::{CallKind, Watchdog};
 use crate::system::threads::panic_text;
 
 /// The released log target, which users' filters name.

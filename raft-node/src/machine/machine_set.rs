@@ -11,10 +11,10 @@ use raft_core::parts::{self, Parts, is_of_founding};
 use raft_core::state_machine::StateMachine;
 use raft_core::types::{Level, LogIndex};
 
-use super::threaded::ThreadedMachine;
 use super::guarded::GuardedMachine;
-use super::running_objects::{RunningObjects, RunningObject};
-use super::{Machine, Object, MachineEvent, watchdog};
+use super::running_objects::{RunningObject, RunningObjects};
+use super::threaded::ThreadedMachine;
+use super::{Machine, MachineEvent, Object, watchdog};
 use crate::settings::config::Storage;
 
 /// The most objects of a node. Their names have to fit into the head of a request.

@@ -24,15 +24,15 @@
 //! place on every node, and again when a node replays its log.
 
 mod app;
-mod threaded;
-mod watchdog;
 mod guarded;
 mod hosted;
-mod supported_objects;
+mod machine_set;
 mod on_disk;
 mod pending_queries;
-mod machine_set;
 mod running_objects;
+mod supported_objects;
+mod threaded;
+mod watchdog;
 
 use raft_core::parts::{Address, InvalidName};
 
@@ -45,18 +45,16 @@ pub use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateM
 /// The former name of [`CopyTask`].
 pub use on_disk::CopyTask as Copying;
 
-
 /// The former name of [`HealthWarning`].
 pub use hosted::HealthWarning as Complaint;
 
-
 pub(crate) use app::{decode, encode};
-pub(crate) use watchdog::{HUNG_MACHINE_ADVICE, describe};
 pub(crate) use guarded::FatalError;
-pub(crate) use supported_objects::SupportedObjects;
-pub(crate) use pending_queries::{PendingQueries, failure};
 pub(crate) use machine_set::MachineSet;
-pub(crate) use running_objects::{RunningObjects, RunningObject};
+pub(crate) use pending_queries::{PendingQueries, failure};
+pub(crate) use running_objects::{RunningObject, RunningObjects};
+pub(crate) use supported_objects::SupportedObjects;
+pub(crate) use watchdog::{HUNG_MACHINE_ADVICE, describe};
 
 /// The objects to start a node with. The key-value store is always there, too.
 ///

@@ -8,9 +8,9 @@ use raft_core::replica::Replica;
 use tokio::sync::watch;
 
 use super::app::AppTypeInfo;
-use super::watchdog::{CallTracker, describe};
 use super::hosted::HealthWarning;
 use super::pending_queries::PendingQueries;
+use super::watchdog::{CallTracker, describe};
 use crate::system::under_way::UnderWay;
 
 /// The released log target, which users' filters name.
@@ -154,7 +154,7 @@ impl RunningObjects {
         }
         for (object, status) in self.iter().zip(replica.objects()) {
             if status.version != object.current() {
-                tracing::info!(target: LOG_TARGET, 
+                tracing::info!(target: LOG_TARGET,
                     version = status.version,
                     "the cluster runs this version of {}",
                     object.name()

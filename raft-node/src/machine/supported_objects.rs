@@ -1,6 +1,6 @@
 //! How nodes tell each other of their objects when they connect, and when they refuse each other.
 
-use super::running_objects::{RunningObjects, RunningObject};
+use super::running_objects::{RunningObject, RunningObjects};
 
 /// The name of an object, and the highest version that a node supports.
 pub(crate) type ObjectVersion = (String, u32);
@@ -16,7 +16,10 @@ impl SupportedObjects {
     pub(crate) fn of(objects: &RunningObjects) -> SupportedObjects {
         let supported = |object: &RunningObject| (object.name().to_owned(), object.latest);
         let shared = objects.iter().filter(|object| !object.address.is_founding());
-        SupportedObjects { founding: objects.founding().map(supported), shared: shared.map(supported).collect() }
+        SupportedObjects {
+            founding: objects.founding().map(supported),
+            shared: shared.map(supported).collect(),
+        }
     }
 
     /// Parses the results of [`SupportedObjects::texts`].

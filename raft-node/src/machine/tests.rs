@@ -14,9 +14,9 @@ use crate::blocking::{Administration, AppClient, Call, FailureCode, Node, Replic
 use crate::client::ClientConfig;
 use crate::settings::config::{Config, Storage};
 
-mod shutdown;
 mod hanging;
 mod objects;
+mod shutdown;
 mod timers;
 
 /// Adds numbers. From version 2 on, each counts twice.
@@ -210,7 +210,11 @@ fn a_new_command_waits_for_its_version_and_stops_no_node() {
     drop(a);
     let a = Replicated::start(configs[0].clone(), VersionedCounter::<2>::default()).unwrap();
     until("the version rises", || b.propose(&CommandV2::Clear, patient()).is_ok_and(|now| now == 0));
-    assert_eq!(a.propose(&CommandV2::Clear, patient()).unwrap(), 0, "even if it has not applied the new version");
+    assert_eq!(
+        a.propose(&CommandV2::Clear, patient()).unwrap(),
+        0,
+        "even if it has not applied the new version"
+    );
 }
 
 #[test]

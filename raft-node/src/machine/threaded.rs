@@ -12,7 +12,7 @@ use raft_core::types::{Level, LogIndex, Time};
 use raft_fork::sync::Mutex;
 
 use super::guarded::FatalError;
-use super::{PendingQueries, MachineEvent};
+use super::{MachineEvent, PendingQueries};
 use crate::system::threads::{JobThread, panic_text};
 
 /// The most bytes of a snapshot that wait for the thread, besides one piece. The whole state may be larger
@@ -417,7 +417,9 @@ impl MachineWorker {
                 let problem = if piece.is_none() { self.machine.snapshot_problem() } else { None };
                 JobResult::Piece(frozen, piece, problem)
             }
-            MachineJob::Restored => JobResult::Restored { result: self.restored(), digest: self.machine.digest() },
+            MachineJob::Restored => {
+                JobResult::Restored { result: self.restored(), digest: self.machine.digest() }
+            }
             MachineJob::Freeze => {
                 self.machine.freeze();
                 return false;
@@ -504,7 +506,8 @@ mod tests {
 
     #[test]
     fn a_snapshot_that_is_refused_takes_no_answers_away() {
-        let mut threaded = ThreadedMachine::spawn(Box::new(RejectsSnapshots), Arc::default(), |_| {}).unwrap();
+        let mut threaded =
+            ThreadedMachine::spawn(Box::new(RejectsSnapshots), Arc::default(), |_| {}).unwrap();
         let command = Bytes::from_static(b"command");
         threaded.submit(&[Committed { index: raft_core::types::LogIndex(1), command: &command }]);
         threaded.restored().unwrap_err();

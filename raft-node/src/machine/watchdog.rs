@@ -126,7 +126,8 @@ impl CallTracker {
     pub(crate) fn is_slow(&self) -> bool {
         let state = self.state.lock();
         let is_slow = state.active_call.as_ref().is_some_and(|call| call.checks_left == 0 || call.is_slow());
-        self.has_thread && (is_slow || state.was_slow.is_some_and(|then| then.elapsed() < SLOW_STATUS_DURATION))
+        self.has_thread
+            && (is_slow || state.was_slow.is_some_and(|then| then.elapsed() < SLOW_STATUS_DURATION))
     }
 
     fn tick(&self) {
@@ -163,7 +164,9 @@ fn check_object(object: &RunningObject, hung: &mut Option<(CallKind, Duration)>)
     let name = object.name();
     let now = object.calls.hung();
     match (std::mem::replace(hung, now), now) {
-        (None, Some((work, took))) => tracing::warn!(target: LOG_TARGET, "this node's {}. {HUNG_MACHINE_ADVICE}", describe(name, work, took)),
+        (None, Some((work, took))) => {
+            tracing::warn!(target: LOG_TARGET, "this node's {}. {HUNG_MACHINE_ADVICE}", describe(name, work, took))
+        }
         (Some((_, took)), None) => {
             let took = took.as_millis();
             tracing::warn!(target: LOG_TARGET, "the state machine {name} answers again, after more than {took} ms");
@@ -197,7 +200,10 @@ mod tests {
             std::iter::repeat_with(|| calls.tick()).take_while(|()| calls.hung().is_none()).count() + 1
         };
         assert_eq!(checks_until_hung(true, 1), 5);
-        assert!(CHECK_INTERVAL * checks_until_hung(true, 64) as u32 > Duration::from_millis(200) * 64 + CHECK_INTERVAL);
+        assert!(
+            CHECK_INTERVAL * checks_until_hung(true, 64) as u32
+                > Duration::from_millis(200) * 64 + CHECK_INTERVAL
+        );
         assert_eq!(checks_until_hung(false, 64), 5);
     }
 }

@@ -6,9 +6,11 @@ use raft_core::consensus::ChangeRefused;
 use raft_core::replica::{Administered, Refused, Reply, Task, TaskRefused};
 use raft_core::types::{LogIndex, NodeId};
 
-use super::requests::refusal;
 use super::availability::Unavailable;
-use super::{Answer, Change, Consistency, Input, Node, ReadOptions, Snapshot, Transferred, unexpected_response, sleep};
+use super::requests::refusal;
+use super::{
+    Answer, Change, Consistency, Input, Node, ReadOptions, Snapshot, Transferred, sleep, unexpected_response,
+};
 use crate::api::error::RequestError;
 
 /// How soon a local snapshot is requested again while the replica is busy with another.

@@ -15,6 +15,8 @@ use raft_core::types::Time;
 use raft_fork::sync::Mutex;
 use tokio::sync::oneshot;
 
+use super::RequestError;
+
 /// How long a parcel may take. Its caller may not be polled, although the other callers wait.
 const PATIENCE: Duration = Duration::from_millis(5);
 
@@ -30,18 +32,18 @@ fn this_thread() -> u64 {
     NUMBER.with(|number| *number)
 }
 
-/// The replica's answer to a client. `obstacle` explains some refusals, such as a missing leader.
+/// The replica's answer to a client. `error` is set if the event loop knows more than `reply` says.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) reply: Reply,
-    pub(crate) obstacle: Option<String>,
+    pub(crate) error: Option<Box<RequestError>>,
     /// Other callers wait until this is dropped.
     parcel: Option<Parcel>,
 }
 
 impl Answer {
-    pub(super) fn new(reply: Reply, obstacle: Option<String>) -> Answer {
-        Answer { reply, obstacle, parcel: None }
+    pub(super) fn new(reply: Reply, error: Option<RequestError>) -> Answer {
+        Answer { reply, error: error.map(Box::new), parcel: None }
     }
 }
 

@@ -22,13 +22,15 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant as Moment;
 
 use super::courier::Courier;
+use super::event_logging::{log_disk_notice, log_problems, log_snapshot_notice};
 use super::failed_node::{FailedNode, beginning, entries};
+use super::iteration_budget::{IterationBudget, MessageCost};
 use super::limiter::RequestLimiter;
-use super::event_logging::{log_problems, log_snapshot_notice, log_disk_notice};
-use super::iteration_budget::{MessageCost, IterationBudget};
 use super::vote_latency::VoteLatencies;
 use super::watch_dispatch::WatchDispatcher;
-use super::{Answer, Explanation, Input, Lifecycle, Node, peer_reachability, shutdown, explain, members, status};
+use super::{
+    Answer, Explanation, Input, Lifecycle, Node, explain, members, peer_reachability, shutdown, status,
+};
 use crate::api::error::RequestError;
 use crate::disk::recorder::Recorder;
 use crate::disk::{Completion, Disk};
@@ -286,8 +288,9 @@ impl Driver {
                 if let Some(store) = self.replica.machine() {
                     self.dispatcher.read_history(store, &subscription);
                 }
-                let is_full =
-                    self.budget.is_full_with(MessageCost::Part, || elapsed(self.node.shared.origin).since(now));
+                let is_full = self
+                    .budget
+                    .is_full_with(MessageCost::Part, || elapsed(self.node.shared.origin).since(now));
                 return if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
             }
             question => {
@@ -445,15 +448,23 @@ impl Driver {
             }
             Some(Waiter::Call(_)) | None => return,
         };
-        let obstacle = match reply {
-            Reply::Refused(Refused::Failed | Refused::Unknown) => self.failure(),
-            Reply::Refused(Refused::NoLeader) => {
-                Some(cache.no_leader.get_or_insert_with(|| self.explain().summary).clone())
+        let error = match reply {
+            Reply::Refused(Refused::Failed) => {
+                Some(RequestError::Failed { reason: self.failure().unwrap_or_default() })
             }
-            Reply::Refused(Refused::DiskFull) => Some(explain::disk_full_advice(&self.replica)),
+            Reply::Refused(Refused::Unknown) => {
+                self.failure().map(|reason| RequestError::FailedMeanwhile { reason })
+            }
+            Reply::Refused(Refused::NoLeader) => {
+                let reason = cache.no_leader.get_or_insert_with(|| self.explain().summary).clone();
+                Some(RequestError::NoLeader { reason })
+            }
+            Reply::Refused(Refused::DiskFull) => {
+                Some(RequestError::DiskFull { reason: explain::disk_full_advice(&self.replica) })
+            }
             _ => None,
         };
-        self.courier.add(respond, Answer::new(reply, obstacle));
+        self.courier.add(respond, Answer::new(reply, error));
     }
 
     /// Connects to new members, disconnects from removed ones, and publishes the list of members.
@@ -537,7 +548,8 @@ impl Driver {
                     reason,
                     "this node has failed and does not take part in the cluster any more"
                 );
-                self.lifecycle.send_replace(Lifecycle::Failed(self.failure().unwrap_or_else(|| reason.clone())));
+                self.lifecycle
+                    .send_replace(Lifecycle::Failed(self.failure().unwrap_or_else(|| reason.clone())));
                 self.node.shared.watchers.end(&self.node.gone(), true);
             }
         }

@@ -21,7 +21,7 @@ pub(super) fn log_disk_notice(notice: &Notice) {
     match notice {
         Notice::DiskHangs { waited } => {
             let advice = explain::HUNG_ADVICE;
-            tracing::error!(target: LOG_TARGET, 
+            tracing::error!(target: LOG_TARGET,
                 "this node's disk has not answered for {waited:?}: until it does, the node neither leads nor \
                  votes. {advice}"
             );
@@ -55,7 +55,7 @@ pub(super) fn log_snapshot_notice(notice: &Notice) {
             tracing::info!(target: LOG_TARGET, %index, "installed a snapshot from the leader");
         }
         Notice::SnapshotNotSent { peer, reason } => {
-            tracing::error!(target: LOG_TARGET, 
+            tracing::error!(target: LOG_TARGET,
                 %peer,
                 reason,
                 "a member needs this leader's snapshot, but the leader cannot read it. Transfer leadership: \
@@ -63,13 +63,15 @@ pub(super) fn log_snapshot_notice(notice: &Notice) {
             );
         }
         Notice::SnapshotNotReceived { index, reason } => {
-            tracing::warn!(target: LOG_TARGET, 
+            tracing::warn!(target: LOG_TARGET,
                 %index,
                 reason,
                 "this node could not use a snapshot from the leader; the transfer is tried again"
             );
         }
-        Notice::SnapshotTaken { index, bytes } => tracing::info!(target: LOG_TARGET, %index, bytes, "took a snapshot"),
+        Notice::SnapshotTaken { index, bytes } => {
+            tracing::info!(target: LOG_TARGET, %index, bytes, "took a snapshot")
+        }
         Notice::SnapshotNotTaken { index, reason } => {
             let advice = explain::SNAPSHOT_ADVICE;
             tracing::warn!(target: LOG_TARGET, %index, "a snapshot could not be written: {reason}. {advice}");

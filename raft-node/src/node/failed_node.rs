@@ -6,7 +6,7 @@ use raft_core::replica::{Refused, Replica, Reply};
 use raft_core::types::{EntryId, LogIndex};
 use tokio::sync::mpsc;
 
-use super::{Answer, Input, Node};
+use super::{Answer, Input, Node, RequestError};
 use crate::disk::Disk;
 use crate::disk::recorder::Recorder;
 use crate::node::inbox::LogPart;
@@ -41,7 +41,8 @@ impl FailedNode {
     }
 
     fn answer(&self, input: Input, reason: &str) {
-        let refusal = || Answer::new(Reply::Refused(Refused::Failed), Some(reason.to_owned()));
+        let error = || RequestError::Failed { reason: reason.to_owned() };
+        let refusal = || Answer::new(Reply::Refused(Refused::Failed), Some(error()));
         match input {
             Input::Propose { respond, .. }
             | Input::Query { respond, .. }

@@ -64,7 +64,9 @@ impl Node {
         let leader = self.leader().leader_id?;
         let address = self.members().members.into_iter().find(|member| member.node_id == leader)?.address;
         if kept.as_ref().is_none_or(|probe| probe.address() != address) {
-            *kept = Some(Arc::new(Probe::new(&address, self.connector(), self.authenticator().own_tokens()).ok()?));
+            *kept = Some(Arc::new(
+                Probe::new(&address, self.connector(), self.authenticator().own_tokens()).ok()?,
+            ));
         }
         kept.clone()
     }

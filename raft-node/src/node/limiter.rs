@@ -12,7 +12,7 @@ use raft_core::kv::{Outgrown, Room, Store};
 use raft_core::message::{ForwardOutcome, Message};
 use raft_core::replica::{Refused, Replica, Reply, Role};
 
-use super::Answer;
+use super::{Answer, RequestError};
 use crate::api::figures::Figures;
 use crate::settings::limits::Limits;
 
@@ -55,8 +55,8 @@ impl RequestLimiter {
             Outgrown::Keys => format!("has as many keys as it may have (max-keys is {keys})"),
             Outgrown::Bytes => format!("is as large as it may be (max-store-mib is {store_mib})"),
         };
-        let obstacle = Some(format!("the store {reached}: delete keys, or raise the limit on every node"));
-        Some(Answer::new(Reply::Refused(Refused::Overloaded), obstacle))
+        let reason = format!("the store {reached}: delete keys, or raise the limit on every node");
+        Some(Answer::new(Reply::Refused(Refused::Overloaded), Some(RequestError::StoreFull { reason })))
     }
 
     /// Returns the answer to a write that a follower has forwarded, if this node leads and has no room for

@@ -245,7 +245,10 @@ mod tests {
             (page.items.last().map(|item| item.key.clone()), page.count, page.more)
         };
         let last = |number| first(number).map(Bytes::from);
-        assert_eq!(range(2 * CHUNK_KEYS, Show::Values).await, (last(CHUNK_KEYS + 7), 2 * u64::from(CHUNK_KEYS), true));
+        assert_eq!(
+            range(2 * CHUNK_KEYS, Show::Values).await,
+            (last(CHUNK_KEYS + 7), 2 * u64::from(CHUNK_KEYS), true)
+        );
         assert_eq!(range(COUNT, Show::Keys).await, (last(0), COUNT.into(), false));
         assert_eq!(range(1, Show::Count).await, (None, COUNT.into(), false));
         node.stop().await;

@@ -11,7 +11,7 @@ use super::timeouts::{self, within};
 use super::{Explanation, Node, ReadOptions, WriteOptions, explain, session_answer};
 use crate::api::Applied;
 use crate::api::error::RequestError;
-use crate::machine::{RunningObjects, PendingQueries, RunningObject, failure};
+use crate::machine::{PendingQueries, RunningObject, RunningObjects, failure};
 use crate::node::transport::RemotePeer;
 
 /// How long the event loop or an object may take for an answer before the object's code is suspected.

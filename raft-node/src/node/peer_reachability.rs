@@ -8,7 +8,7 @@ use raft_core::types::{NodeId, Time};
 
 use super::quorum_loss::RECOVER_ADVICE;
 use super::{Reason, members};
-use crate::node::transport::{LinkStates, ConnectFailureKind};
+use crate::node::transport::{ConnectFailureKind, LinkStates};
 use crate::settings::config::Config;
 
 /// A leader misses a follower that has been silent for so long, or for an election timeout if that is longer.
@@ -64,9 +64,11 @@ pub(super) fn unreachable(
         ConnectFailureKind::Refusal => {
             format!("A server answers there: correct what it names, or the address of {peer} in --peers.")
         }
-        ConnectFailureKind::Tls => "A server answers there. Either no member uses TLS, or all of them do, with valid \
+        ConnectFailureKind::Tls => {
+            "A server answers there. Either no member uses TLS, or all of them do, with valid \
             certificates of the same authority and clocks that are right."
-            .to_owned(),
+                .to_owned()
+        }
         ConnectFailureKind::Network if never_joined(consensus, peer) => format!(
             "{peer} was added but has not been started yet: start it at {address} with --join, or remove it \
              with raft-server client members remove {peer}."

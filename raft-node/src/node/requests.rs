@@ -23,7 +23,11 @@ impl Node {
     }
 
     /// Passes a command to the replica.
-    pub(super) fn send_command(&self, data: Bytes, options: &WriteOptions) -> Result<ResponseReceiver, RequestError> {
+    pub(super) fn send_command(
+        &self,
+        data: Bytes,
+        options: &WriteOptions,
+    ) -> Result<ResponseReceiver, RequestError> {
         self.check_can_forward()?;
         let command = Command { session: options.session.clone().map(Box::new), data };
         let deadline = self.deadline(options.timeout);
@@ -67,30 +71,28 @@ impl Node {
     }
 
     /// Waits for room in the queue, and for the answer: a report matters most when the node is busy.
-    pub(super) async fn request_report<T>(&self, input: impl FnOnce(oneshot::Sender<T>) -> Input) -> Option<T> {
+    pub(super) async fn request_report<T>(
+        &self,
+        input: impl FnOnce(oneshot::Sender<T>) -> Input,
+    ) -> Option<T> {
         let (respond, answer) = oneshot::channel();
         self.shared.inbox.send(input(respond)).await.ok()?;
         answer.await.ok()
     }
 }
 
+/// Returns the error for a refused request.
 pub(super) fn refusal(answer: Answer) -> RequestError {
-    let obstacle = answer.obstacle.unwrap_or_default();
+    if let Some(error) = answer.error {
+        return *error;
+    }
     match answer.reply {
-        Reply::Refused(Refused::NoLeader) => RequestError::NoLeader { reason: obstacle },
-        Reply::Refused(Refused::DiskFull) => RequestError::DiskFull { reason: obstacle },
         Reply::Refused(Refused::LevelTooLow(too_low)) => RequestError::LevelTooLow(too_low),
-        Reply::Refused(Refused::Unknown) if !obstacle.is_empty() => {
-            RequestError::FailedMeanwhile { reason: obstacle }
-        }
         Reply::Refused(Refused::Unknown) => RequestError::Unknown,
         Reply::Refused(Refused::ReadTimeout) => RequestError::ReadTimeout,
-        Reply::Refused(Refused::Overloaded) if !obstacle.is_empty() => {
-            RequestError::StoreFull { reason: obstacle }
-        }
         Reply::Refused(Refused::Overloaded) => RequestError::Overloaded,
         Reply::Refused(Refused::ShuttingDown) => RequestError::ShuttingDown,
-        Reply::Refused(Refused::Failed) => RequestError::Failed { reason: obstacle },
+        // The event loop supplies the errors for `NoLeader`, `DiskFull` and `Failed`, which need a reason.
         other => unexpected_response(other),
     }
 }

@@ -61,6 +61,8 @@ impl Node {
 
     /// Returns the error for a read whose answer was lost with the replica.
     pub(super) async fn lost_read_error(&self) -> RequestError {
-        self.failure_reason().await.map_or(RequestError::ShuttingDown, |reason| RequestError::Failed { reason })
+        self.failure_reason()
+            .await
+            .map_or(RequestError::ShuttingDown, |reason| RequestError::Failed { reason })
     }
 }

@@ -195,9 +195,10 @@ impl Node {
         let entries = match (part, &self.config().storage) {
             (Some(LogPart::Stored(stored, terms)), Storage::Directory(directory)) => {
                 let directory = ReadOnlyDir::new(directory);
-                let read =
-                    unblocked(move || read_entries(&directory, &stored, READ_BYTES).map_err(io::Error::other))
-                        .await;
+                let read = unblocked(move || {
+                    read_entries(&directory, &stored, READ_BYTES).map_err(io::Error::other)
+                })
+                .await;
                 let read = read.map_err(|error| RequestError::Failed { reason: error.to_string() })?;
                 // What follows may have been replaced.
                 let ours = read.into_iter().zip(terms).take_while(|(entry, term)| entry.term == *term);

@@ -106,7 +106,9 @@ pub(super) async fn detect_split_cluster(node: Node, mut known: BTreeSet<NodeId>
             Some(reason) if before.as_ref() != Some(&reason) => {
                 tracing::warn!(target: LOG_TARGET, code = reason.code, "{}. {}", reason.detail, reason.advice);
             }
-            None if before.is_some() => tracing::info!(target: LOG_TARGET, "the node is no longer apart from the others"),
+            None if before.is_some() => {
+                tracing::info!(target: LOG_TARGET, "the node is no longer apart from the others")
+            }
             _ => {}
         }
         pause = if is_found { RECHECK_INTERVAL } else { (pause * 2).min(MAX_BACKOFF) };
@@ -266,7 +268,8 @@ mod tests {
             })
             .await;
             let probe = Probe::new(&node.config().advertised(), node.connector(), Vec::new()).unwrap();
-            let unready = probe.ask::<HealthResponse>("/readyz", PROBE_TIMEOUT * 5).await.map(drop).unwrap_err().error;
+            let unready =
+                probe.ask::<HealthResponse>("/readyz", PROBE_TIMEOUT * 5).await.map(drop).unwrap_err().error;
             assert_eq!(unready, "it answered with status 503");
         }
         // With its data, it does not join either, and says so.

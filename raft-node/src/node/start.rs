@@ -20,16 +20,18 @@ use tokio::sync::{mpsc, watch};
 use super::driver::{self, Driver};
 use super::port_owner::PortOwner;
 use super::snapshots::SnapshotState;
-use super::{INBOX_CAPACITY, Lifecycle, Node, LoopLatency, Shared, split_cluster, join, members, listen_address};
+use super::{
+    INBOX_CAPACITY, Lifecycle, LoopLatency, Node, Shared, join, listen_address, members, split_cluster,
+};
 use crate::api::error::StartError;
 use crate::api::figures::Figures;
 use crate::disk::offline;
 use crate::disk::recorder::{self, Recorder};
 use crate::disk::{Completion, DataDir, Disk, DiskThread, MemoryDisk, MemoryFiles};
-use crate::machine::{MachineSet, MachineEvent, FatalError};
+use crate::machine::{FatalError, MachineEvent, MachineSet};
 use crate::network::sockets;
 use crate::network::tls::Speech;
-use crate::node::access::{Caller, Authenticator};
+use crate::node::access::{Authenticator, Caller};
 use crate::node::inbox::Input;
 use crate::node::transport::{LinkStates, PeerConnections};
 use crate::node::watchers::Watchers;
@@ -89,11 +91,7 @@ fn complete(config: &mut Config, machines: &MachineSet) -> Result<Option<TcpList
     Ok(early)
 }
 
-fn start_here(
-    tasks: NodeTasks,
-    mut config: Config,
-    machines: MachineSet,
-) -> Result<Node, StartError> {
+fn start_here(tasks: NodeTasks, mut config: Config, machines: MachineSet) -> Result<Node, StartError> {
     let early = complete(&mut config, &machines)?;
     let speech = Speech::of(&config.tls, &config.node_id)?;
     let authenticator = Authenticator::new(&config.access)?;
@@ -148,7 +146,8 @@ fn start_here(
         saved: watch::Sender::new(false),
     };
     let node = Node { shared: Arc::new(shared), caller: Caller::Member };
-    let parts = ThreadState { node: node.clone(), replica, recorder, disk, completions, inbox, listener, lifecycle };
+    let parts =
+        ThreadState { node: node.clone(), replica, recorder, disk, completions, inbox, listener, lifecycle };
     *node.shared.thread.lock() = Some(spawn(parts, tasks, end)?);
     Ok(node)
 }
@@ -294,7 +293,8 @@ async fn run(parts: ThreadState, tasks: NodeTasks) -> Option<Runtime> {
     let workers = match workers.transpose() {
         Ok(workers) => workers,
         Err(error) => {
-            lifecycle.send_replace(Lifecycle::Failed(format!("cannot start the threads for sockets: {error}")));
+            lifecycle
+                .send_replace(Lifecycle::Failed(format!("cannot start the threads for sockets: {error}")));
             return None;
         }
     };

@@ -9,7 +9,7 @@ use raft_core::parts;
 use raft_core::replica::{Replica, Role, SnapshotPart, SnapshotProgress};
 use raft_core::types::{Level, LogIndex, NodeId, StateHash, Term, Time};
 
-use super::{MachineStatus, Node, ObjectStatus, PeerStatus, Reason, Status, peer_reachability, members};
+use super::{MachineStatus, Node, ObjectStatus, PeerStatus, Reason, Status, members, peer_reachability};
 use crate::machine::RunningObject;
 use crate::node::transport::LinkStates;
 
@@ -59,7 +59,12 @@ pub(super) fn of(
 }
 
 /// Returns the status of a node whose thread does not answer. `problems` says why.
-pub(super) fn of_unresponsive(node: &Node, problems: Vec<Reason>, failure: Option<String>, now: Time) -> Status {
+pub(super) fn of_unresponsive(
+    node: &Node,
+    problems: Vec<Reason>,
+    failure: Option<String>,
+    now: Time,
+) -> Status {
     let config = node.config();
     Status {
         node_id: config.node_id.clone(),

@@ -13,7 +13,7 @@ use raft_core::types::{Level, NodeId};
 use super::{Key, Node, ReadOptions, Value, WriteOptions};
 use crate::api::error::RequestError;
 use crate::machine::{Machine, MachineSet};
-use crate::record::{ReplayError, Told, RecordingSelector, replay, replay_on};
+use crate::record::{RecordingSelector, ReplayError, Told, replay, replay_on};
 use crate::settings::config::{Config, Storage};
 
 /// A store that panics when it applies a certain value.
@@ -140,9 +140,11 @@ async fn a_call_that_is_left_alone_holds_no_other_up() {
 
 /// Returns a node whose replica has panicked, and the index that it applied last.
 async fn broken_down(storage: Storage) -> (Node, u64) {
-    let node =
-        Node::start_replicating(alone(storage), MachineSet::new(PanickingStore(Store::new()), Machine::store()))
-            .unwrap();
+    let node = Node::start_replicating(
+        alone(storage),
+        MachineSet::new(PanickingStore(Store::new()), Machine::store()),
+    )
+    .unwrap();
     for _ in 0..10 {
         set(&node, "good").await.unwrap();
     }
@@ -169,8 +171,13 @@ async fn fetch(node: &Node, file: &Path) {
 fn assert_tells_of_the_end(file: &Path, applied: u64) {
     let mut story = Vec::<String>::new();
     let mut tell = |_, told: Told<'_>| story.push(told.to_string());
-    let again =
-        replay_on(file, RecordingSelector::Current, &mut || Box::new(PanickingStore(Store::new())), &mut tell).unwrap_err();
+    let again = replay_on(
+        file,
+        RecordingSelector::Current,
+        &mut || Box::new(PanickingStore(Store::new())),
+        &mut tell,
+    )
+    .unwrap_err();
     let ReplayError::BrokeDown { as_recorded: true, reason, .. } = again else { panic!("{again}") };
     assert!(reason.contains("it blew up"), "{reason}");
     let done = format!("is done at {applied}");

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use super::{Node, ReadOptions, WriteOptions, session_answer};
 use crate::api::error::RequestError;
 use crate::api::{CreatedToken, NewToken};
-use crate::node::access::{Caller, Authentication, create, no_token, unknown_token};
+use crate::node::access::{Authentication, Caller, create, no_token, unknown_token};
 
 /// How often a node checks whether the cluster has to require tokens.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -36,7 +36,9 @@ impl Node {
         // This node may be behind the others: the token may be new, or revoked. Commands and queries are
         // checked again when this node has caught up.
         let is_owner = matches!(authentication, Authentication::Known(Caller::Owner(_)));
-        if matches!(authentication, Authentication::UnknownToken) || (is_owner && (is_about_all || role == TokenRole::Admin)) {
+        if matches!(authentication, Authentication::UnknownToken)
+            || (is_owner && (is_about_all || role == TokenRole::Admin))
+        {
             Box::pin(self.catch_up(ReadOptions::default())).await?;
             authentication = self.authenticator().authenticate(authorization);
         }
@@ -234,7 +236,11 @@ impl Node {
     /// # Errors
     /// `Unauthorized`.
     pub(crate) fn check_admitted(&self) -> Result<(), RequestError> {
-        if is_admitted(&self.caller, &self.authenticator().tokens()) { Ok(()) } else { Err(self.unauthorized()) }
+        if is_admitted(&self.caller, &self.authenticator().tokens()) {
+            Ok(())
+        } else {
+            Err(self.unauthorized())
+        }
     }
 
     /// Returns the prefixes, in order, of the keys that begin with `prefix` and that the caller may see. If

@@ -13,7 +13,10 @@ use raft_core::replica::{Consistency, Outcome};
 use raft_core::types::{Level, LogIndex, NodeId};
 use serde::Deserialize;
 
-use super::{Node, ReadOptions, Value, WriteOptions, answer_of, check_json, timeouts, unexpected_response, session_answer};
+use super::{
+    Node, ReadOptions, Value, WriteOptions, answer_of, check_json, session_answer, timeouts,
+    unexpected_response,
+};
 use crate::api::error::RequestError;
 use crate::api::protocol::MOST_LEASES;
 use crate::node::access::Caller;

@@ -135,7 +135,10 @@ pub(super) mod tests {
                 let options = Options { level, configuration, timing, seed, snapshot_every, now };
                 let stored = Stored::fresh(identity, writer);
                 let replica = Replica::new(stored, Box::new(Store::new()), options);
-                (id.clone(), Server { replica, incarnation: Incarnation(seed), votes: VoteLatencies::default() })
+                (
+                    id.clone(),
+                    Server { replica, incarnation: Incarnation(seed), votes: VoteLatencies::default() },
+                )
             };
             let servers = ids.iter().zip(1..).map(start).collect();
             let mut cluster =

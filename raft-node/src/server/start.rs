@@ -4,7 +4,7 @@ use raft_core::kv::Store;
 
 use crate::api::error::StartError;
 use crate::machine::{Machine, MachineSet};
-use crate::node::{NodeTasks, Node};
+use crate::node::{Node, NodeTasks};
 use crate::record;
 use crate::server::endpoints;
 use crate::settings::config::Config;

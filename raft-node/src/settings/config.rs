@@ -409,7 +409,8 @@ impl Config {
             self.validate_listing()?;
         } else if !self.peers.is_empty() {
             return Err(ConfigError::JoinAndPeers);
-        } else if self.advertise.is_none() && (is_unspecified(host) || self.joins_remote_from_loopback(host)) {
+        } else if self.advertise.is_none() && (is_unspecified(host) || self.joins_remote_from_loopback(host))
+        {
             return Err(ConfigError::NoAddressToJoinAt { host: self.host.clone() });
         } else {
             split_address(&self.advertised())?;

@@ -10,7 +10,7 @@ use crate::blocking::wait::Waiter;
 use crate::blocking::watch::Source;
 use crate::blocking::{Failure, Request, Value, WatchRequest};
 use crate::client::Client;
-use crate::embedded::{LocalClient, LONGEST, Options, parse_key};
+use crate::embedded::{LONGEST, LocalClient, Options, parse_key};
 use crate::node::Key;
 use crate::server::endpoints::local::Local;
 

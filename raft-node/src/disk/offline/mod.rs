@@ -5,21 +5,21 @@
 //! lost, but changes nothing. [`RecoveryPlan::refound`] then writes each member's new data beside the old. It
 //! replaces the old data only when all new data is complete.
 
+mod chown;
 mod error;
 mod first_start;
-mod chown;
+mod recovery_plan;
 mod restore;
 mod snapshot_copy;
-mod recovery_plan;
 
 #[cfg(test)]
 mod tests;
 
 pub use error::OfflineError;
 pub(crate) use first_start::check_first_start;
+pub use recovery_plan::{RecoveredCluster, RecoveryPlan, SurvivingMember};
 pub use restore::{Restored, restore};
 pub use snapshot_copy::CopyError;
-pub use recovery_plan::{RecoveredCluster, RecoveryPlan, SurvivingMember};
 
 /// The former name of [`RecoveryPlan`].
 pub use recovery_plan::RecoveryPlan as Survey;
@@ -29,4 +29,3 @@ pub use recovery_plan::SurvivingMember as Survivor;
 
 /// The former name of [`RecoveredCluster`].
 pub use recovery_plan::RecoveredCluster as Founded;
-

@@ -15,11 +15,13 @@ use raft_core::log::{
 use raft_core::snapshot::Header;
 use raft_core::types::{ClusterId, EntryId, Incarnation, LogIndex, NodeId, Term};
 
-use super::error::OfflineError;
 use super::chown::chown_like;
+use super::error::OfflineError;
 use super::snapshot_copy::{CopyError, SnapshotReader};
 use crate::disk::DataDir;
-use crate::disk::atomic_replace::{FileSystem, complete, commit, is_committed, clear_staging_dir, staged_identity};
+use crate::disk::atomic_replace::{
+    FileSystem, clear_staging_dir, commit, complete, is_committed, staged_identity,
+};
 use crate::disk::file_names::is_log_file;
 
 /// A member whose data directory still exists.
@@ -198,7 +200,11 @@ impl RecoveryPlan {
     /// # Errors
     /// As [`RecoveryPlan::check`], or when a file cannot be written. After that, either all directories are
     /// unchanged, or the same call completes the recovery.
-    pub fn refound(self, members: &BTreeMap<NodeId, String>, force: bool) -> Result<RecoveredCluster, OfflineError> {
+    pub fn refound(
+        self,
+        members: &BTreeMap<NodeId, String>,
+        force: bool,
+    ) -> Result<RecoveredCluster, OfflineError> {
         self.check(members, force)?;
         let best = &self.opened[0];
         let last = best.log.last();
@@ -297,7 +303,9 @@ fn check_one_cluster(opened: &[LockedDataDir], completing: bool) -> Result<Clust
     }
     let (first, cluster_id) = found[0];
     if let Some((other, theirs)) = found.iter().find(|(_, theirs)| *theirs != cluster_id) {
-        let waits = |one: &LockedDataDir, of| staged_identity(one.dir.path()).is_some_and(|id| id.cluster_id == Some(of));
+        let waits = |one: &LockedDataDir, of| {
+            staged_identity(one.dir.path()).is_some_and(|id| id.cluster_id == Some(of))
+        };
         let interrupted =
             [(first, *theirs), (other, cluster_id)].into_iter().find(|(one, of)| waits(one, *of));
         if let (Some((one, _)), false) = (interrupted, completing) {

@@ -10,10 +10,10 @@ use raft_core::log::{LogOptions, NewCluster, OldLog, rebuild};
 use raft_core::snapshot::{Header, SnapshotError};
 use raft_core::types::{ClusterId, EntryId, Incarnation, LogIndex, NodeId, StateHash};
 
-use super::error::OfflineError;
 use super::chown::chown_like;
+use super::error::OfflineError;
+use super::recovery_plan::{NOTHING_CHANGED, random, random_cluster_id, replace_contents, system};
 use super::snapshot_copy::{CopyError, SnapshotReader};
-use super::recovery_plan::{NOTHING_CHANGED, replace_contents, random, random_cluster_id, system};
 use crate::disk::DataDir;
 use crate::disk::atomic_replace::clear_staging_dir;
 use crate::disk::file_names::is_log_file;
@@ -46,7 +46,11 @@ pub fn restore(
     let mut file = File::open(backup).map_err(system("read", backup, NOTHING_CHANGED))?;
     // Read the file only once, because it may be a pipe.
     let mut head = Vec::new();
-    file.by_ref().take(MAGIC_BYTES).read_to_end(&mut head).map_err(system("read", backup, NOTHING_CHANGED))?;
+    file.by_ref().take(MAGIC_BYTES).read_to_end(&mut head).map_err(system(
+        "read",
+        backup,
+        NOTHING_CHANGED,
+    ))?;
     refuse_compressed(backup, &head)?;
     let mut source = SnapshotReader::new(&backup.display().to_string(), Cursor::new(head).chain(file));
     let old = source.header().map_err(|error| unusable(backup, error))?;
@@ -119,7 +123,11 @@ pub(super) fn first_index_after_restore(backup: LogIndex) -> LogIndex {
     let now = u64::try_from(now.as_micros()).unwrap_or_default();
     // The gap only replaces a wrong clock. An index ahead of a right one would lie above that of the next
     // restore.
-    LogIndex(if now > backup.0.max(MIN_PLAUSIBLE_UNIX_MICROS) { now } else { now.max(backup.0.saturating_add(FALLBACK_INDEX_GAP)) })
+    LogIndex(if now > backup.0.max(MIN_PLAUSIBLE_UNIX_MICROS) {
+        now
+    } else {
+        now.max(backup.0.saturating_add(FALLBACK_INDEX_GAP))
+    })
 }
 
 /// How many bytes show whether a file is compressed.

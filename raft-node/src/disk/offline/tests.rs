@@ -19,7 +19,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::disk::DataDir;
-use crate::disk::atomic_replace::{FileSystem, FileOperations, complete_with, commit};
+use crate::disk::atomic_replace::{FileOperations, FileSystem, commit, complete_with};
 
 const OLD: ClusterId = ClusterId(7);
 
@@ -134,7 +134,9 @@ fn what_is_not_a_cluster_s_is_refused() {
     let at = TempDir::new().unwrap();
     let path = |name: &str| at.path().join(name);
     let of = |paths: &[&PathBuf]| {
-        RecoveryPlan::of(&paths.iter().map(|p| (*p).clone()).collect::<Vec<_>>(), false).unwrap_err().to_string()
+        RecoveryPlan::of(&paths.iter().map(|p| (*p).clone()).collect::<Vec<_>>(), false)
+            .unwrap_err()
+            .to_string()
     };
     let a = member(at.path(), "a", OLD, 3, 1);
     let b = member(at.path(), "b", ClusterId(8), 3, 1);

@@ -128,7 +128,8 @@ impl EventBuffer {
     /// Whether recording may continue after a gap.
     pub(super) fn can_resume(&self) -> bool {
         let BufferState { batch, resumes, .. } = &*self.state.lock();
-        batch.bytes.len() <= MAX_BUFFERED_BYTES - RESUME_FREE_BYTES && resumes.is_none_or(|at| at <= Instant::now())
+        batch.bytes.len() <= MAX_BUFFERED_BYTES - RESUME_FREE_BYTES
+            && resumes.is_none_or(|at| at <= Instant::now())
     }
 
     /// Wakes the thread if it sleeps and there is something to write. That is rare, not once for each turn.

@@ -9,9 +9,9 @@
 //! Each piece begins with a checkpoint, so a replay can start with any of them. `raft_core::record` defines
 //! the format.
 
-mod store;
 mod buffer;
 mod ring;
+mod store;
 
 #[cfg(test)]
 mod tests;
@@ -25,12 +25,12 @@ use raft_core::types::{NodeId, Time};
 
 use crate::settings::config::{Config, Storage};
 use crate::settings::features;
-use store::WriterThread;
-pub(crate) use store::{RecordingStore, MAX_READERS};
 use buffer::PieceStart;
 pub(crate) use ring::Piece;
 use ring::{MAX_PIECES, PieceRing};
 pub use ring::{RecordingSelector, read_pieces};
+use store::WriterThread;
+pub(crate) use store::{MAX_READERS, RecordingStore};
 
 /// Records a replica. Does nothing if recording is switched off.
 #[derive(Debug, Default)]
@@ -84,7 +84,12 @@ pub(crate) fn open(config: &Config) -> (Recorder, Option<Arc<RecordingStore>>) {
 
 impl Recorder {
     /// Creates a recorder that starts at the end of the first turn.
-    fn new(node_id: NodeId, piece_bytes: usize, archive: Arc<RecordingStore>, writer: WriterThread) -> Recorder {
+    fn new(
+        node_id: NodeId,
+        piece_bytes: usize,
+        archive: Arc<RecordingStore>,
+        writer: WriterThread,
+    ) -> Recorder {
         let began = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let header = Header {
             program: env!("CARGO_PKG_VERSION").to_owned(),
@@ -93,7 +98,15 @@ impl Recorder {
         };
         let encoder = record::Recorder::new();
         let stage = RecorderState::Piece { after_gap: false };
-        Recorder(Some(ActiveRecorder { encoder, header, archive, _writer: writer, piece_bytes, left: 0, stage }))
+        Recorder(Some(ActiveRecorder {
+            encoder,
+            header,
+            archive,
+            _writer: writer,
+            piece_bytes,
+            left: 0,
+            stage,
+        }))
     }
 
     fn running(&mut self) -> Option<&mut ActiveRecorder> {

@@ -44,7 +44,7 @@ pub(crate) enum PieceContent {
 /// The pieces of a recording.
 #[derive(Debug)]
 pub(super) enum PieceRing {
-    PieceFiles(PieceFiles),
+    Files(PieceFiles),
     Memory(VecDeque<(LogIndex, VecDeque<Bytes>)>),
 }
 
@@ -72,7 +72,7 @@ impl PieceRing {
         }
         create_dir(&data_dir.join(RECORDING))?;
         create_dir(&current)?;
-        Ok(PieceRing::PieceFiles(PieceFiles { directory: current, kept: VecDeque::new(), open: None, begun: 0 }))
+        Ok(PieceRing::Files(PieceFiles { directory: current, kept: VecDeque::new(), open: None, begun: 0 }))
     }
 
     /// Creates a ring in memory.
@@ -84,7 +84,7 @@ impl PieceRing {
     /// replay cannot get across the gap.
     pub(super) fn add(&mut self, part: &PieceBytes<'_>) -> io::Result<()> {
         match (self, part.start) {
-            (PieceRing::PieceFiles(files), start) => {
+            (PieceRing::Files(files), start) => {
                 if let Some(start) = start {
                     files.begin(start)?;
                     // Before the write, which may need the room.
@@ -111,7 +111,9 @@ impl PieceRing {
     /// Returns the pieces, oldest first. Readers can use them while the ring changes.
     pub(super) fn pieces(&self) -> io::Result<VecDeque<Piece>> {
         match self {
-            PieceRing::PieceFiles(files) => files.kept.iter().map(|(base, path)| open_piece(*base, path)).collect(),
+            PieceRing::Files(files) => {
+                files.kept.iter().map(|(base, path)| open_piece(*base, path)).collect()
+            }
             PieceRing::Memory(pieces) => {
                 let piece = |(base, parts): &(LogIndex, VecDeque<Bytes>)| Piece {
                     base: *base,

@@ -46,7 +46,8 @@ impl RecordingStore {
     /// When the operating system cannot start a thread.
     pub(super) fn start(ring: PieceRing) -> io::Result<(Arc<RecordingStore>, WriterThread)> {
         let readers = Arc::new(Semaphore::new(MAX_READERS));
-        let archive = Arc::new(RecordingStore { buffer: EventBuffer::default(), ring: Mutex::new(ring), readers });
+        let archive =
+            Arc::new(RecordingStore { buffer: EventBuffer::default(), ring: Mutex::new(ring), readers });
         let theirs = archive.clone();
         let work = move || {
             let mut batch = EventBatch::default();

@@ -15,7 +15,7 @@ use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Time};
 
 use super::buffer::{EventBatch, EventBuffer, PieceBytes, PieceStart};
 use super::ring::{MAX_PIECES, Piece, PieceRing, RecordingSelector, read_pieces};
-use super::{RecordingStore, Recorder};
+use super::{Recorder, RecordingStore};
 
 fn start(base: u64) -> PieceStart {
     PieceStart { base: LogIndex(base), after_gap: false }
@@ -84,8 +84,9 @@ fn both_rings_keep_the_last_pieces() {
             ring.add(&part(Some(start(number)), b"piece ")).unwrap();
             ring.add(&part(None, number.to_string().as_bytes())).unwrap();
         }
-        let kept: Vec<(u64, Vec<u8>)> =
-            (10 - MAX_PIECES as u64..10).map(|number| (number, format!("piece {number}").into_bytes())).collect();
+        let kept: Vec<(u64, Vec<u8>)> = (10 - MAX_PIECES as u64..10)
+            .map(|number| (number, format!("piece {number}").into_bytes()))
+            .collect();
         assert_eq!(contents(&ring), kept);
         // A replay cannot get across the gap, so earlier pieces are removed.
         ring.add(&part(Some(PieceStart { base: LogIndex(20), after_gap: true }), b"new")).unwrap();
@@ -148,7 +149,8 @@ fn until(what: &str, condition: impl Fn() -> bool) {
 #[test]
 fn the_thread_writes_by_itself_and_to_the_last() {
     let directory = tempfile::tempdir().unwrap();
-    let (archive, writer) = RecordingStore::start(PieceRing::in_directory(directory.path()).unwrap()).unwrap();
+    let (archive, writer) =
+        RecordingStore::start(PieceRing::in_directory(directory.path()).unwrap()).unwrap();
     archive.buffer.start(start(0), b"a");
     archive.buffer.wake_writer();
     until("the beginning is written", || on_disk(directory.path(), RecordingSelector::Current) == "a");
@@ -167,7 +169,8 @@ fn the_thread_writes_by_itself_and_to_the_last() {
 #[test]
 fn after_a_write_that_fails_the_recording_goes_on_with_a_gap() {
     let directory = tempfile::tempdir().unwrap();
-    let (archive, writer) = RecordingStore::start(PieceRing::in_directory(directory.path()).unwrap()).unwrap();
+    let (archive, writer) =
+        RecordingStore::start(PieceRing::in_directory(directory.path()).unwrap()).unwrap();
     let recording = directory.path().join("recording");
     fs::remove_dir_all(&recording).unwrap();
     fs::write(&recording, "in the way").unwrap();
@@ -274,7 +277,8 @@ fn read(archive: &RecordingStore) -> Vec<(u64, Vec<u8>)> {
 #[test]
 fn a_disk_that_hangs_makes_a_gap_and_the_recording_goes_on_behind_it() {
     let directory = tempfile::tempdir().unwrap();
-    let (archive, writer) = RecordingStore::start(PieceRing::in_directory(directory.path()).unwrap()).unwrap();
+    let (archive, writer) =
+        RecordingStore::start(PieceRing::in_directory(directory.path()).unwrap()).unwrap();
     let recorder = Recorder::new(NodeId::new("n1").unwrap(), 1 << 30, archive.clone(), writer);
     let mut recorded = Recorded::new(recorder);
     recorded.turn(Some(1000));

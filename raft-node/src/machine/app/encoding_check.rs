@@ -177,7 +177,13 @@ impl<'a> Serializer for &'a mut EncodingCheck {
         self.parts(None)
     }
 
-    fn serialize_tuple_variant(self, _: Name, _: u32, variant: Name, _: usize) -> Result<CompoundCheck<'a>, Error> {
+    fn serialize_tuple_variant(
+        self,
+        _: Name,
+        _: u32,
+        variant: Name,
+        _: usize,
+    ) -> Result<CompoundCheck<'a>, Error> {
         self.parts(Some(variant))
     }
 
@@ -190,7 +196,13 @@ impl<'a> Serializer for &'a mut EncodingCheck {
         self.parts(None)
     }
 
-    fn serialize_struct_variant(self, _: Name, _: u32, variant: Name, _: usize) -> Result<CompoundCheck<'a>, Error> {
+    fn serialize_struct_variant(
+        self,
+        _: Name,
+        _: u32,
+        variant: Name,
+        _: usize,
+    ) -> Result<CompoundCheck<'a>, Error> {
         self.parts(Some(variant))
     }
 }

@@ -7,8 +7,8 @@ use serde::Serialize;
 use serde::de::{DeserializeOwned, Deserializer as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
+use super::encoding_check::{EncodingCheck, Format};
 use super::floats::read_exactly;
-use super::encoding_check::{Format, EncodingCheck};
 
 /// serde_json reads nothing that is nested more deeply.
 const MAX_DEPTH: usize = 128;

@@ -1,8 +1,8 @@
 //! State machines that are an ordinary Rust type: serde encodes their commands, answers and snapshots.
 
+mod encoding_check;
 mod floats;
 mod json;
-mod encoding_check;
 #[cfg(test)]
 mod tests;
 
@@ -18,9 +18,9 @@ use serde::de::DeserializeOwned;
 
 use super::hosted::{fail, next_piece};
 use super::pending_queries::failed;
+use encoding_check::{EncodingCheck, Format};
 use floats::read_exactly;
 use json::encode_sorted;
-use encoding_check::{Format, EncodingCheck};
 
 pub(crate) use json::{decode, encode};
 

@@ -44,7 +44,10 @@ pub(super) struct StateDirectories {
 
 impl StateDirectories {
     pub(super) fn new(place: DirectoryLocation) -> StateDirectories {
-        StateDirectories { place, temporary: std::env::temp_dir().join(format!("raft-{DATABASE}{}", random_hex())) }
+        StateDirectories {
+            place,
+            temporary: std::env::temp_dir().join(format!("raft-{DATABASE}{}", random_hex())),
+        }
     }
 
     /// The folder that has all others.

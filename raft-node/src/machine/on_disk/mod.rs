@@ -7,8 +7,8 @@
 //! | `pieces` | how does a folder become the pieces of a snapshot, and a folder again? |
 
 mod folders;
-mod snapshot_format;
 mod runner;
+mod snapshot_format;
 
 use std::path::{Path, PathBuf};
 

@@ -16,8 +16,10 @@ use raft_core::types::LogIndex;
 use super::super::guarded::stop;
 use super::super::hosted::fail;
 use super::OnDisk;
-use super::folders::{COPY, CURRENT, StateDirectories, DirectoryLocation, UNPACKED, random_hex, remove_or_warn};
-use super::snapshot_format::{SnapshotHeader, DirectoryPacker, DirectoryUnpacker};
+use super::folders::{
+    COPY, CURRENT, DirectoryLocation, StateDirectories, UNPACKED, random_hex, remove_or_warn,
+};
+use super::snapshot_format::{DirectoryPacker, DirectoryUnpacker, SnapshotHeader};
 use crate::system::threads;
 
 const NOT_ON_DISK: &str = "it has a state that was in memory, and this state machine keeps its state on \

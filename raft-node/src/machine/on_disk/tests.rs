@@ -9,8 +9,8 @@ use raft_core::types::LogIndex;
 use raft_fork::sync::Mutex;
 
 use super::super::threaded::ThreadedMachine;
-use super::snapshot_format::{SnapshotHeader, DirectoryUnpacker};
-use super::{CopyTask, OnDisk, DirectoryLocation, OnDiskMachine};
+use super::snapshot_format::{DirectoryUnpacker, SnapshotHeader};
+use super::{CopyTask, DirectoryLocation, OnDisk, OnDiskMachine};
 
 /// The commands, one after the other. It saves them and its mark in two files of a folder of its own.
 #[derive(Clone, Default)]

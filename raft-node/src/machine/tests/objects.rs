@@ -40,8 +40,10 @@ fn the_store_and_objects_keep_their_states_through_a_snapshot_and_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let configs = cluster(&["a", "b", "c"], dir.path());
     let start = |config: &Config| {
-        let machine =
-            Machine::from(Sum::default()).and(VersionedCounter::<1>::default()).and(Sum::default()).named("more");
+        let machine = Machine::from(Sum::default())
+            .and(VersionedCounter::<1>::default())
+            .and(Sum::default())
+            .named("more");
         Replicated::<Sum>::start_with(config.clone(), machine).unwrap()
     };
     let mut sums: Vec<_> = configs.iter().map(start).collect();
@@ -49,7 +51,11 @@ fn the_store_and_objects_keep_their_states_through_a_snapshot_and_a_restart() {
         set(sums[0].node(), round);
         sums[0].propose(&1, patient()).unwrap().unwrap();
         sums[1].object_named::<Sum>("more").unwrap().propose(&10, patient()).unwrap().unwrap();
-        sums[2].object::<VersionedCounter<1>>().unwrap().propose(&super::CommandV1::Add(100), patient()).unwrap();
+        sums[2]
+            .object::<VersionedCounter<1>>()
+            .unwrap()
+            .propose(&super::CommandV1::Add(100), patient())
+            .unwrap();
         if round == 1 {
             sums[0].node().snapshot(patient()).unwrap();
         }

@@ -8,7 +8,7 @@ use raft_core::access::Tokens;
 use raft_core::types::NodeId;
 use raft_fork::sync::RwLock;
 
-use super::{NodeTokens, Caller, TokenOwner, constant_time_eq, hash};
+use super::{Caller, NodeTokens, TokenOwner, constant_time_eq, hash};
 use crate::api::error::StartError;
 use crate::settings::access::Access;
 use crate::settings::token::Token;
@@ -41,7 +41,12 @@ impl Authenticator {
     pub(crate) fn new(access: &Access) -> Result<Authenticator, StartError> {
         let node_tokens = access.token_file.as_deref().map(NodeTokens::from_file).transpose()?.map(Arc::new);
         let has_tokens = AtomicBool::new(node_tokens.is_some());
-        Ok(Authenticator { node_tokens, is_closed: access.is_closed(), tokens: RwLock::default(), has_tokens })
+        Ok(Authenticator {
+            node_tokens,
+            is_closed: access.is_closed(),
+            tokens: RwLock::default(),
+            has_tokens,
+        })
     }
 
     /// Returns what the node can do with its token file.
@@ -51,7 +56,10 @@ impl Authenticator {
 
     /// Returns the tokens with which this node uses the others as a client. They require one where it does.
     pub(crate) fn own_tokens(&self) -> Vec<Token> {
-        self.node_tokens.as_ref().map(|node_tokens| node_tokens.tokens().cloned().collect()).unwrap_or_default()
+        self.node_tokens
+            .as_ref()
+            .map(|node_tokens| node_tokens.tokens().cloned().collect())
+            .unwrap_or_default()
     }
 
     /// Returns the tokens that the node has applied.
@@ -86,7 +94,11 @@ impl Authenticator {
             return Authentication::Known(Caller::Nobody);
         }
         let Some(token) = authorization.and_then(bearer) else {
-            return if self.needs_token() { Authentication::NeedsToken } else { Authentication::Known(Caller::Nobody) };
+            return if self.needs_token() {
+                Authentication::NeedsToken
+            } else {
+                Authentication::Known(Caller::Nobody)
+            };
         };
         let hash = hash(token);
         if self.node_tokens.as_ref().is_some_and(|node_tokens| node_tokens.is_token(&hash)) {
@@ -117,7 +129,8 @@ impl Authenticator {
     ) -> Result<(), String> {
         match &self.node_tokens {
             Some(node_tokens) => {
-                let is_proven = authorization.is_some_and(|header| node_tokens.verify_proof(header, from, to));
+                let is_proven =
+                    authorization.is_some_and(|header| node_tokens.verify_proof(header, from, to));
                 if is_proven || !self.is_closed {
                     return Ok(());
                 }
@@ -217,8 +230,10 @@ mod tests {
         let optional = authenticator(Some(file), AccessMode::Optional);
         let proof = required.node_tokens().unwrap().prove(0, &a, &b);
         let second = authenticator(Some("fedcba9876543210"), AccessMode::Required);
-        let foreign =
-            authenticator(Some("another-long-token"), AccessMode::Required).node_tokens().unwrap().prove(0, &a, &b);
+        let foreign = authenticator(Some("another-long-token"), AccessMode::Required)
+            .node_tokens()
+            .unwrap()
+            .prove(0, &a, &b);
         for (authenticator, header, is_let_in) in [
             (&required, Some(&proof), true),
             (&required, Some(&second.node_tokens().unwrap().prove(0, &a, &b)), true),

@@ -7,17 +7,18 @@
 //!
 //! `authenticator` finds out who calls. `rights` says what a caller may do with the node.
 
-mod node_tokens;
 mod authenticator;
 mod authorization;
+mod node_tokens;
 
+pub(crate) use authenticator::{Authentication, Authenticator};
 pub(crate) use node_tokens::NodeTokens;
-pub(crate) use authenticator::{Authenticator, Authentication};
 pub(crate) use permissions::{Caller, TokenOwner, name_of};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::digest::{SHA256, digest};
+use subtle::ConstantTimeEq as _;
 
 use crate::api::error::RequestError;
 use crate::system::text::TOKEN_BYTES;
@@ -41,10 +42,9 @@ fn hash(token: &str) -> [u8; 32] {
     hash
 }
 
-/// Compares two hashes in a time that tells nothing about them.
+/// Compares two hashes in constant time, to prevent timing attacks.
 fn constant_time_eq(one: &[u8; 32], other: &[u8; 32]) -> bool {
-    one.iter().zip(other).fold(0, |difference, (one, other)| std::hint::black_box(difference | (one ^ other)))
-        == 0
+    one.ct_eq(other).into()
 }
 
 /// Creates the text of a new token. It begins with the token's name, so that people can tell them apart.

@@ -1,10 +1,8 @@
 //! The callers that wait for the replica, by the tokens of their requests.
 
-use std::collections::HashMap;
-use std::hash::{BuildHasherDefault, Hasher};
-
 use raft_core::replica::{CallReply, Token};
 use raft_core::types::Time;
+use rustc_hash::FxHashMap;
 use tokio::sync::oneshot;
 
 use crate::node::courier::Respond;
@@ -20,7 +18,8 @@ pub(super) enum Waiter {
 
 #[derive(Default)]
 pub(super) struct Waiters {
-    all: HashMap<u64, Waiter, BuildHasherDefault<Spread>>,
+    /// A fast hash is safe here, because clients cannot choose the tokens.
+    all: FxHashMap<u64, Waiter>,
     last_token: u64,
     has_answered: bool,
 }
@@ -45,23 +44,5 @@ impl Waiters {
 
     pub(super) fn len(&self) -> usize {
         self.all.len()
-    }
-}
-
-/// Hashes with one multiplication. That is enough for tokens, which no client chooses.
-#[derive(Default)]
-struct Spread(u64);
-
-impl Hasher for Spread {
-    fn write(&mut self, bytes: &[u8]) {
-        bytes.iter().for_each(|byte| self.write_u64(u64::from(*byte)));
-    }
-
-    fn write_u64(&mut self, number: u64) {
-        self.0 = (self.0 ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    }
-
-    fn finish(&self) -> u64 {
-        self.0
     }
 }

@@ -2,7 +2,7 @@
 
 use raft_core::kv::Store;
 
-use super::{Reason, NodeView};
+use super::{NodeView, Reason};
 
 /// The alert `RaftNearLimit` begins at the same part of a limit.
 const NEAR_LIMIT: f64 = 0.8;

@@ -8,12 +8,12 @@ mod failures;
 mod forks;
 mod limits;
 mod lost_data;
-mod state_machines;
 mod membership;
-mod peers;
 mod mixed_versions;
+mod peers;
 mod slow_writes;
 mod snapshots;
+mod state_machines;
 #[cfg(test)]
 mod tests;
 
@@ -86,7 +86,8 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
             let differing = replica.differing_peers();
             reasons.extend(differing.into_iter().map(|(peer, index)| failures::peer_diverged(&peer, index)));
             reasons.extend(
-                others(consensus).filter_map(|peer| peer_reachability::silent_follower(consensus, peer, states, now)),
+                others(consensus)
+                    .filter_map(|peer| peer_reachability::silent_follower(consensus, peer, states, now)),
             );
             reasons.extend(peers::lagging(replica, now));
         }
@@ -97,7 +98,8 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
                 consensus.vote_refusals().iter().map(|(peer, refusal)| peers::refused(peer, refusal)),
             );
             let others = others(consensus).filter(|peer| !late.contains_key(peer));
-            reasons.extend(others.filter_map(|peer| peer_reachability::silent_voter(consensus, peer, states)));
+            reasons
+                .extend(others.filter_map(|peer| peer_reachability::silent_voter(consensus, peer, states)));
         }
         None => {}
     }
@@ -141,7 +143,11 @@ fn summary(config: &Config, consensus: &Consensus, reasons: &[Reason]) -> String
 
 /// Explains a node whose thread does not answer: it has ended, because the node has failed or was told to
 /// stop, or it runs a call of an object that hangs.
-pub(super) fn of_unresponsive(node_id: &NodeId, failure: Option<&str>, objects: &RunningObjects) -> Explanation {
+pub(super) fn of_unresponsive(
+    node_id: &NodeId,
+    failure: Option<&str>,
+    objects: &RunningObjects,
+) -> Explanation {
     let hung = state_machines::hung(node_id, objects).into_iter().next();
     let reason = match failure {
         Some(reason) => failures::failed(node_id, reason),

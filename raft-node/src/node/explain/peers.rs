@@ -8,7 +8,7 @@ use raft_core::types::{NodeId, Time};
 
 use super::Reason;
 use crate::node::transport::{Duplicate, LinkStates};
-use crate::node::{quorum_loss, members, status};
+use crate::node::{members, quorum_loss, status};
 use crate::settings::config::Config;
 
 /// A follower that is this many entries behind is mentioned.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Reason, NodeView};
+use super::{NodeView, Reason};
 
 /// Syncs of the log that usually take so long are slow. The alert `RaftSlowDisk` has the same limit.
 const SLOW_SYNC: Duration = Duration::from_millis(100);

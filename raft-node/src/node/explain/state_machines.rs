@@ -2,8 +2,8 @@
 
 use raft_core::types::NodeId;
 
-use super::{Reason, NodeView, others};
-use crate::machine::{HUNG_MACHINE_ADVICE, RunningObjects, RunningObject, describe};
+use super::{NodeView, Reason, others};
+use crate::machine::{HUNG_MACHINE_ADVICE, RunningObject, RunningObjects, describe};
 
 pub(super) fn hung(node_id: &NodeId, objects: &RunningObjects) -> Vec<Reason> {
     let reason = |object: &RunningObject| {

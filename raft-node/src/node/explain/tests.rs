@@ -141,7 +141,8 @@ fn a_node_that_was_never_added_can_join_even_if_a_newcomer_says_so() {
     config.peers = [("a", "h:1"), ("c", "h:3"), ("d", "h:4")].map(|(n, at)| (id(n), at.into())).into();
     let replica = receiving(&["a", "c", "d"], [Message::Hello(hello)]);
     let figures = Figures::new(Duration::ZERO);
-    let explanation = explained_as(&config, &LinkStates::default(), &figures, &replica, &RunningObjects::default());
+    let explanation =
+        explained_as(&config, &LinkStates::default(), &figures, &replica, &RunningObjects::default());
     let advice = &explanation.reasons[0].advice;
     assert!(advice.ends_with("start it again with --join h:3,h:4 instead of --peers."), "{advice}");
 }

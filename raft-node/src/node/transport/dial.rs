@@ -17,7 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
-use super::link_state::{RemotePeer, LinkStates, ConnectFailureKind};
+use super::link_state::{ConnectFailureKind, LinkStates, RemotePeer};
 use super::outage_log::OutageLog;
 use super::{DUPLICATE_REASON, PATH, frame, header};
 use crate::api::protocol::NEEDS_TLS;

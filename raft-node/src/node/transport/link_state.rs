@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use raft_core::types::{Level, NodeId};
 use raft_fork::sync::Mutex;
 
-use crate::machine::{SupportedObjects, RunningObjects};
+use crate::machine::{RunningObjects, SupportedObjects};
 
 /// How long to report a duplicate after a member's last warning. As long as the duplicate runs, it keeps
 /// calling the members, and they repeat the warning.

@@ -12,6 +12,7 @@
 //!
 //! [`Level`]: raft_core::types::Level
 
+mod connections;
 pub(crate) mod dial;
 pub(crate) mod frame;
 #[cfg(test)]
@@ -19,15 +20,14 @@ mod golden;
 mod link_state;
 mod outage_log;
 mod outgoing;
-mod connections;
 
 use std::collections::BTreeMap;
 
 use raft_core::types::NodeId;
 
-pub(crate) use link_state::{Duplicate, RemotePeer, LinkStates, ConnectFailureKind};
-pub(crate) use outgoing::OutgoingQueues;
 pub(crate) use connections::PeerConnections;
+pub(crate) use link_state::{ConnectFailureKind, Duplicate, LinkStates, RemotePeer};
+pub(crate) use outgoing::OutgoingQueues;
 
 /// The addresses of each peer. A node tries them in turn until one answers.
 pub(crate) type Addresses = BTreeMap<NodeId, Vec<String>>;

@@ -42,7 +42,8 @@ impl WatcherGroups {
             Some(group) => group.watchers.push(Arc::clone(subscription)),
             None => {
                 let watchers = vec![Arc::clone(subscription)];
-                let group = WatcherGroup { watchers, previous: subscription.previous, position: Cell::new(None) };
+                let group =
+                    WatcherGroup { watchers, previous: subscription.previous, position: Cell::new(None) };
                 self.0.add(&subscription.keys, group);
             }
         }
@@ -56,7 +57,9 @@ impl WatcherGroups {
     }
 
     fn of(&mut self, subscription: &Subscription) -> Option<&mut WatcherGroup> {
-        self.0.find(&subscription.keys, |group| group.watchers.first().is_some_and(|one| one.is_like(subscription)))
+        self.0.find(&subscription.keys, |group| {
+            group.watchers.first().is_some_and(|one| one.is_like(subscription))
+        })
     }
 
     pub(super) fn watchers(&self) -> impl Iterator<Item = &Arc<Subscription>> {
@@ -69,7 +72,9 @@ impl WatcherGroups {
             group.position.set(None);
             // Watchers that read the history need none.
             let batch = LazyCell::new(|| if is_too_large(&selected) { None } else { selected.batch() });
-            for subscription in group.watchers.iter().filter(|one| one.queue().add(&selected, || batch.as_ref())) {
+            for subscription in
+                group.watchers.iter().filter(|one| one.queue().add(&selected, || batch.as_ref()))
+            {
                 subscription.wake();
                 counts.watchers += 1;
                 counts.revisions += selected.revisions;
@@ -80,7 +85,10 @@ impl WatcherGroups {
     }
 
     /// Returns the groups that watch any of these changes, each with its own.
-    fn pick<'a>(&self, mut changes: impl Iterator<Item = &'a Change>) -> Vec<(&WatcherGroup, SelectedChanges<'a>)> {
+    fn pick<'a>(
+        &self,
+        mut changes: impl Iterator<Item = &'a Change>,
+    ) -> Vec<(&WatcherGroup, SelectedChanges<'a>)> {
         let mut all: Vec<(&WatcherGroup, SelectedChanges<'_>)> = Vec::new();
         let mut next = Vec::new();
         loop {

@@ -26,7 +26,9 @@ impl KeySelector {
     fn of(keys: &Keys) -> KeySelector {
         match keys {
             Keys::One(key) => KeySelector::Key(key.clone()),
-            Keys::Range { from, .. } if *keys == Keys::starting_with(from) => KeySelector::Prefix(from.clone()),
+            Keys::Range { from, .. } if *keys == Keys::starting_with(from) => {
+                KeySelector::Prefix(from.clone())
+            }
             Keys::Range { from, to: Some(to) } if to.strip_suffix(&[0]) == Some(from) => {
                 KeySelector::Key(from.clone())
             }

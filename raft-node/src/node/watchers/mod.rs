@@ -20,11 +20,11 @@ use raft_fork::sync::Mutex;
 use crate::api::error::RequestError;
 use crate::node::access::Caller;
 pub(crate) use batch::{ChangeBatch, SelectedChanges};
-use groups::WatcherGroups;
 pub(crate) use groups::DispatchCounts;
+use groups::WatcherGroups;
 #[cfg(feature = "etcd")]
 pub(crate) use queue::ChangeBatches;
-pub(crate) use queue::{WatchNotifier, TARGET_BATCH_BYTES, ChangeSource, Subscription};
+pub(crate) use queue::{ChangeSource, Subscription, TARGET_BATCH_BYTES, WatchNotifier};
 
 /// All watchers of a node, and what they did so far.
 #[derive(Debug, Default)]

@@ -102,7 +102,7 @@ fn introductions() -> Vec<Message> {
     ];
     [Message::Hello(Hello::default()), Message::Hello(known)]
         .into_iter()
-        .chain([KnownBy::Record, KnownBy::Configuration, KnownBy::SupportedObjects].map(welcome))
+        .chain([KnownBy::Record, KnownBy::Configuration, KnownBy::Introduction].map(welcome))
         .chain(unwelcome.map(Message::Unwelcome))
         .collect()
 }

@@ -89,8 +89,8 @@ mod tests {
     use crate::client;
     use crate::node::watchers::WatchMetrics;
     use crate::node::{
-        AppendOutcome, Explanation, MachineStatus, MemberStatus, Members, ObjectStatus, LoopLatency, PeerStatus,
-        Reason, Role, Status,
+        AppendOutcome, Explanation, LoopLatency, MachineStatus, MemberStatus, Members, ObjectStatus,
+        PeerStatus, Reason, Role, Status,
     };
     use crate::server::endpoints::limits::Limit;
     use crate::server::endpoints::metrics::Observed;
