@@ -12,16 +12,16 @@ use crate::{descriptors, stdio};
 static ACTIVE_GUARDS: AtomicU32 = AtomicU32::new(0);
 const FORKING: u32 = u32::MAX;
 
-/// How often this process's ancestors have forked since they first watched their forks.
+/// The number of forks in this process's ancestry since the fork handlers were installed.
 static FORK_COUNT: AtomicU32 = AtomicU32::new(0);
 
-/// How long a fork and an opening wait for each other. If `open` hangs because of the disk, forks must still
-/// work.
+/// How long a fork and a [`ForkGuard`] wait for each other. If `open` hangs because of the disk, forks must
+/// still work.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_micros(50);
 
 thread_local! {
-    /// Whether this thread is forking and has closed the gate.
+    /// Whether this thread is forking and has blocked new guards.
     static IS_FORKING: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -32,8 +32,8 @@ pub struct ForkGuard {
 }
 
 impl ForkGuard {
-    /// Waits until no fork is under way. What is opened next does not get the descriptor of standard input,
-    /// output or errors, even if the program has closed them.
+    /// Waits until no fork is in progress. What is opened next does not get the descriptor of stdin, stdout
+    /// or stderr, even if the program has closed them.
     #[must_use]
     pub fn begin() -> ForkGuard {
         install_fork_handlers();
@@ -66,7 +66,7 @@ impl Drop for ForkGuard {
     }
 }
 
-/// Tries until it succeeds or the time is up. Returns whether it succeeded.
+/// Retries until success or timeout. Returns whether it succeeded.
 fn wait_until(done: impl Fn() -> bool) -> bool {
     if done() {
         return true;
@@ -89,20 +89,20 @@ pub(crate) fn fork_count() -> u32 {
 /// Registers the functions below, which the C library calls around each fork.
 pub(crate) fn install_fork_handlers() {
     static INSTALLED: AtomicBool = AtomicBool::new(false);
-    // Do not use `Once`: if a child were forked while it runs, the child would wait for ever.
+    // Do not use `Once`: if a child were forked while it runs, the child would wait forever.
     if !INSTALLED.load(Ordering::Relaxed) && !INSTALLED.swap(true, Ordering::Relaxed) {
         // SAFETY: the functions exist as long as this library. If the library is unloaded, the C library
         // removes them.
         let failed = unsafe {
             libc::pthread_atfork(Some(prepare_fork), Some(after_fork_in_parent), Some(after_fork_in_child))
         } != 0;
-        // If there was not enough memory, the next opening tries again.
+        // If there was not enough memory, the next guard retries.
         INSTALLED.store(!failed, Ordering::Relaxed);
     }
 }
 
-/// Runs in the parent before the fork. Waits until no descriptor is being opened, and delays further
-/// openings. If one opening hangs, this gives up, and others need not wait for it.
+/// Runs in the parent before the fork. Waits until no descriptor is being opened, and blocks new guards. If
+/// one `open` hangs, this times out, and does not block the others.
 unsafe extern "C" fn prepare_fork() {
     let close = || ACTIVE_GUARDS.compare_exchange(0, FORKING, Ordering::AcqRel, Ordering::Acquire).is_ok();
     IS_FORKING.set(wait_until(close));

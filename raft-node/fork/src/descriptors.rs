@@ -1,4 +1,4 @@
-//! The list of descriptors that forked children close.
+//! The registry of descriptors that forked children close.
 
 use std::os::fd::RawFd;
 use std::sync::OnceLock;

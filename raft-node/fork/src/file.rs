@@ -11,7 +11,7 @@ use crate::atfork::ForkGuard;
 use crate::{descriptors, stdio};
 
 /// A [`std::fs::File`] that is closed in forked children. Otherwise a child would keep its lock, and the disk
-/// space of a deleted file. It never has the descriptor of standard input, output or errors.
+/// space of a deleted file. It never has the descriptor of stdin, stdout or stderr.
 #[derive(Debug)]
 pub struct File(ManuallyDrop<std::fs::File>);
 

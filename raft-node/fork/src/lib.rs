@@ -1,5 +1,5 @@
-//! Lets programs fork that have nodes and clients: closes their descriptors in the child, tells the child
-//! from its parent ([`Process`]), and has locks that work there ([`sync`]).
+//! Fork safety for programs with nodes and clients: closes their descriptors in the child, distinguishes the
+//! child from its parent ([`Process`]), and provides locks that work in the child ([`sync`]).
 //!
 //! A forked child has a copy of every descriptor, but only one thread. As long as it lives, its copies keep a
 //! node's port, connections and data directory in use, even if the parent has ended. So this crate registers

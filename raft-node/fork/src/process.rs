@@ -1,11 +1,11 @@
-//! Tells a forked child from its parent.
+//! Distinguishes a forked child from its parent.
 
 use crate::atfork;
 
 /// The process in which something was created. A forked child must not use it: the threads that serve it
 /// exist only in the parent.
 ///
-/// The process's number alone does not tell: in a container, parent and child can both have number 1.
+/// The process ID alone is not enough: in a container, parent and child can both have PID 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Process {
     id: u32,

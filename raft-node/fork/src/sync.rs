@@ -1,16 +1,16 @@
 //! Locks that also work in a forked child.
 //!
-//! They are those of the standard library. Other libraries keep a list of all waiting threads in the
-//! process. A child inherits the list without the threads, and the first thread that waits there can end the
+//! These wrap the standard library's locks. Other libraries keep a process-wide table of waiting threads. A
+//! child inherits the table without the threads, and the first thread that blocks in the child can crash the
 //! process.
 //!
-//! A panic while a lock is held does not poison it: the caller goes on with the data as they are.
+//! The locks are not poisoned by a panic: the next caller gets the data in its current state.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::{self, PoisonError, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Instant;
 
-/// Gives one thread at a time access to a value.
+/// A mutual exclusion lock.
 #[derive(Debug, Default)]
 pub struct Mutex<T: ?Sized>(sync::Mutex<T>);
 
@@ -27,12 +27,12 @@ impl<T> Mutex<T> {
 }
 
 impl<T: ?Sized> Mutex<T> {
-    /// Waits until no other thread has access.
+    /// Blocks until the lock is acquired exclusively.
     pub fn lock(&self) -> MutexGuard<'_, T> {
         MutexGuard(Some(self.0.lock().unwrap_or_else(PoisonError::into_inner)))
     }
 
-    /// Returns the value, to which nobody else has access.
+    /// Returns the value without locking, since the borrow is exclusive.
     pub fn get_mut(&mut self) -> &mut T {
         self.0.get_mut().unwrap_or_else(PoisonError::into_inner)
     }
@@ -58,12 +58,12 @@ impl<T: ?Sized> DerefMut for MutexGuard<'_, T> {
     }
 }
 
-/// Lets threads wait for a change of a [`Mutex`]'s value.
+/// A condition variable for a [`Mutex`].
 #[derive(Debug, Default)]
 pub struct Condvar(sync::Condvar);
 
 impl Condvar {
-    /// Creates one for which nobody waits.
+    /// Creates a condition variable.
     #[must_use]
     pub const fn new() -> Condvar {
         Condvar(sync::Condvar::new())
@@ -79,13 +79,13 @@ impl Condvar {
         self.0.notify_all();
     }
 
-    /// Lets others have access until this thread is woken. It may wake without a reason.
+    /// Releases the lock and blocks until notified. Spurious wakeups are possible.
     pub fn wait<T>(&self, guard: &mut MutexGuard<'_, T>) {
         let held = guard.0.take().expect(GUARD_INVARIANT);
         guard.0 = Some(self.0.wait(held).unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// Waits likewise, until `end` at most. Returns whether the time is over.
+    /// As [`Condvar::wait`], with the deadline `end`. Returns whether the wait timed out.
     pub fn wait_until<T>(&self, guard: &mut MutexGuard<'_, T>, end: Instant) -> bool {
         let held = guard.0.take().expect(GUARD_INVARIANT);
         let left = end.saturating_duration_since(Instant::now());
@@ -95,29 +95,29 @@ impl Condvar {
     }
 }
 
-/// Gives many threads access to read a value, or one to change it.
+/// A reader-writer lock.
 #[derive(Debug, Default)]
 pub struct RwLock<T: ?Sized>(sync::RwLock<T>);
 
 impl<T> RwLock<T> {
-    /// Creates an unlocked one.
+    /// Creates an unlocked reader-writer lock.
     pub const fn new(value: T) -> RwLock<T> {
         RwLock(sync::RwLock::new(value))
     }
 }
 
 impl<T: ?Sized> RwLock<T> {
-    /// Waits until no thread changes the value.
+    /// Blocks until the lock is acquired for reading.
     pub fn read(&self) -> RwLockReadGuard<'_, T> {
         self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the value, to which nobody else has access.
+    /// Returns the value without locking, since the borrow is exclusive.
     pub fn get_mut(&mut self) -> &mut T {
         self.0.get_mut().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until no other thread has access.
+    /// Blocks until the lock is acquired exclusively.
     pub fn write(&self) -> RwLockWriteGuard<'_, T> {
         self.0.write().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,5 +1,5 @@
-//! Replaces the contents of a data directory with new ones. After a crash at any moment, the directory
-//! contains either the old or the new data, and the next start completes the change.
+//! Atomically replaces the contents of a data directory. After a crash at any point, the directory contains
+//! either the old or the new data, and the next start completes the replacement.
 //!
 //! The new contents are created in `refounding/` within the data directory. Each of the following steps
 //! renames files and syncs the names before the next step:
@@ -25,12 +25,12 @@ const COMMITTED_DIR: &str = "refounded";
 const INSTALLING_DIR: &str = "installing";
 const REPLACED_PREFIX: &str = "replaced-";
 
-/// Whether this is the name of a directory that an exchange creates.
+/// Whether this is the name of a directory that a replacement creates.
 pub(crate) fn is_staging_dir(name: &str) -> bool {
     [STAGING_DIR, COMMITTED_DIR, INSTALLING_DIR].contains(&name) || name.starts_with(REPLACED_PREFIX)
 }
 
-/// The file operations of an exchange. Each is durable when it returns.
+/// The file operations of a replacement. Each is durable when it returns.
 pub(crate) trait FileOperations {
     /// Renames a file or directory.
     fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()>;
@@ -74,24 +74,24 @@ pub(crate) fn clear_staging_dir(dir: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// Returns the identity in new contents that are complete but not yet decided.
+/// Returns the identity in staged contents that are complete but not yet committed.
 pub(crate) fn staged_identity(dir: &Path) -> Option<Identity> {
     let text = fs::read(dir.join(STAGING_DIR).join(IDENTITY_FILE)).ok()?;
     Identity::decode(&text).ok()
 }
 
-/// Decides that the new contents replace the old ones.
+/// Commits the replacement: from now on it will be completed, even after a crash.
 pub(crate) fn commit(dir: &Path, operations: &mut dyn FileOperations) -> io::Result<()> {
     operations.rename(&dir.join(STAGING_DIR), &dir.join(COMMITTED_DIR))
 }
 
-/// Whether an exchange was decided but is not complete.
+/// Whether a replacement was committed but is not complete.
 pub(crate) fn is_committed(dir: &Path) -> bool {
     dir.join(COMMITTED_DIR).exists() || dir.join(INSTALLING_DIR).exists()
 }
 
-/// Completes an exchange that was decided. The caller must have locked the directory. Returns whether there
-/// was an exchange.
+/// Completes a committed replacement. The caller must have locked the directory. Returns whether there was
+/// one.
 pub(crate) fn complete(dir: &Path) -> io::Result<bool> {
     complete_with(dir, &mut FileSystem)
 }

@@ -132,7 +132,7 @@ impl DataDir {
         fs::remove_dir(&self.path)
     }
 
-    /// Carries out the operations in order and syncs them. Used to create or repair a log, before a
+    /// Executes the operations in order and syncs them. Used to create or repair a log, before a
     /// [`DiskThread`](super::DiskThread) takes over.
     ///
     /// # Errors
@@ -152,7 +152,7 @@ impl DataDir {
         self.with_reserve(|| files.flush(self))
     }
 
-    /// If the disk is full, deletes the reserve and tries again.
+    /// If the disk is full, deletes the reserve and retries.
     fn with_reserve(&self, mut attempt: impl FnMut() -> Result<(), DiskFailure>) -> Result<(), DiskFailure> {
         match attempt() {
             Err(failure) if failure.disk_full && !failure.is_process_limit() && self.release_reserve() => {
@@ -274,7 +274,7 @@ fn check_no_foreign_files(path: &Path) -> Result<(), DataDirError> {
 }
 
 /// Whether a data directory may contain this name. Recordings and databases may remain after a log was
-/// deleted. The folder of a database is closed to others, so the rights of its files do not matter.
+/// deleted. The directory of a database is closed to others, so the permissions of its files do not matter.
 fn is_known(name: &str) -> bool {
     is_node_file(name) || name == LOST_AND_FOUND || name.starts_with(DATABASE)
 }
@@ -291,8 +291,8 @@ fn is_node_file(name: &str) -> bool {
         || atomic_replace::is_staging_dir(name)
 }
 
-/// Lets only the owner and the group read what earlier releases let all users read. If other files lie beside
-/// the server's, the directory itself stays open for them.
+/// Removes the world permissions that earlier releases set. If the directory also contains foreign files, its
+/// own permissions are kept, so that those stay accessible.
 fn restrict_permissions(path: &Path) {
     // It was just listed without an error.
     let names = names(path).unwrap_or_default();
@@ -324,7 +324,8 @@ fn lock(path: &Path) -> Result<File, DataDirError> {
         }
         Err(TryLockError::Error(error)) => return Err(explain(name, "lock", error)),
     }
-    // The text always has the same length. So an existing file needs no more room, even if the disk is full.
+    // The text always has the same length. So an existing file needs no more disk space, even if the disk is
+    // full.
     let pid = format!("{:<10}\n", std::process::id());
     tolerate_full(file.write_all_at(pid.as_bytes(), 0)).map_err(|error| explain(name, "write to", error))?;
     Ok(file)
@@ -361,13 +362,13 @@ fn tolerate_full(result: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// Whether the error means that there is no room, or no file descriptor, until somebody makes some.
+/// Whether the error means that disk space or file descriptors are exhausted, so that a retry can succeed.
 pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge)
         || is_out_of_descriptors(error)
 }
 
-/// Whether the path no longer leads to this open file. An error that leaves this open is no proof.
+/// Whether the path no longer refers to this open file. False if an error makes that impossible to determine.
 pub(super) fn is_unlinked_or_moved(file: &File, path: &Path) -> bool {
     match (file.metadata(), fs::metadata(path)) {
         (Ok(open), Ok(found)) => (open.dev(), open.ino()) != (found.dev(), found.ino()),
@@ -376,7 +377,7 @@ pub(super) fn is_unlinked_or_moved(file: &File, path: &Path) -> bool {
     }
 }
 
-/// Whether this process or the machine has too many open files.
+/// Whether this process or the host has too many open files.
 pub(super) fn is_out_of_descriptors(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }

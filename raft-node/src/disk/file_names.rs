@@ -6,7 +6,7 @@ use raft_core::log::{IDENTITY_FILE, SegmentNumber};
 /// The file that the server's process locks.
 pub(super) const LOCK_FILE: &str = "lock";
 
-/// The file that reserves room for times when the disk is full.
+/// The file that reserves disk space for times when the disk is full.
 pub(super) const RESERVE_FILE: &str = "reserve";
 
 /// The suffix of a file that is not complete.
@@ -15,7 +15,7 @@ pub(super) const TEMP_SUFFIX: &str = ".tmp";
 /// The directory with the present and the previous recording.
 pub(crate) const RECORDING: &str = "recording";
 
-/// The prefix of the folder in which a state machine keeps its state. Its name follows.
+/// The prefix of the directory in which a state machine keeps its state. Its name follows.
 pub(crate) const DATABASE: &str = "database-";
 
 /// The prefix of a recording that a user has saved.

@@ -1,18 +1,18 @@
-//! The disk of a real node: carries out the replica's disk operations on files.
+//! The disk of a real node: executes the replica's disk operations on files.
 //!
-//! [`DataDir`] is the locked directory, from which recovery reads. [`DiskThread`] then carries out the
-//! batches. While it syncs, more batches queue up, and one sync covers all of these (group commit). A
-//! separate thread handles snapshot files, so that batches do not wait for them.
+//! [`DataDir`] is the locked directory, from which recovery reads. [`DiskThread`] then executes the batches.
+//! While it syncs, more batches queue up, and one sync covers all of these (group commit). A separate thread
+//! handles snapshot files, so that batches do not wait for them.
 //!
-//! If an operation fails because the disk is full, the thread tries again until there is room. But it never
+//! If an operation fails because the disk is full, the thread retries until there is space. But it never
 //! syncs the same file again: after a failed sync, the kernel may drop the unwritten data and report success
 //! for the next sync. So the thread writes the data to a new file instead. Any other failure stops the disk
-//! for good.
+//! permanently.
 //!
 //! Writes to an open file succeed even after somebody has deleted or moved it. So the thread checks twice a
 //! second that the next start would find the log. If not, the node's memory may have the last copy of the
-//! data. The node therefore goes on as with a full disk: it accepts no commands as a leader, but serves reads
-//! and backups.
+//! data. The node therefore continues as with a full disk: it accepts no commands as a leader, but serves
+//! reads and backups.
 
 use std::fmt;
 
@@ -39,7 +39,7 @@ pub use memory::MemoryDisk;
 pub(crate) use memory::MemoryFiles;
 pub use thread::{DiskHandle, DiskThread};
 
-/// Carries out batches in the order in which they are submitted.
+/// Executes batches in the order in which they are submitted.
 pub trait Disk: Send {
     /// Submits a batch without waiting. Does nothing after a failure.
     fn submit(&self, batch: DiskBatch);
@@ -67,10 +67,10 @@ pub enum Completion {
         outcome: AsideOutcome,
     },
     /// The disk is full. Usually a new segment cannot be prepared. No data is lost: writes to prepared
-    /// segments continue as long as the file system allows them, and the rest follows when there is room.
+    /// segments continue as long as the file system allows them, and the rest follows when there is space.
     /// Also reported if the log is no longer at its path.
     Full(DiskFailure),
-    /// There is enough room again, or the log is back at its path.
+    /// There is enough disk space again, or the log is back at its path.
     HasRoom,
     /// An operation of a batch failed. The disk does and reports nothing more.
     Failed(DiskFailure),
@@ -103,7 +103,7 @@ pub(crate) fn is_gone(message: &str) -> bool {
 }
 
 impl DiskFailure {
-    /// Whether a limit of this process is the cause. More room on the disk would not help.
+    /// Whether a limit of this process is the cause. More disk space would not help.
     fn is_process_limit(&self) -> bool {
         [FILE_SIZE_LIMIT, NO_DESCRIPTORS].contains(&&*self.error)
     }

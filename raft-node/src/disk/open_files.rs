@@ -32,8 +32,8 @@ struct OpenFile {
 }
 
 impl OpenFiles {
-    /// Carries out any operation except `Prepare`. The data is durable after [`OpenFiles::flush`]. If the disk
-    /// was full, the same operation can be tried again.
+    /// Executes any operation except `Prepare`. The data is durable after [`OpenFiles::flush`]. If the disk
+    /// was full, the same operation can be retried.
     pub(super) fn apply(&mut self, dir: &DataDir, op: &DiskOp) -> Result<(), DiskFailure> {
         match op {
             DiskOp::Write { file, offset, data } => self.write(dir, file, *offset, data),
@@ -141,7 +141,7 @@ impl OpenFile {
             Ok(file)
         });
         if made.is_err() {
-            // Do not let the incomplete file take up room.
+            // Do not let the incomplete file use disk space.
             let _ = fs::remove_file(&unfinished);
         }
         self.file = made?;

@@ -1,9 +1,10 @@
-//! Who may read a node's files: keys, values and the hashes of access tokens are in them.
+//! The permissions and ownership of a node's files, which contain keys, values and the hashes of access
+//! tokens.
 //!
-//! New files and directories are for the owner. A data directory may be open to its group as well, for a
-//! backup user in the service's group or as a Kubernetes volume with an `fsGroup`. New files in it are then,
-//! too. If root runs a node in the directory of another user, new files belong to that user, who could not
-//! go on with them otherwise.
+//! New files and directories are accessible only to the owner. A data directory may also be accessible to its
+//! group, for a backup user in the service's group or as a Kubernetes volume with an `fsGroup`; new files in
+//! it then are too. If root runs a node in another user's directory, new files belong to that user, who
+//! otherwise could not use them later.
 
 use std::fs::{self, DirBuilder, OpenOptions, Permissions};
 use std::io::{self, ErrorKind};
@@ -19,7 +20,7 @@ use rustix::io::Errno;
 use rustix::path::Arg;
 use rustix::process::geteuid;
 
-/// What all users of the machine who are neither the owner nor in the group may do.
+/// The permission bits of users who are neither the owner nor in the group.
 const OTHER_USERS_MASK: u32 = 0o007;
 
 /// Creates a file, or empties an existing one, as [`File::create`].
@@ -31,7 +32,7 @@ pub(crate) fn create(path: &Path) -> io::Result<File> {
 pub(crate) fn create_with(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
     options.mode(0o600 | group_mode(path) & 0o060);
     let Some(owner) = non_root_owner_of_parent(path) else { return File::with(options, path) };
-    // The owner of the directory must not lead root to another file.
+    // Prevent the directory's owner from redirecting root to another file with a symbolic link.
     options.custom_flags(OFlags::NOFOLLOW.bits().cast_signed());
     let file = File::with(options, path).map_err(|error| match Errno::from_io_error(&error) {
         Some(Errno::LOOP) => io::Error::other("it is a link, which root does not follow"),
@@ -56,7 +57,7 @@ pub(super) fn create_data_dir(path: &Path, missing: &[&Path]) -> io::Result<()> 
     missing.iter().rev().try_for_each(|made| chown_to_parent_owner(made))
 }
 
-/// Gives a new directory to the owner of the one above it, if root has made it.
+/// If root has created a directory, changes its owner to that of its parent.
 fn chown_to_parent_owner(made: &Path) -> io::Result<()> {
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     match non_root_owner_of_parent(made) {
@@ -65,7 +66,7 @@ fn chown_to_parent_owner(made: &Path) -> io::Result<()> {
     }
 }
 
-/// Gives a file or directory of root's to this user and group, unless it also has a name elsewhere.
+/// Changes the owner of a root-owned file or directory, unless it has other hard links.
 fn chown_from_root(file: &fs::File, (user, group): (u32, u32)) -> io::Result<()> {
     let found = file.metadata()?;
     let is_only_here = found.is_dir() || found.is_file() && found.nlink() == 1;
@@ -73,7 +74,7 @@ fn chown_from_root(file: &fs::File, (user, group): (u32, u32)) -> io::Result<()>
         return Ok(());
     }
     match fchown(file, Some(user), Some(group)) {
-        // In a container, root may not be allowed to give files away.
+        // In a container, root may not be allowed to change owners.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
         given => given,
     }
@@ -86,16 +87,16 @@ fn non_root_owner_of_parent(path: &Path) -> Option<(u32, u32)> {
     (found.uid() != 0).then(|| (found.uid(), found.gid()))
 }
 
-/// What the group may do in the directory of this path. If everybody may read the directory, that is only the
-/// usual umask, and says nothing about the group.
+/// The group's permission bits on the parent of this path. A world-readable directory only reflects the usual
+/// umask, and says nothing about the group.
 fn group_mode(path: &Path) -> u32 {
     let parent = path.parent().and_then(|parent| fs::metadata(parent).ok());
     let mode = parent.map_or(0, |parent| parent.permissions().mode());
     if mode & OTHER_USERS_MASK == 0 { mode & 0o070 } else { 0 }
 }
 
-/// Takes the rights of all other users away from a file or directory, and from all that is in it. The owner
-/// and the group keep theirs. Returns whether there was anything to take.
+/// Recursively removes the permissions of other users. The owner and the group keep theirs. Returns whether
+/// anything changed.
 ///
 /// # Errors
 /// When the operating system refuses, for example because the files belong to another user.
@@ -112,7 +113,7 @@ pub(super) fn revoke_other_users_on_dir(directory: &Path) -> io::Result<bool> {
     Ok(mode & OTHER_USERS_MASK != 0)
 }
 
-/// Follows no links, and leaves files alone that also have a name elsewhere.
+/// Does not follow symbolic links, and skips files with other hard links.
 fn revoke_other_users_at(within: BorrowedFd<'_>, name: impl Arg + Copy) -> io::Result<bool> {
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let file = match openat(within, name, flags, Mode::empty()) {

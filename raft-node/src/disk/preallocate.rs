@@ -62,7 +62,8 @@ impl SegmentPreallocator {
         self.requested.insert(job.file.clone(), job);
     }
 
-    /// Waits until a requested file exists. After a failure, the request stays: see [`SegmentPreallocator::retry_failed`].
+    /// Waits until a requested file exists. After a failure, the request stays: see
+    /// [`SegmentPreallocator::retry_failed`].
     pub(super) fn wait(&mut self, file: &str) -> Result<(), DiskFailure> {
         let Some(job) = self.requested.get(file) else { return Ok(()) };
         let outcome = job.wait();
@@ -72,7 +73,7 @@ impl SegmentPreallocator {
         outcome
     }
 
-    /// Returns the failure of a file for which there was no room.
+    /// Returns the error of a file that could not be created for lack of space.
     pub(super) fn space_error(&self) -> Option<DiskFailure> {
         self.requested.values().find_map(|job| job.disk_full_error())
     }
@@ -82,7 +83,7 @@ impl SegmentPreallocator {
         self.requested.values().chain(&self.reserve).any(|job| job.outcome.lock().is_none())
     }
 
-    /// Repeats the requests that failed.
+    /// Retries the failed requests.
     pub(super) fn retry_failed(&self) {
         for job in self.requested.values().filter(|job| job.has_failed()) {
             *job.outcome.lock() = None;
@@ -133,11 +134,11 @@ impl PreallocationJob {
 }
 
 /// Creates a segment with `head`, followed by zeros. Writing the zeros allocates the blocks, so later writes
-/// need no more room. The file gets its name when it is durable.
+/// need no more disk space. The file gets its name when it is durable.
 pub(super) fn prepare(dir: &DataDir, file: &str, size: u64, head: &[u8]) -> Result<(), DiskFailure> {
     let made = write_zero_filled(dir, file, size, head);
     made.map_err(|error| {
-        // Do not let the incomplete file take up room.
+        // Do not let the incomplete file use disk space.
         let _ = fs::remove_file(dir.unfinished(file));
         failure(dir, file, Operation::Prepare, &error)
     })

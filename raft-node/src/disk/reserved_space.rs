@@ -1,6 +1,6 @@
-//! Reserves room with a file that nobody reads. When the disk is full, the file is deleted. That makes enough
-//! room for one more segment, so the node can start, store its votes and follow until the operator has made
-//! room.
+//! Reserves disk space with a placeholder file, which is deleted when the disk is full. That frees enough
+//! space for one more segment, so the node can start, store its votes and follow until the operator has freed
+//! space.
 
 use std::fs;
 use std::io;
@@ -13,7 +13,7 @@ use crate::system::platform::allocate;
 /// The released log target, which users' filters name.
 const LOG_TARGET: &str = "raft_node::disk::reserve";
 
-/// The file's size in bytes: a segment of the default size, and some room for the file system itself.
+/// The file's size in bytes: a segment of the default size, and some space for the file system itself.
 const RESERVE_BYTES: u64 = 17 << 20;
 
 impl DataDir {
@@ -30,7 +30,7 @@ impl DataDir {
         });
         let named = made.and_then(|()| fs::rename(&unfinished, self.file(RESERVE_FILE)));
         if named.is_err() {
-            // Do not let the incomplete file take up room.
+            // Do not let the incomplete file use disk space.
             let _ = fs::remove_file(&unfinished);
         }
         named.and_then(|()| self.sync_directory())

@@ -27,7 +27,7 @@ impl Aside {
         let thread = JobThread::spawn("raft-aside", move |queue| {
             let mut worker = SnapshotIoWorker { dir, open: None };
             for (seq, op) in queue {
-                // Report a panic as a failure of this operation. Otherwise the node would wait for ever.
+                // Report a panic as a failure of this operation. Otherwise the node would wait forever.
                 let run = catch_unwind(AssertUnwindSafe(|| worker.execute(&op)));
                 let outcome = run.unwrap_or_else(|_| Err(worker.panic_error(&op)));
                 completions(Completion::Aside { seq, outcome });

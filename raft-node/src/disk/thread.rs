@@ -18,13 +18,13 @@ use super::{Completion, Disk, DiskFailure, Operation};
 use crate::api::figures::Figures;
 use crate::system::threads;
 
-/// How often to look for room when the disk is full, and whether the log is still at its path.
+/// How often to check for free space when the disk is full, and whether the log is still at its path.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Starts the thread `raft-disk`, which writes to a data directory.
 pub struct DiskThread;
 
-/// A running [`DiskThread`]. Dropping it carries out and reports everything submitted, then releases the
+/// A running [`DiskThread`]. Dropping it executes and reports everything submitted, then releases the
 /// directory.
 pub struct DiskHandle {
     queue: Arc<BatchQueue>,
@@ -75,7 +75,7 @@ impl DiskThread {
         let aside = Aside::spawn(dir.clone(), completions.clone())?;
         let work = move || {
             let mut writer = LogWriter::new(dir, preallocator, figures);
-            // Report a panic as a failure of the disk. Otherwise the node would wait for ever.
+            // Report a panic as a failure of the disk. Otherwise the node would wait forever.
             let run = catch_unwind(AssertUnwindSafe(|| writer.run(&theirs, &*completions)));
             let failure = match run {
                 Ok(Ok(())) => return,
@@ -151,7 +151,7 @@ struct LogWriter {
     is_full: bool,
     /// Whether it was reported that the log is no longer at its path.
     is_gone: bool,
-    /// When to look for the log and for room again.
+    /// When to check the log's path and the free space again.
     next_check: Instant,
 }
 
@@ -216,7 +216,7 @@ impl LogWriter {
             }
             DiskOp::Write { file, .. } | DiskOp::Replace { file, .. } | DiskOp::Remove { file } => {
                 self.wait_for(file, queue, completions)?;
-                // Some file systems copy data on each write, so even a prepared segment may need room.
+                // Some file systems copy data on each write, so even a prepared segment may need space.
                 while let Err(failure) = self.files.apply(&self.dir, op) {
                     self.wait_for_space(failure, queue, completions)?;
                 }
@@ -225,9 +225,9 @@ impl LogWriter {
         }
     }
 
-    /// Waits until a requested file exists. If it could not be created, the thread tries again: the file was
+    /// Waits until a requested file exists. If it could not be created, the thread retries: the file was
     /// requested long ago, and has no data yet. If that fails too because the disk is full, the thread
-    /// deletes the reserve, and finally waits until the operator has made room.
+    /// deletes the reserve, and finally waits until the operator has freed disk space.
     fn wait_for(
         &mut self,
         file: &str,
@@ -245,9 +245,9 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Waits until an operation that failed on a full disk can be tried again. If the reserve would help,
-    /// deletes it and returns at once. Otherwise returns after a pause. Returns the failure if it has another
-    /// cause, or if the queue was closed.
+    /// Waits until an operation that failed on a full disk can be retried. If the reserve would help, deletes
+    /// it and returns at once. Otherwise returns after a pause. Returns the failure if it has another cause,
+    /// or if the queue was closed.
     fn wait_for_space(
         &mut self,
         failure: DiskFailure,
@@ -273,8 +273,8 @@ impl LogWriter {
         }
     }
 
-    /// Reports a full disk, and looks for room from time to time. Reports room once all files and the reserve
-    /// exist. Does not report a disk on which only the reserve is missing.
+    /// Reports a full disk, and periodically checks for free space. Reports recovery once all files and the
+    /// reserve exist. Does not report a disk on which only the reserve is missing.
     fn check_free_space(&mut self, is_due: bool, completions: &impl Fn(Completion)) {
         let space_error = self.preallocator.space_error();
         if let Some(failure) = space_error.clone() {
@@ -300,7 +300,7 @@ impl LogWriter {
             return;
         }
         if !failure.is_process_limit() {
-            // Segments that were removed since take their room until they are closed.
+            // Deleted segments occupy disk space until they are closed.
             self.files.close_unused();
         }
         if !std::mem::replace(&mut self.is_full, true) {

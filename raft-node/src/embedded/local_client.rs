@@ -1,5 +1,6 @@
-//! The calls of a program on its own node. Each has a time limit, and each write has a number in a session.
-//! So a write is applied once, even if the node has to send it to several leaders (dissertation §6.3).
+//! The in-process client of an embedded node. Each call has a timeout, and each write has a sequence number
+//! in a session. So a write is applied exactly once, even if it is retried with several leaders (dissertation
+//! §6.3).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,9 +20,9 @@ use crate::server::endpoints::local::Local;
 
 /// The longest time limit. Longer ones are reduced to it, so that clocks can represent the deadline.
 pub(crate) const LONGEST: Duration = Duration::from_secs(24 * 3600);
-/// How much longer than its deadline a call waits for the node's own answer.
+/// How much longer than its deadline a call waits for the node's own response.
 const DEADLINE_GRACE: Duration = Duration::from_secs(1);
-/// How often a write tries again with a new session because the cluster did not know the old one.
+/// How often a write retries with a new session because the cluster did not know the old one.
 const MAX_SESSION_ATTEMPTS: usize = 3;
 /// The number of keys in a page of a listing.
 const KEYS_PER_PAGE: u32 = 10_000;
@@ -121,7 +122,7 @@ impl LocalClient {
         self.read(options, |read| self.node.watch_within(request, read.timeout)).await
     }
 
-    /// Answers a request of the HTTP API.
+    /// Handles a request of the HTTP API.
     pub(crate) async fn request(&self, request: Request<'_>, options: Options) -> Result<String, Failure> {
         let node = &self.node;
         let local = Local::new(request)?;
@@ -153,7 +154,7 @@ impl LocalClient {
         Ok(with_deadline(deadline, FailureCode::Timeout, read(options.for_read(deadline))).await??)
     }
 
-    /// Sends a write with a new number.
+    /// Sends a write with a new sequence number.
     async fn write<T, F>(&self, options: Options, attempt: impl Fn(WriteOptions) -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, RequestError>>,
@@ -195,8 +196,8 @@ impl LocalClient {
     }
 }
 
-/// Adds a time limit to `work`. The node's calls end at their own deadline, but this works even if the node
-/// does not respond.
+/// Adds a timeout to `work`. The node's calls end at their own deadline, but this works even if the node does
+/// not respond.
 async fn with_deadline<T>(
     deadline: Instant,
     late: FailureCode,

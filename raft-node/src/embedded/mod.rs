@@ -1,5 +1,5 @@
-//! A node as the program around it uses it: async calls whose writes are applied once, typed calls for a Rust
-//! type, and clusters for tests.
+//! The API of an embedded node: async calls with exactly-once writes, typed calls for a Rust type, and test
+//! clusters.
 
 mod local_client;
 mod lock;

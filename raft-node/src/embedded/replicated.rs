@@ -20,7 +20,7 @@ use crate::settings::config::Config;
 /// [The crate's documentation](crate) has an example.
 ///
 /// Clones are cheap and refer to the same node. Dropping the last one stops the node, without waiting for its
-/// end. The node runs on threads of its own, but the calls need a tokio runtime with time enabled.
+/// end. The node runs on dedicated threads, but the calls need a tokio runtime with time enabled.
 pub struct Replicated<A> {
     calls: LocalClient,
     /// The object's name.
@@ -52,9 +52,9 @@ impl<A: App> Replicated<A> {
         Replicated::start_with(config, Machine::from(first))
     }
 
-    /// As [`Replicated::start`], but gives the state a thread of its own. The node then continues to lead
-    /// even if [`App::apply`], [`App::query`] or a snapshot takes longer than an election timeout. Each
-    /// command takes a little longer.
+    /// As [`Replicated::start`], but gives the state a dedicated thread. The node then continues to lead even
+    /// if [`App::apply`], [`App::query`] or a snapshot takes longer than an election timeout. Each command
+    /// takes a little longer.
     ///
     /// # Errors
     /// As [`Replicated::start`].
@@ -78,11 +78,11 @@ impl<A: App> Replicated<A> {
         Replicated { calls, name, options: Options::default(), running, app: PhantomData }
     }
 
-    /// Proposes a command, on any node. Returns what [`App::apply`] returned, once a majority has the command
+    /// Proposes a command, on any node. Returns what [`App::apply`] returned, once a quorum has the command
     /// on disk and it is applied. The command is applied only once, even if the leader changes meanwhile.
     ///
-    /// Commands that are under way together share writes to the disk, and may be applied in any order.
-    /// Dropping the future does not take its command back.
+    /// Concurrent commands share disk writes, and may be applied in any order. Dropping the future does not
+    /// cancel its command.
     ///
     /// # Errors
     /// See [`FailureCode`]. The command may have been applied only if [`Failure::maybe_happened`] says so.
@@ -92,7 +92,7 @@ impl<A: App> Replicated<A> {
         proposed(&self.calls.propose(Some(&self.name), command, self.options).await?)
     }
 
-    /// Asks a question. Returns what [`App::query`] returned, for a state with every command that was
+    /// Runs a query. Returns what [`App::query`] returned, for a state that includes every command that was
     /// acknowledged before the call.
     ///
     /// # Errors
@@ -125,7 +125,7 @@ impl<A> Replicated<A> {
         Ok(Replicated { calls, name: name.into(), options, running, app: PhantomData })
     }
 
-    /// Returns a clone whose calls have this time limit instead of [`Config::request_timeout`].
+    /// Returns a clone whose calls have this timeout instead of [`Config::request_timeout`].
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Replicated<A> {
         self.with(Options { timeout: Some(timeout), ..self.options })
@@ -148,8 +148,8 @@ impl<A> Replicated<A> {
         }
     }
 
-    /// Returns the calls on the store, and on objects that are no [`App`]. They have this one's time limit
-    /// and consistency, and their writes are applied once, too.
+    /// Returns the calls on the store, and on objects that are no [`App`]. They have this one's timeout and
+    /// consistency, and their writes are applied once, too.
     #[must_use]
     pub fn session(&self) -> Session {
         Session { calls: self.calls.clone(), options: self.options }
@@ -189,19 +189,19 @@ pub(crate) fn name_in<A: App>(machine: &Machine) -> Result<Arc<str>, Failure> {
     })
 }
 
-/// Encodes a command or a question.
+/// Encodes a command or a query.
 pub(crate) fn encoded<T: Serialize + DeserializeOwned>(text: &T) -> Result<Bytes, Failure> {
     encode(text).map_err(Failure::bad_request)
 }
 
-/// Decodes the answer to a command. A caller who repeats a command after any other failure would apply it
+/// Decodes the answer to a command. A caller who retries a command after any other failure would apply it
 /// twice.
 pub(crate) fn proposed<T: DeserializeOwned>(answer: &Bytes) -> Result<T, Failure> {
     let applied = |reason| format!("the command was applied, but its answer cannot be read: {reason}");
     decode(answer).map_err(|reason| Failure::new(FailureCode::OutcomeUnknown, applied(reason)))
 }
 
-/// Decodes the reply to a question.
+/// Decodes the reply to a query.
 pub(crate) fn replied<T: DeserializeOwned>(reply: &Bytes) -> Result<T, Failure> {
     let unreadable = |reason| format!("the reply cannot be read: {reason}");
     decode(reply).map_err(|reason| Failure::new(FailureCode::Protocol, unreadable(reason)))

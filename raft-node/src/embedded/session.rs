@@ -37,7 +37,7 @@ impl Session {
         self.calls.propose(on, command, self.options).await
     }
 
-    /// Asks the object of this name. `None` stands for the founding object.
+    /// Queries the object of this name. `None` stands for the founding object.
     ///
     /// # Errors
     /// As [`Session::propose_on`].
@@ -77,7 +77,7 @@ impl Session {
         self.calls.keys(prefix, self.options).await
     }
 
-    /// Answers a request in JSON, such as a write with a condition, a transaction or a call on a lease.
+    /// Handles a request in JSON, such as a write with a condition, a transaction or a call on a lease.
     ///
     /// # Errors
     /// As [`Session::propose_on`]. With `ConditionFailed`, [`Failure::current`] has the key as it is.
@@ -85,7 +85,7 @@ impl Session {
         self.calls.request(request, self.options).await
     }
 
-    /// Returns a clone whose calls have this time limit instead of the node's `request_timeout`.
+    /// Returns a clone whose calls have this timeout instead of the node's `request_timeout`.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Session {
         Session { options: Options { timeout: Some(timeout), ..self.options }, ..self.clone() }

@@ -45,16 +45,16 @@ use crate::node::inbox::Input;
 use crate::node::sleep;
 use crate::settings::config::{Config, Storage};
 
-/// The time limit of calls and of waiting for nodes. It is long, because tests often run on busy machines.
+/// The timeout of calls and of waiting for nodes. It is long, because tests often run on busy hosts.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// How long to wait before looking at the nodes again.
+/// The interval at which the nodes' state is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long one node may take to confirm that it leads.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Starts a cluster of `count` nodes, named `node_0`, `node_1` and so on, and waits until all are
-/// [ready](crate::Node::ready). `first` makes the first state, for each start of a node. Calls have a time
-/// limit of 30 seconds.
+/// [ready](crate::Node::ready). `first` makes the initial state, for each start of a node. Calls have a
+/// timeout of 30 seconds.
 ///
 /// # Errors
 /// `BadRequest` if `count` is 0, those of [`Replicated::start`], or why a node is not ready in time.
@@ -145,13 +145,13 @@ impl<A: App> Cluster<A> {
         Err(Failure::new(FailureCode::NoLeader, message))
     }
 
-    /// Stops a node cleanly: a leader hands over first.
+    /// Stops a node gracefully: a leader transfers leadership first.
     pub async fn stop(&self, number: usize) {
         self.nodes[number].stop().await;
     }
 
-    /// Stops a node abruptly: it hands nothing over, and answers none of the commands that other nodes have
-    /// sent to it.
+    /// Stops a node abruptly: it does not transfer leadership, or respond to commands that other nodes have
+    /// forwarded.
     pub async fn crash(&self, number: usize) {
         let node = self.nodes[number].node();
         let crash = Input::Fail { reason: "the test has crashed this node".to_owned() };
@@ -193,7 +193,7 @@ impl<A> Drop for Cluster<A> {
     fn drop(&mut self) {
         let begun = Instant::now();
         let mut nodes: Vec<_> = self.nodes.iter().map(Replicated::node).collect();
-        // The leader stops last. Then it has no follower to hand over to.
+        // The leader stops last, so that it attempts no leadership transfer.
         nodes.sort_by_cached_key(|node| node.leader().is_leader);
         for node in nodes {
             node.begin_stop();

@@ -170,7 +170,7 @@ async fn a_cluster_that_cannot_start_says_why() {
     assert!(refused.unwrap_err().message.contains("max_value_bytes"));
 }
 
-/// The stopped clock jumps ahead whenever the test waits for the node's thread.
+/// The paused clock advances whenever the test waits for the node's thread.
 #[tokio::test(start_paused = true)]
 async fn a_node_tells_its_leader_and_metrics_until_the_last_clone_is_dropped() {
     let counter = Replicated::start(alone(), Counter::default()).unwrap();
@@ -197,7 +197,7 @@ async fn a_node_tells_its_leader_and_metrics_until_the_last_clone_is_dropped() {
     assert!(node.metrics().await.contains("raft_is_leader 0\n"));
 }
 
-/// Notes its longest batch. Forgets to answer the command 0.
+/// Records its largest batch. Omits the result of the command 0.
 #[derive(Default, Serialize, Deserialize)]
 struct Batches {
     sum: u64,

@@ -1,4 +1,4 @@
-//! Surrounds a user's state machine: it notes which call is under way, and catches panics.
+//! Wraps a user's state machine to track the active call and catch panics.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -16,7 +16,7 @@ use crate::system::threads::panic_text;
 /// The released log target, which users' filters name.
 const LOG_TARGET: &str = "raft_node::machine::envelope";
 
-/// Why a node stops for good. This is thrown as a panic, and does not mean a defect of the node.
+/// Why a node stops permanently. It is raised as a panic, but does not indicate a bug in the node.
 pub(crate) struct FatalError(pub(crate) String);
 
 /// Stops the node for this reason.
@@ -25,7 +25,7 @@ pub(super) fn stop(reason: String) -> ! {
     resume_unwind(Box::new(FatalError(reason)))
 }
 
-/// A user's state machine under the eyes of the lookout.
+/// A user's state machine that is monitored by the watchdog.
 pub(super) struct GuardedMachine {
     machine: Box<dyn StateMachine>,
     running: Arc<RunningObject>,

@@ -9,7 +9,7 @@ use raft_core::state_machine::{Committed, RestoreError, StateMachine};
 /// The length of a snapshot's pieces.
 pub(super) const PIECE_BYTES: usize = 64 << 10;
 
-/// A state machine that works on a thread of its own, so its calls may take long. The node waits only for
+/// A state machine that works on a dedicated thread, so its calls may take long. The node waits only for
 /// `restore`. An error from any call but `query` and `restore` stops the node, with the error as the reason.
 pub trait Hosted: Send + 'static {
     /// The name, which all nodes of a cluster share.
@@ -48,8 +48,8 @@ pub trait Hosted: Send + 'static {
     /// The reason why the node must stop.
     fn run_version(&mut self, version: u32) -> Result<(), String>;
 
-    /// Returns where the state machine says what is wrong with it although it goes on. The node asks once,
-    /// and reads it at any time.
+    /// Returns the handle through which the state machine reports a non-fatal problem. The node calls this
+    /// once, and may read the warning at any time.
     fn complaint(&self) -> HealthWarning {
         HealthWarning::default()
     }
@@ -63,7 +63,7 @@ pub trait Hosted: Send + 'static {
     }
 }
 
-/// What is wrong with a state machine that goes on. `why` shows it. Clones share the text.
+/// A non-fatal problem of a state machine. `why` shows it. Clones share the text.
 #[derive(Clone, Debug, Default)]
 pub struct HealthWarning(Arc<raft_fork::sync::Mutex<Option<String>>>);
 
@@ -86,7 +86,7 @@ pub(super) fn fail(reason: String) -> ! {
 /// Runs a [`Hosted`] state machine as a [`StateMachine`].
 pub(super) struct HostedMachine {
     hosted: raft_fork::sync::Mutex<Box<dyn Hosted>>,
-    /// Ends everything after an error.
+    /// Aborts the node or the test after an error.
     stop: fn(String) -> !,
     /// The rest of the snapshot that is being taken.
     frozen: Option<Bytes>,

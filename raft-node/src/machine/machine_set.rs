@@ -1,4 +1,4 @@
-//! Checks what a node is to replicate, and prepares it for the replica.
+//! Validates the state machines of a node, and prepares them for the replica.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,7 +17,7 @@ use super::threaded::ThreadedMachine;
 use super::{Machine, MachineEvent, Object, watchdog};
 use crate::settings::config::Storage;
 
-/// The most objects of a node. Their names have to fit into the head of a request.
+/// The maximum number of objects of a node. Their names have to fit into the headers of a request.
 const MAX_OBJECTS: usize = 256;
 
 /// The store, and the objects beside it.
@@ -84,7 +84,7 @@ impl MachineSet {
         }
     }
 
-    /// Tells the objects on disk where their folders are.
+    /// Tells the objects on disk where their directories are.
     pub(crate) fn place_in(&self, storage: &Storage) {
         if let Storage::Directory(data_dir) = storage {
             self.objects.iter().for_each(|object| object.place.choose(data_dir, &object.name));

@@ -11,17 +11,16 @@
 //!
 //! [`Replicated`](crate::Replicated) runs an [`App`].
 //!
-//! All nodes of a cluster run the same objects, each under its name: see [`Machine`].
-//! The same commands must have the same effect on every node. So a state machine must not read a clock,
-//! draw random numbers, or depend on the order in which a hash map iterates. Put such values into the command
-//! instead.
+//! All nodes of a cluster run the same objects, each under its name: see [`Machine`]. Commands must be
+//! deterministic. So a state machine must not read a clock, generate random numbers, or depend on the
+//! iteration order of a hash map. Put such values into the command instead.
 //!
 //! # Versions
 //!
 //! To change what a command does, or to add one, raise the version of the state machine, and keep the earlier
-//! behaviour for the earlier versions. Then upgrade the nodes one by one. A cluster runs the highest version
-//! that all its members support. The change itself is an entry in the log, so it takes effect at the same
-//! place on every node, and again when a node replays its log.
+//! behaviour for the earlier versions. Then do a rolling upgrade. A cluster runs the highest version that all
+//! its members support. The change itself is an entry in the log, so it takes effect at the same place on
+//! every node, and again when a node replays its log.
 
 mod app;
 mod guarded;
@@ -59,8 +58,8 @@ pub(crate) use watchdog::{HUNG_MACHINE_ADVICE, describe};
 /// The objects to start a node with. The key-value store is always there, too.
 ///
 /// `Machine::from(bank).and(shop)` has two objects. The first is the *founding* object: a cluster has it from
-/// its first day or never, and requests without a name go to it. The objects after [`and`](Machine::and) are
-/// *shared*. To add one to a running cluster, restart its nodes one by one with it.
+/// its bootstrap or never, and requests without a name go to it. The objects after [`and`](Machine::and) are
+/// *shared*. To add one to a running cluster, do a rolling restart with it.
 ///
 /// Each object applies its commands in the order of the log, independently of the others. So the code of one
 /// must not read another.
@@ -121,7 +120,7 @@ impl Machine {
         Object::new(name.into(), machine).alone()
     }
 
-    /// Names a state machine that keeps its state in the folder `database-NAME` of the data directory.
+    /// Names a state machine that keeps its state in the directory `database-NAME` of the data directory.
     #[must_use]
     pub fn on_disk(name: impl Into<String>, machine: impl OnDisk) -> Machine {
         let place = on_disk::DirectoryLocation::default();
@@ -136,8 +135,8 @@ impl Machine {
         Machine { objects: Vec::new() }
     }
 
-    /// Adds shared objects, up to 256. Each gets a thread of its own, so a slow one delays only its own
-    /// commands and queries. The cluster runs an object once all its members have it, and for good.
+    /// Adds shared objects, up to 256. Each gets a dedicated thread, so a slow one delays only its own
+    /// commands and queries. The cluster runs an object once all its members have it, and permanently.
     #[must_use]
     pub fn and(mut self, more: impl Into<Machine>) -> Machine {
         let shared = |object| Object { is_founding: false, has_thread: true, ..object };
@@ -163,7 +162,7 @@ impl Machine {
         self
     }
 
-    /// Gives the founding object a thread of its own. The node then continues to lead, and to serve the other
+    /// Gives the founding object a dedicated thread. The node then continues to lead, and to serve the other
     /// parts, even if a call takes longer than an election timeout. Each command takes a little longer.
     #[must_use]
     pub fn on_its_own_thread(mut self) -> Machine {
@@ -195,7 +194,7 @@ impl From<Box<dyn Hosted>> for Machine {
     }
 }
 
-/// What another thread tells the node's event loop.
+/// A notification from a state machine's thread to the event loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum MachineEvent {
     /// There are answers, or another piece of a snapshot, or a call hangs or has ended.

@@ -6,25 +6,25 @@ use bytes::Bytes;
 use raft_fork::sync::Mutex;
 use tokio::sync::oneshot;
 
-/// The first bytes of what stands for the answer to a query that has failed. The reason follows. An answer
-/// that begins by chance with them would have to be made for that.
+/// The prefix that marks the result of a failed query. The reason follows. A real result is very unlikely to
+/// start with it by chance.
 const FAILURE_PREFIX: &[u8] = b"\xff\xac\xce\x55this query has failed: ";
 
-/// Stands for the answer to a query that has failed.
+/// Encodes the failure of a query as its result.
 pub(super) fn failed(reason: &str) -> Bytes {
     [FAILURE_PREFIX, reason.as_bytes()].concat().into()
 }
 
-/// Returns why a query has failed, if this stands for its answer.
+/// Returns the reason if this result encodes a failure.
 pub(crate) fn failure(answer: &Bytes) -> Option<String> {
     answer.strip_prefix(FAILURE_PREFIX).map(|reason| String::from_utf8_lossy(reason).into_owned())
 }
 
-/// The most bytes of queries that wait for one object. Its callers must leave memory to the others.
+/// The maximum bytes of pending queries for one object, so that its callers cannot exhaust the memory.
 const MAX_BYTES: usize = 64 << 20;
 
-/// The queries under way. Only their numbers travel through the replica, so the queue of an object that hangs
-/// keeps no text that nobody waits for.
+/// The pending queries. Only their numbers pass through the replica, so the queue of a hung object does not
+/// retain the payloads of cancelled queries.
 #[derive(Debug, Default)]
 pub(crate) struct PendingQueries(Mutex<QueryTable>);
 
@@ -35,7 +35,7 @@ struct QueryTable {
     bytes: usize,
 }
 
-/// A query under way. Dropping it gives the query up.
+/// A pending query. Dropping it cancels the query.
 pub(crate) struct PendingQuery<'a> {
     questions: &'a PendingQueries,
     number: u64,
@@ -43,14 +43,14 @@ pub(crate) struct PendingQuery<'a> {
 }
 
 impl PendingQuery<'_> {
-    /// Stands for the query in the replica.
+    /// Identifies the query in the replica.
     pub(crate) fn ticket(&self) -> [u8; 8] {
         self.number.to_le_bytes()
     }
 }
 
 impl PendingQueries {
-    /// Opens a query. Returns `None` if `max_queries` are open, or too many bytes.
+    /// Registers a query. Returns `None` if `max_queries` are pending, or too many bytes.
     pub(crate) fn open(&self, text: Bytes, max_queries: usize) -> Option<PendingQuery<'_>> {
         let (respond, answer) = oneshot::channel();
         let mut open = self.0.lock();

@@ -27,7 +27,7 @@ pub(crate) struct RunningObject {
     current: watch::Sender<u32>,
     /// What its code does now.
     pub(crate) calls: CallTracker,
-    /// The queries under way, if it has a thread of its own.
+    /// The pending queries, if it has a dedicated thread.
     pub(crate) queries: Option<Arc<PendingQueries>>,
     /// What is known about its type, if it is an [`App`](super::App).
     pub(crate) app: Option<AppTypeInfo>,

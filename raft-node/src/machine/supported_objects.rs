@@ -1,4 +1,4 @@
-//! How nodes tell each other of their objects when they connect, and when they refuse each other.
+//! The objects and versions that nodes advertise in the connection handshake, and their compatibility check.
 
 use super::running_objects::{RunningObject, RunningObjects};
 

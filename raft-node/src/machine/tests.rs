@@ -197,7 +197,7 @@ fn a_new_command_waits_for_its_version_and_stops_no_node() {
     let refused = b.propose(&CommandV2::Clear, patient()).unwrap_err();
     assert_eq!(refused.code, FailureCode::BadRequest);
     assert!(refused.message.contains("needs version 2 of the state machine tally"), "{refused}");
-    // The words of serde list the commands that the code knows.
+    // Serde's error message lists the commands that the code knows.
     for (node, known) in [(a.node(), "expected `Add`"), (b.node(), "expected `Add` or `Clear`")] {
         let unknown = node.propose(Bytes::from_static(b"\"Sub\""), patient()).unwrap_err();
         assert!(unknown.message.contains(known), "{unknown}");
@@ -384,7 +384,7 @@ fn a_question_or_an_answer_that_goes_wrong_stops_no_node() {
     }
 }
 
-/// A machine that panics when it is asked.
+/// A state machine that panics on queries.
 struct UnresponsiveMachine;
 
 impl StateMachine for UnresponsiveMachine {

@@ -1,5 +1,5 @@
-//! Runs a state machine on a thread of its own. The replica's thread hands it commands and collects the
-//! answers later, so it keeps leading while the state machine works.
+//! Runs a state machine on a dedicated thread. The replica's thread submits commands and collects the results
+//! later, so it keeps leading while the state machine works.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -15,11 +15,11 @@ use super::guarded::FatalError;
 use super::{MachineEvent, PendingQueries};
 use crate::system::threads::{JobThread, panic_text};
 
-/// The most bytes of a snapshot that wait for the thread, besides one piece. The whole state may be larger
-/// than the memory.
+/// The maximum bytes of a snapshot that are queued for the thread, plus one piece. The whole state may be
+/// larger than the memory.
 const MAX_QUEUED_BYTES: usize = 1 << 20;
 
-/// How often to ask for a piece on which yet another thread works.
+/// How often to poll for a piece that a third thread produces.
 const PIECE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Work for the state machine's thread.
@@ -54,7 +54,7 @@ struct TimerState {
     command: Option<Bytes>,
 }
 
-/// How the thread gets on with the snapshot that is being restored.
+/// The thread's progress with the snapshot that is being restored.
 #[derive(Debug, Default)]
 struct RestoreQueue {
     /// The bytes of the pieces that wait for it.
@@ -376,7 +376,7 @@ impl MachineWorker {
         Some(job)
     }
 
-    /// Carries out a job. Returns whether the replica has to do something now.
+    /// Executes a job. Returns whether the replica has to do something now.
     fn execute(&mut self, job: MachineJob) -> bool {
         let done = match job {
             MachineJob::RestartTimers(leadership) => {

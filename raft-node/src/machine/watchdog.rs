@@ -1,4 +1,4 @@
-//! Notices a call of the user's state machine that does not come back: its code may wait for itself.
+//! A watchdog for calls of the user's state machine that do not return, for example because of a deadlock.
 
 use std::fmt;
 use std::io;
@@ -15,11 +15,11 @@ use crate::system::threads::JobThread;
 /// The released log target, which users' filters name.
 const LOG_TARGET: &str = "raft_node::machine::calls";
 
-/// How often to look at the call under way.
+/// How often the watchdog checks the active call.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A call that was seen so often may hang: it has taken more than a second. The clock would not do, because
-/// the whole process may have stood still.
+/// A call that is active for this many checks, more than a second, counts as hung. Elapsed time would be
+/// misleading, because the whole process may have been suspended.
 const CHECKS_UNTIL_HUNG: usize = 5;
 
 /// An object is slow if a command takes so long, and remains so for a while.
@@ -54,7 +54,7 @@ impl fmt::Display for CallKind {
     }
 }
 
-/// The calls of an object's code. There is one at a time.
+/// Tracks the calls into an object's code. At most one is active.
 #[derive(Debug)]
 pub(crate) struct CallTracker {
     has_thread: bool,
@@ -72,7 +72,7 @@ struct TrackerState {
 struct ActiveCall {
     work: CallKind,
     begun: Instant,
-    /// How often the lookout may still see it before it counts as hanging.
+    /// The number of watchdog checks left before the call counts as hung.
     checks_left: usize,
 }
 
@@ -82,7 +82,7 @@ impl ActiveCall {
     }
 }
 
-/// A call under way, until it is dropped.
+/// Marks a call as active until it is dropped.
 pub(super) struct CallGuard<'a>(&'a CallTracker);
 
 impl Drop for CallGuard<'_> {
@@ -99,8 +99,8 @@ impl CallTracker {
         CallTracker { has_thread, state: Mutex::default() }
     }
 
-    /// Each further command of a batch may take until the next look, or a busy object would seem to hang. But
-    /// without a thread of its own, the whole node waits, and has to say so.
+    /// Each further command of a batch gets one more check interval, or a busy object would appear hung. But
+    /// without a dedicated thread the whole node is blocked, which must be reported.
     pub(super) fn begin(&self, work: CallKind) -> CallGuard<'_> {
         let checks_left = match work {
             CallKind::Commands { count, .. } if self.has_thread => CHECKS_UNTIL_HUNG + count - 1,
@@ -115,7 +115,7 @@ impl CallTracker {
         self.state.lock().active_call.as_ref().map(|call| (call.work, call.begun.elapsed()))
     }
 
-    /// Returns the call under way if it may hang.
+    /// Returns the active call if it counts as hung.
     pub(crate) fn hung(&self) -> Option<(CallKind, Duration)> {
         let state = self.state.lock();
         let call = state.active_call.as_ref().filter(|call| call.checks_left == 0)?;
@@ -140,7 +140,7 @@ impl CallTracker {
 /// A thread that logs calls that hang. Dropping it ends the thread.
 pub(super) type Watchdog = JobThread<()>;
 
-/// Starts the lookout. It calls `changed` when a call begins to hang, and when it has ended.
+/// Starts the watchdog. It calls `changed` when a call starts to count as hung, and when that call returns.
 pub(super) fn spawn_watchdog(
     objects: Vec<Arc<RunningObject>>,
     changed: impl Fn() + Send + 'static,

@@ -52,11 +52,11 @@ impl Node {
 
     /// Changes the members (paper §6). Returns the log index of the configuration in force, once the whole
     /// change is committed. A server that is added as a voter can vote by then. If the same change is already
-    /// under way, this waits for it.
+    /// in progress, this waits for it.
     ///
     /// # Errors
     /// See [`RequestError`]. `Declined` means that the leader did not begin the change, or that another
-    /// change reverted it. After `TaskUnknown`, the outcome is unknown, and the change may still go on.
+    /// change reverted it. After `TaskUnknown`, the outcome is unknown, and the change may still continue.
     pub async fn change_members(
         &self,
         change: Change,

@@ -2,7 +2,7 @@
 //! this rule.
 //!
 //! A member that only lacks a leader is available: its data is a past state of the cluster, and the next
-//! leader updates it. A failed node refuses everything with the reason of its failure (`ending.rs`).
+//! leader updates it. A failed node rejects every request with the reason for its failure (`shutdown.rs`).
 
 use std::time::Duration;
 

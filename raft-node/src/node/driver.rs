@@ -1,5 +1,5 @@
-//! The event loop. Its thread owns the replica, passes events to it and carries out its actions. It waits
-//! only for the next event, never for the disk or the network.
+//! The event loop. Its thread owns the replica, passes events to it and executes its actions. It waits only
+//! for the next event, never for the disk or the network.
 
 mod intake;
 mod polling;
@@ -42,7 +42,7 @@ use waiters::{Waiter, Waiters};
 const NO_LEADER_WARNING_DELAY: Duration = Duration::from_secs(2);
 const NO_LEADER_WARNING_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A turn that takes longer is logged, because it can make elections fail.
+/// An iteration that takes longer is logged, because it can make elections fail.
 const SLOW_ITERATION: Duration = Duration::from_millis(50);
 
 /// Returns the replica's time.
@@ -50,7 +50,7 @@ pub(super) fn elapsed(origin: Instant) -> Time {
     Time::from_micros(u64::try_from(origin.elapsed().as_micros()).unwrap_or(u64::MAX))
 }
 
-/// What the answers of a turn share. The first answer that needs a part finds it out.
+/// Values that the responses of one iteration share, computed on first use.
 #[derive(Default)]
 struct ResponseCache {
     time: Option<(Time, Instant)>,
@@ -74,9 +74,9 @@ pub(super) struct Driver {
     lifecycle: watch::Sender<Lifecycle>,
     /// Inputs that the loop has received but not handled.
     pending: VecDeque<Input>,
-    /// How much work for peers and watchers this turn has done.
+    /// How much work for peers and watchers this iteration has done.
     budget: IterationBudget,
-    /// Empty between turns, which use its memory again.
+    /// Empty between iterations, which use its memory again.
     actions: Vec<Action>,
     waiters: Waiters,
     courier: Courier,
@@ -168,7 +168,7 @@ impl Driver {
         self.replica.consensus().role() == Role::Follower && figures.persisted.get() < figures.submitted.get()
     }
 
-    /// When the next turn is due, if nothing arrives before.
+    /// When the next iteration is due, if nothing arrives before.
     fn deadline(&self) -> Moment {
         let others = [self.dispatcher.due(), self.courier.due()].map(|due| due.unwrap_or(self.warn_at));
         // `warn_at` is always near, so every clock can represent the result.
@@ -176,7 +176,7 @@ impl Driver {
         Moment::from_std(self.node.shared.origin + soonest.since(Time::ZERO))
     }
 
-    /// Handles the received inputs, up to the limit of a turn, then carries out the replica's actions.
+    /// Handles the received inputs, up to the limit of an iteration, then executes the replica's actions.
     /// Returns whether there are messages for peers.
     fn turn(&mut self, inputs: &mut Vec<Input>, done: &mut Vec<Completion>) -> bool {
         let now = self.now();
@@ -232,7 +232,7 @@ impl Driver {
         elapsed(self.node.shared.origin)
     }
 
-    /// Passes an input to the replica. Returns `Break` if this turn has done enough.
+    /// Passes an input to the replica. Returns `Break` if this iteration has done enough.
     fn take(&mut self, now: Time, input: Input) -> ControlFlow<()> {
         let event = match input {
             Input::Propose { command, deadline, respond } => {
@@ -277,10 +277,10 @@ impl Driver {
                 return ControlFlow::Continue(());
             }
             Input::Fail { reason } => Event::DiskFailed { reason },
-            // The replica asks the state machine at the end of the turn.
+            // The replica asks the state machine at the end of the iteration.
             Input::MachineReady => return ControlFlow::Continue(()),
             Input::Stop => {
-                // Their clients can go on elsewhere while this node transfers leadership.
+                // Their clients can continue elsewhere while this node transfers leadership.
                 self.node.shared.watchers.end(&RequestError::ShuttingDown, true);
                 Event::Stop { deadline: now + shutdown::stop_timeout(self.replica.consensus()) }
             }
@@ -302,7 +302,7 @@ impl Driver {
         ControlFlow::Continue(())
     }
 
-    /// Answers those who want to know how the node is, or what its log has.
+    /// Responds to requests for the node's status, history or log.
     fn answer(&self, now: Time, question: Input) {
         match question {
             Input::Status { respond } => {
@@ -378,8 +378,8 @@ impl Driver {
         self.node.shared.join_state.added_to(found, &self.node.config().node_id)
     }
 
-    /// Carries out the replica's actions, and those that follow from writes that need no time. Returns
-    /// whether there are messages for peers.
+    /// Executes the replica's actions, and those that follow from writes that need no time. Returns whether
+    /// there are messages for peers.
     fn act(&mut self, now: Time) -> bool {
         while let Some(seq) = self.execute_actions(now) {
             self.node.figures().persisted.set(seq.0);
@@ -395,7 +395,7 @@ impl Driver {
         self.outgoing.flush()
     }
 
-    /// Carries out the replica's actions in their order. Messages and answers are collected, and leave
+    /// Executes the replica's actions in their order. Messages and responses are collected, and leave
     /// together. Returns the last write, if the disk keeps no log.
     fn execute_actions(&mut self, now: Time) -> Option<WriteSeq> {
         let mut done = None;
@@ -435,11 +435,11 @@ impl Driver {
         done
     }
 
-    /// Hands the answer for a client to the courier.
+    /// Queues the response for a client.
     fn answer_client(&mut self, token: Token, reply: Reply, cache: &mut ResponseCache) {
         let respond = match self.waiters.remove(token) {
             Some(Waiter::Client(respond)) => respond,
-            // The figures are about the cluster, and would blame it for a slow object's code.
+            // The metrics describe the cluster, and would blame it for a slow object's code.
             Some(Waiter::Proposer(respond, _)) if self.node.objects().any_is_slow() => respond,
             Some(Waiter::Writer(respond, since) | Waiter::Proposer(respond, since)) => {
                 let (now, instant) = *cache.time.get_or_insert_with(|| (self.now(), Instant::now()));
@@ -522,7 +522,8 @@ impl Driver {
             Notice::FormerMember { peer, address } => {
                 self.streams.notify_removed_peer(peer, address, &mut self.outgoing);
             }
-            // A node that never was a member has no leader, so `warn_if_leaderless` regularly logs what to do.
+            // A node that never was a member has no leader, so `warn_if_leaderless` regularly logs what to
+            // do.
             Notice::Removed { .. } if self.replica.consensus().configuration_index() == LogIndex::ZERO => {}
             Notice::Removed { peer } => {
                 tracing::warn!(%peer, "this node was removed from the cluster: you can stop it")
@@ -555,8 +556,8 @@ impl Driver {
         }
     }
 
-    /// Hands the store's changes to the watchers. Ends their watches if there is no leader for so long that
-    /// another node may know more.
+    /// Dispatches the store's changes to the watchers. Ends their watches if there has been no leader for so
+    /// long that this node may be stale.
     fn notify_watchers(&mut self, now: Time) {
         let has_leader = self.replica.consensus().leader().is_some();
         if self.dispatcher.misses_leader(has_leader, self.node.config().request_timeout, now) {

@@ -11,12 +11,12 @@ use crate::disk::Disk;
 use crate::disk::recorder::Recorder;
 use crate::node::inbox::LogPart;
 
-/// The most entries, and about how many bytes of them, that the reader of a recording gets at once.
+/// The maximum entries, and approximate bytes, per batch for the reader of a recording.
 const MAX_ENTRIES: usize = 4096;
 const MAX_ENTRY_BYTES: usize = 1 << 20;
 
-/// A node whose replica has panicked. It answers all requests with the failure, and still provides its log to
-/// the reader of a recording.
+/// A node whose replica has panicked. It responds to all requests with the failure, and still provides its
+/// log to the reader of a recording.
 pub(super) struct FailedNode {
     pub(super) panic: Box<dyn Any + Send>,
     pub(super) replica: Replica,
@@ -26,7 +26,7 @@ pub(super) struct FailedNode {
 }
 
 impl FailedNode {
-    /// Answers requests until the host stops the node.
+    /// Responds to requests until the host stops the node.
     pub(super) async fn serve_failure(mut self, node: &Node, reason: &str) {
         let mut stop_requested = node.shared.stop_requested.subscribe();
         loop {

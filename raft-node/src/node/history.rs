@@ -1,4 +1,4 @@
-//! The node's chronicle, for operators.
+//! The node's event history, for operators.
 
 use raft_core::chronicle::Report;
 

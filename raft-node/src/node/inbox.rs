@@ -45,7 +45,7 @@ pub(crate) enum Input {
     Explain {
         respond: oneshot::Sender<Explanation>,
     },
-    /// Requests the chronicle's changes after `since`. The log's entries show keys only `with_text`.
+    /// Requests the event history after `since`. Log entries show keys only if `with_text` is set.
     History {
         since: u64,
         with_text: bool,
@@ -84,7 +84,7 @@ pub(crate) enum Input {
     },
     /// The state machine has finished work on its own thread.
     MachineReady,
-    /// A member answers at this address.
+    /// A member responds at this address.
     Heard {
         peer: NodeId,
         address: String,

@@ -1,19 +1,19 @@
-//! Limits how much work for peers and watchers one turn does, because the thread handles nothing else
-//! meanwhile. Entries, snapshots and the history come by the megabyte, so they are spread over several turns.
-//! Other messages are short: a turn handles all of them, and their writes go to the disk together.
+//! Limits the work for peers and watchers in one event-loop iteration, because the thread handles nothing
+//! else meanwhile. Entries, snapshots and the history can be megabytes, so they are spread over several
+//! iterations. Other messages are short: an iteration handles all of them, and their writes are batched.
 
 use std::time::Duration;
 
 use raft_core::message::Message;
 
-/// After this time, a turn handles no more parts.
+/// After this time, an iteration handles no more parts.
 const TIME_SLICE: Duration = Duration::from_millis(2);
 
-/// After this many log entries, a turn handles no more messages with entries. Writing and applying them later
-/// takes several times as long as receiving them.
+/// After this many log entries, an iteration handles no more messages with entries. Writing and applying them
+/// later takes several times as long as receiving them.
 const MAX_ENTRIES: usize = 1024;
 
-/// What this turn has done so far.
+/// What this iteration has done so far.
 #[derive(Debug, Default)]
 pub(super) struct IterationBudget {
     entries: usize,
@@ -39,7 +39,8 @@ impl MessageCost {
 }
 
 impl IterationBudget {
-    /// Adds a message that was handled `after` the turn began. Returns whether the turn has done enough.
+    /// Adds a message that was handled `after` the iteration began. Returns whether the iteration has done
+    /// enough.
     pub(super) fn is_full_with(&mut self, cost: MessageCost, after: impl FnOnce() -> Duration) -> bool {
         match cost {
             MessageCost::Part => after() > TIME_SLICE,

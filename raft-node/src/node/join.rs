@@ -8,13 +8,13 @@ use super::{Input, Node};
 use crate::client::{Client, ClientConfig, ClientError, Member, NewMember, Status};
 use crate::settings::config::{Config, Storage};
 
-/// The time limit for one request. The answer comes once this node has caught up and can vote.
+/// The timeout for one request. The response comes once this node has caught up and can vote.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The pause between requests.
+/// The interval between attempts.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The time limit for asking other nodes which cluster they belong to.
+/// The timeout for asking other nodes which cluster they belong to.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a node with data waits for a leader of its own cluster, in longest election timeouts. After that
@@ -35,7 +35,7 @@ pub(super) async fn join(node: Node) {
     }
 }
 
-/// Returns what asks other nodes in this node's name.
+/// Returns a client with this node's credentials.
 pub(super) fn client(node: &Node, config: ClientConfig) -> Result<Client, ClientError> {
     Client::over(config, node.connector().clone(), node.authenticator().own_tokens())
 }
@@ -123,10 +123,10 @@ async fn detect_other_cluster(node: &Node, own: ClusterId) -> Option<String> {
     None
 }
 
-/// How long to look for a member that answers.
+/// How long to search for a member that responds.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Asks until the cluster has added this node, or this node stops. Repeated requests do no harm: the cluster
+/// Retries until the cluster has added this node, or this node stops. The request is idempotent: the cluster
 /// continues the change that it has begun.
 async fn request_until_added(node: Node) {
     let config = node.config();
@@ -180,7 +180,7 @@ async fn request_membership(node: &Node, all: &Client, wanted: &NewMember) -> Re
     client.add_member(wanted).await.map(drop)
 }
 
-/// Describes why the cluster did not add this node. A member may have its name: a machine that this one
+/// Describes why the cluster did not add this node. A member may have its name: a host that this one
 /// replaces, or one that still runs.
 async fn refusal(client: &Client, wanted: &NewMember, error: &ClientError) -> String {
     let members = match error {

@@ -1,4 +1,4 @@
-//! Asks the leader, as a client would, for what only it knows: its timers, and how far the others have come.
+//! Queries the leader over the client API for state that only it has: lease timers and replication progress.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,11 +10,11 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use super::Node;
 use crate::client::Probe;
 
-/// How long the leader may take to answer. That includes the time in the queue.
+/// How long the leader may take to respond. That includes the time in the queue.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
-/// The most questions that are under way. Each needs a connection.
+/// The maximum number of concurrent queries. Each needs a connection.
 const MAX_CONCURRENT: usize = 8;
-/// The most questions that wait for their turn.
+/// The maximum number of queued queries.
 const MAX_QUEUED: usize = 1024;
 
 /// A request for one of the leader's reports.
@@ -27,7 +27,7 @@ pub(super) struct LeaderQuery {
 
 impl Node {
     /// Returns the leader's answer to `GET target`, or `None` if it gives none in time. The request has the
-    /// rights of the node, so check those of the caller first.
+    /// permissions of the node, so check those of the caller first.
     pub(crate) async fn ask_leader<T: DeserializeOwned>(&self, target: String) -> Option<T> {
         let (answer, answered) = oneshot::channel();
         self.shared
@@ -38,7 +38,7 @@ impl Node {
         serde_json::from_str(answered.await.ok()?.get()).ok()
     }
 
-    /// Sends the questions to whoever leads. This is a task of the node, because callers may have another
+    /// Sends the queries to whoever leads. This is a task of the node, because callers may have another
     /// runtime or none.
     pub(super) async fn run_leader_queries(self) {
         let (sender, mut leader_queries) = mpsc::channel(MAX_QUEUED);

@@ -1,4 +1,4 @@
-//! Refuses what goes beyond the node's limits, before it reaches the replica.
+//! Admission control: rejects requests that exceed the node's limits before they reach the replica.
 //!
 //! Each node refuses the writes of its own clients, by the size of its own store. The leader also refuses
 //! those that followers forward, because their stores may be behind. What is in the log is always applied, so
@@ -18,7 +18,7 @@ use crate::settings::limits::Limits;
 
 pub(super) struct RequestLimiter {
     requests: usize,
-    /// `None` if the store may become as large as it will.
+    /// `None` if the store's size is unlimited.
     room: Option<Room>,
     limits: Limits,
     figures: Arc<Figures>,
@@ -35,7 +35,7 @@ impl RequestLimiter {
         RequestLimiter { requests: limits.requests, room: is_limited.then_some(room), limits, figures }
     }
 
-    /// Returns the answer to a request for which there is no place beside the `open` ones.
+    /// Returns a rejection if the number of `open` requests has reached the limit.
     pub(super) fn refuse(&self, open: usize) -> Option<Answer> {
         if open < self.requests {
             return None;
@@ -44,7 +44,7 @@ impl RequestLimiter {
         Some(Answer::new(Reply::Refused(Refused::Overloaded), None))
     }
 
-    /// Returns the answer to a write for which there is no place, or no room in the store.
+    /// Returns a rejection if there are too many requests, or if the write would exceed the store's quota.
     pub(super) fn refuse_write(&self, open: usize, replica: &Replica, command: &Bytes) -> Option<Answer> {
         if let Some(refusal) = self.refuse(open) {
             return Some(refusal);
@@ -59,8 +59,8 @@ impl RequestLimiter {
         Some(Answer::new(Reply::Refused(Refused::Overloaded), Some(RequestError::StoreFull { reason })))
     }
 
-    /// Returns the answer to a write that a follower has forwarded, if this node leads and has no room for
-    /// it. The client may try again, and the follower will know the reason once it has caught up.
+    /// Returns a rejection if this node leads and a forwarded write would exceed the store's quota. The
+    /// client may retry, and the follower will know the reason once it has caught up.
     pub(super) fn refuse_forwarded(&self, replica: &Replica, message: &Message) -> Option<Message> {
         let Message::Forward { request, command } = message else { return None };
         let leads = self.room.is_some() && replica.consensus().role() == Role::Leader;

@@ -1,5 +1,5 @@
-//! Notices a node that listens where members on other machines cannot reach it. The reason may be a host
-//! name: Debian gives the machine's own name the address 127.0.1.1 in /etc/hosts.
+//! Detects a listen address that members on other hosts cannot reach. The cause may be a host name: Debian
+//! maps the host's own name to 127.0.1.1 in /etc/hosts.
 
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;
@@ -13,9 +13,9 @@ use crate::system::threads;
 /// The released log target, which users' filters name.
 const LOG_TARGET: &str = "raft_node::node::reach";
 
-/// Within this time, a member on another machine connects to a node that has just started. It pauses for 0.4
-/// s at most between its attempts, and gives each up after 1 s. On the same machine, it needs less than an
-/// election timeout, for which every node waits.
+/// Within this time, a member on another host connects to a node that has just started: its backoff is at
+/// most 0.4 s, and each attempt times out after 1 s. On the same host, it needs less than an election
+/// timeout, for which every node waits.
 const REMOTE_CONNECT_TIME: Duration = Duration::from_secs(2);
 
 impl Node {
@@ -42,8 +42,8 @@ impl Node {
     }
 }
 
-/// Returns how long this node waits at least before it founds a cluster alone. If it has lost its disk, the
-/// other members of its cluster can connect meanwhile and tell it.
+/// Returns how long this node waits at least before it bootstraps a cluster alone. If it has lost its disk,
+/// the other members of its cluster can connect meanwhile and tell it.
 pub(super) fn bootstrap_delay(config: &Config) -> Duration {
     let advertised = config.advertised();
     let is_own_name = |host| is_loopback(host) || is_unspecified(host);
@@ -51,9 +51,9 @@ pub(super) fn bootstrap_delay(config: &Config) -> Duration {
     if may_take_long { REMOTE_CONNECT_TIME } else { Duration::ZERO }
 }
 
-/// Refuses a node that would ask members on other machines to add it at an address that only its own can
-/// reach. Otherwise returns the address on which it listens. [`Config::validate`] does the same without
-/// looking up names.
+/// Refuses a node that would ask members on other hosts to add it at an address that only its own can reach.
+/// Otherwise returns the address on which it listens. [`Config::validate`] does the same without looking up
+/// names.
 pub(super) fn check(config: &Config, listens_on: SocketAddr) -> Result<SocketAddr, StartError> {
     if config.join.is_empty() || config.advertise.is_some() {
         return Ok(listens_on);
@@ -92,21 +92,21 @@ fn unreachable_reason(config: &Config, listens_on: SocketAddr) -> Option<String>
     Some(format!("{place}, where {missed}: {advice}"))
 }
 
-/// Whether the node listens only for its own machine.
+/// Whether the node listens only for its own host.
 fn is_only_local(config: &Config, listens_on: SocketAddr) -> bool {
-    // With a loopback address, something on this machine may pass on what comes to the other address.
+    // With a loopback address, a local proxy may forward connections from the advertised address.
     let host = parse_host(&config.host).unwrap_or(&config.host);
     let is_forwarded = config.advertise.is_some() && is_loopback(host);
     listens_on.ip().to_canonical().is_loopback() && !is_forwarded
 }
 
-/// Whether the address belongs to another machine.
+/// Whether the address belongs to another host.
 fn is_remote(address: &str) -> bool {
     let found = resolved(address);
     !found.is_empty() && !found.iter().any(|address| sockets::is_own(address.ip()))
 }
 
-/// Whether the address means more than this machine's loopback interface.
+/// Whether the address means more than this host's loopback interface.
 fn is_known_outside(address: &str) -> bool {
     resolved(address).iter().any(|address| !address.ip().to_canonical().is_loopback())
 }
@@ -130,7 +130,7 @@ mod tests {
 
     /// The system reads this as 127.0.0.1, like a name in /etc/hosts.
     const NAME: &str = "127.1";
-    /// An address for documentation, which no machine has.
+    /// An address for documentation, which no host has.
     const ELSEWHERE: &str = "192.0.2.1:12000";
 
     fn config(host: &str, other: &str) -> (Config, SocketAddr) {

@@ -1,7 +1,7 @@
 //! Lists the store's keys.
 //!
-//! A long list is read in parts, all of one revision. In between, the replica's thread can do other things:
-//! a leader that only lists for as long as an election timeout is replaced.
+//! A long list is read in chunks, all at one revision. The replica's thread does other work in between: a
+//! leader that is blocked for an election timeout is replaced.
 
 use raft_core::kv::{self, Item, Key, KeyValue, Keys, ListPage, Listed, Listing, Page, Show, Store};
 use raft_core::types::LogIndex;
@@ -9,10 +9,10 @@ use raft_core::types::LogIndex;
 use super::{Consistency, ListRequest, Node, ReadOptions, unexpected_response};
 use crate::api::error::RequestError;
 
-/// The most keys of a part.
+/// The maximum number of keys in a chunk.
 const CHUNK_KEYS: u32 = 1024;
 
-/// How much larger the parts are after each attempt that was too slow.
+/// The factor by which chunks grow after each attempt that was too slow.
 const CHUNK_GROWTH: u32 = 16;
 
 impl Node {
@@ -89,8 +89,8 @@ impl Node {
         Ok((added, more, revision))
     }
 
-    /// Collects keys of one revision. `take` adds a key, and returns whether there is room for another.
-    /// Returns what it collected, whether more keys follow, and the revision.
+    /// Collects keys of one revision. `take` adds a key, and returns whether another fits. Returns what it
+    /// collected, whether more keys follow, and the revision.
     async fn collect<T: Default>(
         &self,
         listing: &Listing,
@@ -104,7 +104,7 @@ impl Node {
             let mut taken = T::default();
             let passed = self.pass(listing, revision, options, most, |item| take(&mut taken, item)).await;
             match passed {
-                // So much was written meanwhile that the node has forgotten the revision.
+                // Concurrent writes have caused the revision to be compacted.
                 Err(RequestError::Compacted { .. }) if revision.is_none() && most < listing.limit => {
                     most = most.saturating_mul(CHUNK_GROWTH);
                 }

@@ -1,4 +1,5 @@
-//! Measures how long turns take. Meanwhile the replica cannot react to its election timer.
+//! Measures the duration of event-loop iterations, during which the replica cannot react to its election
+//! timer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,7 +10,7 @@ use prometheus_client::metrics::histogram::Histogram;
 /// Upper bounds of the histogram's buckets, in seconds.
 const BUCKET_BOUNDS: [f64; 10] = [0.000_1, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5];
 
-/// Durations of the replica's turns since the node started. Clones share the same data.
+/// Durations of the event loop's iterations since the node started. Clones share the same data.
 #[derive(Clone, Debug)]
 pub(crate) struct LoopLatency {
     /// The durations in seconds.
@@ -25,7 +26,7 @@ impl LoopLatency {
         LoopLatency { turns: Histogram::new(BUCKET_BOUNDS), longest, latest }
     }
 
-    /// Records the duration of a turn.
+    /// Records the duration of an iteration.
     pub(super) fn turn(&self, took: Duration) {
         self.turns.observe(took.as_secs_f64());
         self.longest.fetch_max(nanos(took), Ordering::Relaxed);

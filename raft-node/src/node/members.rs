@@ -9,8 +9,8 @@ use crate::node::transport::Addresses;
 use crate::settings::config::Config;
 
 /// The input of [`of_replica`] and [`to_dial`]. `introduced` has the addresses that peers have given. Each
-/// call takes about a microsecond, which matters in a short turn, so the driver calls them only if this has
-/// changed.
+/// call takes about a microsecond, which matters in a short iteration, so the driver calls them only if this
+/// has changed.
 #[derive(Debug, Default)]
 pub(super) struct MembershipCache {
     configuration: Configuration,
@@ -48,7 +48,7 @@ impl MembershipCache {
         !is_same
     }
 
-    /// Notes that a member was found at this address.
+    /// Records that a member was found at this address.
     pub(super) fn heard(&mut self, peer: NodeId, address: String) {
         let found = (peer, address);
         if !self.heard.contains(&found) {

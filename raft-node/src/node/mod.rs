@@ -88,7 +88,7 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub struct Node {
     shared: Arc<Shared>,
-    /// In whose name this handle works.
+    /// The caller whose permissions this handle has.
     caller: Caller,
 }
 
@@ -114,15 +114,15 @@ struct Shared {
     unavailable: watch::Sender<Option<availability::Unavailable>>,
     /// Who leads, as last published by the driver.
     leadership: watch::Sender<Leadership>,
-    /// Where questions to the leader go, once the node runs.
+    /// The queue of queries for the leader, once the node runs.
     leader_queries: OnceLock<mpsc::Sender<leader_queries::LeaderQuery>>,
     /// `None` if the node does not record.
     archive: Option<Arc<RecordingStore>>,
     snapshots: snapshots::SnapshotState,
-    /// How long turns take.
+    /// The latency of the event loop.
     pace: LoopLatency,
     figures: Arc<Figures>,
-    /// What serves HTTP, for its figures. Only the module `server` knows its type.
+    /// The HTTP server, for its metrics. Only the module `server` knows its type.
     server: OnceLock<Weak<dyn Any + Send + Sync>>,
     links: LinkStates,
     speech: Speech,
@@ -140,7 +140,7 @@ struct Shared {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Lifecycle {
     Running,
-    /// The node cannot continue. It answers requests with this reason.
+    /// The node cannot continue. It responds to requests with this reason.
     Failed(String),
     Stopped,
 }
@@ -157,7 +157,7 @@ impl Node {
         &self.shared.links
     }
 
-    /// Returns how the node speaks with callers.
+    /// Returns the acceptor for incoming connections.
     pub(crate) fn door(&self) -> &Arc<Door> {
         &self.shared.speech.door
     }
@@ -167,12 +167,12 @@ impl Node {
         &self.shared.speech.connector
     }
 
-    /// Returns who may use the node.
+    /// Returns the authenticator.
     pub(crate) fn authenticator(&self) -> &Authenticator {
         &self.shared.authenticator
     }
 
-    /// Returns a handle that does only what this caller may do.
+    /// Returns a handle with this caller's permissions.
     pub(crate) fn as_caller(&self, caller: Caller) -> Node {
         Node { shared: Arc::clone(&self.shared), caller }
     }
@@ -182,12 +182,12 @@ impl Node {
         self.shared.process
     }
 
-    /// Returns how long the replica's turns take.
+    /// Returns the event loop's latency metrics.
     pub(crate) fn pace(&self) -> &LoopLatency {
         &self.shared.pace
     }
 
-    /// Returns what the node counts and times.
+    /// Returns the node's metrics.
     pub(crate) fn figures(&self) -> &Figures {
         &self.shared.figures
     }
@@ -247,7 +247,7 @@ impl Node {
         }
     }
 
-    /// Opens a session for numbered writes. Opening it twice does no harm.
+    /// Opens a session for writes with sequence numbers. This is idempotent.
     ///
     /// # Errors
     /// As [`Node::set`].
@@ -357,7 +357,7 @@ impl Node {
     /// Returns this node's view of itself and its cluster, even without a leader or after a failure.
     pub async fn status(&self) -> Status {
         let response = self.request_report(|respond| Input::Status { respond });
-        // Boxed, because each request has room for what it may wait for.
+        // Boxed, because this future's size would otherwise be added to that of every request.
         match Box::pin(self.unless_hung(response)).await {
             Some(status) => status,
             None => {

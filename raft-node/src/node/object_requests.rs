@@ -1,4 +1,4 @@
-//! Commands and queries for the objects of the user's own, and waiting until the cluster runs a part.
+//! Commands and queries for custom state machines, and waiting until the cluster runs an object or the store.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use crate::api::error::RequestError;
 use crate::machine::{PendingQueries, RunningObject, RunningObjects, failure};
 use crate::node::transport::RemotePeer;
 
-/// How long the event loop or an object may take for an answer before the object's code is suspected.
+/// How long to wait for the event loop or an object before checking whether the object is hung.
 const HANG_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The time left for a command that has waited for its object until its deadline.
@@ -22,7 +22,7 @@ const MIN_TIMEOUT: Duration = Duration::from_millis(1);
 
 const NOT_SENT: &str = "this node could not catch up with the others in time, so the command was not sent";
 
-/// The end of a request's time.
+/// Tracks the remaining time of a request.
 #[derive(Clone, Copy)]
 struct TimeBudget {
     begun: Instant,
@@ -36,8 +36,8 @@ impl TimeBudget {
 }
 
 impl Node {
-    /// Proposes a command to the state machine that the cluster was founded with. Any node accepts it and
-    /// forwards it to the leader. Returns the state machine's answer, once the command is committed and
+    /// Proposes a command to the state machine that the cluster was bootstrapped with. Any node accepts it
+    /// and forwards it to the leader. Returns the state machine's answer, once the command is committed and
     /// applied.
     ///
     /// # Errors
@@ -151,11 +151,11 @@ impl Node {
         TimeBudget { begun: Instant::now(), limit: timeout.unwrap_or(self.config().request_timeout) }
     }
 
-    /// Asks the state machine that the cluster was founded with.
+    /// Queries the state machine that the cluster was bootstrapped with.
     ///
     /// # Errors
     /// See [`RequestError`]; `OtherStateMachine` if there is no such state machine, and `Invalid` if it
-    /// cannot answer the question.
+    /// cannot answer the query.
     pub async fn query(&self, question: Bytes, options: ReadOptions) -> Result<Bytes, RequestError> {
         self.query_on(None, question, options).await
     }
@@ -181,7 +181,7 @@ impl Node {
         failure(&answer).map_or(Ok(answer), |reason| Err(RequestError::Invalid(reason)))
     }
 
-    /// Asks an object with a thread of its own, which answers after the replica has allowed the read.
+    /// Queries an object on a dedicated thread, which responds after the replica has allowed the read.
     async fn query_threaded(
         &self,
         object: &RunningObject,
@@ -224,8 +224,7 @@ impl Node {
         Ok(())
     }
 
-    /// Waits for an answer of the event loop. Returns `None` if that waits for a call of an object that
-    /// hangs.
+    /// Waits for a response from the event loop. Returns `None` if the loop is blocked by a hung object.
     pub(super) async fn unless_hung<T>(&self, answer: impl Future<Output = Option<T>>) -> Option<T> {
         if self.objects().is_empty() {
             return answer.await;
@@ -241,7 +240,7 @@ impl Node {
         }
     }
 
-    /// Explains why the event loop does not answer.
+    /// Explains why the event loop does not respond.
     pub(super) fn explain_unresponsive(&self, failure: Option<&str>) -> Explanation {
         explain::of_unresponsive(&self.config().node_id, failure, self.objects())
     }
@@ -277,7 +276,7 @@ impl Node {
         RequestError::OtherStateMachine { running, wanted: "the key-value store" }
     }
 
-    /// Checks that a value, command or question is not too large.
+    /// Checks that a value, command or query is not too large.
     pub(super) fn check_size(&self, what: &'static str, size: usize) -> Result<(), RequestError> {
         let limit = self.config().max_value_bytes;
         if size > limit { Err(RequestError::TooLarge { what, size, limit }) } else { Ok(()) }

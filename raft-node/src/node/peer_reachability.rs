@@ -1,4 +1,4 @@
-//! Tells which members this node does not reach or hear, and what the operator can do about it.
+//! Diagnoses unreachable and unresponsive peers, with advice for the operator.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use super::{Reason, members};
 use crate::node::transport::{ConnectFailureKind, LinkStates};
 use crate::settings::config::Config;
 
-/// A leader misses a follower that has been silent for so long, or for an election timeout if that is longer.
-/// Followers answer every heartbeat, and at least two heartbeats fit into an election timeout.
+/// A leader considers a follower unresponsive after this long, or after an election timeout if that is
+/// longer. Followers respond to every heartbeat, and at least two heartbeats fit into an election timeout.
 const MIN_SILENCE: Duration = Duration::from_secs(1);
 
 /// Whether this node can send to the leader that it hears. Otherwise it does not really follow.
@@ -47,7 +47,7 @@ pub(super) fn unreachable(
     let error = state.error?;
     let address = members::address_of(config, consensus.configuration(), peer);
     let is_there = |id: &NodeId| id == consensus.id() || consensus.connected().contains(id);
-    // Only a majority can replace a member.
+    // Only a quorum can replace a member.
     let can_replace = consensus.configuration().has_majority(is_there) || consensus.leader().is_some();
     let advice = match state.obstacle {
         ConnectFailureKind::Duplicate => {
@@ -92,13 +92,13 @@ pub(super) fn unreachable(
     Some(Reason::about(peer, "peer_unreachable", detail, advice))
 }
 
-/// Whether a peer was added to the cluster and has not been there yet.
+/// Whether a peer was added to the cluster but has never connected.
 fn never_joined(consensus: &Consensus, peer: &NodeId) -> bool {
     let member = consensus.configuration().member(peer);
     member.is_some_and(|member| member.role == MemberRole::Learner && member.incarnation.is_none())
 }
 
-/// Explains a peer that is connected but does not answer this candidate.
+/// Explains a peer that is connected but does not respond this candidate.
 pub(super) fn silent_voter(consensus: &Consensus, peer: &NodeId, states: &LinkStates) -> Option<Reason> {
     let stands = matches!(consensus.role(), Role::PreCandidate | Role::Candidate);
     let answered = consensus.has_vote_of(peer) || consensus.vote_refusals().contains_key(peer);
@@ -106,7 +106,7 @@ pub(super) fn silent_voter(consensus: &Consensus, peer: &NodeId, states: &LinkSt
     is_silent.then(|| silent(consensus, peer, format!("{peer} is connected but has not answered")))?
 }
 
-/// Explains a follower that is connected but does not answer this leader.
+/// Explains a follower that is connected but does not respond this leader.
 pub(super) fn silent_follower(
     consensus: &Consensus,
     peer: &NodeId,
@@ -136,7 +136,7 @@ mod tests {
     use super::super::vote_latency::tests::Cluster;
     use super::*;
 
-    /// The followers that a leader misses whose connections have been open for long.
+    /// The followers that a leader considers unresponsive, assuming long-established connections.
     fn missed(cluster: &Cluster) -> Vec<NodeId> {
         let of_leader = |leader: &Consensus| {
             let followers = leader.leadership().map(|leadership| leadership.progress().keys().cloned());

@@ -1,4 +1,4 @@
-//! Finds out whether this process or a close relative listens on a port that is in use.
+//! Determines whether this process, its parent or a sibling listens on a port that is in use.
 
 use std::net::SocketAddr;
 use std::os::unix::process::parent_id;
@@ -17,7 +17,7 @@ pub(super) enum PortOwner {
 }
 
 impl PortOwner {
-    /// Checks whether this process or a close relative listens on the address. Only Linux tells.
+    /// Checks whether this process, its parent or a sibling listens on the address. This works only on Linux.
     pub(super) fn of(address: SocketAddr) -> Option<PortOwner> {
         let id = platform::listener(address)?;
         Some(match id {

@@ -1,11 +1,11 @@
-//! Explains whether a cluster can continue after voters have lost their disks, and what to do if it cannot.
+//! Diagnoses quorum loss after voters have lost their disks, with advice for recovery.
 
 use raft_core::consensus::{Consensus, Standing};
 use raft_core::types::{LogIndex, NodeId};
 
 use super::Reason;
 
-/// Advice for a cluster whose majority cannot come back.
+/// Advice for a cluster that has permanently lost its quorum.
 pub(super) const RECOVER_ADVICE: &str = "stop the nodes, and make a new cluster from the data that is left with \
     raft-server recover: it says what may be lost";
 
@@ -21,8 +21,8 @@ pub(super) fn is_in_later_cluster(consensus: &Consensus, peer: &NodeId) -> bool 
     hello.is_some_and(|hello| hello.configuration_index > consensus.configuration_index())
 }
 
-/// Whether a voter came back with an earlier state of its disk, as far as this node knows. Such a voter keeps
-/// its log, and draws a new incarnation.
+/// Whether a voter's disk was rolled back, as far as this node knows. Such a voter keeps its log, and gets a
+/// new incarnation.
 fn was_rolled_back(consensus: &Consensus, voter: &NodeId) -> bool {
     if voter == consensus.id() {
         return !consensus.admission().is_admitted() && consensus.configuration_index() > LogIndex::ZERO;

@@ -1,4 +1,4 @@
-//! Tells whether clients may be sent to this node, and whether the next node may be restarted.
+//! The readiness check: whether clients may be sent to this node, and whether a rolling restart may continue.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use super::timeouts::within;
 use super::{Node, ReadOptions};
 use crate::api::error::RequestError;
 
-/// Longer time limits are reduced to this, so that clocks can represent the deadline.
+/// Longer timeouts are reduced to this, so that clocks can represent the deadline.
 const MAX_TIMEOUT: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// Why a node is not ready.
@@ -17,10 +17,10 @@ pub enum Unready {
     /// It cannot serve requests.
     #[error(transparent)]
     Request(RequestError),
-    /// It is to vote, and does not yet.
+    /// It is meant to be a voter, but cannot vote yet.
     #[error("{0}")]
     WithoutVote(String),
-    /// Its founding object does not answer.
+    /// Its founding object does not respond.
     #[error("{0}")]
     Stuck(String),
     /// It is alone in a cluster of its own, although it was started to be in one with others.

@@ -1,7 +1,7 @@
-//! Passes requests to the event loop, and waits for its answers.
+//! Submits requests to the event loop, and awaits its responses.
 //!
-//! A future has room for each value that lives across an `await`. So a `match` on an answer ends before the
-//! next `await`.
+//! A future stores each value that lives across an `await`. To keep futures small, a `match` on a response
+//! ends before the next `await`.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{Answer, Input, Node, ReadOptions, RequestError, WriteOptions, driver, unexpected_response};
 
-/// Where the replica's answer arrives.
+/// Receives the replica's response.
 type ResponseReceiver<T = Answer> = oneshot::Receiver<T>;
 
 impl Node {
@@ -57,7 +57,7 @@ impl Node {
         Err(Box::pin(self.lost_read_error()).await)
     }
 
-    /// Sends a request to the replica. No answer arrives if the replica's thread ends first.
+    /// Sends a request to the replica. No response arrives if the replica's thread ends first.
     pub(super) fn send<T>(
         &self,
         input: impl FnOnce(oneshot::Sender<T>) -> Input,
@@ -70,7 +70,7 @@ impl Node {
         }
     }
 
-    /// Waits for room in the queue, and for the answer: a report matters most when the node is busy.
+    /// Waits for capacity in the inbox instead of failing: a report matters most when the node is busy.
     pub(super) async fn request_report<T>(
         &self,
         input: impl FnOnce(oneshot::Sender<T>) -> Input,

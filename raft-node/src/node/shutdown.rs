@@ -1,4 +1,4 @@
-//! Tells whether the node goes on, and what became of a write if it does not.
+//! The shutdown state of a node, and the errors of requests that a shutdown or failure interrupts.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::api::error::RequestError;
 /// How long a request waits for the reason why the replica's thread has ended.
 const FAILURE_REASON_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// How long a stopping node waits until another leader takes over and its clients have their answers.
+/// How long a stopping node waits until another leader takes over and its clients have their responses.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long it waits if the members are changing and the others need it for that. Docker kills a container
@@ -24,7 +24,7 @@ pub(super) fn stop_timeout(consensus: &Consensus) -> Duration {
 }
 
 impl Node {
-    /// Whether the node works: it has not failed, and was not told to stop.
+    /// Whether the node is running: it has not failed, and was not told to stop.
     #[must_use]
     pub fn is_running(&self) -> bool {
         !self.is_terminated() && !*self.shared.stop_requested.borrow()
@@ -51,7 +51,7 @@ impl Node {
         within(FAILURE_REASON_TIMEOUT, self.stopped_or_failed()).await.flatten()
     }
 
-    /// Returns the error for a write whose answer was lost with the replica.
+    /// Returns the error for a write whose response was lost with the replica.
     pub(super) async fn lost_write_error(&self) -> RequestError {
         match self.failure_reason().await {
             Some(reason) => RequestError::FailedMeanwhile { reason },
@@ -59,7 +59,7 @@ impl Node {
         }
     }
 
-    /// Returns the error for a read whose answer was lost with the replica.
+    /// Returns the error for a read whose response was lost with the replica.
     pub(super) async fn lost_read_error(&self) -> RequestError {
         self.failure_reason()
             .await

@@ -1,8 +1,9 @@
-//! Notices a node that runs a cluster of its own, although it was started to be in one with others.
+//! Detects a node that was bootstrapped as a separate cluster, although it is configured to be in one with
+//! others.
 //!
-//! A node that was once started alone keeps its cluster, whatever `--peers` or `--join` say later. So
-//! machines that each began alone stay separate clusters, each with its own data. Only the other nodes can
-//! tell. A node that is the only member of its cluster therefore asks those that it was started with.
+//! A node that was bootstrapped alone keeps its cluster, whatever `--peers` or `--join` say later. So such
+//! nodes remain separate clusters, each with its own data. A node cannot detect this locally. If it is the
+//! only member of its cluster, it therefore probes the configured addresses.
 //!
 //! `--peers` and `--join` may also name former members, which may be in another cluster by now. The node
 //! remembers them.
@@ -24,22 +25,22 @@ use crate::settings::config::{Config, Storage};
 /// The released log target, which users' filters name.
 const LOG_TARGET: &str = "raft_node::node::apart";
 
-/// The time limit for asking.
+/// The timeout for probing one node.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The pause before the next question. It doubles, up to the longest, while nothing is found.
+/// The delay before the next probe. It doubles, up to the maximum, while no other cluster is found.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
-/// The pause after something was found: it may be put right at any time.
+/// The delay after another cluster was found. It is short, because the operator may fix that at any time.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Why the node is not, or not fully, in the cluster that it was started for.
 #[derive(Debug, Default)]
 pub(super) struct JoinState {
-    /// It is to vote, and does not yet.
+    /// It is meant to be a voter, but cannot vote yet.
     pub(super) awaits_vote: watch::Sender<bool>,
-    /// It is in another one.
+    /// It is in a different cluster.
     other: Mutex<Option<Reason>>,
     /// The cluster has not added it.
     refusal: Mutex<Option<String>>,
@@ -61,7 +62,7 @@ impl JoinState {
         self.other.lock().clone()
     }
 
-    /// Notes why the cluster has not added the node.
+    /// Records why the cluster has not added the node.
     pub(super) fn record_refusal(&self, why: String) {
         *self.refusal.lock() = Some(why);
     }
@@ -86,7 +87,7 @@ pub(super) fn known_members(replica: &Replica) -> BTreeSet<NodeId> {
     replica.consensus().acquaintances().cloned().collect()
 }
 
-/// Asks the others again and again, until the node stops.
+/// Probes the other nodes periodically, until the node stops.
 pub(super) async fn detect_split_cluster(node: Node, mut known: BTreeSet<NodeId>) {
     let mut members = node.subscribe_members();
     let mut pause = INITIAL_BACKOFF;
@@ -146,14 +147,14 @@ async fn find_other_cluster(node: &Node, known: &BTreeSet<NodeId>) -> Option<Rea
     None
 }
 
-/// What a node with a leader tells everybody. Earlier releases do not name their cluster.
+/// The unauthenticated response to `GET /health`. Earlier releases omit the cluster ID.
 #[derive(Deserialize)]
 struct HealthResponse {
     node_id: String,
     cluster_id: String,
 }
 
-/// Asks a node without a token, because it may be a stranger.
+/// Probes a node without sending a token, because it may be untrusted.
 async fn probe_health(node: Node, endpoint: String) -> Option<(String, HealthResponse)> {
     let probe = Probe::new(&endpoint, node.connector(), Vec::new()).ok()?;
     let seen = probe.ask("/health", PROBE_TIMEOUT).await.ok()?;

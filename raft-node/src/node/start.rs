@@ -54,8 +54,7 @@ struct ThreadState {
     lifecycle: watch::Sender<Lifecycle>,
 }
 
-/// Functions that run beside the replica and use the node's handle. Their modules import this one, so the
-/// caller passes them in.
+/// Background tasks that use the node's handle. Their modules import this one, so the caller passes them in.
 #[derive(Clone, Copy)]
 pub(crate) struct NodeTasks {
     /// Serves clients and peers until the last argument becomes true.
@@ -155,7 +154,7 @@ fn start_here(tasks: NodeTasks, mut config: Config, machines: MachineSet) -> Res
 /// How many bytes of the log's latest entries a node with a data directory keeps in memory.
 const LOG_CACHE_BYTES: usize = 64 << 20;
 
-/// Creates the replica. If it founds a cluster alone, it first waits for the members of an existing one,
+/// Creates the replica. If it bootstraps a cluster alone, it first waits for the members of an existing one,
 /// unless its address `is_unknown` to them.
 fn replica_of(
     config: &Config,
@@ -206,7 +205,7 @@ fn machine_notifier(inbox: &mpsc::Sender<Input>) -> impl Fn(MachineEvent) + Send
     move |event| {
         let Some(inbox) = inbox.upgrade() else { return };
         match event {
-            // If the inbox is full, the loop is about to turn anyway.
+            // If the inbox is full, the loop is about to run anyway.
             MachineEvent::Ready => drop(inbox.try_send(Input::MachineReady)),
             // Ignore the error: the node has ended.
             MachineEvent::Failed(reason) => drop(inbox.blocking_send(Input::Fail { reason })),
@@ -310,7 +309,7 @@ async fn run(parts: ThreadState, tasks: NodeTasks) -> Option<Runtime> {
         tokio::spawn(join::join(node.clone()));
     }
     warn_of_settings(&node);
-    // Run the driver in a separate task: if it panics, the server goes on and reports the failure.
+    // Run the driver in a separate task: if it panics, the server continues and reports the failure.
     let driven = tokio::spawn(driver.run(inbox, completions)).await;
     let (reason, failed_node) = match driven {
         Ok(Ok(())) => (None, None),

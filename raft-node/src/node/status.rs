@@ -58,7 +58,7 @@ pub(super) fn of(
     }
 }
 
-/// Returns the status of a node whose thread does not answer. `problems` says why.
+/// Returns the status of a node whose thread does not respond. `problems` says why.
 pub(super) fn of_unresponsive(
     node: &Node,
     problems: Vec<Reason>,

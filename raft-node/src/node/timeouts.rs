@@ -1,4 +1,4 @@
-//! Time limits by the machine's clock.
+//! Timeouts in real time, independent of tokio's clock.
 
 use std::future::pending;
 use std::pin::pin;
@@ -10,10 +10,10 @@ use tokio::time::timeout;
 
 use crate::system::threads;
 
-/// Waits for `work`, at most this long. Returns `None` if the time is up.
+/// Waits for `work`, at most this long. Returns `None` on timeout.
 ///
-/// The caller's runtime may be one of a test, with a stopped clock: that jumps ahead whenever nothing else is
-/// to do there, although the node works on other threads. A thread then waits for the rest of the time.
+/// The caller may be a test with tokio's paused clock, which advances whenever that runtime is idle, even
+/// though the node is working on other threads. A thread then waits for the remaining time.
 pub(crate) async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
     let begun = Instant::now();
     let mut work = pin!(work);
@@ -24,7 +24,7 @@ pub(crate) async fn within<T>(limit: Duration, work: impl Future<Output = T>) ->
     if left.is_zero() {
         return None;
     }
-    // The thread ends with the time or with the first of these.
+    // The thread ends on timeout, or when this sender is dropped.
     let (_wanted, given_up) = channel::<()>();
     let (ring, mut rings) = oneshot::channel::<()>();
     threads::spawn("raft-clock", move || {

@@ -1,4 +1,4 @@
-//! Access tokens: who may send commands and queries, and the changes of the tokens.
+//! Enforces access tokens on commands and queries, and creates and revokes tokens.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Node {
     /// Checks that a caller with this header `Authorization` has the role, and all keys if the request
-    /// `is_about_all`. Returns the node with the caller's rights.
+    /// `is_about_all`. Returns the node with the caller's permissions.
     ///
     /// # Errors
     /// `Unauthorized` or `Forbidden`; as [`Node::get`] if the node has to catch up first.
@@ -54,16 +54,16 @@ impl Node {
         Ok(self.as_caller(caller))
     }
 
-    /// Returns how the replicated state knows the caller. `None` for nobody.
+    /// Returns the caller's identity in the replicated state. `None` for an anonymous caller.
     #[cfg(feature = "etcd")]
     pub(crate) fn caller(&self) -> Option<access::Caller> {
         self.caller.named()
     }
 
-    /// Commits a command in the caller's name.
+    /// Commits a command on behalf of the caller.
     ///
-    /// Each waiting call keeps this future, and thousands of them must fit into the processor's cache. So the
-    /// rare cases are in boxes.
+    /// Each pending call holds this future, and thousands of them must fit into the CPU cache. So the rare
+    /// paths are boxed.
     pub(super) async fn commit(&self, data: Bytes, options: &WriteOptions) -> Result<Outcome, RequestError> {
         let must_wait =
             !self.objects().has_store() && !is_for_object(&data) && machine_command(&data).is_some();
@@ -81,7 +81,7 @@ impl Node {
         if is_refused(&outcome) { Err(self.unauthorized()) } else { Ok(outcome) }
     }
 
-    /// Sends a query in the caller's name.
+    /// Sends a query on behalf of the caller.
     pub(super) async fn query_machine(
         &self,
         query: Bytes,
@@ -205,7 +205,7 @@ impl Node {
         }
     }
 
-    /// Returns once this node knows the tokens of the moment of the call.
+    /// Returns once this node has applied all token changes that were committed before the call.
     ///
     /// # Errors
     /// As [`Node::get`].
@@ -214,7 +214,8 @@ impl Node {
         self.pass_query(access::nothing(), options).await.map(drop)
     }
 
-    /// Notes the tokens that the replica has applied. Ends the watches of those that may not watch any more.
+    /// Records the tokens that the replica has applied. Ends the watches of those that may not watch any
+    /// more.
     pub(super) fn tokens_applied(&self, tokens: &Arc<Tokens>) {
         let was_required = self.authenticator().tokens().is_required();
         if !self.authenticator().update_tokens(tokens) {
@@ -230,7 +231,7 @@ impl Node {
         self.shared.watchers.end_those(&self.unauthorized(), |caller| !is_admitted(caller, tokens));
     }
 
-    /// Checks that the caller may still use the cluster, as far as this node knows. Answers that take long
+    /// Checks that the caller may still use the cluster, as far as this node knows. Long-running responses
     /// ask this before each part.
     ///
     /// # Errors

@@ -108,8 +108,8 @@ impl Node {
         Ok(response)
     }
 
-    /// Creates a lease. Its keys are deleted when it has not been kept for `ttl`. Without an id, it gets a
-    /// free one.
+    /// Creates a lease. Its keys are deleted if it is not renewed for `ttl`. Without an id, a free one is
+    /// assigned.
     ///
     /// # Errors
     /// As [`Node::transact`].
@@ -127,7 +127,7 @@ impl Node {
         }
     }
 
-    /// Lets a lease last its full time again, and returns that time.
+    /// Renews a lease, and returns its TTL.
     ///
     /// # Errors
     /// As [`Node::transact`].
@@ -138,7 +138,7 @@ impl Node {
         }
     }
 
-    /// Ends a lease and deletes its keys. Returns their number.
+    /// Revokes a lease and deletes its keys. Returns their number.
     ///
     /// # Errors
     /// As [`Node::transact`].
@@ -190,7 +190,7 @@ impl Node {
         Ok((answer_of(&outcome)?, outcome.index))
     }
 
-    /// Returns the most bytes of an encoded command.
+    /// Returns the maximum size of an encoded command.
     pub(crate) fn max_command_bytes(&self) -> usize {
         2 * self.config().max_value_bytes.max(MIN_SIZE_LIMIT)
     }
@@ -205,7 +205,7 @@ impl Node {
         Ok(data)
     }
 
-    /// Commits a command. If the cluster's level is too low for it, tries again for a moment.
+    /// Commits a command. If the cluster's level is too low for it, retries for a moment.
     pub(super) async fn commit_at_level(
         &self,
         data: Bytes,
@@ -230,7 +230,7 @@ impl Node {
     }
 
     /// Returns the error for a command that has waited in vain for its level. If all members understand that
-    /// level, the leader is about to raise it, and the caller should try again.
+    /// level, the leader is about to raise it, and the caller should retry.
     fn without_level(&self, too_low: LevelTooLow) -> RequestError {
         let understands = |id: &NodeId| {
             *id == self.config().node_id
@@ -282,9 +282,9 @@ impl Node {
         }
     }
 
-    /// Asks the leader how many milliseconds so many leases have left, from `first` on. Returns none if this
-    /// node leads. A follower's own timers may be far off: they begin again when it starts, and not when the
-    /// leader changes.
+    /// Queries the leader for the remaining milliseconds of `count` leases, starting at `first`. Returns none
+    /// if this node leads. A follower's own timers may be far off: they restart when it starts, but not when
+    /// the leader changes.
     pub(crate) async fn leader_lease_ttls(&self, first: LeaseId, count: usize) -> BTreeMap<LeaseId, u64> {
         #[derive(Deserialize)]
         struct Page {

@@ -1,4 +1,4 @@
-//! Measures how long voters take to answer a candidate. The replica ignores votes that arrive after the
+//! Measures how long voters take to respond to a candidate. The replica ignores votes that arrive after the
 //! election timeout, so it cannot tell.
 
 use std::collections::BTreeMap;
@@ -115,7 +115,7 @@ pub(super) mod tests {
     /// Simulated servers. Their disks answer at once, but their network is slow.
     pub(in super::super) struct Cluster {
         servers: BTreeMap<NodeId, Server>,
-        /// Messages under way, as sender, receiver and message. The key is the arrival time and the order of
+        /// Messages in flight, as sender, receiver and message. The key is the arrival time and the order of
         /// sending.
         under_way: BTreeMap<(Time, usize), (NodeId, NodeId, Message)>,
         sent: usize,

@@ -1,4 +1,4 @@
-//! Lets users watch the store, and hands them its changes.
+//! The watch API, and the batched dispatch of the store's changes to watchers.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -14,32 +14,32 @@ use crate::node::watchers::{
     WatchMetrics, WatchNotifier, Watchers,
 };
 
-/// The most changes that the event loop looks at when a watcher reads the history.
+/// The maximum number of changes that the event loop scans per history read.
 const MAX_SCANNED_CHANGES: usize = 4096;
-/// About how long the node works to wake a watcher.
+/// The approximate CPU time of waking one watcher.
 const WAKE_COST: Duration = Duration::from_micros(15);
-/// The node spends at most one part in so many on that. Under load, watchers get more changes at once.
+/// The node spends at most the reciprocal of this of its time on wakeups. Under load, batches grow instead.
 const WAKE_BUDGET_DIVISOR: u32 = 20;
-/// The node may be this far ahead of its share. So a change does not wait because a few came just before it.
+/// How far the node may exceed that budget, so that a short burst does not delay the next change.
 const BURST_ALLOWANCE: Duration = Duration::from_millis(2);
-/// The longest time that changes wait for more of them.
+/// The maximum time for which changes are delayed for batching.
 const MAX_BATCH_DELAY: Duration = Duration::from_millis(250);
-/// Revisions that reach each watcher faster than one in this time are a flood. Each batch then also wakes the
-/// clients and delays many writes. So the next one waits this long for each revision, up to [`MAX_REVISION_DELAY`].
+/// If each watcher gets more than one revision in this time, each batch also wakes the clients and delays
+/// many writes. So the next batch is delayed this long per revision, up to [`MAX_REVISION_DELAY`].
 const DELAY_PER_REVISION: Duration = Duration::from_micros(100);
 const MAX_REVISION_DELAY: Duration = Duration::from_millis(10);
 
-/// Hands changes to the watchers, for the event loop.
+/// Dispatches changes to the watchers. Runs in the event loop.
 #[derive(Debug)]
 pub(super) struct WatchDispatcher {
     watchers: Arc<Watchers>,
-    /// All changes up to this revision were handed out.
+    /// All changes up to this revision were dispatched.
     seen: LogIndex,
-    /// When to hand out again.
+    /// When to dispatch again.
     next: Time,
-    /// How many revisions made a [`TARGET_BATCH_BYTES`] the last time. So many do not wait any longer.
+    /// How many revisions filled [`TARGET_BATCH_BYTES`] last time. That many are dispatched without delay.
     enough: u64,
-    /// Whether there is something to hand out then.
+    /// Whether there is something to dispatch then.
     has_more: bool,
     /// When the node last knew a leader.
     led_at: Time,
@@ -88,7 +88,7 @@ impl WatchDispatcher {
         misses
     }
 
-    /// Hands out what has changed.
+    /// Dispatches what has changed.
     pub(super) fn dispatch(&mut self, store: &Store, now: Time) {
         self.has_more = false;
         if self.watchers.is_empty() {
@@ -225,7 +225,8 @@ impl Node {
 
     /// Watches keys after a revision that the cluster is known to have reached. This needs no leader.
     ///
-    /// A watcher with a bell cannot wait. Whenever that rings, take its changes and call [`Watcher::request_more`].
+    /// A watcher with a notifier cannot wait. On each notification, take its changes and call
+    /// [`Watcher::request_more`].
     ///
     /// # Errors
     /// As [`Node::watch`].
@@ -257,7 +258,7 @@ impl Node {
         }
     }
 
-    /// Returns the numbers of the node's watchers.
+    /// Returns the metrics of the node's watchers.
     pub(crate) fn watch_metrics(&self) -> WatchMetrics {
         self.shared.watchers.figures()
     }
@@ -268,7 +269,7 @@ impl Watcher {
     ///
     /// # Errors
     /// Each ends the watch, and every further call returns it again. After `Compacted`, the store has
-    /// forgotten changes that the watcher has not taken: read the keys, and watch them since the revision of
+    /// compacted changes that the watcher has not taken: read the keys, and watch them since the revision of
     /// that answer. After `NoLeader`, `ShuttingDown` and `Failed`, watch at another node, since
     /// [`Watcher::revision`].
     pub async fn next(&mut self) -> Result<Changes, RequestError> {
@@ -287,7 +288,7 @@ impl Watcher {
         self.node.shared.watchers.take_all(&self.subscription).unwrap_or_default()
     }
 
-    /// Makes sure that news will follow.
+    /// Requests further changes from the history if necessary, so that a notification will follow.
     ///
     /// # Errors
     /// As [`Watcher::next`], once all changes are taken.
@@ -315,7 +316,7 @@ impl Watcher {
         self.node.shared.watchers.take(&self.subscription)
     }
 
-    /// The watcher has taken all changes up to this revision. Another one can go on from there.
+    /// The watcher has taken all changes up to this revision. Another one can continue from there.
     #[must_use]
     pub fn revision(&self) -> LogIndex {
         self.node.shared.watchers.reached(&self.subscription)

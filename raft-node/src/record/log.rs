@@ -43,7 +43,7 @@ impl StoredLog {
 /// Reads the log in a data directory, which is not modified. A node may be using the directory.
 ///
 /// # Errors
-/// When the directory is not a data directory, or its log is damaged.
+/// When the directory is not a data directory, or its log is corrupt.
 pub fn read_log(data_dir: &Path) -> Result<StoredLog, ReplayError> {
     let found = stored(data_dir)?;
     Ok(found.map(|found| StoredLog { base: found.base, entries: found.entries }).unwrap_or_default())

@@ -35,7 +35,7 @@ pub enum RecordingError {
     /// The program cannot record.
     #[error("this node records nothing: its program was built without the feature `recorder` of raft-node")]
     NoRecorder,
-    /// The node runs a state machine of the user's own.
+    /// The node runs a state machine defined by the user.
     #[error("this node records nothing: only the key-value store can be recorded, without objects")]
     OwnStateMachine,
     /// Nothing was recorded, or the recorder failed.
@@ -58,7 +58,7 @@ pub enum RecordingError {
         /// The operating system's message.
         reason: String,
     },
-    /// The node does not answer.
+    /// The node does not respond.
     #[error(transparent)]
     Node(#[from] RequestError),
 }

@@ -64,7 +64,7 @@ pub enum ReplayError {
     /// The replica panicked, for example because an assertion failed.
     #[error("the replica crashed at {} s: {reason}", at.as_micros() as f64 / 1e6)]
     BrokeDown {
-        /// Whether the recorded replica panicked in the same turn. Then the replay is correct.
+        /// Whether the recorded replica panicked in the same iteration. Then the replay is correct.
         as_recorded: bool,
         /// The time of the last event.
         at: Time,

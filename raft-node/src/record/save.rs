@@ -50,7 +50,7 @@ pub(super) async fn save(
     Ok(path)
 }
 
-/// Creates the file, and removes the oldest ones to make room for it.
+/// Creates the file, and removes the oldest ones to free space for it.
 fn create(directory: &Path, cause: SaveReason) -> Result<(File, PathBuf), RecordingError> {
     let prefix = match cause {
         SaveReason::Request => REQUESTED_RECORDING,

@@ -1,4 +1,4 @@
-//! What users configure about those who may use a node.
+//! The settings for access control and cross-origin requests.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ pub enum AccessMode {
     #[default]
     Required,
     /// The node checks the tokens that it gets, and accepts callers without one. This is for the time in
-    /// which a cluster with clients begins to use tokens, node by node.
+    /// which a cluster with clients begins to use tokens, during a rolling restart.
     Optional,
 }
 
@@ -34,8 +34,8 @@ impl FromStr for AccessMode {
 /// Which clients may use a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Access {
-    /// A file with the token that may do everything. All nodes of the cluster have the same one. `None` for a
-    /// node that everybody may use, unless the cluster requires tokens already.
+    /// The file with the root token, which is the same on all nodes. `None` disables authentication, unless
+    /// the cluster already requires tokens.
     pub token_file: Option<PathBuf>,
     /// Whether clients need a token.
     pub mode: AccessMode,

@@ -57,17 +57,17 @@ pub struct Config {
     pub storage: Storage,
     /// Election timeout and heartbeat interval.
     pub timing: Timing,
-    /// How the node speaks TLS. It does not by default.
+    /// The TLS settings. TLS is off by default.
     pub tls: Tls,
     /// Which clients may use the node. By default, everybody may.
     pub access: Access,
     /// The web pages of other servers that may use the node.
     pub allow_origin: AllowedOrigins,
-    /// Whether the node may listen beyond loopback although everybody there could use it.
+    /// Whether the node may listen on a non-loopback address without TLS or authentication.
     pub insecure: bool,
     /// The largest value in bytes that clients can set. At most [`MAX_VALUE_BYTES`].
     pub max_value_bytes: usize,
-    /// The time limit for requests that have none. After it, they are answered with 503 or 504.
+    /// The timeout for requests that have none. After it, they are answered with 503 or 504.
     pub request_timeout: Duration,
     /// The number of threads for sockets. With 0, sockets use the replica's thread. That avoids passing
     /// requests between threads, and is fastest on few cores.
@@ -83,7 +83,7 @@ pub struct Config {
     /// How many MiB of changes the node remembers, for watches and for reads of earlier revisions. From 4 to
     /// 65,536.
     pub history_mib: usize,
-    /// What clients may use of the node.
+    /// Resource limits for clients.
     pub limits: Limits,
     /// Requests, writes and disk syncs that take at least this long are logged. With zero, none are.
     pub log_slow: Duration,
@@ -177,7 +177,7 @@ pub enum ConfigError {
         /// The given text.
         host: String,
     },
-    /// The address can be reached from other machines without protection.
+    /// The address can be reached from other hosts without protection.
     #[error(
         "{host} opens this node to other machines. To protect it, give --tls-mode required with certificates \
          or --token-file; the mode optional is not enough. To let everybody in, give --insecure"
@@ -350,8 +350,8 @@ impl Config {
         }
     }
 
-    /// Creates the configuration of a cluster with one node, which stores nothing and listens on a free
-    /// port of this machine. This is for tests; further nodes can [`join`](Config::join) it.
+    /// Creates the configuration of a cluster with one node, which stores nothing and listens on a free port
+    /// of this host. This is for tests; further nodes can [`join`](Config::join) it.
     #[must_use]
     pub fn for_tests(node_id: NodeId) -> Config {
         let peers = BTreeMap::from([(node_id.clone(), "127.0.0.1:0".to_owned())]);
@@ -453,7 +453,7 @@ impl Config {
         bounded("max_store_mib", self.limits.store_mib, 0, 1 << 30)
     }
 
-    /// Whether this node would tell members on other machines an address that only its own can reach.
+    /// Whether this node would tell members on other hosts an address that only its own can reach.
     fn joins_remote_from_loopback(&self, host: &str) -> bool {
         let is_remote = |member: &String| split_address(member).is_ok_and(|(host, _)| !is_loopback(host));
         is_loopback(host) && self.join.iter().any(is_remote)
@@ -508,7 +508,7 @@ fn bounded(name: &'static str, given: usize, min: usize, max: usize) -> Result<(
     }
 }
 
-/// Whether only this machine can reach the host. IPv6 addresses must be without brackets.
+/// Whether only this host can reach the host. IPv6 addresses must be without brackets.
 #[must_use]
 pub fn is_loopback(host: &str) -> bool {
     let name = host.strip_suffix('.').unwrap_or(host);

@@ -1,5 +1,5 @@
-//! What this crate was built with. Constants, not `#[cfg]`, switch code off: so the compiler checks it in
-//! every build, and leaves it out of the program.
+//! The enabled Cargo features. They are constants instead of `#[cfg]`, so that every build type-checks the
+//! disabled code, which the compiler then removes.
 
 /// Whether nodes serve the dashboard.
 pub(crate) const DASHBOARD: bool = cfg!(feature = "dashboard");

@@ -1,22 +1,22 @@
-//! What clients may use of a node.
+//! Resource limits for clients.
 
 use std::time::Duration;
 
-/// What clients may use of a node. The node refuses what goes beyond, and nothing happens then.
+/// Resource limits for clients. A request that exceeds one is rejected and has no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Open connections, from 1 to 1,000,000. Fewer if the operating system allows fewer open files.
     pub connections: usize,
-    /// Requests that wait for the replica's answer, from 1 to [`Limits::MAX_REQUESTS`].
+    /// Requests that wait for the replica's response, from 1 to [`Limits::MAX_REQUESTS`].
     pub requests: usize,
-    /// Memory in MiB for the requests under way that are larger than 64 KiB, from 16 to 1,048,576. There is
-    /// as much for large answers, and for reads of the store.
+    /// Memory in MiB for the in-flight requests that are larger than 64 KiB, from 16 to 1,048,576. There is
+    /// as much for large responses, and for reads of the store.
     pub buffer_mib: usize,
     /// The size in bytes of a request line and its headers together, from 4,096 to 262,144.
     pub head_bytes: usize,
     /// The time for the request line and headers, from their first byte: from 1 ms to 1 hour.
     pub head_timeout: Duration,
-    /// The time for the body: from 1 ms to 1 hour. A body that stands still for 10 seconds ends earlier.
+    /// The time for the body: from 1 ms to 1 hour. A body that stalls for 10 seconds ends earlier.
     pub body_timeout: Duration,
     /// Watchers, from 0 to 1,000,000.
     pub watchers: usize,

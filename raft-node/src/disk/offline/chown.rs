@@ -1,4 +1,4 @@
-//! Leaves new files to the user as whom the node runs.
+//! Changes the owner of new files to the user that runs the node.
 
 use std::fs;
 use std::io;
@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use rustix::path::Arg;
 use rustix::process::geteuid;
 
-/// If root calls this, gives a file or directory, and all that is in it, to the owner of `like`.
+/// When run as root, recursively changes the owner of `path` to the owner of `like`.
 pub(super) fn chown_like(path: &Path, like: &Path) -> io::Result<()> {
     if !geteuid().is_root() {
         return Ok(());
@@ -20,8 +20,8 @@ pub(super) fn chown_like(path: &Path, like: &Path) -> io::Result<()> {
     chown_recursively(CWD, path, (Uid::from_raw(owner.uid()), Gid::from_raw(owner.gid())))
 }
 
-/// Follows no links: whoever may write to the directory could lead root to other files. For the same reason,
-/// a directory comes after what is in it.
+/// Does not follow symbolic links: anyone who can write to the directory could redirect root to other files.
+/// For the same reason, a directory is changed after its contents.
 fn chown_recursively(within: BorrowedFd<'_>, name: impl Arg + Copy, owner: (Uid, Gid)) -> io::Result<()> {
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let directory = match openat(within, name, flags, Mode::empty()) {

@@ -24,14 +24,14 @@ pub enum OfflineError {
     /// The directory cannot be opened, for example because a running node uses it.
     #[error(transparent)]
     Directory(#[from] DataDirError),
-    /// The directory's log is damaged.
+    /// The directory's log is corrupt.
     #[error(
         "{path}: {error}. To recover without this member, leave its directory out", path = path.display()
     )]
     Damaged {
         /// The directory.
         path: PathBuf,
-        /// The damage.
+        /// The corruption.
         error: Box<RecoveryError>,
     },
     /// The member never had contact with its cluster.
@@ -114,7 +114,7 @@ pub enum OfflineError {
         /// The member.
         node_id: NodeId,
     },
-    /// The old cluster still has a majority, so there is no need to recover.
+    /// The old cluster still has a quorum, so there is no need to recover.
     #[error(
         "{} of the cluster's {members} members are here, which is a majority: start them, and the cluster \
          continues without loss. If it cannot continue and you know why, give --force",

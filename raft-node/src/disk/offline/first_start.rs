@@ -1,9 +1,8 @@
 //! Checks the first start of a node whose directory was restored from a backup.
 //!
-//! Each restored directory is a cluster by itself. Somebody may restore a backup on several machines, start
-//! each node with a list of all of them, and expect one cluster. The result would be several clusters, so
-//! this check refuses the start. Once the node has led, its log contains the members, and the list is
-//! ignored.
+//! Each restored directory is a cluster by itself. Somebody may restore a backup on several hosts, start each
+//! node with a list of all of them, and expect one cluster. The result would be several clusters, so this
+//! check refuses the start. Once the node has led, its log contains the members, and the list is ignored.
 
 use std::path::Path;
 

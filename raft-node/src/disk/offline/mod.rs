@@ -1,9 +1,9 @@
-//! Works with the data directories of stopped nodes. It creates a new cluster from the rest of an old one
-//! that has lost its majority, or from a backup.
+//! Disaster recovery on the data directories of stopped nodes: creates a new cluster from the surviving
+//! members of one that has lost its quorum, or from a backup.
 //!
-//! A [`RecoveryPlan`] locks the directories and reads their logs. It finds the most up-to-date log, and what may be
-//! lost, but changes nothing. [`RecoveryPlan::refound`] then writes each member's new data beside the old. It
-//! replaces the old data only when all new data is complete.
+//! A [`RecoveryPlan`] locks the directories and reads their logs. It finds the most up-to-date log, and what
+//! may be lost, but changes nothing. [`RecoveryPlan::refound`] then writes each member's new data beside the
+//! old. It replaces the old data only when all new data is complete.
 
 mod chown;
 mod error;

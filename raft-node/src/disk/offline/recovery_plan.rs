@@ -1,4 +1,4 @@
-//! Compares the remaining data directories of a cluster, and creates a new cluster from them.
+//! Recovery after quorum loss: compares the surviving data directories, and creates a new cluster from them.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -91,7 +91,7 @@ impl RecoveryPlan {
     /// was interrupted. Otherwise changes nothing.
     ///
     /// # Errors
-    /// When a directory is not a member's, is in use or is damaged, or if they belong to different clusters.
+    /// When a directory is not a member's, is in use or is corrupt, or if they belong to different clusters.
     pub fn of(paths: &[PathBuf], complete: bool) -> Result<RecoveryPlan, OfflineError> {
         let mut opened = Vec::with_capacity(paths.len());
         for path in paths {

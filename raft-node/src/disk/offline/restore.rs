@@ -111,7 +111,7 @@ fn fill(
 /// How far the new log is above the backup's index if the clock is wrong.
 const FALLBACK_INDEX_GAP: u64 = 1_000_000_000;
 
-/// A clock that shows less than this, in microseconds since 1970, was not set: it is a day in 2023.
+/// A clock before this time, a day in 2023 in microseconds since 1970, is considered unset.
 const MIN_PLAUSIBLE_UNIX_MICROS: u64 = 1_700_000_000_000_000;
 
 /// Returns the index at which the log of the new cluster continues. Clients may remember revisions that the
@@ -121,8 +121,8 @@ const MIN_PLAUSIBLE_UNIX_MICROS: u64 = 1_700_000_000_000_000;
 pub(super) fn first_index_after_restore(backup: LogIndex) -> LogIndex {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = u64::try_from(now.as_micros()).unwrap_or_default();
-    // The gap only replaces a wrong clock. An index ahead of a right one would lie above that of the next
-    // restore.
+    // The gap is only a fallback for a wrong clock. An index ahead of a correct clock would exceed that of
+    // the next restore.
     LogIndex(if now > backup.0.max(MIN_PLAUSIBLE_UNIX_MICROS) {
         now
     } else {

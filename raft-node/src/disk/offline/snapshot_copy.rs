@@ -18,7 +18,7 @@ const READ_BYTES: usize = 256 << 10;
 /// Why a snapshot could not be copied.
 #[derive(Debug, thiserror::Error)]
 pub enum CopyError {
-    /// The snapshot is damaged or incomplete.
+    /// The snapshot is corrupt or incomplete.
     #[error(transparent)]
     Unusable(#[from] SnapshotError),
     /// The snapshot cannot be read, or the copy cannot be written.

@@ -1,4 +1,4 @@
-//! Tests recovery, restoring, and exchanges that are interrupted at every step.
+//! Tests recovery, restoring, and replacements that are interrupted at every step.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -332,12 +332,12 @@ fn a_restored_store_is_above_all_revisions_that_clients_may_know() {
         };
         assert_eq!(item.revision, LogIndex(5));
     }
-    // A state machine of somebody's own may have pieces that look like those of the store.
+    // A state machine of the user's own may have pieces that look like those of the store.
     let own = [vec![0xff, 1, 0, 0, 0, b'x'], vec![1, 0, 3, 0, 0]].map(|piece| Piece::Machine(piece.into()));
     assert_eq!(restored_pieces(at.path(), &own).1, own);
 }
 
-/// Carries out `left` operations, then fails.
+/// Executes `left` operations, then fails.
 struct CrashingFileSystem {
     left: usize,
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use raft_core::types::LogIndex;
 use raft_fork::sync::{Condvar, Mutex};
 
-/// The most bytes that can wait to be written. Beyond that, the recording gets a gap.
+/// The maximum number of buffered bytes. Beyond that, the recording gets a gap.
 const MAX_BUFFERED_BYTES: usize = 8 << 20;
 /// After a gap, recording continues once this many bytes are free.
 const RESUME_FREE_BYTES: usize = MAX_BUFFERED_BYTES / 2;
@@ -23,9 +23,9 @@ pub(super) struct PieceStart {
     pub(super) after_gap: bool,
 }
 
-/// The capacity of the buffer, with room for another turn beyond the limit. It is allocated at the start,
-/// because growing would copy megabytes and delay the driver. The operating system provides the memory only
-/// when it is written to.
+/// The capacity of the buffer, with space for another iteration beyond the limit. It is allocated at the
+/// start, because growing would copy megabytes and delay the driver. The operating system provides the memory
+/// only when it is written to.
 const CAPACITY: usize = MAX_BUFFERED_BYTES + (1 << 20);
 
 /// Buffered bytes, and the positions at which pieces start.
@@ -87,14 +87,14 @@ struct BufferState {
     parked: bool,
     /// Whether the driver has ended.
     closed: bool,
-    /// When to try again after a failed write. Until then, nothing is recorded.
+    /// When to retry after a failed write. Until then, nothing is recorded.
     resumes: Option<Instant>,
     /// Whether the last write has failed.
     has_failed: bool,
 }
 
 impl EventBuffer {
-    /// Records nothing for a while, because a write has failed. Returns whether the one before had succeeded.
+    /// Suspends recording for a while after a failed write. Returns whether the previous write had succeeded.
     pub(super) fn pause(&self) -> bool {
         let mut state = self.state.lock();
         state.batch.clear();
@@ -102,7 +102,7 @@ impl EventBuffer {
         !std::mem::replace(&mut state.has_failed, true)
     }
 
-    /// Notes that a write has succeeded.
+    /// Records that a write has succeeded.
     pub(super) fn record_success(&self) {
         self.state.lock().has_failed = false;
     }
@@ -132,7 +132,8 @@ impl EventBuffer {
             && resumes.is_none_or(|at| at <= Instant::now())
     }
 
-    /// Wakes the thread if it sleeps and there is something to write. That is rare, not once for each turn.
+    /// Wakes the thread if it sleeps and there is something to write. That is rare, not once for each
+    /// iteration.
     pub(super) fn wake_writer(&self) {
         let mut state = self.state.lock();
         if state.parked && !state.batch.is_empty() {

@@ -1,10 +1,10 @@
 //! The flight recorder: keeps a recording of the replica's latest input.
 //!
-//! The replica is a pure state machine, so its events are enough to repeat everything. The driver passes each
-//! event to the [`Recorder`], which encodes it and adds each turn to a buffer. The thread `raft-record`
-//! writes the buffer about twenty times a second to a ring of pieces. These are files, written without a
-//! sync, or memory. The driver never waits for the thread. If the buffer is full, the recording has a gap,
-//! and continues with a new piece once there is room. So it does after a failed write.
+//! The replica is deterministic, so its events are enough to replay everything. The driver passes each event
+//! to the [`Recorder`], which encodes it and appends each event-loop iteration to a buffer. The thread
+//! `raft-record` writes the buffer about twenty times a second to a ring of pieces. These are files, written
+//! without a sync, or memory. The driver never waits for the thread. If the buffer is full or a write fails,
+//! the recording has a gap, and resumes with a new piece when possible.
 //!
 //! Each piece begins with a checkpoint, so a replay can start with any of them. `raft_core::record` defines
 //! the format.
@@ -43,14 +43,14 @@ struct ActiveRecorder {
     archive: Arc<RecordingStore>,
     /// Dropping it ends the thread.
     _writer: WriterThread,
-    /// The size of the turns in a piece, after which a new piece starts.
+    /// The size of the iterations in a piece, after which a new piece starts.
     piece_bytes: usize,
     /// How many more bytes fit into this piece.
     left: usize,
     stage: RecorderState,
 }
 
-/// What to do at the end of the turn.
+/// What to do at the end of the iteration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RecorderState {
     /// Continue the piece.
@@ -83,7 +83,7 @@ pub(crate) fn open(config: &Config) -> (Recorder, Option<Arc<RecordingStore>>) {
 }
 
 impl Recorder {
-    /// Creates a recorder that starts at the end of the first turn.
+    /// Creates a recorder that starts at the end of the first iteration.
     fn new(
         node_id: NodeId,
         piece_bytes: usize,
@@ -120,7 +120,7 @@ impl Recorder {
         }
     }
 
-    /// Records the end of a turn. Call it after each [`Replica::drain`], with the number of actions.
+    /// Records the end of an iteration. Call it after each [`Replica::drain`], with the number of actions.
     pub(crate) fn drained(&mut self, replica: &Replica, actions: usize) {
         let Some(running) = self.running() else { return };
         match running.stage {
@@ -133,14 +133,15 @@ impl Recorder {
         }
     }
 
-    /// Wakes the writing thread if necessary. Call it after the turn's actions, which are more urgent.
+    /// Wakes the writing thread if necessary. Call it after the iteration's actions, which are more urgent.
     pub(crate) fn wake_writer(&self) {
         if let Some(running) = &self.0 {
             running.archive.buffer.wake_writer();
         }
     }
 
-    /// Records that the replica panicked within a turn. The events before it are the most interesting ones.
+    /// Records that the replica panicked within an iteration. The events before it are the most interesting
+    /// ones.
     pub(crate) fn record_panic(&mut self) {
         if let Some(running) = self.running().filter(|running| running.stage == RecorderState::Turns) {
             running.archive.buffer.append(running.encoder.broken_off());

@@ -87,7 +87,7 @@ impl PieceRing {
             (PieceRing::Files(files), start) => {
                 if let Some(start) = start {
                     files.begin(start)?;
-                    // Before the write, which may need the room.
+                    // Before the write, which may need the space.
                     files.forget(keeps(start))?;
                 }
                 let Some(open) = &mut files.open else { return Ok(()) };

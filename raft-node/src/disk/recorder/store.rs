@@ -1,4 +1,4 @@
-//! Keeps the recording, and writes it on a thread.
+//! Stores the recording, and writes it on a background thread.
 
 use std::collections::VecDeque;
 use std::io;

@@ -186,7 +186,7 @@ fn after_a_write_that_fails_the_recording_goes_on_with_a_gap() {
     assert_eq!(on_disk(directory.path(), RecordingSelector::Current), "de");
 }
 
-/// A single replica with its recorder. Its disk answers in the next turn.
+/// A single replica with its recorder. Its disk answers in the next iteration.
 struct Recorded {
     replica: Replica,
     recorder: Recorder,

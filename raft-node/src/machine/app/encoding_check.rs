@@ -1,4 +1,4 @@
-//! Looks through a value for the parts that an encoding loses or leaves in no fixed order.
+//! Finds the parts of a value that an encoding loses, or writes in a nondeterministic order.
 
 use std::collections::HashSet;
 
@@ -13,7 +13,7 @@ pub(super) enum Format {
     Cbor,
 }
 
-/// A part that is written as null, although it is more.
+/// A part that is encoded as null and loses information that way.
 #[derive(PartialEq, Eq, Hash)]
 struct LossyNull {
     /// Such as `.jobs[7].result`.
@@ -57,7 +57,7 @@ impl EncodingCheck {
         Err(format!("{place} is {what}"))
     }
 
-    /// Looks through a part. Its `step` in the path is made only if something is found.
+    /// Inspects a part. Its `step` in the path is made only if something is found.
     fn part(
         &mut self,
         value: &(impl Serialize + ?Sized),
@@ -207,7 +207,7 @@ impl<'a> Serializer for &'a mut EncodingCheck {
     }
 }
 
-/// Looks through the items, entries or fields of a value.
+/// Inspects the items, entries or fields of a value.
 pub(super) struct CompoundCheck<'a> {
     checker: &'a mut EncodingCheck,
     /// The number of findings before this value.

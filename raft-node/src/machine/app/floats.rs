@@ -55,7 +55,7 @@ impl io::Read for &TrackedInput<'_> {
     }
 }
 
-/// Wraps each of serde's parties, so that all visitors are wrapped too. Only `visit_f64` changes anything.
+/// Wraps each of serde's traits, so that all visitors are wrapped too. Only `visit_f64` changes anything.
 struct ExactFloats<'a, T>(T, &'a TrackedInput<'a>);
 
 /// Defines methods that pass their arguments on, and then the wrapped visitor.

@@ -1,4 +1,4 @@
-//! The JSON of commands, answers, questions and replies.
+//! The JSON of commands, answers, queries and replies.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ use super::floats::read_exactly;
 /// serde_json reads nothing that is nested more deeply.
 const MAX_DEPTH: usize = 128;
 
-/// Encodes a command or a question.
+/// Encodes a command or a query.
 ///
 /// # Errors
 /// Why serde could not, or which part would arrive as something else.

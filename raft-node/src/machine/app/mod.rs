@@ -29,10 +29,10 @@ const EXACT_MARKER: u8 = 0x1c;
 
 /// A replicated type. Each node has a copy, and every copy applies the same commands in the same order.
 ///
-/// The same command must have the same effect on every copy. So `apply` must not read a clock, draw random
-/// numbers, or depend on the order of a `HashSet`. Put such values into the command instead.
+/// Commands must be deterministic. So `apply` must not read a clock, generate random numbers, or depend on
+/// the order of a `HashSet`. Put such values into the command instead.
 ///
-/// Commands, answers, questions and replies travel as JSON, so every HTTP client can use them. Nodes refuse
+/// Commands, answers, queries and replies travel as JSON, so every HTTP client can use them. Nodes refuse
 /// those that serde cannot read. Snapshots are CBOR. These encodings have limits:
 ///
 /// | value | in a command or question | in an answer or reply | in the state |
@@ -91,7 +91,7 @@ pub trait App: Serialize + DeserializeOwned + Send + 'static {
     type Command: Serialize + DeserializeOwned;
     /// What `apply` returns to them. Errors that clients should see are part of it, for example a `Result`.
     type Answer: Serialize + DeserializeOwned;
-    /// What clients ask.
+    /// The type of queries.
     type Question: Serialize + DeserializeOwned;
     /// What `query` returns to them.
     type Reply: Serialize + DeserializeOwned;
@@ -102,12 +102,13 @@ pub trait App: Serialize + DeserializeOwned + Send + 'static {
     /// Applies commands that were committed together, in order, and returns one answer for each. Implement it
     /// if a batch is cheaper than its commands one by one, for example with one lock or one rebuilt index.
     ///
-    /// Each node has other batches. So the state and the answers must be those that [`App::apply`] gives.
+    /// Batch boundaries differ between nodes. So the state and the results must be the same as with
+    /// [`App::apply`].
     fn apply_batch(&mut self, commands: Vec<Self::Command>) -> impl IntoIterator<Item = Self::Answer> {
         commands.into_iter().map(|command| self.apply(command))
     }
 
-    /// Answers a question without changing the state. If this panics, only the question fails.
+    /// Runs a read-only query. If this panics, only the query fails.
     fn query(&self, question: Self::Question) -> Self::Reply;
 
     /// The cluster runs this version from the next command on. It begins with version 1, without this call.
@@ -164,7 +165,7 @@ fn since<A: App>(command: &Bytes) -> Result<u32, String> {
 /// Runs an [`App`] as a [`StateMachine`].
 pub(super) struct AppMachine<A> {
     app: A,
-    /// Ends everything after an error.
+    /// Aborts the node or the test after an error.
     stop: fn(String) -> !,
     /// The version that the cluster runs, in tests without nodes. Nothing has checked the commands there.
     tested: Option<u32>,
@@ -270,8 +271,8 @@ fn read<A: DeserializeOwned>(snapshot: &[u8]) -> Result<A, String> {
     })
 }
 
-/// Takes a snapshot that gives the same state again. Serde can write much that it cannot read, or reads as
-/// something else. Without its log, no node could start from that.
+/// Takes a snapshot and verifies that it round-trips. Serde can write values that it cannot read, or reads
+/// differently. Once the log is compacted, no node could start from such a snapshot.
 fn exact_snapshot<A: Serialize + DeserializeOwned>(app: &A) -> Result<Bytes, String> {
     let unreadable = |reason| {
         format!(

@@ -1,7 +1,7 @@
-//! The folders of a state on disk. They lie in `database-NAME` in the data directory.
+//! The directories of a state on disk. They lie in `database-NAME` in the data directory.
 //!
-//! A folder gets the name `current` only when it is complete and durable, and loses that name before any of
-//! its files is removed. So a mark in `current` always belongs to a whole state.
+//! A directory gets the name `current` only when it is complete and durable, and loses that name before any
+//! of its files is removed. So a mark in `current` always belongs to a whole state.
 
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
@@ -24,21 +24,21 @@ pub(super) const UNPACKED: &str = "unpacked";
 /// A former state, while it is being removed.
 const DISCARDED: &str = "discarded";
 
-/// Where a state keeps its folders. The node says so when it starts. Clones share the place.
+/// The location of a state's directories, set when the node starts. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub(in super::super) struct DirectoryLocation(Arc<OnceLock<PathBuf>>);
 
 impl DirectoryLocation {
-    /// Chooses the folder of the state machine with this name in a data directory.
+    /// Chooses the directory of the state machine with this name in a data directory.
     pub(in super::super) fn choose(&self, data_dir: &Path, name: &str) {
         self.0.get_or_init(|| data_dir.join(format!("{DATABASE}{name}")));
     }
 }
 
-/// The folders of one state machine.
+/// The directories of one state machine.
 pub(super) struct StateDirectories {
     place: DirectoryLocation,
-    /// Stands in for the place if the node has no data directory.
+    /// Used if the node has no data directory.
     temporary: PathBuf,
 }
 
@@ -50,7 +50,7 @@ impl StateDirectories {
         }
     }
 
-    /// The folder that has all others.
+    /// The directory that has all others.
     pub(super) fn root(&self) -> &Path {
         self.place.0.get().unwrap_or(&self.temporary)
     }
@@ -64,7 +64,7 @@ impl StateDirectories {
         [COPY, UNPACKED, DISCARDED].into_iter().try_for_each(|name| remove(&self.path(name)))
     }
 
-    /// Creates an empty folder, in place of one with this name.
+    /// Creates an empty directory, in place of one with this name.
     pub(super) fn empty(&self, name: &str) -> io::Result<PathBuf> {
         let path = self.path(name);
         create_dir(self.root())?;
@@ -83,7 +83,7 @@ impl StateDirectories {
         }
     }
 
-    /// Renames a folder durably.
+    /// Renames a directory durably.
     pub(super) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         fs::rename(self.path(from), self.path(to))?;
         File::open(self.root())?.sync_all()
@@ -96,7 +96,7 @@ impl Drop for StateDirectories {
     }
 }
 
-/// Removes a folder or a file, if it exists.
+/// Removes a directory or a file, if it exists.
 fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -105,7 +105,7 @@ fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes a folder that only takes up room.
+/// Removes a directory that only uses disk space.
 pub(super) fn remove_or_warn(path: &Path) {
     if let Err(error) = remove(path) {
         tracing::warn!(path = %path.display(), %error, "cannot remove a folder that is no longer needed");

@@ -21,18 +21,18 @@ pub(super) use runner::OnDiskMachine;
 /// Writes a copy of the saved state. See [`OnDisk::copy`].
 pub type CopyTask = Box<dyn FnOnce() -> Result<(), String> + Send>;
 
-/// A state machine that keeps its state in a folder, for example in a database. The state may be larger than
-/// the memory, and a restart applies only the log after the last snapshot. Start it with
-/// [`Machine::on_disk`](super::Machine::on_disk). It works on a thread of its own.
+/// A state machine that keeps its state in a directory, for example in a database. The state may be larger
+/// than the memory, and a restart applies only the log after the last snapshot. Start it with
+/// [`Machine::on_disk`](super::Machine::on_disk). It works on a dedicated thread.
 ///
 /// Changes must not become durable until [`save`](OnDisk::save), which the node calls at each snapshot. After
 /// a restart, the node needs the answers to all later commands, and so applies them again.
 ///
-/// Each `save` has a random mark, which the snapshot contains too, with a copy of the folder. If
-/// [`open`](OnDisk::open) returns that mark after a restart, the node keeps the folder. Otherwise it unpacks
-/// the copy. So the folder is only a cache, and may be deleted while the node is stopped.
+/// Each `save` has a random mark, which the snapshot contains too, with a copy of the directory. If
+/// [`open`](OnDisk::open) returns that mark after a restart, the node keeps the directory. Otherwise it
+/// unpacks the copy. So the directory is only a cache, and may be deleted while the node is stopped.
 ///
-/// A node without a data directory uses a temporary folder, and keeps its snapshots in memory.
+/// A node without a data directory uses a temporary directory, and keeps its snapshots in memory.
 ///
 /// ```
 /// use std::fs;
@@ -88,8 +88,8 @@ pub type CopyTask = Box<dyn FnOnce() -> Result<(), String> + Send>;
 /// }
 /// ```
 pub trait OnDisk: Send + 'static {
-    /// Opens the state that was saved in a folder, and returns its mark. In an empty folder, it begins the
-    /// first state, and returns `None`. Either way it runs version 1 until [`OnDisk::run_version`].
+    /// Opens the state that was saved in a directory, and returns its mark. In an empty directory, it begins
+    /// the initial state, and returns `None`. Either way it runs version 1 until [`OnDisk::run_version`].
     ///
     /// # Errors
     /// Why the files cannot be used. The node then unpacks its snapshot, and stops if that does not help.
@@ -98,8 +98,8 @@ pub trait OnDisk: Send + 'static {
     /// Applies commands in order and returns one answer for each.
     ///
     /// # Errors
-    /// The reason why the node must stop. A failure of this machine, such as a full disk, must be an error
-    /// and not an answer: the other nodes would answer differently.
+    /// The reason why the node must stop. A failure of this host, such as a full disk, must be an error and
+    /// not an answer: the other nodes would answer differently.
     fn apply(&mut self, batch: &[Committed<'_>]) -> Result<Vec<Bytes>, String>;
 
     /// Answers a query without changing the state. It sees the changes that are not saved yet.
@@ -115,11 +115,11 @@ pub trait OnDisk: Send + 'static {
     /// The reason why the node must stop.
     fn save(&mut self, mark: &str) -> Result<(), String>;
 
-    /// Returns the work that writes the saved state, with its mark, to an empty folder. It may create files
-    /// and folders there, but no symbolic links.
+    /// Returns a task that writes the saved state, with its mark, to an empty directory. It may create files
+    /// and directories there, but no symbolic links.
     ///
-    /// The work runs on another thread, while commands and queries go on. `save` and `close` wait for its
-    /// end. If it fails, the node keeps its log, and tries again at the next snapshot.
+    /// The task runs on another thread, while commands and queries continue. `save` and `close` wait for it.
+    /// If it fails, the node keeps its log, and retries at the next snapshot.
     fn copy(&mut self, folder: PathBuf) -> CopyTask;
 
     /// Closes the files, and drops the changes since the last `save`. One call follows each `open`, also one
@@ -142,7 +142,7 @@ pub trait OnDisk: Send + 'static {
     }
 
     /// Returns what a node runs, for tests with `raft_sim::own::Trial::on_disk`. It keeps its files in this
-    /// folder, and uses neither threads nor random numbers. Errors are panics with the reason.
+    /// directory, and uses neither threads nor random numbers. Errors are panics with the reason.
     fn into_state_machine(self, folder: &Path) -> Box<dyn StateMachine>
     where
         Self: Sized,

@@ -27,7 +27,7 @@ const NOT_ON_DISK: &str = "it has a state that was in memory, and this state mac
 
 type CopyResult = Result<DirectoryPacker, String>;
 
-/// How far a snapshot is that is being taken.
+/// The progress of the snapshot that is being taken.
 enum SnapshotProgress {
     /// Another thread writes the copy.
     Copying(Receiver<CopyResult>),
@@ -37,11 +37,11 @@ enum SnapshotProgress {
     Failed(String),
 }
 
-/// Where the files are of a snapshot that is being restored.
+/// The location of the files of the snapshot that is being restored.
 enum RestoreProgress {
-    /// The current folder has its mark, and is open.
+    /// The current directory has its mark, and is open.
     Current,
-    /// That folder had to make way for the first state, and is now the unpacked one.
+    /// That directory was renamed to the unpacked one, to make way for the initial state.
     Moved,
     Unpacking(DirectoryUnpacker),
 }
@@ -62,7 +62,8 @@ struct OnDiskState<S: OnDisk> {
 }
 
 impl<S: OnDisk> OnDiskState<S> {
-    /// Returns the state machine for a command or a query. Without a snapshot, it begins in an empty folder.
+    /// Returns the state machine for a command or a query. Without a snapshot, it begins in an empty
+    /// directory.
     fn live(&mut self) -> Result<&mut S, String> {
         if !self.is_live {
             self.close();
@@ -73,7 +74,7 @@ impl<S: OnDisk> OnDiskState<S> {
         Ok(&mut self.machine)
     }
 
-    /// Leaves the current folder empty.
+    /// Leaves the current directory empty.
     fn clear_current(&mut self) -> io::Result<()> {
         match &mut self.restoring {
             None => self.folders.remove_leftovers()?,
@@ -123,7 +124,7 @@ impl<S: OnDisk> OnDiskState<S> {
         Ok(RestoreProgress::Unpacking(DirectoryUnpacker::new(self.folders.empty(UNPACKED)?)))
     }
 
-    /// Opens the current folder. Fails unless it has this mark.
+    /// Opens the current directory. Fails unless it has this mark.
     fn open_at(&mut self, mark: &str) -> Result<(), String> {
         if !self.folders.path(CURRENT).exists() {
             return Err("the folder has no state".to_owned());
@@ -185,7 +186,7 @@ impl<S: OnDisk> OnDiskMachine<S> {
         OnDiskMachine { is_simulated: true, ..OnDiskMachine::new(machine, place) }
     }
 
-    /// Changes the state. An error ends everything.
+    /// Changes the state. An error aborts the node or the test.
     fn change<T>(&mut self, change: impl FnOnce(&mut OnDiskState<S>) -> Result<T, String>) -> T {
         let end: fn(String) -> ! = if self.is_simulated { fail } else { stop };
         change(self.state.get_mut()).unwrap_or_else(|reason| end(reason))
@@ -212,7 +213,7 @@ impl<S: OnDisk> OnDiskMachine<S> {
         Ok(SnapshotProgress::Copying(copied))
     }
 
-    /// Goes on to packing if the copy is complete.
+    /// Starts packing if the copy is complete.
     fn poll_copy(&mut self) {
         let copied = match self.taking.take() {
             Some(SnapshotProgress::Deferred(copy)) => copy(),

@@ -1,4 +1,4 @@
-//! The pieces of a snapshot of a folder. Neither direction holds more than one piece in memory.
+//! The pieces of a snapshot of a directory. Neither direction holds more than one piece in memory.
 //!
 //! ```text
 //! head     "\0folder\x01" · index of the last command u64 (little-endian) · mark
@@ -27,7 +27,7 @@ const FILE: u8 = 2;
 const DATA: u8 = 3;
 const END: u8 = 4;
 
-/// The most bytes of a file in one piece. Pieces take turns with batches of commands, so small ones would
+/// The maximum bytes of a file in one piece. Pieces alternate with batches of commands, so small ones would
 /// make the snapshots of a busy node slow.
 const DATA_BYTES: usize = 256 << 10;
 
@@ -54,7 +54,7 @@ impl SnapshotHeader {
     }
 }
 
-/// Turns a folder into pieces. Dropping it removes the folder.
+/// Turns a directory into pieces. Dropping it removes the directory.
 pub(super) struct DirectoryPacker {
     folder: PathBuf,
     /// The pieces without data that are still to come, the next one last.
@@ -63,7 +63,7 @@ pub(super) struct DirectoryPacker {
 }
 
 impl DirectoryPacker {
-    /// Takes over a folder. Its files may come later, until [`DirectoryPacker::list`].
+    /// Takes over a directory. Its files may come later, until [`DirectoryPacker::list`].
     pub(super) fn new(folder: PathBuf) -> DirectoryPacker {
         DirectoryPacker { folder, entries: Vec::new(), file: None }
     }
@@ -121,9 +121,9 @@ impl Drop for DirectoryPacker {
     }
 }
 
-/// Turns the pieces after the head into a folder.
+/// Turns the pieces after the head into a directory.
 pub(super) struct DirectoryUnpacker {
-    /// The folder itself, and then those in it.
+    /// The directory itself, and then those in it.
     folders: Vec<PathBuf>,
     file: Option<File>,
     unsynced: usize,
@@ -131,7 +131,7 @@ pub(super) struct DirectoryUnpacker {
 }
 
 impl DirectoryUnpacker {
-    /// Begins to fill an empty folder.
+    /// Begins to fill an empty directory.
     pub(super) fn new(folder: PathBuf) -> DirectoryUnpacker {
         DirectoryUnpacker { folders: vec![folder], file: None, unsynced: 0, is_complete: false }
     }
@@ -177,7 +177,7 @@ impl DirectoryUnpacker {
         self.file.take().map_or(Ok(()), |file| file.sync_all())
     }
 
-    /// Refuses a path that leads out of the folder: a backup can come from anywhere.
+    /// Refuses a path that leads out of the directory: a backup can come from anywhere.
     fn inside(&self, path: &[u8]) -> io::Result<PathBuf> {
         let path = Path::new(OsStr::from_bytes(path));
         if !path.components().all(|part| matches!(part, Component::Normal(_))) {

@@ -12,7 +12,7 @@ use super::super::threaded::ThreadedMachine;
 use super::snapshot_format::{DirectoryUnpacker, SnapshotHeader};
 use super::{CopyTask, DirectoryLocation, OnDisk, OnDiskMachine};
 
-/// The commands, one after the other. It saves them and its mark in two files of a folder of its own.
+/// The commands, one after the other. It saves them and its mark in two files of a directory of its own.
 #[derive(Clone, Default)]
 struct FileBackedList {
     folder: PathBuf,

@@ -151,7 +151,7 @@ fn objects_need_names_of_their_own_and_keep_their_kind() {
     assert!(refused.message.contains("add it as a shared object"), "{refused}");
 }
 
-/// Each command takes 200 ms, or longer while the gate is shut.
+/// Each command takes 200 ms, or longer while the test blocks it.
 #[derive(Clone, Default)]
 struct BlockingMachine {
     is_shut: Arc<AtomicBool>,

@@ -13,7 +13,7 @@ use crate::settings::config::Config;
 
 const SHORT_WAIT: Duration = Duration::from_millis(300);
 
-/// Takes its time for each question and for the command `fail`, which breaks it.
+/// Is slow for each query, and for the command `fail`, which makes it fail.
 struct FailingMachine;
 
 static IS_FAILING: AtomicBool = AtomicBool::new(false);

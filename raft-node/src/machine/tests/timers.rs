@@ -10,7 +10,7 @@ use crate::settings::config::Config;
 
 const TIMER_DELAY: Duration = Duration::from_millis(30);
 
-/// Rings once, some time after each command `set`.
+/// Fires a timer once, some time after each command `set`.
 #[derive(Default)]
 struct TimerMachine {
     now: Time,

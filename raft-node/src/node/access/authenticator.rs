@@ -1,4 +1,4 @@
-//! Finds out who calls.
+//! Authenticates clients and peers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +13,7 @@ use crate::api::error::StartError;
 use crate::settings::access::Access;
 use crate::settings::token::Token;
 
-/// What a node knows of those who may use it.
+/// A node's authentication state.
 #[derive(Debug)]
 pub(crate) struct Authenticator {
     /// `None` for a node without a token file.
@@ -25,13 +25,13 @@ pub(crate) struct Authenticator {
     has_tokens: AtomicBool,
 }
 
-/// What a request shows about its sender.
+/// The result of authenticating a request.
 #[derive(Debug)]
 pub(crate) enum Authentication {
     Known(Caller),
-    /// Somebody without a token, who needs one.
+    /// The request has no token, but one is required.
     NeedsToken,
-    /// Somebody with a token that this node does not know. It may be new, and this node behind the others.
+    /// This node does not know the token. It may be new, and this node may lag behind.
     UnknownToken,
 }
 
@@ -49,7 +49,7 @@ impl Authenticator {
         })
     }
 
-    /// Returns what the node can do with its token file.
+    /// Returns the tokens from the node's token file.
     pub(crate) fn node_tokens(&self) -> Option<&Arc<NodeTokens>> {
         self.node_tokens.as_ref()
     }
@@ -67,7 +67,7 @@ impl Authenticator {
         Arc::clone(&self.tokens.read())
     }
 
-    /// Notes the tokens that the node has applied. Returns whether they have changed.
+    /// Records the tokens that the node has applied. Returns whether they have changed.
     pub(crate) fn update_tokens(&self, tokens: &Arc<Tokens>) -> bool {
         if Arc::ptr_eq(&self.tokens.read(), tokens) {
             return false;
@@ -88,7 +88,7 @@ impl Authenticator {
         self.has_tokens.load(Ordering::Relaxed)
     }
 
-    /// Finds out who sends a request with this header `Authorization`.
+    /// Authenticates a request by its `Authorization` header.
     pub(crate) fn authenticate(&self, authorization: Option<&HeaderValue>) -> Authentication {
         if !self.has_tokens() {
             return Authentication::Known(Caller::Nobody);

@@ -1,4 +1,4 @@
-//! What a caller may do with a node.
+//! Authorization: checks a caller's role and key prefixes.
 
 use std::sync::Arc;
 
@@ -7,12 +7,12 @@ use raft_core::kv;
 
 use crate::api::error::RequestError;
 
-/// Who sends a request.
+/// The authenticated sender of a request.
 #[derive(Clone, Debug)]
 pub(crate) enum Caller {
     /// The program that the node is a part of, or the owner of the token in the node's file.
     Member,
-    /// Somebody without a token. The cluster refuses the request if clients need one.
+    /// An anonymous caller. The cluster rejects the request if tokens are required.
     Nobody,
     /// The owner of a token in the replicated state.
     Owner(Arc<TokenOwner>),
@@ -132,7 +132,7 @@ impl Caller {
         }
     }
 
-    /// Returns how the replicated state knows the caller. `None` for nobody.
+    /// Returns the caller's identity in the replicated state. `None` for an anonymous caller.
     pub(crate) fn named(&self) -> Option<access::Caller> {
         match self {
             Caller::Member => Some(access::Caller::Member),

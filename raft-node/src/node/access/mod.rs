@@ -1,11 +1,10 @@
-//! Who may use a node.
+//! Access control.
 //!
-//! Clients show an access token. The tokens are a part of the replicated state (`raft_core::access`). One
-//! more is in a file that all nodes of a cluster have. Its owner may do everything, also create the other
-//! tokens. With the same file, nodes prove to each other that they are members (`node_tokens`), unless they do so
-//! with certificates.
+//! Clients present an access token. The tokens are part of the replicated state (`raft_core::access`). The
+//! root token is in a file that all nodes of a cluster have. It allows everything, including the creation of
+//! other tokens. Nodes without certificates also use that file to authenticate each other (`node_tokens`).
 //!
-//! `authenticator` finds out who calls. `rights` says what a caller may do with the node.
+//! `authenticator` identifies the caller. `authorization` checks the caller's permissions.
 
 mod authenticator;
 mod authorization;
@@ -23,7 +22,7 @@ use subtle::ConstantTimeEq as _;
 use crate::api::error::RequestError;
 use crate::system::text::TOKEN_BYTES;
 
-/// Returns the error for somebody without a token, who needs one.
+/// Returns the error for a request that lacks a required token.
 pub(crate) fn no_token() -> RequestError {
     let reason = "this cluster requires an access token: send it as Authorization: Bearer TOKEN";
     RequestError::Unauthorized { reason: reason.to_owned() }

@@ -1,8 +1,8 @@
-//! What a node does with its token file.
+//! The root tokens in a node's token file, and peer authentication with them.
 //!
-//! Members without certificates recognize each other by a code that only somebody with the file can compute.
-//! The file can have several tokens, one in each line. A node accepts all. It uses the first one, and the
-//! others where that is refused. So the token can be replaced node by node.
+//! Members without certificates authenticate each other with an HMAC that is keyed by a token. The file can
+//! have several tokens, one per line. A node accepts all of them. It sends the first, and falls back to the
+//! others if that is rejected. This allows a rolling rotation of the token.
 
 use std::path::Path;
 

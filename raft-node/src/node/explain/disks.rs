@@ -1,4 +1,4 @@
-//! Explains a disk that is full or does not answer, and a log that is no longer at its path.
+//! Explains a disk that is full or does not respond, and a log that is no longer at its path.
 
 use raft_core::replica::{DiskHealth, Replica};
 use raft_core::types::{NodeId, Time};

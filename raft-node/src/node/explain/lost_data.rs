@@ -13,7 +13,7 @@ pub(in crate::node) const WIPED_ADVICE: &str = "\
     them, and then votes again. Otherwise start more of the members, or put its original data \
     directory back";
 
-/// Advice for a member whose disk went back in time.
+/// Advice for a member whose disk was rolled back.
 pub(in crate::node) const ROLLBACK_ADVICE: &str = "\
     The member has forgotten votes and entries that the others count on. This happens if its machine \
     is restored from an image, or its data directory from a copy. While a majority of the voters \
@@ -96,7 +96,7 @@ fn wiped_advice(admission: &Admission) -> String {
     }
 }
 
-/// Explains that a member's disk went back in time, until the member has been admitted again.
+/// Explains that a member's disk was rolled back, until the member has been admitted again.
 pub(super) fn went_back(consensus: &Consensus, peer: &NodeId) -> Option<Reason> {
     consensus.is_gone_back(peer).then(|| {
         let detail =

@@ -35,7 +35,7 @@ pub(super) use failures::diverged_advice;
 pub(super) use lost_data::{ROLLBACK_ADVICE, WIPED_ADVICE};
 pub(super) use snapshots::SNAPSHOT_ADVICE;
 
-/// What this node knows of itself and of the others.
+/// This node's view of itself and its peers.
 #[derive(Clone, Copy)]
 pub(super) struct NodeView<'a> {
     pub config: &'a Config,
@@ -141,7 +141,7 @@ fn summary(config: &Config, consensus: &Consensus, reasons: &[Reason]) -> String
     }
 }
 
-/// Explains a node whose thread does not answer: it has ended, because the node has failed or was told to
+/// Explains a node whose thread does not respond: it has ended, because the node has failed or was told to
 /// stop, or it runs a call of an object that hangs.
 pub(super) fn of_unresponsive(
     node_id: &NodeId,

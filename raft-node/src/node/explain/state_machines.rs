@@ -1,4 +1,4 @@
-//! Explains objects of the user's own that do not answer, or that the cluster does not run yet.
+//! Explains custom state machines that are hung, or that the cluster does not run yet.
 
 use raft_core::types::NodeId;
 

@@ -38,7 +38,7 @@ pub(crate) struct PeerConnections {
 
 #[derive(Debug)]
 struct Peer {
-    /// The dialler ends when this sender is dropped.
+    /// The dialer ends when this sender is dropped.
     addresses: watch::Sender<Vec<String>>,
     /// When the connection to a former peer ends; `None` for a current peer.
     ends: Option<Instant>,

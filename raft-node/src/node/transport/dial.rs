@@ -29,25 +29,25 @@ use crate::node::inbox::Input;
 use crate::settings::config::{is_loopback, split_address};
 use crate::system::platform;
 
-/// The time limit for resolving the address, connecting and the handshake together.
+/// The timeout for resolving the address, connecting and the handshake together.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The connection is given up if the peer's kernel does not acknowledge data for this long. Otherwise, after
-/// a network partition, it could wait for the next retransmission although the network works again.
+/// The connection is closed if the peer's kernel does not acknowledge data for this long. Otherwise, after a
+/// network partition, it could wait for the next retransmission although the network works again.
 const TCP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The first pause between attempts. It doubles with each failure, up to the longest.
+/// The initial backoff between attempts. It doubles with each failure, up to the maximum.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_millis(400);
 
-/// The longest pause for a peer on this machine. It is shorter than an election timeout, so that this node
-/// can tell a peer that has lost its disk of its cluster, before the peer founds another one.
+/// The maximum backoff for a peer on this host. It is shorter than an election timeout, so that this node
+/// reaches a peer that has lost its disk before the peer bootstraps another cluster.
 const MAX_LOOPBACK_BACKOFF: Duration = Duration::from_millis(80);
 
 /// Frames that are shorter than this are written together.
 const WRITE_BUFFER_BYTES: usize = 16 << 10;
 
-/// How a node introduces itself.
+/// The identity that this node presents in the handshake.
 #[derive(Clone, Debug)]
 pub(super) struct LocalIdentity {
     pub(super) id: NodeId,
@@ -57,7 +57,7 @@ pub(super) struct LocalIdentity {
     pub(super) process: u64,
     /// The address at which others reach the node.
     pub(super) address: String,
-    /// How the node proves without a certificate that it is a member.
+    /// The tokens with which the node authenticates as a member without a certificate.
     pub(super) node_tokens: Option<Arc<NodeTokens>>,
 }
 
@@ -66,7 +66,7 @@ pub(super) struct LocalIdentity {
 pub(crate) struct DialError {
     reason: String,
     obstacle: ConnectFailureKind,
-    /// Whether the peer does not believe that this node is a member.
+    /// Whether the peer rejected this node's credentials.
     is_forbidden: bool,
 }
 
@@ -112,7 +112,7 @@ pub(super) struct PeerDialer {
     pub(super) caller: LocalIdentity,
     pub(super) connector: Connector,
     pub(super) peer: NodeId,
-    /// The peer's possible addresses. The dialler ends when the sender of this channel is dropped.
+    /// The peer's possible addresses. The dialer ends when the sender of this channel is dropped.
     pub(super) addresses: watch::Receiver<Vec<String>>,
     pub(super) states: LinkStates,
     pub(super) inbox: mpsc::Sender<Input>,
@@ -164,8 +164,7 @@ impl PeerDialer {
         }
     }
 
-    /// Turns to the next token of the file. Returns false once all had their turn: then the first one is
-    /// next.
+    /// Advances to the next token of the file. Returns false, and wraps around, once all were tried.
     fn has_next_token(&mut self) -> bool {
         let count = self.caller.node_tokens.as_ref().map_or(1, |node_tokens| node_tokens.tokens().count());
         self.token = (self.token + 1) % count;
@@ -248,7 +247,7 @@ impl PeerDialer {
     }
 }
 
-/// Creates the headers of a request that opens a connection from a node to a peer. With a badge comes the
+/// Creates the headers of a request that opens a connection from a node to a peer. With the tokens comes the
 /// position of the token to use.
 pub(crate) fn request(
     address: &str,

@@ -10,8 +10,8 @@ use raft_core::message::Message;
 /// level that both sides understand, which is in a separate header that older releases ignore.
 pub(crate) const VERSION: u32 = 3;
 
-/// The longest message in bytes. It has more than enough room for a batch of entries or an entry with the
-/// largest value.
+/// The longest message in bytes. It has more than enough for a batch of entries or an entry with the largest
+/// value.
 const MAX_LENGTH: usize = 32 << 20;
 
 /// How much memory to reserve at once for an announced message. The rest follows as data arrives, so that a

@@ -27,15 +27,15 @@ pub(crate) struct LinkState {
     pub(crate) obstacle: ConnectFailureKind,
 }
 
-/// What is in the way of a connection to a peer.
+/// The kind of failure of a connection to a peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum ConnectFailureKind {
-    /// Nobody answers, or the connection broke.
+    /// Nothing responds, or the connection broke.
     #[default]
     Network,
     /// The peer's name has no address, or no name server answers.
     Name,
-    /// Only one side speaks TLS, or one does not accept the other's certificate.
+    /// Only one side uses TLS, or one does not accept the other's certificate.
     Tls,
     /// The peer refuses this node, or this node the peer. The error says why.
     Refusal,

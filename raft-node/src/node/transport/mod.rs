@@ -29,7 +29,7 @@ pub(crate) use connections::PeerConnections;
 pub(crate) use link_state::{ConnectFailureKind, Duplicate, LinkStates, RemotePeer};
 pub(crate) use outgoing::OutgoingQueues;
 
-/// The addresses of each peer. A node tries them in turn until one answers.
+/// The addresses of each peer. A node tries them in turn until one responds.
 pub(crate) type Addresses = BTreeMap<NodeId, Vec<String>>;
 
 /// The path at which connections are opened.

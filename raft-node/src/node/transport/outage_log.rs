@@ -1,14 +1,13 @@
-//! Decides what the log says about lost connections: one line once a connection is lost for a while, and one
-//! when it is back.
+//! Limits the logging of lost connections to one line after a delay, and one on reconnection.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A connection that is back earlier is not worth a line: the peer was restarted.
+/// Shorter outages are not logged: the peer was probably restarted.
 const LOG_DELAY: Duration = Duration::from_secs(1);
 
-/// The connection to one peer, as the log tells of it.
+/// The logging state of the connection to one peer.
 #[derive(Debug, Default)]
 pub(super) struct OutageLog {
     /// When the connection was lost. `None` while it is open, and before it was opened for the first time:
@@ -18,12 +17,12 @@ pub(super) struct OutageLog {
 }
 
 impl OutageLog {
-    /// Notes that an open connection was lost.
+    /// Records that an open connection was lost.
     pub(super) fn begins(&mut self) {
         *self = OutageLog { since: Some(Instant::now()), is_logged: false };
     }
 
-    /// Notes that the connection is open. Returns whether the log should say so.
+    /// Records that the connection is open. Returns whether the log should say so.
     pub(super) fn ends(&mut self) -> bool {
         std::mem::take(self).is_logged
     }

@@ -13,21 +13,21 @@ use super::frame;
 /// The maximum number of batches that wait for one peer. Further ones are dropped, as a network might do.
 const MAX_QUEUED_BATCHES: usize = 1024;
 
-/// Room for the frame of a message without its entries. Most other messages fit into it, too.
+/// The capacity for the frame of a message without its entries. Most other messages fit into it, too.
 const FRAME_OVERHEAD: usize = 96;
 
 /// The queues of frames to the peers.
 #[derive(Debug, Default)]
 pub(crate) struct OutgoingQueues {
     queues: BTreeMap<NodeId, PeerQueue>,
-    /// The frames of this turn that have entries. Followers that are up to date share them.
+    /// The frames of this iteration that have entries. Followers that are up to date share them.
     appends: Vec<(AppendKey, Bytes)>,
 }
 
 #[derive(Debug)]
 struct PeerQueue {
     sender: mpsc::Sender<Vec<Bytes>>,
-    /// The frames of this turn.
+    /// The frames of this iteration.
     batch: Vec<Bytes>,
 }
 

@@ -7,7 +7,7 @@ use raft_core::state_machine::{Committed, StateMachine as _};
 use super::*;
 use crate::node::access::Caller;
 
-/// A store with a herald.
+/// A store with a dispatcher.
 struct Fixture {
     store: Store,
     dispatcher: WatchDispatcher,
@@ -91,7 +91,7 @@ fn every_watcher_gets_its_changes_once_and_in_order_however_slow_it_is() {
             let subscription = fixture.watch(keys[random(4) as usize].clone(), random(2) == 0, since);
             all.push((subscription, since, Vec::new()));
         }
-        // The last ones hardly ever look.
+        // The last watchers rarely read.
         let timeout = 1 + 10 * all.len() as u64;
         if let Some((subscription, _, taken)) = all.get_mut(random(timeout) as usize) {
             taken.extend(fixture.take_all(subscription));

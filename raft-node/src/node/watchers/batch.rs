@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raft_core::kv::{Change, Changed};
 use raft_core::types::LogIndex;
 
-/// The changes that are picked for a batch, while they are still in the store.
+/// The changes that are selected for a batch, borrowed from the store.
 #[derive(Debug)]
 pub(crate) struct SelectedChanges<'a> {
     pub(super) changes: Vec<&'a Change>,
@@ -44,7 +44,7 @@ impl<'a> SelectedChanges<'a> {
         self.changes.push(change);
     }
 
-    /// Picks those after a revision.
+    /// Selects the changes after a revision.
     pub(super) fn after(&self, revision: LogIndex) -> SelectedChanges<'a> {
         let mut later = SelectedChanges::new(self.previous);
         let first = self.changes.partition_point(|change| change.revision() <= revision);
@@ -52,7 +52,7 @@ impl<'a> SelectedChanges<'a> {
         later
     }
 
-    /// Makes the batch, unless nothing was picked.
+    /// Creates the batch, unless nothing was selected.
     pub(crate) fn batch(&self) -> Option<Arc<ChangeBatch>> {
         let (first, last) = self.changes.first().zip(self.changes.last())?;
         let shown = self.changes.iter().map(|change| (change.revision(), change.show(self.previous)));

@@ -1,4 +1,4 @@
-//! Hands changes to the watchers of their keys.
+//! Dispatches changes to the watchers of their keys.
 //!
 //! Watchers of the same keys form a group, and share each batch. So a further watcher costs the event loop
 //! one step for a batch, not one for each change.
@@ -21,11 +21,11 @@ pub(super) struct WatcherGroups(WatcherIndex<WatcherGroup>);
 struct WatcherGroup {
     watchers: Vec<Arc<Subscription>>,
     previous: bool,
-    /// The group's position in the result of [`WatcherGroups::pick`], while changes are handed out.
+    /// The group's position in the result of [`WatcherGroups::pick`], while changes are dispatched.
     position: Cell<Option<usize>>,
 }
 
-/// What it took to hand out changes.
+/// The amount of work in one dispatch.
 #[derive(Debug, Default)]
 pub(crate) struct DispatchCounts {
     /// How many watchers got something.
@@ -96,7 +96,7 @@ impl WatcherGroups {
             if next.is_empty() {
                 return all;
             }
-            // Changes that have waited are no longer in the processor's cache.
+            // Changes that have waited are no longer in the CPU cache.
             cache::load(next.iter().map(|change| change.command()), 1);
             for change in next.drain(..) {
                 self.0.each(change.key(), |group| {

@@ -1,4 +1,4 @@
-//! Finds the watchers of a key without asking each of them. A watcher may stand for a whole group.
+//! An index that finds the watchers of a key without a linear scan. An item may be a whole group of watchers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;

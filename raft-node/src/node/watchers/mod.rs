@@ -1,9 +1,8 @@
 //! What the event loop and the watchers of a node share: a queue of changes for each watcher, and an index of
 //! the keys that they watch.
 //!
-//! A watcher that takes its changes too slowly loses its queue, and reads on from the store's history. So it
-//! costs little memory, and never delays a write. Its watch ends only if the history has forgotten what it
-//! needs.
+//! A slow watcher's queue is discarded, and it continues from the store's history. So it costs little memory,
+//! and never delays a write. Its watch ends only if the changes that it needs were compacted.
 
 mod batch;
 mod groups;
@@ -26,15 +25,15 @@ use groups::WatcherGroups;
 pub(crate) use queue::ChangeBatches;
 pub(crate) use queue::{ChangeSource, Subscription, TARGET_BATCH_BYTES, WatchNotifier};
 
-/// All watchers of a node, and what they did so far.
+/// All watchers of a node, with their metrics.
 #[derive(Debug, Default)]
 pub(crate) struct Watchers {
-    /// The most at one time.
+    /// The maximum number of concurrent watchers.
     limit: usize,
     refused: AtomicU64,
     table: Mutex<WatcherTable>,
     open: AtomicUsize,
-    /// All changes up to this revision were handed out.
+    /// All changes up to this revision were dispatched.
     seen: AtomicU64,
     told: AtomicU64,
     too_slow: AtomicU64,
@@ -47,16 +46,16 @@ struct WatcherTable {
     ended: Option<RequestError>,
 }
 
-/// The numbers of a node's watchers.
+/// The metrics of a node's watchers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WatchMetrics {
-    /// Those that watch now.
+    /// The active watchers.
     pub(crate) open: u64,
     /// The revisions that watchers got.
     pub(crate) told: u64,
-    /// Those that were so slow that the history had forgotten what they needed.
+    /// The watchers that fell so far behind that their changes were compacted.
     pub(crate) too_slow: u64,
-    /// Those that were refused, because there were too many.
+    /// The watchers that were rejected because of the limit.
     pub(crate) refused: u64,
 }
 
@@ -103,7 +102,7 @@ impl Watchers {
         self.open.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Hands out changes: all those after the revision `seen`, up to `revision`.
+    /// Dispatches changes: all those after the revision `seen`, up to `revision`.
     pub(crate) fn dispatch<'a>(
         &self,
         changes: impl Iterator<Item = &'a Change>,
@@ -114,8 +113,8 @@ impl Watchers {
         counts
     }
 
-    /// Lets all watchers read the history, because the changes after the revision `seen` cannot be handed
-    /// out.
+    /// Lets all watchers read the history, because the changes after the revision `seen` cannot be
+    /// dispatched.
     pub(crate) fn send_to_history(&self, seen: LogIndex) {
         for subscription in self.table.lock().groups.watchers() {
             subscription.queue().switch_to_history(seen);
@@ -125,7 +124,7 @@ impl Watchers {
 
     /// A watcher has taken all changes up to this revision.
     pub(crate) fn reached(&self, subscription: &Subscription) -> LogIndex {
-        // Read this first: what was handed out before is in the queue by now.
+        // Read this first: what was dispatched before is in the queue by now.
         let seen = LogIndex(self.seen.load(Ordering::Acquire));
         let queue = subscription.queue();
         let is_current = queue.source == ChangeSource::Live && queue.is_empty();
@@ -147,7 +146,7 @@ impl Watchers {
         Some(all)
     }
 
-    /// Ends a watch whose changes the history has forgotten.
+    /// Ends a watch whose changes were compacted.
     pub(crate) fn end_compacted(&self, subscription: &Subscription, oldest: LogIndex) {
         let mut queue = subscription.queue();
         self.too_slow.fetch_add(u64::from(queue.was_current), Ordering::Relaxed);

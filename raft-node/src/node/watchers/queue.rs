@@ -14,8 +14,8 @@ use crate::node::access::Caller;
 
 /// About how many bytes of changes wait for a watcher before it has to read the history.
 const MAX_QUEUED_BYTES: usize = 512 << 10;
-/// About how many bytes a watcher gets at once, from the history or in a flood. Waking it is then a small
-/// part of the work, and its queue has room for what happens next.
+/// The approximate size of a batch, from the history or under heavy load. Waking the watcher is then a small
+/// part of the work, and its queue has capacity for the next changes.
 pub(crate) const TARGET_BATCH_BYTES: usize = MAX_QUEUED_BYTES / 3;
 
 /// Where a watcher gets its next changes from.
@@ -26,11 +26,11 @@ pub(crate) enum ChangeSource {
     History,
     /// From the history. It has asked.
     HistoryRequested,
-    /// The event loop hands out each change.
+    /// The event loop dispatches each change.
     Live,
 }
 
-/// Tells a task with many watchers which of them has news.
+/// Notifies a task with many watchers which of them has changes.
 #[derive(Debug)]
 pub(crate) struct WatchNotifier {
     pub(crate) sender: mpsc::UnboundedSender<i64>,
@@ -46,7 +46,7 @@ pub(crate) struct Subscription {
     /// Who watches.
     pub(crate) caller: Caller,
     queue: Mutex<WatchQueue>,
-    /// Wakes the watcher, unless it has a bell.
+    /// Wakes the watcher, unless it has a [`WatchNotifier`].
     pub(crate) notify: Notify,
     notifier: Option<WatchNotifier>,
 }
@@ -135,8 +135,8 @@ impl WatchQueue {
         self.is_empty() && self.source == ChangeSource::History
     }
 
-    /// Adds changes that are handed out. `batch` returns them, unless they are too large. Returns whether
-    /// the watcher has to be woken.
+    /// Adds changes that are dispatched. `batch` returns them, unless they are too large. Returns whether the
+    /// watcher has to be woken.
     pub(super) fn add<'a>(
         &mut self,
         selected: &SelectedChanges<'_>,
@@ -172,7 +172,7 @@ impl WatchQueue {
         (self.source, self.up_to) = (ChangeSource::History, self.taken);
     }
 
-    /// Reports that nothing is handed out any more. Everything up to `seen` was.
+    /// Reports that nothing is dispatched any more. Everything up to `seen` was.
     pub(super) fn switch_to_history(&mut self, seen: LogIndex) {
         if self.source == ChangeSource::Live {
             self.source = ChangeSource::History;
@@ -213,7 +213,7 @@ impl WatchQueue {
         Some(taken)
     }
 
-    /// Notes that the watcher has taken everything up to this revision.
+    /// Records that the watcher has taken everything up to this revision.
     fn has_given(&mut self, revision: LogIndex) {
         self.taken = revision;
         if self.is_empty() {
