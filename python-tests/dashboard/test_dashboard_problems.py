@@ -110,7 +110,7 @@ def test_a_learners_full_disk_is_shown(make_cluster: MakeCluster, open_dashboard
     dashboard.wait_text("#sentence", f"{leader.node_id} leads, 3 of 4 members are healthy")
     dashboard.wait_text("#health-note", "small has a full disk. 1 more may be lost.")
     assert dashboard.find("#health").get_attribute("data-level") == "degraded"
-    assert "Make room on this disk" in dashboard.text(f'.answer[data-node="{small.node_id}"]')
+    assert "Free up space on this disk" in dashboard.text(f'.answer[data-node="{small.node_id}"]')
 
 
 def test_the_page_of_a_node_that_is_partitioned_continues_with_another(

@@ -19,7 +19,7 @@ def test_a_member_whose_disk_was_rolled_back_catches_up_and_votes_again(cluster:
     gone_back.kill()
     gone_back.restore_disk_image()
     gone_back.start().wait_responding()
-    eventually(lambda: "disk went back in time" in gone_back.log_text(), "it says so")
+    eventually(lambda: "disk was rolled back" in gone_back.log_text(), "it says so")
     # For a moment, the leader still treats it as a voter.
     eventually(lambda: "the node may vote" in gone_back.log_text(), "it is admitted again", 20)
     eventually(lambda: leader.member_roles()[gone_back.node_id] == "voter", "it votes again", 20)

@@ -38,7 +38,7 @@ def test_the_last_copy_can_be_saved(make_cluster: MakeCluster, tmp_path: Path, p
     for node in old:
         reply = node.http.set_key("after", 1, timeout=10)
         assert reply.status in (503, 504)
-        assert b"make room" not in reply.body
+        assert b"free up space" not in reply.body
         node.data.mkdir()
     for node in old:
         done = raft_server("backup", "--output", tmp_path / "backup", "--endpoints", node.address)

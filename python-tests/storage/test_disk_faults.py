@@ -207,7 +207,7 @@ def test_a_full_disk_hands_over_and_comes_back(make_cluster: MakeCluster, timed:
         print(f"another leader acknowledged a write {took * 1000:.0f} ms after the full disk was told")
         if timed:
             assert took < 1.0
-        assert "Writes go on only if another node can lead" in leader.log_text()
+        assert "Writes continue only if another node can lead" in leader.log_text()
         leader.http.set_key("by the node with the full disk", 1).ok()
         # It keeps replicating: into the rest of its segment, then into the space of the reserve.
         other = cluster.others(leader)[0]
@@ -248,7 +248,7 @@ def test_where_all_disks_are_full_writes_are_refused_and_reads_continue(make_clu
         assert "retry-after" in reply.headers
         return str(reply.json()["detail"])
 
-    advised = re.compile(r"disk is full.*: make room on the disk of node_\d$")
+    advised = re.compile(r"disk is full.*: free up space on the disk of node_\d$")
     eventually(lambda: advised.search(detail(cluster.followers()[0])), "a follower says whose disk is full")
     eventually(lambda: "No space left" in detail(cluster.wait_for_leader()), "the leader says why")
     assert cluster[1].http.get_key("k").ok()["value"] == 1

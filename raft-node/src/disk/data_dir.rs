@@ -305,9 +305,9 @@ fn restrict_permissions(path: &Path) {
     let closed: Vec<io::Result<bool>> = directory.into_iter().chain(files).collect();
     let path = path.display();
     if let Some(error) = closed.iter().find_map(|closed| closed.as_ref().err()) {
-        tracing::warn!(%path, %error, "other users of this machine may be able to read the data");
+        tracing::warn!(%path, %error, "other users of this host may be able to read the data");
     } else if closed.iter().flatten().any(|closed| *closed) {
-        tracing::info!(%path, "other users of this machine can no longer read the data");
+        tracing::info!(%path, "other users of this host can no longer read the data");
     }
 }
 

@@ -111,7 +111,7 @@ impl DiskFailure {
     fn advice(&self) -> &'static str {
         match (self.disk_full, self.is_process_limit()) {
             (false, _) => "",
-            (true, false) => ". Make room on this disk: nothing acknowledged is lost",
+            (true, false) => ". Free up space on this disk: nothing acknowledged is lost",
             (true, true) => {
                 ". Raise the limit, with prlimit while the process runs: nothing acknowledged is lost"
             }
@@ -147,7 +147,7 @@ impl fmt::Display for Operation {
             Operation::Flush => "flush",
             Operation::Replace => "replace",
             Operation::Remove => "remove",
-            Operation::Work => "go on working on",
+            Operation::Work => "continue writing to",
         })
     }
 }

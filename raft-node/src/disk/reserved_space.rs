@@ -40,7 +40,11 @@ impl DataDir {
     pub(super) fn release_reserve(&self) -> bool {
         match fs::remove_file(self.file(RESERVE_FILE)) {
             Ok(()) => {
-                tracing::warn!(target: LOG_TARGET, dir = %self.path().display(), "the disk is full: deleted the reserve");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    dir = %self.path().display(),
+                    "the disk is full: deleted the reserve"
+                );
                 // Ignore errors: if the name comes back after a crash, the file is deleted again.
                 let _ = self.sync_directory();
                 true

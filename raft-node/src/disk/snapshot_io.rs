@@ -140,7 +140,7 @@ impl SnapshotIoWorker {
 
     fn panic_error(&mut self, op: &AsideOp) -> AsideError {
         self.open = None;
-        self.error(op, &io::Error::other("the thread broke down (a defect of the program)"))
+        self.error(op, &io::Error::other("the thread panicked (this is a bug)"))
     }
 }
 

@@ -285,7 +285,7 @@ fn a_replacement_waits_for_room() {
     match completions.recv_timeout(TIMEOUT) {
         Ok(Completion::Full(failure)) => {
             assert_eq!((failure.operation, failure.disk_full), (Operation::Replace, true));
-            assert!(failure.to_string().contains("Make room on this disk"), "{failure}");
+            assert!(failure.to_string().contains("Free up space on this disk"), "{failure}");
         }
         other => panic!("{other:?}"),
     }

@@ -319,7 +319,7 @@ impl LogWriter {
         DiskFailure {
             file: self.dir.path().display().to_string(),
             operation: Operation::Work,
-            error: "the disk thread broke down (a defect of the program)".to_owned(),
+            error: "the disk thread panicked (this is a bug)".to_owned(),
             disk_full: false,
         }
     }

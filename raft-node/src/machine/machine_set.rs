@@ -71,11 +71,11 @@ impl MachineSet {
         // Later parts of a log can begin with a command of any part.
         let is_conclusive = log.base.index == LogIndex::ZERO || log.level < Level::RIGHTS;
         match self.objects.iter().find(|object| object.is_founding) {
-            None if is_own => Err(
-                "the data directory belongs to a state machine of somebody's own, and this node would run \
-                 the key-value store: start the program that it belongs to, or choose another data directory"
-                    .to_owned(),
-            ),
+            None if is_own => {
+                Err("the data directory belongs to a custom state machine, and this node would run the \
+                 key-value store: start the program that it belongs to, or choose another data directory"
+                    .to_owned())
+            }
             Some(Object { name, .. }) if !is_own && is_conclusive => Err(format!(
                 "the data directory belongs to the key-value store, and this node would run the state \
                  machine {name}: add it as a shared object, or choose another data directory"

@@ -78,7 +78,8 @@ struct ActiveCall {
 
 impl ActiveCall {
     fn is_slow(&self) -> bool {
-        matches!(self.work, CallKind::Commands { count, .. } if self.begun.elapsed() > SLOW_COMMAND * count as u32)
+        let CallKind::Commands { count, .. } = self.work else { return false };
+        self.begun.elapsed() > SLOW_COMMAND * count as u32
     }
 }
 
@@ -165,11 +166,18 @@ fn check_object(object: &RunningObject, hung: &mut Option<(CallKind, Duration)>)
     let now = object.calls.hung();
     match (std::mem::replace(hung, now), now) {
         (None, Some((work, took))) => {
-            tracing::warn!(target: LOG_TARGET, "this node's {}. {HUNG_MACHINE_ADVICE}", describe(name, work, took))
+            tracing::warn!(
+                target: LOG_TARGET,
+                "this node's {}. {HUNG_MACHINE_ADVICE}",
+                describe(name, work, took)
+            )
         }
         (Some((_, took)), None) => {
             let took = took.as_millis();
-            tracing::warn!(target: LOG_TARGET, "the state machine {name} answers again, after more than {took} ms");
+            tracing::warn!(
+                target: LOG_TARGET,
+                "the state machine {name} answers again, after more than {took} ms"
+            );
         }
         _ => return false,
     }
@@ -184,9 +192,9 @@ pub(crate) fn describe(name: &str, work: CallKind, took: Duration) -> String {
 
 /// Advice for a state machine that hangs.
 pub(crate) const HUNG_MACHINE_ADVICE: &str = "\
-    Until it answers, its commands and queries wait. No acknowledged write is lost, and the node continues \
-    by itself. If the state machine does not answer, its code waits for something: a lock, another service, \
-    or this node. Correct it, and start the program again";
+    Until the call returns, its commands and queries wait. No acknowledged write is lost, and the node \
+    continues by itself. If it does not return, the state machine's code is blocked: by a lock, another \
+    service, or this node. Correct it, and start the program again";
 
 #[cfg(test)]
 mod tests {

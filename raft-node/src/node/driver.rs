@@ -490,7 +490,7 @@ impl Driver {
         match notice {
             Notice::RoleChanged { role: Role::Leader, term, .. } => tracing::info!(%term, "leads"),
             Notice::RoleChanged { role: Role::PreCandidate, term, .. } => {
-                tracing::debug!(%term, "asks whether an election would succeed");
+                tracing::debug!(%term, "starts a pre-vote");
             }
             Notice::RoleChanged { role, term, reason } => {
                 tracing::info!(%term, ?role, reason, "role changed")
@@ -508,9 +508,7 @@ impl Driver {
             }
             Notice::WentBack { peer } => {
                 let advice = explain::ROLLBACK_ADVICE;
-                tracing::error!(
-                    "this member's disk went back in time: {peer} knows of later writes. {advice}"
-                );
+                tracing::error!("this member's disk was rolled back: {peer} knows of later writes. {advice}");
             }
             Notice::LevelRaised { level } => {
                 self.states.set_level(*level);

@@ -27,16 +27,25 @@ pub(super) fn log_disk_notice(notice: &Notice) {
             );
         }
         Notice::DiskAnswers { waited } => {
-            tracing::warn!(target: LOG_TARGET, "this node's disk has answered after {waited:?}: the node works normally again");
+            tracing::warn!(
+                target: LOG_TARGET,
+                "this node's disk has answered after {waited:?}: the node works normally again"
+            );
         }
         Notice::DiskFull { reason } if is_gone(reason) => {
-            tracing::error!(target: LOG_TARGET, "this node would lose its data in a restart: {reason}. {}", explain::GONE_ADVICE);
+            tracing::error!(
+                target: LOG_TARGET,
+                "this node would lose its data in a restart: {reason}. {}",
+                explain::GONE_ADVICE
+            );
         }
         Notice::DiskFull { reason } => {
-            tracing::error!(target: LOG_TARGET, "this node's disk is full. Writes go on only if another node can lead. {reason}");
+            tracing::error!(target: LOG_TARGET, "this node's disk is full. Writes continue only if another \
+             node can lead. {reason}");
         }
         Notice::DiskHasRoom => {
-            tracing::warn!(target: LOG_TARGET, "this node's disk has room again: the node works normally again")
+            tracing::warn!(target: LOG_TARGET, "this node's disk has free space again: the node works \
+             normally again")
         }
         _ => {}
     }
@@ -49,7 +58,13 @@ pub(super) fn log_snapshot_notice(notice: &Notice) {
             tracing::info!(target: LOG_TARGET, %to, %index, bytes, "sends a snapshot, from this byte on");
         }
         Notice::ReceivingSnapshot { from, index, bytes } => {
-            tracing::info!(target: LOG_TARGET, %from, %index, bytes, "receives a snapshot, from this byte on");
+            tracing::info!(
+                target: LOG_TARGET,
+                %from,
+                %index,
+                bytes,
+                "receives a snapshot, from this byte on"
+            );
         }
         Notice::SnapshotInstalled { index } => {
             tracing::info!(target: LOG_TARGET, %index, "installed a snapshot from the leader");
@@ -66,7 +81,7 @@ pub(super) fn log_snapshot_notice(notice: &Notice) {
             tracing::warn!(target: LOG_TARGET,
                 %index,
                 reason,
-                "this node could not use a snapshot from the leader; the transfer is tried again"
+                "this node could not use a snapshot from the leader; the transfer is retried"
             );
         }
         Notice::SnapshotTaken { index, bytes } => {

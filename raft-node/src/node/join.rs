@@ -191,7 +191,7 @@ async fn refusal(client: &Client, wanted: &NewMember, error: &ClientError) -> St
     let namesake = members.and_then(|members| members.members.into_iter().find(is_namesake));
     let Some(Member { node_id, address, .. }) = namesake else { return error.to_string() };
     format!(
-        "{node_id} is a member already, at {address}. If that machine is gone for good, remove it with \
+        "{node_id} is a member already, at {address}. If that host is permanently lost, remove it with \
          raft-server client members remove {node_id}: this node joins then. Otherwise give this node a name \
          of its own"
     )

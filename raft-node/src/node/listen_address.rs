@@ -81,13 +81,13 @@ fn unreachable_reason(config: &Config, listens_on: SocketAddr) -> Option<String>
     let place = if is_loopback(host) {
         format!("this node listens on {host}")
     } else {
-        format!("{host} means {} on this machine (/etc/hosts)", listens_on.ip())
+        format!("{host} means {} on this host (/etc/hosts)", listens_on.ip())
     };
     // A node that joins has to say where others reach it.
     let advice = if config.join.is_empty() || config.advertise.is_some() {
-        "give this machine's IP address, or 0.0.0.0, with --host"
+        "give this host's IP address, or 0.0.0.0, with --host"
     } else {
-        "give this machine's IP address with --host, or use --host 0.0.0.0 --advertise HOST:PORT"
+        "give this host's IP address with --host, or use --host 0.0.0.0 --advertise HOST:PORT"
     };
     Some(format!("{place}, where {missed}: {advice}"))
 }
@@ -144,7 +144,7 @@ mod tests {
     fn a_name_that_leads_only_to_this_machine_is_noticed() {
         let said = |(config, listens_on): (Config, SocketAddr)| unreachable_reason(&config, listens_on);
         let reason = said(config(NAME, ELSEWHERE)).unwrap();
-        assert!(reason.starts_with("127.1 means 127.0.0.1 on this machine (/etc/hosts)"), "{reason}");
+        assert!(reason.starts_with("127.1 means 127.0.0.1 on this host (/etc/hosts)"), "{reason}");
         assert!(said(config("127.0.0.1", ELSEWHERE)).unwrap().starts_with("this node listens on 127.0.0.1"));
         let alone = |address: &str| {
             let (mut alone, listens_on) = config("127.0.0.1", ELSEWHERE);

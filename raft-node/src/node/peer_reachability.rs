@@ -62,26 +62,29 @@ pub(super) fn unreachable(
              remove {peer}."
         ),
         ConnectFailureKind::Refusal => {
-            format!("A server answers there: correct what it names, or the address of {peer} in --peers.")
+            format!(
+                "A server responds there: fix the problem that it reports, or the address of {peer} in \
+             --peers."
+            )
         }
         ConnectFailureKind::Tls => {
-            "A server answers there. Either no member uses TLS, or all of them do, with valid \
-            certificates of the same authority and clocks that are right."
+            "A server responds there. Either no member uses TLS, or all of them do, with valid certificates \
+            of the same authority and correct clocks."
                 .to_owned()
         }
         ConnectFailureKind::Network if never_joined(consensus, peer) => format!(
             "{peer} was added but has not been started yet: start it at {address} with --join, or remove it \
              with raft-server client members remove {peer}."
         ),
-        ConnectFailureKind::Name => format!(
-            "Check that the name in {address} is right, and that this machine's name servers know it and answer."
-        ),
+        ConnectFailureKind::Name => {
+            format!("Check that the name in {address} is right, and that DNS resolves it on this host.")
+        }
         ConnectFailureKind::Network if consensus.cluster_id().is_some() && !can_replace => format!(
             "Check that {peer} runs, and that no firewall is in between. If no majority is left because \
-             disks are gone for good, {RECOVER_ADVICE}."
+             disks are permanently lost, {RECOVER_ADVICE}."
         ),
         ConnectFailureKind::Network if consensus.cluster_id().is_some() => format!(
-            "Check that {peer} runs, and that no firewall is in between. If its machine is lost, replace it \
+            "Check that {peer} runs, and that no firewall is in between. If its host is lost, replace it \
              with raft-server client members replace {peer} NEW_NAME HOST:PORT."
         ),
         ConnectFailureKind::Network => format!(

@@ -6,8 +6,8 @@ use raft_core::types::{LogIndex, NodeId};
 use super::Reason;
 
 /// Advice for a cluster that has permanently lost its quorum.
-pub(super) const RECOVER_ADVICE: &str = "stop the nodes, and make a new cluster from the data that is left with \
-    raft-server recover: it says what may be lost";
+pub(super) const RECOVER_ADVICE: &str = "stop the nodes, and make a new cluster from the data that is left \
+    with raft-server recover: it says what may be lost";
 
 /// Whether a peer's log contains a configuration.
 fn has_a_log(consensus: &Consensus, peer: &NodeId) -> bool {
@@ -71,15 +71,15 @@ pub(super) fn majority(consensus: &Consensus) -> Option<Reason> {
             format!("{lost} lost {data}, and without {away} there is no majority"),
             format!(
                 "Start {away}: with a majority the cluster continues, and {lost} will get the data from it. \
-                 If too many data directories are gone for good, {RECOVER_ADVICE}."
+                 If too many data directories are permanently lost, {RECOVER_ADVICE}."
             ),
         )
     } else {
         (
             format!("{lost} lost {data}, and the other voters are no majority"),
             format!(
-                "Put their original data directories back if they still exist. If they are gone for good, \
-                 {RECOVER_ADVICE}."
+                "Put their original data directories back if they still exist. If they are permanently \
+                 lost, {RECOVER_ADVICE}."
             ),
         )
     };

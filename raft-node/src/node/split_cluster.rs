@@ -71,7 +71,7 @@ impl JoinState {
     pub(super) fn added_to(&self, mut found: Explanation, node_id: &NodeId) -> Explanation {
         let waiting = found.reasons.iter_mut().find(|reason| reason.code == "not_added");
         if let (Some(waiting), Some(why)) = (waiting, &*self.refusal.lock()) {
-            waiting.advice = format!("The cluster's last answer: {why}.");
+            waiting.advice = format!("The cluster's last response: {why}.");
         }
         if let Some(reason) = self.reason() {
             found.ok = false;
@@ -105,10 +105,16 @@ pub(super) async fn detect_split_cluster(node: Node, mut known: BTreeSet<NodeId>
         let before = std::mem::replace(&mut *node.shared.join_state.other.lock(), found.clone());
         match found {
             Some(reason) if before.as_ref() != Some(&reason) => {
-                tracing::warn!(target: LOG_TARGET, code = reason.code, "{}. {}", reason.detail, reason.advice);
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    code = reason.code,
+                    "{}. {}",
+                    reason.detail,
+                    reason.advice
+                );
             }
             None if before.is_some() => {
-                tracing::info!(target: LOG_TARGET, "the node is no longer apart from the others")
+                tracing::info!(target: LOG_TARGET, "the node is no longer in a separate cluster")
             }
             _ => {}
         }

@@ -351,7 +351,7 @@ fn describe_panic(panic: &(dyn std::any::Any + Send)) -> String {
     if let Some(FatalError(reason)) = panic.downcast_ref() {
         return reason.clone();
     }
-    format!("a defect: {}. Please report it; the data directory is as it was", threads::panic_text(panic))
+    format!("a bug: {}. Please report it; the data directory is unchanged", threads::panic_text(panic))
 }
 
 /// Returns a random number from the operating system, for a seed or an incarnation.
@@ -382,7 +382,7 @@ fn explain_bind(error: &std::io::Error, address: SocketAddr) -> String {
                 "the port is in use; stop what listens there (ss -ltnp 'sport = :{port}' shows it) or choose another"
             ))
         }
-        std::io::ErrorKind::AddrNotAvailable => "this machine does not have that address".to_owned(),
+        std::io::ErrorKind::AddrNotAvailable => "this host does not have that address".to_owned(),
         std::io::ErrorKind::PermissionDenied => {
             format!("not permitted; ports below 1024 need privileges, and {port} may be reserved")
         }

@@ -157,7 +157,7 @@ impl Node {
             return Err(RequestError::Invalid(reason.to_owned()));
         }
         let (text, hash) = create(&name).map_err(|error| RequestError::Failed {
-            reason: format!("the operating system gives no random numbers: {error}"),
+            reason: format!("cannot get random numbers from the operating system: {error}"),
         })?;
         let prefixes: Vec<Bytes> = prefixes.into_iter().map(Bytes::from).collect();
         let change = Change::Add { name: name.clone(), token: Token { role, prefixes, hash } };

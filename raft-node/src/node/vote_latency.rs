@@ -72,7 +72,7 @@ pub(super) fn explain(late: &BTreeMap<&NodeId, Duration>, timing: &Timing) -> Op
     let advice = format!(
         "If the network between the nodes is that slow, start all of them with --election-timeout-min {} \
          --election-timeout-max {} --heartbeat-interval {}. If it is not, look for a slow disk or an \
-         overloaded machine.",
+         overloaded host.",
         better.election_timeout_min.as_millis(),
         better.election_timeout_max.as_millis(),
         better.heartbeat_interval.as_millis()

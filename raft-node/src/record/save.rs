@@ -59,7 +59,10 @@ fn create(directory: &Path, cause: SaveReason) -> Result<(File, PathBuf), Record
     let saved = saved(directory, prefix);
     for (_, path) in saved.iter().rev().skip(MAX_SAVED_RECORDINGS - 1) {
         if fs::remove_file(path).is_ok() {
-            tracing::info!(file = %path.display(), "removed an old recording: the last {MAX_SAVED_RECORDINGS} are kept");
+            tracing::info!(
+                file = %path.display(),
+                "removed an old recording: the last {MAX_SAVED_RECORDINGS} are kept"
+            );
         }
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();

@@ -15,7 +15,7 @@ pub enum AccessMode {
     #[default]
     Required,
     /// The node checks the tokens that it gets, and accepts callers without one. This is for the time in
-    /// which a cluster with clients begins to use tokens, during a rolling restart.
+    /// which a cluster with clients begins to use tokens, one node at a time.
     Optional,
 }
 

@@ -145,7 +145,7 @@ pub enum ConfigError {
     JoinAndPeers,
     /// The others cannot reach the address on which the node listens, so they need to know another.
     #[error(
-        "members on other machines cannot reach this node at {host}: give the address at which they can with \
+        "members on other hosts cannot reach this node at {host}: give the address at which they can with \
          --host, or with --advertise HOST:PORT"
     )]
     NoAddressToJoinAt {
@@ -179,8 +179,9 @@ pub enum ConfigError {
     },
     /// The address can be reached from other hosts without protection.
     #[error(
-        "{host} opens this node to other machines. To protect it, give --tls-mode required with certificates \
-         or --token-file; the mode optional is not enough. To let everybody in, give --insecure"
+        "{host} opens this node to other machines. To protect it, give --tls-mode required with \
+         certificates or --token-file; the mode optional is not enough. To allow unauthenticated access, \
+         give --insecure"
     )]
     Exposed {
         /// The address.

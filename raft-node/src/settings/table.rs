@@ -161,77 +161,77 @@ pub const SETTINGS: &[Setting] = &[
          --election-timeout-min [default: 50]",
     ),
     path("tls-ca", "FILE", |config, path| config.tls.ca = path).for_a_node(
-        "The certificate of the authority that has signed those of members and clients",
+        "The certificate of the certificate authority (CA) that has signed those of members and clients",
     ),
     path("tls-cert", "FILE", set_certificate).for_a_node(
         "This node's certificate; raft-server certs makes one",
     ),
     path("tls-key", "FILE", |config, path| config.tls.key = path).for_a_node(
-        "The key of the certificate",
+        "The private key of the certificate",
     ),
     text("tls-mode", "MODE", |config, text| parse_into(&mut config.tls.mode, text)).for_a_node(
-        "off, required, or optional: use TLS with all who can [default: required with --tls-cert, \
-         otherwise off]",
+        "off, required, or optional: use TLS with peers and clients that support it [default: required with \
+         --tls-cert, otherwise off]",
     ),
     flag("tls-client-auth", |config, on| config.tls.client_auth = on).for_a_node(
-        "Refuse clients without a certificate",
+        "Require a client certificate (mutual TLS)",
     ),
     path("token-file", "FILE", |config, path| config.access.token_file = Some(path)).for_a_node(
-        "A file with the access token that may do everything, the same on every node: clients then need \
-         this token or one that was made with it",
+        "A file with the root token, the same on every node: clients then need this token or one that was \
+         created with it",
     ),
     text("token-mode", "MODE", |config, text| parse_into(&mut config.access.mode, text)).for_a_node(
-        "required, or optional: also let in clients without a token [default: required with --token-file]",
+        "required, or optional: also accept clients without a token [default: required with --token-file]",
     ),
     text("allow-origin", "ORIGIN,…", |config, text| parse_into(&mut config.allow_origin, text)).everywhere(
-        "Web pages of other servers that may use the node, such as http://localhost:5173; * allows all \
+        "The origins of web pages that may use the node (CORS), such as http://localhost:5173; * allows all \
          pages, so that every page that a user opens can read and change the store [default: none]",
     ),
     flag("insecure", |config, on| config.insecure = on).for_a_node(
-        "Allow a --host that other machines can reach, although everybody there can use the node",
+        "Allow a --host that other hosts can reach, without TLS or authentication",
     ),
     number("max-value-bytes", |config| &mut config.max_value_bytes).everywhere(
         "The largest value that is accepted, in bytes, at most 8388608 [default: 1048576]",
     ),
     number("max-connections", |config| &mut config.limits.connections).everywhere(
-        "The most open connections; fewer if the limit on open files is lower [default: 16384]",
+        "The maximum number of open connections; fewer if the limit on open files is lower [default: 16384]",
     ),
     number("max-requests", |config| &mut config.limits.requests).everywhere(
-        "The most requests that wait for an answer at one time, at most 32768 [default: 32768]",
+        "The maximum number of in-flight requests, at most 32768 [default: 32768]",
     ),
     number("max-buffer-mib", |config| &mut config.limits.buffer_mib).everywhere(
-        "Memory for the large requests under way, in MiB, at least 16; large answers and reads have as \
-         much each [default: 256]",
+        "Memory for large in-flight requests, in MiB, at least 16; large responses and reads each have the \
+         same amount [default: 256]",
     ),
     number("max-head-bytes", |config| &mut config.limits.head_bytes).everywhere(
         "The largest request line and headers together, in bytes, from 4096 to 262144 [default: 32768]",
     ),
     time("head-timeout", |config| &mut config.limits.head_timeout).everywhere(
-        "The time for the request line and headers to arrive, in milliseconds, at most 3600000 \
-         [default: 5000]",
+        "The timeout for receiving the request line and headers, in milliseconds, at most 3600000 [default: \
+         5000]",
     ),
     time("body-timeout", |config| &mut config.limits.body_timeout).everywhere(
-        "The time for the body of a request to arrive, in milliseconds, at most 3600000 [default: 60000]",
+        "The timeout for receiving the body of a request, in milliseconds, at most 3600000 [default: 60000]",
     ),
     number("max-watchers", |config| &mut config.limits.watchers).everywhere(
-        "The most watchers [default: 10000]",
+        "The maximum number of watchers [default: 10000]",
     ),
     number("max-keys", |config| &mut config.limits.keys).everywhere(
-        "The most keys in the store; the same on every node; 0 sets no limit [default: 0]",
+        "The maximum number of keys in the store; the same on every node; 0 sets no limit [default: 0]",
     ),
     number("max-store-mib", |config| &mut config.limits.store_mib).everywhere(
-        "The largest size of all keys and values, in MiB; the same on every node; 0 sets no limit \
-         [default: 0]",
+        "The maximum size of all keys and values, in MiB; the same on every node; 0 sets no limit [default: \
+         0]",
     ),
     time("request-timeout", |config| &mut config.request_timeout).everywhere(
-        "The time limit of requests that do not set one, in milliseconds, at most 3600000 [default: 5000]",
+        "The timeout of requests that do not set one, in milliseconds, at most 3600000 [default: 5000]",
     ),
     number("io-threads", |config| &mut config.io_threads).everywhere(
         "Threads for sockets, 0 to 256; with 0 they share the node's thread [default: 0]",
     ),
     number("record-mib", |config| &mut config.record_mib).everywhere(
-        "The size of the recording of what the node does, in MiB, at most 65536; it contains keys and \
-         values; 0 records nothing [default: 64]",
+        "The size of the flight recorder's recording, in MiB, at most 65536; it contains keys and values; 0 \
+         records nothing [default: 64]",
     ),
     number("history-mib", |config| &mut config.history_mib).everywhere(
         "Memory for the latest changes, which watches and reads of earlier revisions need, in MiB, at \
@@ -250,7 +250,7 @@ pub const SETTINGS: &[Setting] = &[
         "The format of log lines on stderr: text or json [default: text]",
     ),
     time("log-slow", |config| &mut config.log_slow).everywhere(
-        "Log requests, writes and disk syncs that take at least so many milliseconds; 0 logs none \
+        "Log requests, writes and disk syncs that take at least this many milliseconds; 0 logs none \
          [default: 1000]",
     ),
     row(CONFIG, Some("FILE"), Kind::Program).everywhere(

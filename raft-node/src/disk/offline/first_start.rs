@@ -39,8 +39,8 @@ pub(crate) fn check_first_start(
     }
     Err(format!(
         "{path} was restored from a backup: it is a cluster of its own, without {}. Restore a backup on one \
-         machine only, start {node_id} there with --peers {node_id}={address}, then start each other node \
-         with an empty data directory and --join {address}",
+         host only, start {node_id} there with --peers {node_id}={address}, then start each other node with \
+         an empty data directory and --join {address}",
         others.join(" and ")
     ))
 }

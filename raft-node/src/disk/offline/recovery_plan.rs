@@ -382,7 +382,7 @@ pub(super) fn random() -> Result<u64, OfflineError> {
     getrandom::u64().map_err(|error| {
         let source = std::io::Error::other(error.to_string());
         OfflineError::System {
-            what: "draw a number from",
+            what: "read a random number from",
             path: "/dev/random".into(),
             source,
             then: NOTHING_CHANGED,

@@ -154,7 +154,7 @@ fn refuse_compressed(backup: &Path, head: &[u8]) -> Result<(), OfflineError> {
 fn unusable(backup: &Path, error: CopyError) -> OfflineError {
     let (cause, advice) = match &error {
         CopyError::Unusable(error @ SnapshotError::CutShort { .. }) => {
-            (error.cause(), "It is not all there: copy the backup again, or use another one")
+            (error.cause(), "It is truncated: copy the backup again, or use another one")
         }
         CopyError::Unusable(error @ SnapshotError::Damaged { .. }) => {
             (error.cause(), "Copy the backup again, or use another one")

@@ -67,7 +67,11 @@ impl RecordingStore {
             Ok(()) => self.buffer.record_success(),
             Err(error) => {
                 if self.buffer.pause() {
-                    tracing::warn!(target: LOG_TARGET, %error, "cannot write the recording: it has a gap until that works again");
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        %error,
+                        "cannot write the recording: it has a gap until that works again"
+                    );
                 }
             }
         }

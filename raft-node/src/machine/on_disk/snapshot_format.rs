@@ -167,7 +167,7 @@ impl DirectoryUnpacker {
                 self.folders.iter().try_for_each(|folder| File::open(folder)?.sync_all())?;
                 self.is_complete = true;
             }
-            _ => return Err(io::Error::other("a piece is of no kind that can stand there")),
+            _ => return Err(io::Error::other("a piece has an unexpected type")),
         }
         Ok(())
     }

@@ -140,7 +140,7 @@ impl Authenticator {
                 ))
             }
             None if self.tokens.read().is_required() => Err(format!(
-                "{to} cannot recognize members: the cluster requires tokens, so start {to} with the \
+                "{to} cannot authenticate members: the cluster requires tokens, so start {to} with the \
                  --token-file of the others, or all nodes with certificates"
             )),
             None => Ok(()),

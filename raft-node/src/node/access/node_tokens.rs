@@ -48,12 +48,15 @@ impl NodeTokens {
         let mut secrets = Vec::new();
         for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !meant(line).is_empty()) {
             let token: Token = line.parse().map_err(|_| {
-                unusable(format!("has no token in line {number}, but something with blanks or other letters"))
+                unusable(format!(
+                    "has no token in line {number}, but something with whitespace or non-ASCII \
+                 characters"
+                ))
             })?;
             if token.text().len() < MIN_TOKEN_LEN {
                 return Err(unusable(format!(
-                    "has a token of less than {MIN_TOKEN_LEN} characters in line {number}, which can be guessed: \
-                     openssl rand -hex 32 makes a good one"
+                    "has a token of less than {MIN_TOKEN_LEN} characters in line {number}, which can be \
+                     guessed: openssl rand -hex 32 makes a good one"
                 )));
             }
             // Whoever has a token of the file may do everything.

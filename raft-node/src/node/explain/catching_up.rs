@@ -6,7 +6,7 @@ use raft_core::types::NodeId;
 
 use super::Reason;
 
-const ADVICE: &str = "You need to do nothing: it gets the data by itself. Stop no other member until then.";
+const ADVICE: &str = "No action is needed: it gets the data by itself. Stop no other member until then.";
 
 /// Names the members that will get a vote once they have the data. The leader also names those that need a
 /// snapshot. Leaves out those that get no data, according to the `known` reasons.

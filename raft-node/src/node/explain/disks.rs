@@ -8,9 +8,9 @@ use crate::disk::is_gone;
 
 /// Advice for a node whose disk hangs.
 pub(in crate::node) const HUNG_ADVICE: &str = "\
-    No acknowledged write is lost, and the node recovers by itself once the disk answers. If the \
-    disk does not answer, look for the cause (the kernel's log, a full or throttled volume, a \
-    storage network that is down), or stop this machine: the others continue without it";
+    No acknowledged write is lost, and the node recovers by itself once the disk answers. If the disk does \
+    not answer, look for the cause (the kernel's log, a full or throttled volume, a storage network that is \
+    down), or stop this host: the others continue without it";
 
 /// Advice for a node whose log is no longer at its path.
 pub(in crate::node) const GONE_ADVICE: &str = "\
@@ -41,9 +41,9 @@ pub(super) fn hung_disk(node_id: &NodeId, health: &DiskHealth, now: Time) -> Opt
 
 pub(super) fn full_disk(node_id: &NodeId, health: &DiskHealth) -> Option<Reason> {
     let reason = health.full.as_ref()?;
-    let detail = format!("This node's disk is full. Writes go on only if another node can lead. {reason}");
-    let advice = "Make room on this disk, or raise the quota or limit that was reached. The node notices \
-        this within a second.";
+    let detail = format!("This node's disk is full. Writes continue only if another node can lead. {reason}");
+    let advice = "Free up space on this disk, or raise the quota or limit that was reached. The node \
+        detects this within a second.";
     Some(Reason::about(node_id, "disk_full", detail, advice))
 }
 
@@ -56,7 +56,7 @@ pub(in crate::node) fn disk_full_advice(replica: &Replica) -> String {
     let consensus = replica.consensus();
     match (consensus.leader(), &replica.disk_health().full) {
         (Some(leader), Some(reason)) if leader == consensus.id() => reason.clone(),
-        (Some(leader), _) => format!("make room on the disk of {leader}"),
-        (None, _) => "make room on its disk".to_owned(),
+        (Some(leader), _) => format!("free up space on the disk of {leader}"),
+        (None, _) => "free up space on its disk".to_owned(),
     }
 }

@@ -15,14 +15,12 @@ pub(in crate::node) const WIPED_ADVICE: &str = "\
 
 /// Advice for a member whose disk was rolled back.
 pub(in crate::node) const ROLLBACK_ADVICE: &str = "\
-    The member has forgotten votes and entries that the others count on. This happens if its machine \
-    is restored from an image, or its data directory from a copy. While a majority of the voters \
-    runs without it, you need to do nothing: it catches up and votes again. If the disks of a \
-    majority went back, acknowledged writes may be lost: raft-server recover makes a new cluster \
-    from the latest data that is left";
+    The member has lost votes and entries that the others rely on. This happens if its host is restored \
+    from an image, or its data directory from a copy. While a quorum runs without it, no action is needed: \
+    it catches up and votes again. If the disks of a majority were rolled back, acknowledged writes may be \
+    lost: raft-server recover makes a new cluster from the latest data that is left";
 
-const ADMISSION_ADVICE: &str =
-    "While a majority of the voters runs, you need to do nothing: the leader admits it.";
+const ADMISSION_ADVICE: &str = "While a quorum runs, no action is needed: the leader admits it.";
 
 pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
     let consensus = replica.consensus();
@@ -35,7 +33,7 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
                 "This node's data directory is new, and {peer} belongs to a cluster that has this node as a \
                  member"
             );
-            let gone = "If that cluster is gone for good, start this node again.";
+            let gone = "If that cluster is permanently lost, start this node again.";
             ("not_admitted", detail, format!("{}. {gone}", wiped_advice(admission)))
         }
         (_, Some(Suspension::AddedAgain)) => {
@@ -43,21 +41,19 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
             ("not_admitted", detail.to_owned(), ADMISSION_ADVICE.to_owned())
         }
         (Standing::Suspended { peer }, _) => {
-            let detail = format!(
-                "This member came back with an earlier state of its disk: {peer} knows of later writes"
-            );
+            let detail = format!("This member's disk was rolled back: {peer} knows of later writes");
             ("went_back", detail, format!("{ROLLBACK_ADVICE}."))
         }
         (_, Some(Suspension::WentBack)) => {
-            let detail =
-                "This member came back with an earlier state of its disk, and waits to be admitted again";
+            let detail = "This member's disk was rolled back, and the member waits to be admitted again";
             ("went_back", detail.to_owned(), format!("{ROLLBACK_ADVICE}."))
         }
         // `waiting` explains this.
         (Standing::Waiting { .. }, None) if consensus.is_waiting_to_be_added() => return None,
         (Standing::Waiting { .. }, None) if needed == 0 => {
-            let detail = "This node is about to found a cluster, unless it hears of one that it belongs to";
-            ("not_admitted", detail.to_owned(), "You need to do nothing.".to_owned())
+            let detail = "This node is about to bootstrap a cluster, unless it hears of one that it \
+                belongs to";
+            ("not_admitted", detail.to_owned(), "No action is needed.".to_owned())
         }
         (Standing::Waiting { witnesses }, None) if witnesses.len() >= needed => {
             let detail = "This node's data directory is new, and the node waits to be admitted";
@@ -71,8 +67,8 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
                 needed - witnesses.len(),
                 missing.join(", ")
             );
-            let advice = "Start the missing members: a new cluster forms once its members have met. From \
-                then on, a majority is enough.";
+            let advice = "Start the missing members: a new cluster forms once all its members have \
+                connected. From then on, a quorum is enough.";
             ("not_admitted", detail, advice.to_owned())
         }
         (Standing::Wiped { peer, known }, None) => {
@@ -100,7 +96,7 @@ fn wiped_advice(admission: &Admission) -> String {
 pub(super) fn went_back(consensus: &Consensus, peer: &NodeId) -> Option<Reason> {
     consensus.is_gone_back(peer).then(|| {
         let detail =
-            format!("The disk of {peer} went back in time: it lacks writes that {peer} had acknowledged");
+            format!("The disk of {peer} was rolled back: it lacks writes that {peer} had acknowledged");
         Reason::about(peer, "peer_went_back", detail, format!("{ROLLBACK_ADVICE}."))
     })
 }

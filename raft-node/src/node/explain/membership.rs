@@ -12,7 +12,7 @@ use crate::settings::config::Config;
 pub(super) fn waiting(config: &Config, consensus: &Consensus) -> Option<Reason> {
     consensus.is_waiting_to_be_added().then(|| {
         let detail = format!(
-            "This node waits until the cluster at {} adds it, and repeats its request by itself",
+            "This node waits until the cluster at {} adds it, and retries automatically",
             config.join.join(", ")
         );
         let advice = "Check that one of these addresses belongs to a member, and that the cluster has a \

@@ -19,7 +19,7 @@ pub(super) fn mixed_levels(consensus: &Consensus) -> Option<Reason> {
             list_of(&older)
         ),
         node_id: None,
-        advice: "Install this node's release on all members: from then on, its new functions work."
+        advice: "Install this node's release on all members: its new features then become available."
             .to_owned(),
     })
 }

@@ -35,13 +35,12 @@ pub(super) fn unwelcome(
              node to that cluster, start it with --join {address}."
         ),
         Refusal::Here { .. } => format!(
-            "While a majority of the voters runs without {peer}, you need to do nothing: {peer} gets its \
-             data from them."
+            "While a quorum runs without {peer}, no action is needed: {peer} gets its data from them."
         ),
         Refusal::There(Unwelcome::OtherIncarnation { .. }) => match consensus.admission().standing() {
             // `standing` explains this, with advice.
             Standing::Wiped { .. } => return None,
-            _ => format!("You need to do nothing: {peer} learns of this data directory from the leader."),
+            _ => format!("No action is needed: {peer} learns of this data directory from the leader."),
         },
         Refusal::There(Unwelcome::OtherCluster { .. }) => format!(
             "If a cluster was recovered or restored, one of the two nodes may still have the data of the old \
@@ -58,15 +57,15 @@ pub(super) fn unwelcome(
 
 pub(super) fn refused(peer: &NodeId, refusal: &VoteRefusal) -> Reason {
     let advice = match refusal {
-        VoteRefusal::OldTerm => "You need to do nothing: this node catches up with the term by itself.",
+        VoteRefusal::OldTerm => "No action is needed: this node catches up with the term by itself.",
         VoteRefusal::LeaderAlive { .. } => {
             "This node does not hear a leader that others hear: check the connection from the leader to this node."
         }
         VoteRefusal::VotedFor { .. } => {
-            "You need to do nothing: the vote was split, and another election follows."
+            "No action is needed: the vote was split, and another election follows."
         }
         VoteRefusal::LogBehind { .. } => {
-            "You need to do nothing: the node with the longer log stands for election by itself."
+            "No action is needed: the node with the longer log will start an election."
         }
         VoteRefusal::CannotStore | VoteRefusal::NotAdmitted => "GET /api/why of that node says what to do.",
     };

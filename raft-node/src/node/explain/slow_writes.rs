@@ -18,14 +18,14 @@ pub(super) fn writes(view: NodeView<'_>) -> Option<Reason> {
             "This node's disk is slow: a sync of the log takes {} ms, and each write waits for one",
             took.as_millis()
         );
-        let advice = "Look for what else uses the disk: a backup, another database, a neighbour on the same \
-            host. Disks with a limit on their speed behave like this once it is reached.";
+        let advice = "Look for what else uses the disk: a backup, another database, another tenant on the \
+            same host. Throttled volumes behave like this at their IOPS or throughput limit.";
         return Some(Reason::about(node_id, "disk_slow", detail, advice));
     }
     let took = figures.last_commits.usual().filter(|took| *took >= SLOW_WRITE)?;
     let detail = format!("This node's clients wait {} ms for a write", took.as_millis());
-    let advice = "A write waits for the disks of a majority and the network between them. Ask the other \
-        members for why, too: a slow disk is named there. If there is none, the nodes get more than they \
-        can do, or are far apart.";
+    let advice = "A write waits for the disks of a quorum and the network between them. Run why on the \
+        other members too: each reports its own slow disk. If there is none, the nodes are overloaded, or \
+        the network latency is high.";
     Some(Reason::about(node_id, "writes_slow", detail, advice))
 }

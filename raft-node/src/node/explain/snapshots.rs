@@ -7,8 +7,8 @@ use super::Reason;
 
 /// Advice for a node that cannot write snapshots.
 pub(in crate::node) const SNAPSHOT_ADVICE: &str = "\
-    The node continues, and its log grows until a snapshot succeeds; it tries again by itself. If \
-    the disk is the cause, make room on it, or look for its errors in the kernel's log";
+    The node continues, and its log grows until a snapshot succeeds; it retries automatically. If the disk \
+    is the cause, free up space on it, or look for its errors in the kernel's log";
 
 pub(super) fn no_snapshot(node_id: &NodeId, replica: &Replica) -> Option<Reason> {
     let problem = replica.snapshots().problem?;

@@ -22,8 +22,8 @@ pub(super) fn store_waits(NodeView { config, replica, .. }: NodeView<'_>) -> Opt
         last.address.name(),
         last.applied
     );
-    let advice = "The node keeps all later entries in memory, and has no room for more. Send fewer commands \
-        to the object, or make it faster.";
+    let advice = "The node keeps all later entries in memory, and has reached the limit for that. Send \
+        fewer commands to the object, or make it faster.";
     Some(Reason::about(&config.node_id, "store_waits", detail, advice))
 }
 
@@ -35,7 +35,7 @@ pub(super) fn unused(NodeView { replica, states, objects, .. }: NodeView<'_>) ->
             |peer: &&NodeId| states.of(peer).end.is_some_and(|end| end.objects.version_of(name).is_none());
         let peer = others(replica.consensus()).find(lacks)?;
         let detail = format!("The cluster does not run the object {name} yet, because {peer} lacks it");
-        let advice = format!("Restart the members one by one with {name}: from then on, it takes commands.");
+        let advice = format!("Do a rolling restart of the members with {name}: it then accepts commands.");
         Some(Reason::about(peer, "object_unused", detail, advice))
     };
     objects.iter().filter(|object| object.current() == 0).filter_map(reason).collect()

@@ -229,7 +229,7 @@ impl PeerDialer {
                 // The peer sends nothing on this connection, so a read returns only when it ends.
                 read = reader.read(&mut unexpected) => match read {
                     Ok(0) => return ("the peer closed the connection".to_owned(), true),
-                    Ok(_) => return ("the peer spoke out of turn".to_owned(), false),
+                    Ok(_) => return ("the peer sent unexpected data".to_owned(), false),
                     Err(error) => return (describe(&error), is_closed_by_peer(&error)),
                 },
             };
