@@ -372,7 +372,7 @@ fn a_segment_that_is_deleted_while_the_disk_is_full_is_missed() {
     let directory = temporary();
     let dir = open(directory.path());
     fs::write(dir.file("log-1"), [0; 8]).unwrap();
-    let mut files = super::open_files::Files::default();
+    let mut files = super::open_files::OpenFiles::default();
     files.apply(&dir, &DiskOp::Write { file: "log-1".into(), offset: 0, data: Bytes::from("x") }).unwrap();
     files.flush(&dir).unwrap();
     files.close_unused();

@@ -11,8 +11,8 @@ mod authorization;
 mod node_tokens;
 
 pub(crate) use authenticator::{Authentication, Authenticator};
+pub(crate) use authorization::{Caller, TokenOwner, name_of};
 pub(crate) use node_tokens::NodeTokens;
-pub(crate) use permissions::{Caller, TokenOwner, name_of};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
