@@ -16,7 +16,7 @@ use crate::node::{
     ClientId, Consistency, Deleted, Item, Key, ListRequest, Node, ReadOptions, Sequence, SessionStep, Value,
     WatchRequest, Watcher, WriteOptions, Written, within,
 };
-use crate::server::endpoints::local::Local;
+use crate::server::endpoints::in_process::InProcessRequest;
 
 /// The longest time limit. Longer ones are reduced to it, so that clocks can represent the deadline.
 pub(crate) const LONGEST: Duration = Duration::from_secs(24 * 3600);
@@ -125,7 +125,7 @@ impl LocalClient {
     /// Handles a request of the HTTP API.
     pub(crate) async fn request(&self, request: Request<'_>, options: Options) -> Result<String, Failure> {
         let node = &self.node;
-        let local = Local::new(request)?;
+        let local = InProcessRequest::new(request)?;
         let answer = if local.is_numbered() {
             let attempt = |write: WriteOptions| {
                 local.answer(node, Consistency::default(), write.timeout, write.session)

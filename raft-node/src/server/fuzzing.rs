@@ -17,10 +17,10 @@ use raft_core::types::{Incarnation, NodeId};
 use crate::api::protocol::percent::{self, Plus};
 use crate::api::value::{self, BytesAs};
 use crate::node::transport;
-use crate::server::endpoints::router::{self, Found};
-use crate::server::endpoints::{accept, rpc};
+use crate::server::endpoints::router::{self, RouteMatch};
+use crate::server::endpoints::{accept_peer, raft_rpc};
+use crate::server::http::cors::OriginPolicy;
 use crate::server::http::input::{self, Media};
-use crate::server::http::origins::Origins;
 use crate::server::http::problem::Problem;
 use crate::server::http::query::{Param, Query};
 use crate::settings::config::Config;
@@ -72,7 +72,7 @@ pub fn next_message(received: &mut BytesMut) -> Result<Option<Message>, String> 
 /// # Errors
 /// 400 and 403.
 pub fn handshake(headers: &HeaderMap, config: &Config) -> Result<(NodeId, Incarnation), Refusal> {
-    Ok(accept::check(headers, config)?)
+    Ok(accept_peer::check(headers, config)?)
 }
 
 /// Reads the body of `POST /api/set`.
@@ -113,7 +113,7 @@ pub fn raw_body(body: &Bytes, json: bool, max_value: usize) -> Result<Value, Ref
 /// # Errors
 /// 400.
 pub fn vote_body(body: &Bytes) -> Result<(NodeId, RequestVote), Refusal> {
-    Ok(rpc::parse_vote(body)?)
+    Ok(raft_rpc::parse_vote(body)?)
 }
 
 /// Reads the body of `POST /api/append_entries`.
@@ -121,7 +121,7 @@ pub fn vote_body(body: &Bytes) -> Result<(NodeId, RequestVote), Refusal> {
 /// # Errors
 /// 400 and 413.
 pub fn append_body(body: &Bytes, max_value: usize) -> Result<(NodeId, AppendEntries), Refusal> {
-    Ok(rpc::parse_append(body, max_value)?)
+    Ok(raft_rpc::parse_append(body, max_value)?)
 }
 
 /// Decodes a part of a path or query.
@@ -195,7 +195,7 @@ pub struct Head {
     pub name: Result<(), Refusal>,
     /// The query.
     pub query: Result<Asked, Refusal>,
-    /// The headers that prevent a repeated write from being applied twice.
+    /// The headers that prevent a retried write from being applied twice.
     pub session: Result<Option<SessionStep>, Refusal>,
     /// Whether the body is JSON. Otherwise it is bytes.
     pub is_json: Result<bool, Refusal>,
@@ -204,12 +204,12 @@ pub struct Head {
 /// Parses the headers of a request as the server does.
 #[must_use]
 pub fn head(request: Request<()>, config: &Config) -> Head {
-    let origins = Origins::of_node(config);
+    let origins = OriginPolicy::of_node(config);
     let (parts, ()) = request.into_parts();
     Head {
         is_preflight: origins.preflight(&parts, |method| router::pages(method, parts.uri.path())).is_some(),
         route: route(&parts.method, parts.uri.path()).map_err(Refusal::from),
-        name: origins.check_name(&parts).map_err(Refusal::from),
+        name: origins.check_request_host(&parts).map_err(Refusal::from),
         query: query(parts.uri.query()),
         session: input::session_step(&parts.headers).map_err(Refusal::from),
         is_json: input::media(&parts.headers, [Media::Json.name(), Media::OctetStream.name()].into_iter())
@@ -219,7 +219,7 @@ pub fn head(request: Request<()>, config: &Config) -> Head {
 }
 
 fn route(method: &Method, path: &str) -> Result<(usize, Option<Key>), Problem> {
-    let Found { route, named: key } = router::find(method, path)?;
+    let RouteMatch { route, named: key } = router::find(method, path)?;
     // Handlers cut the path in the same way.
     let key = &path[path.len() - key.len()..];
     if key.is_empty() {

@@ -1,4 +1,4 @@
-//! Stands for the module `etcd` in a build without that feature.
+//! Replaces the module `etcd` in a build without that feature.
 
 use std::sync::Arc;
 
@@ -6,19 +6,19 @@ use hyper::http::request::Parts;
 
 use crate::node::Node;
 use crate::server::http::body::RequestBody;
-use crate::server::http::budget::Budgets;
-use crate::server::http::deadlines::Activity;
+use crate::server::http::cors::{CorsAccess, OriginPolicy};
 use crate::server::http::handler::Http2;
-use crate::server::http::origins::{Origins, Pages};
+use crate::server::http::memory_budget::MemoryBudgets;
 use crate::server::http::problem::{Code, Problem};
-use crate::server::http::reply::Response;
-use crate::server::http::tally::Tally;
+use crate::server::http::response::Response;
+use crate::server::http::route_metrics::RouteMetrics;
+use crate::server::http::timeouts::ConnectionState;
 
-/// Tells etcd's clients why they get no answers.
+/// Tells etcd's clients why they get no responses.
 pub(crate) struct Etcd;
 
 impl Etcd {
-    pub(crate) fn new(_: &Node, _: &Arc<Origins>, _: &Budgets) -> Etcd {
+    pub(crate) fn new(_: &Node, _: &Arc<OriginPolicy>, _: &MemoryBudgets) -> Etcd {
         Etcd
     }
 
@@ -30,11 +30,11 @@ impl Etcd {
         false
     }
 
-    pub(crate) fn pages(_: &str) -> Option<Pages> {
+    pub(crate) fn pages(_: &str) -> Option<CorsAccess> {
         None
     }
 
-    pub(crate) async fn answer(&self, _: &Parts, _: &mut RequestBody, _: &Activity) -> Response {
+    pub(crate) async fn answer(&self, _: &Parts, _: &mut RequestBody, _: &ConnectionState) -> Response {
         Problem::new(Code::NotFound, "this node was built without the feature `etcd`").response()
     }
 
@@ -42,7 +42,7 @@ impl Etcd {
         None
     }
 
-    pub(crate) fn tallies(&self) -> Vec<(&'static str, &Tally)> {
+    pub(crate) fn route_metrics(&self) -> Vec<(&'static str, &RouteMetrics)> {
         Vec::new()
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raft_node::client::{self, Client, ClientError, Request};
 use raft_node::kv::Keys;
-use raft_node::operations::Gives;
+use raft_node::operations::ResultKind;
 use raft_node::value::{BytesAs, string_to_json, to_json};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -20,8 +20,8 @@ pub(super) async fn carry_out(client: &Client, command: Together, output: Output
         Together::Update(update) => {
             let answer = post(client, &update.path, &update.body.to_string()).await?;
             print(&match update.gives {
-                Gives::Written => show::fields(&answer, output, show::WRITTEN),
-                Gives::Number => show::number(&answer, output),
+                ResultKind::Written => show::fields(&answer, output, show::WRITTEN),
+                ResultKind::Number => show::number(&answer, output),
             })
         }
         Together::Txn { file } => print(&show::line(transact(client, &file).await?)),

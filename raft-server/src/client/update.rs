@@ -2,7 +2,7 @@
 
 use clap::builder::{StringValueParser, TypedValueParser as _};
 use clap::{Arg, ArgMatches, Command, FromArgMatches, Subcommand};
-use raft_node::operations::{Argument, Described, Gives, Kind, OPERATIONS, Offer};
+use raft_node::operations::{Argument, EndpointSpec, Kind, OPERATIONS, OperationSpec, ResultKind};
 use serde_json::{Value, json};
 
 /// An operation on one key, as a request of the HTTP API.
@@ -10,15 +10,15 @@ use serde_json::{Value, json};
 pub(crate) struct Update {
     pub(super) path: String,
     pub(super) body: Value,
-    pub(super) gives: Gives,
+    pub(super) gives: ResultKind,
 }
 
 /// The operations that have a command.
-fn offers() -> impl Iterator<Item = (&'static Described, &'static Offer)> {
+fn offers() -> impl Iterator<Item = (&'static OperationSpec, &'static EndpointSpec)> {
     OPERATIONS.iter().filter_map(|described| Some((described, described.offer.as_ref()?)))
 }
 
-fn argument(described: &Described, argument: &Argument) -> Arg {
+fn argument(described: &OperationSpec, argument: &Argument) -> Arg {
     let Argument { name, help, default } = *argument;
     let arg = Arg::new(name).help(help).required(default.is_none()).default_value(default);
     let field = described.shape.fields.iter().find(|field| field.name.eq_ignore_ascii_case(name));

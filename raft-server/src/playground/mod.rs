@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use raft_node::dashboard::Site;
+use raft_node::dashboard::PlaygroundServer;
 use raft_sim::playground::{PORT, answer};
 
 use crate::failure::{Failure, NO, show};
@@ -51,7 +51,8 @@ pub(crate) fn run(args: &PlaygroundArgs) -> Result<(), Failure> {
     // A check that fails is a panic, which the page shows.
     std::panic::set_hook(Box::new(|_| {}));
     let given = args.file.as_deref().map(read).transpose()?.unwrap_or_default();
-    let site = Site::bind(args.port).map_err(|error| Failure::usage(format!("{error} with --port")))?;
+    let site =
+        PlaygroundServer::bind(args.port).map_err(|error| Failure::usage(format!("{error} with --port")))?;
     let place = if given.is_empty() { "" } else { "#file" };
     let film = move |link: &str, sent: &[u8]| answer(link, if sent.is_empty() { &given } else { sent });
     crate::finish(async {

@@ -12,7 +12,7 @@ use crate::blocking::{Failure, Request, Value, WatchRequest};
 use crate::client::Client;
 use crate::embedded::{LONGEST, LocalClient, Options, parse_key};
 use crate::node::Key;
-use crate::server::endpoints::local::Local;
+use crate::server::endpoints::in_process::InProcessRequest;
 
 /// A call with one result.
 #[derive(Debug)]
@@ -62,7 +62,7 @@ impl Job {
             }
             Job::Propose { .. } | Job::Query { .. } => Ok(None),
             Job::Request { line, json } => {
-                Local::new(parse(line, json)?)?;
+                InProcessRequest::new(parse(line, json)?)?;
                 Ok(None)
             }
         }

@@ -9,12 +9,12 @@ use tokio::task::JoinSet;
 use super::*;
 use crate::api::protocol::calls::CallHead;
 use crate::server::http::body::RequestBody;
-use crate::server::http::bounds::Bounds;
 use crate::server::http::connections::Connections;
-use crate::server::http::deadlines::Activity;
 use crate::server::http::handler::Handler;
-use crate::server::http::reply::{self, Response};
+use crate::server::http::request_limits::RequestLimits;
+use crate::server::http::response::{self, Response};
 use crate::server::http::server;
+use crate::server::http::timeouts::ConnectionState;
 
 /// Answers with the path and the body. The answer to `/slow` waits until the test allows it.
 struct Echo {
@@ -23,20 +23,20 @@ struct Echo {
 }
 
 impl Handler for Echo {
-    fn is_short(&self, _: &str) -> bool {
+    fn supports_fast_path(&self, _: &str) -> bool {
         self.knows_lines
     }
 
-    async fn handle(&self, parts: &Parts, body: &mut RequestBody, _: &Activity) -> Response {
+    async fn handle(&self, parts: &Parts, body: &mut RequestBody, _: &ConnectionState) -> Response {
         let path = parts.uri.path();
         if path == "/slow" {
             self.release.notified().await;
         }
         let body = match body {
             RequestBody::Whole(body) => &body[..],
-            RequestBody::Arriving(_) => &[],
+            RequestBody::Incoming(_) => &[],
         };
-        reply::json([path.as_bytes(), body].concat())
+        response::json([path.as_bytes(), body].concat())
     }
 }
 
@@ -52,7 +52,7 @@ async fn start(knows_lines: bool) -> Server {
     let address = listener.local_addr().unwrap();
     let (shutdown, told) = watch::channel(false);
     let echo = Arc::new(Echo { release: Notify::new(), knows_lines });
-    let connections = Connections::new(10, Bounds::default());
+    let connections = Connections::new(10, RequestLimits::default());
     tokio::spawn(server::run(listener, Arc::default(), Arc::clone(&echo), Arc::clone(&connections), told));
     Server { address, echo, connections, shutdown }
 }

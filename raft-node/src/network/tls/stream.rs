@@ -15,7 +15,7 @@ pub(crate) enum Stream {
     Tls(Box<TlsStream<Unvectored>>),
 }
 
-/// A socket without vectored writes, which could end the host's process: `http::deadlines` gives the reason.
+/// A socket without vectored writes, which could end the host's process: `http::timeouts` gives the reason.
 #[derive(Debug)]
 pub(crate) struct Unvectored(pub(super) TcpStream);
 

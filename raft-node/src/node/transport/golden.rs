@@ -27,7 +27,7 @@ use super::link_state::LinkStates;
 use super::outage_log::OutageLog;
 use super::{frame, header};
 use crate::network::tls::Connector;
-use crate::server::endpoints::accept;
+use crate::server::endpoints::accept_peer;
 use crate::settings::config::Config;
 
 /// The file with the request that opens a connection.
@@ -98,7 +98,7 @@ fn told(version: u32, files: &Files) -> String {
         let name: HeaderName = name.parse().expect("a header's name");
         headers.insert(name, HeaderValue::from_str(value).expect("a header's value"));
     }
-    let (from, known) = accept::check(&headers, &Config::new(node(0), 1)).expect("it may call");
+    let (from, known) = accept_peer::check(&headers, &Config::new(node(0), 1)).expect("it may call");
     let mut told = format!("{from} by {known} calls\n");
     for line in text(FRAMES).lines() {
         let _ = writeln!(told, "{:?}", read(version, line));

@@ -12,7 +12,7 @@ use hyper::header::{
 use ring::digest::{SHA256, digest};
 
 use crate::server::http::problem::{Code, Problem};
-use crate::server::http::reply::{self, Body, Response};
+use crate::server::http::response::{self, Body, Response};
 use crate::settings::config::split_address;
 
 const HTML: &str = "text/html; charset=utf-8";
@@ -78,7 +78,7 @@ const CROSS_ORIGIN_OPENER_POLICY: HeaderName = HeaderName::from_static("cross-or
 const CROSS_ORIGIN_RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
 
 /// Returns the page with its security policy.
-pub(super) fn page(others: Others<'_>) -> Response {
+pub(super) fn page(others: AllowedHosts<'_>) -> Response {
     let mut response = file(HTML, PAGE);
     let headers = response.headers_mut();
     headers.insert(CONTENT_SECURITY_POLICY, policy(others));
@@ -165,7 +165,7 @@ fn declared(line: &str) -> Option<&str> {
 }
 
 fn file(media_type: &'static str, text: impl Into<Body>) -> Response {
-    let mut response = reply::ok(media_type, text);
+    let mut response = response::ok(media_type, text);
     let headers = response.headers_mut();
     // The files change with the version, so browsers must check each time.
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
@@ -177,7 +177,7 @@ fn file(media_type: &'static str, text: impl Into<Body>) -> Response {
 
 /// Where the page may send requests, apart from its own server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Others<'a> {
+pub(super) enum AllowedHosts<'a> {
     /// To the members at these addresses.
     Named(&'a [String]),
     /// To anybody. The page of a cluster that requires tokens goes to strangers too, who must not learn the
@@ -187,10 +187,10 @@ pub(super) enum Others<'a> {
 
 /// Returns the page's Content-Security-Policy. It allows only the page's own files, its own server, and the
 /// members.
-fn policy(others: Others<'_>) -> HeaderValue {
+fn policy(others: AllowedHosts<'_>) -> HeaderValue {
     let connect = match others {
-        Others::Unnamed => "*".to_owned(),
-        Others::Named(addresses) => {
+        AllowedHosts::Unnamed => "*".to_owned(),
+        AllowedHosts::Named(addresses) => {
             let sources = addresses.iter().filter_map(|address| source(address));
             std::iter::once("'self'".to_owned()).chain(sources).collect::<Vec<_>>().join(" ")
         }
@@ -230,7 +230,7 @@ mod tests {
     #[test]
     fn the_policy_names_the_members_and_nothing_that_could_add_to_it() {
         let addresses = ["127.0.0.1:12000", "db-1.example:80", "[::1]:7", "x;script-src *:1", "nonsense"];
-        let policy = policy(Others::Named(&addresses.map(str::to_owned)));
+        let policy = policy(AllowedHosts::Named(&addresses.map(str::to_owned)));
         let policy = policy.to_str().unwrap();
         let sources = "connect-src 'self' 127.0.0.1:12000 db-1.example:80 *:7;";
         assert!(policy.contains(sources), "{policy}");

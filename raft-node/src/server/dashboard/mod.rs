@@ -1,29 +1,32 @@
 //! The dashboard: a web page that shows the state of a cluster and uses its store.
 //!
-//! Every node serves the page at `/`. [`Alone`] serves it from a process without a node, and gets the
-//! addresses of the nodes to show. Both use the same files (`assets`) and the same stream of events (`feed`).
+//! Every node serves the page at `/`. [`StandaloneDashboard`] serves it from a process without a node, and
+//! gets the addresses of the nodes to show. Both use the same files (`assets`) and the same stream of events
+//! (`event_feed`).
 //!
 //! While a page is open, its server asks all members for their state several times a second, and sends the
-//! answers to all pages (`changes`). If the node that served a page fails, the page uses another node.
-//! `http::origins` allows such requests from the page of another member. The page of a standalone server
-//! always uses that server, which passes requests to a node that works (`endpoints::gateway`).
+//! responses to all pages (`state_diff`). If the node that served a page fails, the page uses another node.
+//! `http::cors` allows such requests from the page of another member. The page of a standalone server always
+//! uses that server, which passes requests to a node that works (`endpoints::dashboard_proxy`).
 
 mod assets;
-mod changes;
-mod contents;
-mod feed;
-mod frame;
+mod cluster_state;
+mod event_feed;
+mod key_listing;
+mod member_polling;
+mod playground_server;
 mod search;
-mod site;
 mod standalone;
-mod watching;
+mod state_diff;
 
-pub(crate) use contents::{Contents, contents};
-pub(crate) use frame::Frame;
+pub(crate) use cluster_state::Frame;
+pub(crate) use key_listing::{Contents, contents};
 // For `raft-server playground`. It may change with any release.
 #[doc(hidden)]
-pub use site::Site;
-pub use standalone::{Alone, DashboardError};
+pub use playground_server::PlaygroundServer;
+/// The earlier name of [`StandaloneDashboard`].
+pub use standalone::StandaloneDashboard as Alone;
+pub use standalone::{DashboardError, StandaloneDashboard};
 
 use std::sync::Arc;
 
@@ -34,13 +37,13 @@ use tokio::sync::watch::Receiver;
 use crate::client::Client;
 use crate::node::Node;
 use crate::server::http::problem::{Code, Problem};
-use crate::server::http::reply::{self, Response};
-use assets::Others;
-use feed::Feed;
+use crate::server::http::response::{self, Response};
+use assets::AllowedHosts;
+use event_feed::EventFeed;
 
 /// What a browser asks for.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Part {
+pub(crate) enum DashboardResource {
     /// `GET /`.
     Document,
     /// `GET /dashboard/{file}`.
@@ -49,7 +52,7 @@ pub(crate) enum Part {
     Events,
 }
 
-/// The answer of a node that was built without the dashboard.
+/// The response of a node that was built without the dashboard.
 pub(crate) fn missing() -> Problem {
     let detail = "this node has no dashboard: its program was built without the feature `dashboard` of \
                   raft-node. Use the page of another node, or raft-server dashboard";
@@ -59,7 +62,7 @@ pub(crate) fn missing() -> Problem {
 /// Serves the page.
 #[derive(Debug)]
 pub(crate) struct Dashboard {
-    feed: Arc<Feed>,
+    feed: Arc<EventFeed>,
     /// `None` for a standalone dashboard.
     node: Option<Node>,
 }
@@ -67,13 +70,13 @@ pub(crate) struct Dashboard {
 impl Dashboard {
     /// Creates the dashboard of a node. Its streams end when `ended` becomes true.
     pub(crate) fn of_node(node: &Node, ended: Receiver<bool>) -> Dashboard {
-        let feed = Feed::new(watching::Source::Node(node.clone()), ended);
+        let feed = EventFeed::new(member_polling::MemberSource::Node(node.clone()), ended);
         Dashboard { node: Some(node.clone()), feed }
     }
 
     /// Creates a standalone dashboard, which shows the client's cluster.
     pub(crate) fn of_client(client: Client, ended: Receiver<bool>) -> Dashboard {
-        Dashboard { node: None, feed: Feed::new(watching::Source::Client(client), ended) }
+        Dashboard { node: None, feed: EventFeed::new(member_polling::MemberSource::Client(client), ended) }
     }
 
     /// Serves a part of the page. Events end when `caller` loses its rights.
@@ -82,31 +85,31 @@ impl Dashboard {
     /// 404 for an unknown file; 429 if too many pages are watching.
     pub(crate) fn serve(
         &self,
-        part: Part,
+        part: DashboardResource,
         file: &str,
         uri: &Uri,
         caller: Option<&Node>,
     ) -> Result<Response, Problem> {
         match part {
-            Part::Document => Ok(self.page()),
-            Part::File => assets::asset(file),
-            Part::Events => {
+            DashboardResource::Document => Ok(self.page()),
+            DashboardResource::File => assets::asset(file),
+            DashboardResource::Events => {
                 let viewer = self.feed.view(caller.cloned())?;
                 let (to, events) = mpsc::channel(1);
                 // Older releases ignore the query, and send whole frames. The page reads both.
-                tokio::spawn(viewer.pass_on(to, uri.query() == Some("changes")));
-                Ok(reply::events(events))
+                tokio::spawn(viewer.send_events(to, uri.query() == Some("changes")));
+                Ok(response::events(events))
             }
         }
     }
 
     fn page(&self) -> Response {
         let members = match &self.node {
-            Some(node) if node.authenticator().needs_token() => return assets::page(Others::Unnamed),
+            Some(node) if node.authenticator().needs_token() => return assets::page(AllowedHosts::Unnamed),
             Some(node) => node.members().members,
             None => Vec::new(),
         };
         let addresses: Vec<String> = members.into_iter().map(|member| member.address).collect();
-        assets::page(Others::Named(&addresses))
+        assets::page(AllowedHosts::Named(&addresses))
     }
 }

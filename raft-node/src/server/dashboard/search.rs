@@ -1,16 +1,16 @@
 //! Searches anywhere in the keys, and groups keys by `/`. Both look at all keys with the prefix, to count
-//! them. They ask for a few keys at a time, so that the replica goes on with its work in between.
+//! them. They ask for a few keys at a time, so that the replica continues with its work in between.
 
 use crate::node::{Consistency, Key, ListRequest, Node, ReadOptions};
 use crate::server::http::problem::Problem;
 use crate::server::http::query::Query;
 
-/// How many keys one question returns.
-const PART: u32 = 1024;
+/// How many keys one query returns.
+const BATCH_KEYS: u32 = 1024;
 
 /// A key, or the beginning of several keys up to a `/`.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Name {
+pub(super) struct SearchEntry {
     pub(super) text: String,
     /// The number of keys in a folder. `None` for a key.
     pub(super) keys: Option<u64>,
@@ -18,8 +18,8 @@ pub(super) struct Name {
 
 /// One page of a search.
 #[derive(Debug, Default)]
-pub(super) struct Found {
-    pub(super) names: Vec<Name>,
+pub(super) struct SearchPage {
+    pub(super) names: Vec<SearchEntry>,
     pub(super) more: bool,
     /// How many keys match, on all pages.
     pub(super) count: u64,
@@ -29,15 +29,15 @@ pub(super) struct Found {
 /// Looks at all keys that begin with the query's prefix and that the caller may see.
 ///
 /// # Errors
-/// As for every read.
-pub(super) async fn search(node: &Node, query: &Query, limit: usize) -> Result<Found, Problem> {
+/// As forevery read.
+pub(super) async fn search(node: &Node, query: &Query, limit: usize) -> Result<SearchPage, Problem> {
     let wanted = query.contains.as_deref().map(str::to_lowercase);
     let mut options = query.read_options();
-    let mut found = Found::default();
+    let mut found = SearchPage::default();
     for prefix in node.visible_within(query.prefix.clone()) {
         let mut after = None;
         loop {
-            let request = ListRequest { prefix: prefix.clone(), after, limit: PART, values: false };
+            let request = ListRequest { prefix: prefix.clone(), after, limit: BATCH_KEYS, values: false };
             let add = |keys: &mut Vec<Key>, key, _| keys.push(key);
             let (keys, more, revision) = node.list_into(request, options, add).await?;
             // This node has caught up by now.
@@ -54,7 +54,7 @@ pub(super) async fn search(node: &Node, query: &Query, limit: usize) -> Result<F
     Ok(found)
 }
 
-impl Found {
+impl SearchPage {
     /// Adds a key that matches. Keys come in order, so those of a folder follow each other.
     fn add(&mut self, key: &str, query: &Query, limit: usize) {
         self.count += 1;
@@ -65,8 +65,8 @@ impl Found {
         }
         let has_room = self.names.len() < limit;
         match self.names.last_mut() {
-            Some(Name { text, keys: Some(keys) }) if text == name => *keys += 1,
-            _ if has_room => self.names.push(Name { text: name.to_owned(), keys: slash.map(|_| 1) }),
+            Some(SearchEntry { text, keys: Some(keys) }) if text == name => *keys += 1,
+            _ if has_room => self.names.push(SearchEntry { text: name.to_owned(), keys: slash.map(|_| 1) }),
             _ => self.more = true,
         }
     }
@@ -81,7 +81,7 @@ mod tests {
         let page = |after: Option<&str>| {
             let after = after.map(str::to_owned);
             let query = Query { prefix: "é/".into(), folders: true, after, ..Query::default() };
-            let mut found = Found::default();
+            let mut found = SearchPage::default();
             for key in ["é/", "é//", "é/a", "é/a.b", "é/a/1", "é/a/2/3", "é/b"] {
                 found.add(key, &query, 3);
             }

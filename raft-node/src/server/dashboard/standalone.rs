@@ -1,5 +1,6 @@
 //! The standalone dashboard: a small server on loopback. It asks the given nodes for their state, and passes
-//! the page's requests to a node that works. [`Alone::serve`] is in `endpoints::gateway`.
+//! the page's requests to a node that works. [`StandaloneDashboard::serve`] is in
+//! `endpoints::dashboard_proxy`.
 
 use std::net::{Ipv4Addr, TcpListener};
 
@@ -27,33 +28,34 @@ pub enum DashboardError {
 
 /// A dashboard that listens on its port but does not serve yet.
 #[derive(Debug)]
-pub struct Alone {
+pub struct StandaloneDashboard {
     pub(crate) listener: TcpListener,
     port: u16,
     pub(crate) client: Client,
 }
 
-impl Alone {
+impl StandaloneDashboard {
     /// Listens on `port` of 127.0.0.1. `config` names the nodes, which are contacted later.
     ///
     /// # Errors
     /// When the port is not available, or an endpoint is invalid.
-    pub fn bind(port: u16, config: ClientConfig) -> Result<Alone, DashboardError> {
-        Alone::bind_with(port, config, Credentials::default())
+    pub fn bind(port: u16, config: ClientConfig) -> Result<StandaloneDashboard, DashboardError> {
+        StandaloneDashboard::bind_with(port, config, Credentials::default())
     }
 
-    /// As [`Alone::bind`], with these credentials for the nodes. Everybody who can reach the port uses them.
+    /// As [`StandaloneDashboard::bind`], with these credentials for the nodes. Everybody who can reach the
+    /// port uses them.
     ///
     /// # Errors
-    /// As [`Alone::bind`], and when a file for TLS or the token cannot be used.
+    /// As [`StandaloneDashboard::bind`], and when a file for TLS or the token cannot be used.
     pub fn bind_with(
         port: u16,
         config: ClientConfig,
         credentials: Credentials,
-    ) -> Result<Alone, DashboardError> {
+    ) -> Result<StandaloneDashboard, DashboardError> {
         let client = Client::with_credentials(config, credentials)?;
         let listener = node::listen(&HOST.to_string(), port)?;
-        Ok(Alone { listener, port, client })
+        Ok(StandaloneDashboard { listener, port, client })
     }
 
     /// Returns the dashboard's URL.

@@ -4,7 +4,7 @@ use raft_core::types::NodeId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::asked::{Answer, Asked, document, in_path_or_query};
+use super::json_request::{JsonRequest, JsonResult, document, in_path_or_query};
 use crate::api::error::RequestError;
 use crate::node::Change;
 use crate::server::http::json::maybe_whole;
@@ -80,21 +80,21 @@ pub(super) fn node_id(field: &str, text: &str) -> Result<NodeId, RequestError> {
 }
 
 /// `GET /api/history`.
-pub(super) async fn history(asked: Asked<'_>) -> Answer {
-    document(&asked.node.history(asked.query.since.map_or(0, |since| since.0)).await?)
+pub(super) async fn history(request: JsonRequest<'_>) -> JsonResult {
+    document(&request.node.history(request.query.since.map_or(0, |since| since.0)).await?)
 }
 
 /// `POST /api/transfer`.
-pub(super) async fn transfer(asked: Asked<'_>) -> Answer {
-    let to = asked.parse::<TransferRequest>()?.node_id.map(|text| node_id("node_id", &text)).transpose()?;
-    let done = asked.node.transfer(to, asked.query.timeout).await?;
+pub(super) async fn transfer(request: JsonRequest<'_>) -> JsonResult {
+    let to = request.parse::<TransferRequest>()?.node_id.map(|text| node_id("node_id", &text)).transpose()?;
+    let done = request.node.transfer(to, request.query.timeout).await?;
     document(&TransferAnswer { success: true, leader_id: done.leader_id.to_string(), term: done.term.0 })
 }
 
 /// `POST /api/snapshot`.
-pub(super) async fn snapshot(asked: Asked<'_>) -> Answer {
-    asked.parse::<SnapshotRequest>()?;
-    let done = asked.node.snapshot(asked.query.timeout).await?;
+pub(super) async fn snapshot(request: JsonRequest<'_>) -> JsonResult {
+    request.parse::<SnapshotRequest>()?;
+    let done = request.node.snapshot(request.query.timeout).await?;
     let took_ms = u64::try_from(done.took.as_millis()).unwrap_or(u64::MAX);
     document(&SnapshotAnswer { success: true, index: done.index.0, bytes: done.bytes, took_ms })
 }
@@ -130,18 +130,18 @@ fn checked(address: String) -> Result<String, RequestError> {
 }
 
 /// `POST /api/members`.
-pub(super) async fn change_members(asked: Asked<'_>) -> Answer {
-    carry_out(&asked, asked.parse::<MemberRequest>()?.change()?).await
+pub(super) async fn change_members(request: JsonRequest<'_>) -> JsonResult {
+    apply_change(&request, request.parse::<MemberRequest>()?.change()?).await
 }
 
 /// `DELETE /api/members/{id}` and `DELETE /api/members?node_id=`.
-pub(super) async fn remove_member(asked: Asked<'_>) -> Answer {
-    let id = in_path_or_query("id", asked.named, Param::NodeId, asked.query.node_id.as_deref())?;
+pub(super) async fn remove_member(request: JsonRequest<'_>) -> JsonResult {
+    let id = in_path_or_query("id", request.named, Param::NodeId, request.query.node_id.as_deref())?;
     let id = NodeId::new(&id).map_err(|error| RequestError::Invalid(error.to_string()))?;
-    carry_out(&asked, Change::Remove { id, force: asked.query.force }).await
+    apply_change(&request, Change::Remove { id, force: request.query.force }).await
 }
 
-async fn carry_out(asked: &Asked<'_>, change: Change) -> Answer {
-    let index = asked.node.change_members(change, asked.query.timeout).await?;
+async fn apply_change(request: &JsonRequest<'_>, change: Change) -> JsonResult {
+    let index = request.node.change_members(change, request.query.timeout).await?;
     document(&MemberAnswer { success: true, configuration_index: index.0 })
 }

@@ -1,4 +1,4 @@
-//! Creates, keeps, ends and lists leases.
+//! Endpoints that grant, renew, revoke and list leases.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::asked::{Answer, Asked, document};
+use super::json_request::{JsonRequest, JsonResult, document};
 use crate::api::error::RequestError;
 use crate::api::protocol::MOST_LEASES;
 use crate::api::value::{BytesAs, to_json};
@@ -79,32 +79,32 @@ fn named(text: &str) -> Result<LeaseId, RequestError> {
 }
 
 /// `POST /api/leases`.
-pub(super) async fn grant(asked: Asked<'_>) -> Answer {
-    let LeaseRequest { ttl_ms, lease } = asked.parse()?;
+pub(super) async fn grant(request: JsonRequest<'_>) -> JsonResult {
+    let LeaseRequest { ttl_ms, lease } = request.parse()?;
     let lease = lease.map(lease_id).transpose()?;
     let LeaseId(lease) =
-        asked.node.grant_lease(lease, Duration::from_millis(ttl_ms), asked.write_options()).await?;
+        request.node.grant_lease(lease, Duration::from_millis(ttl_ms), request.write_options()).await?;
     document(&LeaseAnswer { lease, ttl_ms })
 }
 
 /// `POST /api/leases/{id}/keep`.
-pub(super) async fn keep(asked: Asked<'_>) -> Answer {
-    let lease = named(asked.named)?;
-    let ttl = asked.node.keep_lease(lease, asked.write_options()).await?;
+pub(super) async fn keep(request: JsonRequest<'_>) -> JsonResult {
+    let lease = named(request.named)?;
+    let ttl = request.node.keep_lease(lease, request.write_options()).await?;
     document(&LeaseAnswer { lease: lease.0, ttl_ms: ttl.as_millis().try_into().unwrap_or(u64::MAX) })
 }
 
 /// `DELETE /api/leases/{id}`.
-pub(super) async fn revoke(asked: Asked<'_>) -> Answer {
-    let lease = named(asked.named)?;
-    let count = asked.node.revoke_lease(lease, asked.write_options()).await?;
+pub(super) async fn revoke(request: JsonRequest<'_>) -> JsonResult {
+    let lease = named(request.named)?;
+    let count = request.node.revoke_lease(lease, request.write_options()).await?;
     document(&RevokeAnswer { success: true, lease: lease.0, count })
 }
 
 /// `GET /api/leases/{id}`.
-pub(super) async fn show(asked: Asked<'_>) -> Answer {
-    let id = named(asked.named)?;
-    let found = asked.node.leases(LeaseId(id.0 - 1), 1, true, asked.query.read_options()).await?;
+pub(super) async fn show(request: JsonRequest<'_>) -> JsonResult {
+    let id = named(request.named)?;
+    let found = request.node.leases(LeaseId(id.0 - 1), 1, true, request.query.read_options()).await?;
     let info = found.first().filter(|info| info.lease == id).ok_or(Refusal::NoSuchLease(id))?;
     // A key is a string, or `{"$base64":"…"}`.
     let name = |key: &Bytes| RawValue::from_string(to_json(&Value::Bytes(key.clone()), BytesAs::Text)).ok();
@@ -112,10 +112,10 @@ pub(super) async fn show(asked: Asked<'_>) -> Answer {
 }
 
 /// `GET /api/leases`.
-pub(super) async fn list(asked: Asked<'_>) -> Answer {
-    let after = LeaseId(asked.query.after_lease);
-    let limit = asked.query.limit.map_or(MOST_LEASES, |limit| limit.min(MOST_LEASES));
-    let found = asked.node.leases(after, limit, false, asked.query.read_options()).await?;
+pub(super) async fn list(request: JsonRequest<'_>) -> JsonResult {
+    let after = LeaseId(request.query.after_lease);
+    let limit = request.query.limit.map_or(MOST_LEASES, |limit| limit.min(MOST_LEASES));
+    let found = request.node.leases(after, limit, false, request.query.read_options()).await?;
     let more = found.len() == limit as usize;
     document(&Leases { leases: found.iter().map(Lease::from).collect(), more })
 }

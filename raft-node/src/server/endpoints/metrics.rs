@@ -2,23 +2,23 @@
 
 use raft_core::types::NodeId;
 
-use super::limits::{self, Limit};
-use super::requests::Requests;
-use super::scrape::{Scrape, sample};
+use super::limit_metrics::{self, LimitUsage};
+use super::request_metrics::RequestMetrics;
+use super::scrape::{MetricsScrape, sample};
 use crate::api::figures::Figures;
 use crate::node::watchers::WatchMetrics;
 use crate::node::{LoopLatency, PeerStatus, Reason, Role, Status};
-use crate::server::http::tally::Tally;
+use crate::server::http::route_metrics::RouteMetrics;
 
 /// What a scrape sees.
-pub(super) struct Observed<'a> {
+pub(super) struct MetricsInput<'a> {
     pub(super) status: &'a Status,
     pub(super) pace: &'a LoopLatency,
     pub(super) figures: &'a Figures,
-    pub(super) requests: &'a Requests,
+    pub(super) requests: &'a RequestMetrics,
     /// The paths of etcd's calls that were used, with their counts.
-    pub(super) etcd_calls: &'a [(&'static str, &'a Tally)],
-    pub(super) limits: &'a [Limit],
+    pub(super) etcd_calls: &'a [(&'static str, &'a RouteMetrics)],
+    pub(super) limits: &'a [LimitUsage],
     /// Open connections.
     pub(super) connections: usize,
     pub(super) watchers: WatchMetrics,
@@ -28,32 +28,32 @@ pub(super) struct Observed<'a> {
     pub(super) expires: Option<u64>,
     /// Whether its certificate files cannot be used, or others refuse the certificate.
     pub(super) is_refused: bool,
-    /// The bytes of the process in memory, if they are to be told.
+    /// The bytes of the process in memory, if they are reported.
     pub(super) resident: Option<u64>,
 }
 
-impl Observed<'_> {
+impl MetricsInput<'_> {
     /// Returns the text of `/metrics` in the OpenMetrics format.
     pub(super) fn render(&self) -> String {
-        let mut scrape = Scrape::new();
+        let mut scrape = MetricsScrape::new();
         self.requests.add_to(&mut scrape, self.etcd_calls);
-        self.tell_of_node(&mut scrape);
-        tell_of_snapshots(&mut scrape, self.status);
+        self.add_node_metrics(&mut scrape);
+        add_snapshot_metrics(&mut scrape, self.status);
         time_turns(&mut scrape, self.pace);
         count_writes(&mut scrape, self.figures);
         count_elections(&mut scrape, self.figures);
-        tell_of_queues(&mut scrape, self.figures, self.backlog);
-        tell_of_peers(&mut scrape, self.status);
-        limits::add_to(&mut scrape, self.limits);
-        tell_of_problems(&mut scrape, &self.status.problems);
-        tell_of_watchers(&mut scrape, self.watchers);
+        add_queue_metrics(&mut scrape, self.figures, self.backlog);
+        add_peer_metrics(&mut scrape, self.status);
+        limit_metrics::add_to(&mut scrape, self.limits);
+        add_problem_metrics(&mut scrape, &self.status.problems);
+        add_watcher_metrics(&mut scrape, self.watchers);
         if let Some(bytes) = self.resident {
             scrape.memory(bytes);
         }
         scrape.finish()
     }
 
-    fn tell_of_node(&self, scrape: &mut Scrape) {
+    fn add_node_metrics(&self, scrape: &mut MetricsScrape) {
         let status = self.status;
         let node = vec![("node_id", status.node_id.to_string()), ("version", status.version.to_owned())];
         scrape.gauges("node_info", "Always 1: which node this is", [(node, 1)]);
@@ -81,7 +81,7 @@ impl Observed<'_> {
 }
 
 /// Adds the writes of this node's clients, and the disk that they wait for.
-fn count_writes(scrape: &mut Scrape, figures: &Figures) {
+fn count_writes(scrape: &mut MetricsScrape, figures: &Figures) {
     let commits = figures.commits.seen();
     let results = [
         sample("result", "committed", commits.count()),
@@ -96,14 +96,14 @@ fn count_writes(scrape: &mut Scrape, figures: &Figures) {
     scrape.gauge("disk_hangs", "1 while the disk does not answer", figures.disk_hangs.get());
 }
 
-fn count_elections(scrape: &mut Scrape, figures: &Figures) {
+fn count_elections(scrape: &mut MetricsScrape, figures: &Figures) {
     scrape.counter("elections", "Elections in which this node stood", figures.elections.get());
     scrape.counter("elections_won", "Elections that this node won", figures.elections_won.get());
     let help = "New leaders that this node has learned of, itself included";
     scrape.counter("leader_changes", help, figures.leader_changes.get());
 }
 
-fn tell_of_queues(scrape: &mut Scrape, figures: &Figures, backlog: usize) {
+fn add_queue_metrics(scrape: &mut MetricsScrape, figures: &Figures, backlog: usize) {
     let queues = [
         sample("queue", "events", backlog as u64),
         sample("queue", "requests", figures.open_requests.get()),
@@ -114,7 +114,7 @@ fn tell_of_queues(scrape: &mut Scrape, figures: &Figures, backlog: usize) {
 }
 
 /// Adds how far the followers are. Only the leader knows.
-fn tell_of_peers(scrape: &mut Scrape, status: &Status) {
+fn add_peer_metrics(scrape: &mut MetricsScrape, status: &Status) {
     let mut gauges = |name, help, value: fn(&PeerStatus) -> Option<u64>| {
         let samples = status.peers.iter().filter_map(|(id, peer)| Some(sample("peer", id, value(peer)?)));
         scrape.gauges(name, help, samples);
@@ -131,7 +131,7 @@ fn tell_of_peers(scrape: &mut Scrape, status: &Status) {
 }
 
 /// Adds the reasons that `GET /api/why` gives, so that an alert can fire for each.
-fn tell_of_problems(scrape: &mut Scrape, problems: &[Reason]) {
+fn add_problem_metrics(scrape: &mut MetricsScrape, problems: &[Reason]) {
     let samples = problems.iter().map(|reason| {
         let member = reason.node_id.as_ref().map_or_else(String::new, NodeId::to_string);
         (vec![("code", reason.code.to_owned()), ("member", member)], 1)
@@ -140,7 +140,7 @@ fn tell_of_problems(scrape: &mut Scrape, problems: &[Reason]) {
     scrape.gauges("problem", help, samples);
 }
 
-fn tell_of_watchers(scrape: &mut Scrape, watchers: WatchMetrics) {
+fn add_watcher_metrics(scrape: &mut MetricsScrape, watchers: WatchMetrics) {
     scrape.counter("watch_events", "Revisions that watchers got", watchers.told);
     let help =
         "Watches that ended because the watcher was so slow that the store had forgotten its next change";
@@ -148,7 +148,7 @@ fn tell_of_watchers(scrape: &mut Scrape, watchers: WatchMetrics) {
     scrape.gauge("watchers", "Those that watch the store of this node", watchers.open);
 }
 
-fn time_turns(scrape: &mut Scrape, pace: &LoopLatency) {
+fn time_turns(scrape: &mut MetricsScrape, pace: &LoopLatency) {
     let help = "The longest time that the replica's thread was busy with one turn, since the node started";
     scrape.seconds("longest_turn_seconds", help, pace.longest().as_secs_f64());
     let help = "The longest time that the replica's clock was kept waiting, since the node started";
@@ -156,7 +156,7 @@ fn time_turns(scrape: &mut Scrape, pace: &LoopLatency) {
     scrape.add("turn_seconds", "How long the turns of the replica's thread took", pace.turns.clone());
 }
 
-fn tell_of_snapshots(scrape: &mut Scrape, status: &Status) {
+fn add_snapshot_metrics(scrape: &mut MetricsScrape, status: &Status) {
     let snapshots = &status.snapshots;
     scrape.gauge("snapshot_index", "The last log index covered by a snapshot", status.snapshot_index.0);
     scrape.gauge("snapshots_taken", "Snapshots that this process has taken", snapshots.taken);

@@ -1,32 +1,32 @@
 //! The HTTP API of a node, on the port that its peers use too.
 //!
-//! `routes` is the table of all endpoints, and `route` explains its columns. `router` finds the row of a
-//! request. `api` checks the access and calls the row's handler, which reads the request, calls the [`Node`]
-//! and writes the answer. `quick` answers frequent calls without a request. `accept` opens connections of
-//! peers. `openapi` describes the table. `gateway` serves the standalone dashboard from it, and `local`
-//! the program in which the node runs.
+//! `routes` is the table of all endpoints, and `route` explains its columns. `router` finds the route of a
+//! request. `dispatch` authenticates the caller and calls the route's handler, which parses the request,
+//! calls the [`Node`] and writes the response. `fast_calls` serves multiplexed gets and sets. `accept_peer`
+//! accepts the connections of peers. `openapi`, `dashboard_proxy` and `in_process` derive the OpenAPI
+//! document, the standalone dashboard's server and the API of an embedded node from the table.
 
-pub(crate) mod accept;
+pub(crate) mod accept_peer;
 mod administration;
-mod api;
-mod asked;
-mod calls;
-mod duplicate;
-mod exposition;
-mod files;
-mod gateway;
+mod custom_machine;
+mod dashboard_proxy;
+mod dispatch;
+mod downloads;
+mod duplicate_process;
+mod fast_calls;
+mod health;
+pub(crate) mod in_process;
+mod json_request;
 mod leases;
-mod limits;
-pub(crate) mod local;
+mod limit_metrics;
 mod metrics;
+mod metrics_format;
 mod openapi;
-mod own_machine;
-mod quick;
-mod requests;
+pub(crate) mod raft_rpc;
+mod request_metrics;
 mod route;
 pub(crate) mod router;
 mod routes;
-pub(crate) mod rpc;
 mod scrape;
 mod store;
 mod tokens;
@@ -42,14 +42,14 @@ use crate::node::Node;
 use crate::server::http::connections::Connections;
 use crate::server::http::server;
 
-/// Serves clients and peers on `listener` until `shutdown` becomes true or its sender is dropped. Requests
-/// under way then have a second to finish.
+/// Serves clients and peers on `listener` until `shutdown` becomes true or its sender is dropped. Requests in
+/// flight then have a second to finish.
 ///
 /// Call it in a tokio runtime with I/O and time enabled. It spawns a task for each connection.
 pub(crate) async fn serve(listener: TcpListener, node: Node, shutdown: Receiver<bool>) {
     let connections = Connections::of_node(node.config());
     let door = Arc::clone(node.door());
-    let api = Arc::new(api::Api::new(node, Arc::clone(&connections), shutdown.clone()));
-    api.node.server().get_or_init(|| Arc::<api::Api>::downgrade(&api));
+    let api = Arc::new(dispatch::Api::new(node, Arc::clone(&connections), shutdown.clone()));
+    api.node.server().get_or_init(|| Arc::<dispatch::Api>::downgrade(&api));
     server::run(listener, door, api, connections, shutdown).await;
 }

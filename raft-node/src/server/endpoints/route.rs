@@ -1,4 +1,4 @@
-//! What a row of [`ROUTES`](super::routes::ROUTES) says about an endpoint, and the functions that fill it.
+//! The description of an endpoint in [`ROUTES`](super::routes::ROUTES), and its builder functions.
 
 use std::pin::Pin;
 
@@ -6,14 +6,14 @@ use raft_core::access::TokenRole;
 use utoipa::ToSchema;
 use utoipa::openapi::{Ref, RefOr, Schema};
 
-use super::api::Call;
-use super::asked::{Answer, Asked};
-use crate::server::dashboard::Part;
+use super::dispatch::RequestContext;
+use super::json_request::{JsonRequest, JsonResult};
+use crate::server::dashboard::DashboardResource;
+use crate::server::http::cors::CorsAccess;
 use crate::server::http::input::Media;
-use crate::server::http::origins::Pages;
 use crate::server::http::problem::{Code, Problem};
 use crate::server::http::query::Param;
-use crate::server::http::reply::Response;
+use crate::server::http::response::Response;
 
 /// An endpoint. The router, the checks of access, the standalone dashboard, the metrics and `/openapi.json`
 /// all follow from it.
@@ -32,18 +32,18 @@ pub(crate) struct Route {
     pub(crate) params: &'static [Param],
     /// The bodies that a request may have.
     pub(crate) takes: Vec<Content>,
-    /// The bodies that an answer may have.
+    /// The bodies that a response may have.
     pub(crate) gives: Vec<Content>,
     pub(crate) problems: Vec<Code>,
-    pub(crate) need: Need,
-    pub(crate) pages: Pages,
-    pub(crate) marks: Vec<Mark>,
-    pub(crate) run: Run,
+    pub(crate) need: RequiredAccess,
+    pub(crate) pages: CorsAccess,
+    pub(crate) flags: Vec<RouteFlag>,
+    pub(crate) run: RouteHandler,
 }
 
 /// What a caller needs. By default, only operators may use an endpoint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Need {
+pub(crate) enum RequiredAccess {
     /// Nothing: load balancers and browsers have no token yet.
     Nothing,
     /// A proof that the caller is a member. The handler asks for it, because it knows which member.
@@ -59,16 +59,16 @@ pub(crate) enum Need {
 
 /// A property that only some endpoints have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mark {
-    /// With the `Idempotency-…` headers, a repeated request takes effect only once.
+pub(crate) enum RouteFlag {
+    /// With the `Idempotency-…` headers, a retried request takes effect only once.
     Numbered,
     /// The endpoint compares the key's revision with `If-Match` or `If-None-Match`.
     Conditional,
-    /// The answer is a page of a listing. The request waits until there is memory for a full page.
+    /// The response is a page of a listing. The request waits until there is memory for a full page.
     Listing,
-    /// The answer is a stream, or the connection changes its protocol.
+    /// The response is a stream, or the connection changes its protocol.
     Stream,
-    /// The node answers even if it has no place for another connection. Requests under way may wait for other
+    /// The node answers even if it has no free connection slot. Requests in flight may wait for other
     /// members, and operators must be able to ask how the node is.
     Urgent,
     /// The standalone dashboard passes the request to a node.
@@ -76,20 +76,21 @@ pub(crate) enum Mark {
     /// The path's last part may be a query parameter instead: some clients and proxies resolve `.` and `..`
     /// in a path (RFC 3986 §5.2.4), which would select another key.
     AlsoByQuery,
-    /// This is the second row of an endpoint with [`Mark::AlsoByQuery`].
+    /// This is the second row of an endpoint with [`RouteFlag::AlsoByQuery`].
     ByQuery,
 }
 
 /// The work of a handler.
-pub(crate) type Work<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub(crate) type HandlerFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// A handler that needs no HTTP. So it also answers the program in which the node runs.
-pub(crate) type JsonHandler = for<'a> fn(Asked<'a>) -> Work<'a, Answer>;
+pub(crate) type JsonHandler = for<'a> fn(JsonRequest<'a>) -> HandlerFuture<'a, JsonResult>;
 /// A handler that reads headers, or answers with more than a JSON document.
-pub(crate) type HttpHandler = for<'a> fn(&'a mut Call<'_>) -> Work<'a, Result<Response, Problem>>;
+pub(crate) type HttpHandler =
+    for<'a> fn(&'a mut RequestContext<'_>) -> HandlerFuture<'a, Result<Response, Problem>>;
 
 /// What answers a request. The four most frequent requests have variants of their own, which need no box.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) enum Run {
+pub(crate) enum RouteHandler {
     Json(JsonHandler),
     Http(HttpHandler),
     Set,
@@ -97,7 +98,7 @@ pub(crate) enum Run {
     RawPut,
     RawGet,
     /// A part of the dashboard, which the standalone server has too.
-    Page(Part),
+    Page(DashboardResource),
     /// The connection becomes a stream between two members.
     #[default]
     Upgrade,
@@ -149,17 +150,15 @@ pub(crate) fn row(at: &'static str, id: &'static str, summary: &'static str) -> 
 
 /// Begins the row of a read that needs no leader.
 pub(crate) fn report(at: &'static str, id: &'static str, summary: &'static str) -> Route {
-    row(at, id, summary).need(Need::Token(TokenRole::Read)).problems(&[Code::BadRequest])
+    row(at, id, summary).need(RequiredAccess::Token(TokenRole::Read)).problems(&[Code::BadRequest])
 }
 
 /// Begins the row of a read that needs a leader, unless it may be stale.
 pub(crate) fn read(at: &'static str, id: &'static str, summary: &'static str) -> Route {
-    report(at, id, summary).pages(Pages::Allowed).params(&[Param::Consistency, Param::TimeoutMs]).problems(&[
-        Code::TooLarge,
-        Code::Overloaded,
-        Code::NoLeader,
-        Code::Timeout,
-    ])
+    report(at, id, summary)
+        .pages(CorsAccess::Allowed)
+        .params(&[Param::Consistency, Param::TimeoutMs])
+        .problems(&[Code::TooLarge, Code::Overloaded, Code::NoLeader, Code::Timeout])
 }
 
 /// Begins the row of an operator's change of the cluster.
@@ -172,7 +171,10 @@ pub(crate) fn order(at: &'static str, id: &'static str, summary: &'static str) -
 
 /// Begins the row of a client's write.
 pub(crate) fn write(at: &'static str, id: &'static str, summary: &'static str) -> Route {
-    order(at, id, summary).need(Need::Token(TokenRole::Write)).pages(Pages::Allowed).marks(&[Mark::Numbered])
+    order(at, id, summary)
+        .need(RequiredAccess::Token(TokenRole::Write))
+        .pages(CorsAccess::Allowed)
+        .flags(&[RouteFlag::Numbered])
 }
 
 /// Begins the row of a write that may have a lease or a condition.
@@ -189,7 +191,7 @@ impl Route {
         Route { params, ..self }
     }
 
-    /// Sets the bodies of requests and those of answers.
+    /// Sets the bodies of requests and those of responses.
     pub(crate) fn bodies(self, takes: &[Content], gives: &[Content]) -> Route {
         Route { takes: takes.to_vec(), ..self.gives(gives) }
     }
@@ -198,11 +200,11 @@ impl Route {
         Route { gives: gives.to_vec(), ..self }
     }
 
-    pub(crate) fn need(self, need: Need) -> Route {
+    pub(crate) fn need(self, need: RequiredAccess) -> Route {
         Route { need, ..self }
     }
 
-    pub(crate) fn pages(self, pages: Pages) -> Route {
+    pub(crate) fn pages(self, pages: CorsAccess) -> Route {
         Route { pages, ..self }
     }
 
@@ -213,25 +215,25 @@ impl Route {
     }
 
     /// Adds to the marks that the row has.
-    pub(crate) fn marks(mut self, more: &[Mark]) -> Route {
-        self.marks.extend(more);
+    pub(crate) fn flags(mut self, more: &[RouteFlag]) -> Route {
+        self.flags.extend(more);
         self
     }
 
-    pub(crate) fn run(self, run: Run) -> Route {
+    pub(crate) fn run(self, run: RouteHandler) -> Route {
         Route { run, ..self }
     }
 
     pub(crate) fn json(self, handler: JsonHandler) -> Route {
-        self.run(Run::Json(handler))
+        self.run(RouteHandler::Json(handler))
     }
 
     pub(crate) fn http(self, handler: HttpHandler) -> Route {
-        self.run(Run::Http(handler))
+        self.run(RouteHandler::Http(handler))
     }
 
-    pub(crate) fn is(&self, mark: Mark) -> bool {
-        self.marks.contains(&mark)
+    pub(crate) fn is(&self, mark: RouteFlag) -> bool {
+        self.flags.contains(&mark)
     }
 
     /// The media types of the bodies that a request may have.
@@ -241,7 +243,7 @@ impl Route {
 
     /// Returns the row for the path without its last part, if that part may be in the query.
     pub(super) fn by_query(&self) -> Option<Route> {
-        let (path, _) = self.path.rsplit_once('/').filter(|_| self.is(Mark::AlsoByQuery))?;
-        Some(Route { path, ..self.clone() }.marks(&[Mark::ByQuery]))
+        let (path, _) = self.path.rsplit_once('/').filter(|_| self.is(RouteFlag::AlsoByQuery))?;
+        Some(Route { path, ..self.clone() }.flags(&[RouteFlag::ByQuery]))
     }
 }

@@ -1,4 +1,4 @@
-//! Finds the row of a request.
+//! Finds the route of a request.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -9,13 +9,13 @@ use matchit::{Match, Router};
 
 use super::route::Route;
 use super::routes::ROUTES;
-use crate::server::http::origins::Pages;
+use crate::server::http::cors::CorsAccess;
 use crate::server::http::problem::{Code, Problem};
-use crate::server::http::reply::{Body, Response};
+use crate::server::http::response::{Body, Response};
 
 /// The route that matches a request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Found<'a> {
+pub(crate) struct RouteMatch<'a> {
     pub(crate) route: &'static Route,
     /// The key, member or file in the path, still percent-encoded. Empty if the path has none.
     pub(crate) named: &'a str,
@@ -36,7 +36,7 @@ static ROUTER: LazyLock<Router<Resource>> = LazyLock::new(|| {
     for route in ROUTES.iter() {
         paths.entry(route.path.replace("{key}", "{*key}")).or_default().push(route);
         if let Some(prefix) = route.path.strip_suffix("{key}") {
-            // Also match an empty key, so that the answer is "bad request" and not "not found".
+            // Also match an empty key, so that the response is "bad request" and not "not found".
             paths.entry(prefix.to_owned()).or_default().push(route);
         }
     }
@@ -74,7 +74,7 @@ fn at(path: &str) -> Result<Match<'static, '_, &'static Resource>, Problem> {
 ///
 /// # Errors
 /// 404 for an unknown path, 405 for a method that it does not have.
-pub(crate) fn find<'a>(method: &Method, path: &'a str) -> Result<Found<'a>, Problem> {
+pub(crate) fn find<'a>(method: &Method, path: &'a str) -> Result<RouteMatch<'a>, Problem> {
     let found = at(path)?;
     let wanted = if method == Method::HEAD { "GET" } else { method.as_str() };
     let Some(route) = found.value.iter().find(|route| route.method == wanted) else {
@@ -84,11 +84,11 @@ pub(crate) fn find<'a>(method: &Method, path: &'a str) -> Result<Found<'a>, Prob
         return Err(Problem { allow, ..Problem::new(Code::MethodNotAllowed, detail) });
     };
     let named = found.params.iter().next().map_or("", |(_, value)| value);
-    Ok(Found { route, named })
+    Ok(RouteMatch { route, named })
 }
 
 /// Returns which web pages may send a request; `None` if it has no route.
-pub(crate) fn pages(method: &Method, path: &str) -> Option<Pages> {
+pub(crate) fn pages(method: &Method, path: &str) -> Option<CorsAccess> {
     find(method, path).ok().map(|found| found.route.pages)
 }
 
@@ -96,7 +96,7 @@ pub(crate) fn pages(method: &Method, path: &str) -> Option<Pages> {
 mod tests {
     use super::*;
     use crate::client::is_for_operators;
-    use crate::server::endpoints::route::{Mark, Run};
+    use crate::server::endpoints::route::{RouteFlag, RouteHandler};
     use crate::server::http::query::Param;
 
     #[test]
@@ -110,7 +110,11 @@ mod tests {
             let named = named.iter().find(|(known, _)| *known == name).map_or("", |(_, value)| value);
             let found = find(&method, &path).unwrap();
             assert_eq!((found.route.position, found.named), (route.position, named));
-            assert_eq!(matches!(route.run, Run::Upgrade), path == "/raft/stream", "{path} has no handler");
+            assert_eq!(
+                matches!(route.run, RouteHandler::Upgrade),
+                path == "/raft/stream",
+                "{path} has no handler"
+            );
         }
         assert_eq!(find(&Method::HEAD, "/health").unwrap().route.id, "health");
     }
@@ -118,21 +122,21 @@ mod tests {
     #[test]
     fn pages_of_other_servers_may_use_only_what_they_need() {
         for (method, path, allowed) in [
-            (Method::POST, "/api/set", Some(Pages::Both)),
+            (Method::POST, "/api/set", Some(CorsAccess::Both)),
             (Method::GET, "/api/set", None),
-            (Method::PUT, "/api/raw/k", Some(Pages::Allowed)),
-            (Method::PUT, "/api/raw", Some(Pages::Allowed)),
-            (Method::POST, "/api/session", Some(Pages::Allowed)),
-            (Method::POST, "/api/txn", Some(Pages::Allowed)),
-            (Method::GET, "/api/watch", Some(Pages::Allowed)),
-            (Method::GET, "/api/members", Some(Pages::Members)),
-            (Method::GET, "/api/dashboard/events", Some(Pages::Members)),
-            (Method::POST, "/api/members", Some(Pages::Own)),
-            (Method::POST, "/api/tokens", Some(Pages::Own)),
-            (Method::POST, "/api/vote", Some(Pages::Own)),
-            (Method::POST, "/api/append_entries", Some(Pages::Own)),
-            (Method::GET, "/raft/stream", Some(Pages::Own)),
-            (Method::GET, "/metrics", Some(Pages::Own)),
+            (Method::PUT, "/api/raw/k", Some(CorsAccess::Allowed)),
+            (Method::PUT, "/api/raw", Some(CorsAccess::Allowed)),
+            (Method::POST, "/api/session", Some(CorsAccess::Allowed)),
+            (Method::POST, "/api/txn", Some(CorsAccess::Allowed)),
+            (Method::GET, "/api/watch", Some(CorsAccess::Allowed)),
+            (Method::GET, "/api/members", Some(CorsAccess::Members)),
+            (Method::GET, "/api/dashboard/events", Some(CorsAccess::Members)),
+            (Method::POST, "/api/members", Some(CorsAccess::Own)),
+            (Method::POST, "/api/tokens", Some(CorsAccess::Own)),
+            (Method::POST, "/api/vote", Some(CorsAccess::Own)),
+            (Method::POST, "/api/append_entries", Some(CorsAccess::Own)),
+            (Method::GET, "/raft/stream", Some(CorsAccess::Own)),
+            (Method::GET, "/metrics", Some(CorsAccess::Own)),
         ] {
             assert_eq!(pages(&method, path), allowed, "{method} {path}");
         }
@@ -140,8 +144,8 @@ mod tests {
 
     #[test]
     fn clients_know_which_requests_have_no_session_and_no_consistency() {
-        for route in ROUTES.iter().filter(|route| matches!(route.run, Run::Json(_))) {
-            let is_about_store = route.is(Mark::Numbered) || route.params.contains(&Param::Consistency);
+        for route in ROUTES.iter().filter(|route| matches!(route.run, RouteHandler::Json(_))) {
+            let is_about_store = route.is(RouteFlag::Numbered) || route.params.contains(&Param::Consistency);
             assert_eq!(is_for_operators(route.path), !is_about_store, "{}", route.path);
         }
     }

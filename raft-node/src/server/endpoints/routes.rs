@@ -2,7 +2,7 @@
 //!
 //! To add one, write its handler, add a row here, and describe it in `docs/http.md`. A row begins with
 //! `report` (a read that needs no leader), `read`, `write`, `change` (a write with a lease or a condition),
-//! `order` (an operator's change) or `row` (none of these). It goes on with what is special about this
+//! `order` (an operator's change) or `row` (none of these). It continues with what is special about this
 //! endpoint, and ends with the handler.
 
 use std::sync::LazyLock;
@@ -12,22 +12,23 @@ use raft_core::access::TokenRole;
 use super::administration::{
     self, MemberAnswer, MemberRequest, SnapshotAnswer, SnapshotRequest, TransferAnswer, TransferRequest,
 };
-use super::asked::document;
+use super::json_request::document;
 use super::openapi::history::History;
-use super::openapi::shapes::{REQUEST, TRANSACTION};
+use super::openapi::operation_schemas::{REQUEST, TRANSACTION};
 use super::openapi::{self, schemas};
-use super::route::Mark::{AlsoByQuery, Conditional, Listing, Relayed, Stream, Urgent};
+use super::route::RouteFlag::{AlsoByQuery, Conditional, Listing, Relayed, Stream, Urgent};
 use super::route::{
-    BYTES, JSON, Need, Route, Run, any, change, events, json, order, read, report, row, write,
+    BYTES, JSON, RequiredAccess, Route, RouteHandler, any, change, events, json, order, read, report, row,
+    write,
 };
-use super::{calls, files, leases, own_machine, rpc, store, tokens, transact, watch};
+use super::{custom_machine, downloads, health, leases, raft_rpc, store, tokens, transact, watch};
 use crate::node::{AppendOutcome, Explanation, Members, Status};
-use crate::server::dashboard::{Contents, Frame, Part};
+use crate::server::dashboard::{Contents, DashboardResource, Frame};
+use crate::server::http::cors::CorsAccess;
 use crate::server::http::input::SessionRequest;
-use crate::server::http::origins::Pages;
 use crate::server::http::problem::Code;
 use crate::server::http::query::{self, Param::*};
-use crate::server::store_json::operations::{Described, Gives, OPERATIONS};
+use crate::server::store_json::operations::{OPERATIONS, OperationSpec, ResultKind};
 
 /// All endpoints.
 pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
@@ -61,9 +62,9 @@ fn writes() -> Vec<Route> {
                  with the key as it is in `current`.",
             )
             .bodies(&[REQUEST], &[json::<schemas::SetAnswer>()])
-            .pages(Pages::Both)
-            .marks(&[Conditional, Relayed])
-            .run(Run::Set),
+            .pages(CorsAccess::Both)
+            .flags(&[Conditional, Relayed])
+            .run(RouteHandler::Set),
         change("PUT /api/raw/{key}", "set_value", "Sets a key to the body")
             .details(
                 "The value is bytes, or with `application/json` the JSON value in the body. An empty value \
@@ -72,12 +73,12 @@ fn writes() -> Vec<Route> {
             .params(&[Key, TimeoutMs])
             .bodies(&[BYTES, JSON], &[json::<schemas::SetAnswer>()])
             .problems(&[Code::LengthRequired])
-            .marks(&[AlsoByQuery, Conditional, Relayed])
-            .run(Run::RawPut),
+            .flags(&[AlsoByQuery, Conditional, Relayed])
+            .run(RouteHandler::RawPut),
         change("POST /api/delete", "delete", "Removes a key, or those with a prefix or in a range")
             .bodies(&[REQUEST], &[json::<schemas::DeleteAnswer>()])
-            .pages(Pages::Both)
-            .marks(&[Conditional, Relayed])
+            .pages(CorsAccess::Both)
+            .flags(&[Conditional, Relayed])
             .http(|call| Box::pin(store::delete(call))),
         change(
             "POST /api/txn",
@@ -89,30 +90,30 @@ fn writes() -> Vec<Route> {
              transaction may change each key once. If one operation cannot run, none does.",
         )
         .bodies(&[TRANSACTION], &[json::<schemas::TransactionAnswer>()])
-        .json(|asked| Box::pin(transact::transact(asked))),
+        .json(|request| Box::pin(transact::transact(request))),
         order("POST /api/session", "open_session", "Opens a session for numbered writes")
             .details(
                 "A client with several writes under way sends each with the session's name as its \
                  `Idempotency-Key` and a number of its own. Opening a session twice does no harm.",
             )
             .bodies(&[json::<SessionRequest<'_>>()], &[json::<schemas::SessionAnswer>()])
-            .need(Need::Token(TokenRole::Write))
-            .pages(Pages::Allowed)
+            .need(RequiredAccess::Token(TokenRole::Write))
+            .pages(CorsAccess::Allowed)
             .http(|call| Box::pin(store::session(call))),
     ]
 }
 
 /// An endpoint for each of [`OPERATIONS`] that offers one.
 fn updates() -> Vec<Route> {
-    let route = |Described { shape, offer, .. }: &Described| {
+    let route = |OperationSpec { shape, offer, .. }: &OperationSpec| {
         let offer = offer.as_ref()?;
         let answer = match offer.gives {
-            Gives::Written => json::<schemas::SetAnswer>(),
-            Gives::Number => json::<schemas::IncrementAnswer>(),
+            ResultKind::Written => json::<schemas::SetAnswer>(),
+            ResultKind::Number => json::<schemas::IncrementAnswer>(),
         };
         // The table is made once, and lasts as long as the process.
         let row = change(format!("POST /api/{}", shape.name).leak(), shape.name, shape.summary);
-        let row = row.details(offer.details).bodies(&[REQUEST], &[answer]).marks(&[Conditional]);
+        let row = row.details(offer.details).bodies(&[REQUEST], &[answer]).flags(&[Conditional]);
         Some(row.http(|call| Box::pin(store::update(call))))
     };
     OPERATIONS.iter().filter_map(route).collect()
@@ -124,9 +125,9 @@ fn reads() -> Vec<Route> {
             .details("If the key is not set, `found` is false.")
             .params(&[Key, Consistency, TimeoutMs])
             .gives(&[json::<schemas::GetAnswer>()])
-            .pages(Pages::Both)
-            .marks(&[AlsoByQuery, Conditional, Relayed])
-            .run(Run::Get),
+            .pages(CorsAccess::Both)
+            .flags(&[AlsoByQuery, Conditional, Relayed])
+            .run(RouteHandler::Get),
         read("GET /api/raw/{key}", "get_value", "Reads a key's value as it was set")
             .details(
                 "The media type is `application/octet-stream` or `application/json`, as the value was set.",
@@ -134,9 +135,9 @@ fn reads() -> Vec<Route> {
             .params(&[Key, Consistency, TimeoutMs])
             .gives(&[BYTES, JSON])
             .problems(&[Code::NotFound])
-            .pages(Pages::Both)
-            .marks(&[AlsoByQuery, Conditional, Relayed])
-            .run(Run::RawGet),
+            .pages(CorsAccess::Both)
+            .flags(&[AlsoByQuery, Conditional, Relayed])
+            .run(RouteHandler::RawGet),
         read("GET /api/state_machine", "state_machine", "Lists the store, in the order of the keys' bytes")
             .details(
                 "A page has up to about 8 MiB of keys and values. If more follows, the answer has \
@@ -144,8 +145,8 @@ fn reads() -> Vec<Route> {
             )
             .params(&[Prefix, Limit, After, Values, BytesAs, Consistency, TimeoutMs])
             .gives(&[json::<schemas::Page>()])
-            .pages(Pages::Both)
-            .marks(&[Listing, Relayed])
+            .pages(CorsAccess::Both)
+            .flags(&[Listing, Relayed])
             .http(|call| Box::pin(store::state_machine(call))),
         read("GET /api/keys", "keys", "Lists keys with all their properties")
             .details(
@@ -157,8 +158,8 @@ fn reads() -> Vec<Route> {
             .params(query::KEYS)
             .gives(&[json::<schemas::Keys>()])
             .problems(&[Code::Compacted])
-            .marks(&[Listing])
-            .json(|asked| Box::pin(transact::keys(asked))),
+            .flags(&[Listing])
+            .json(|request| Box::pin(transact::keys(request))),
         report("GET /api/watch", "watch", "Reports the changes of selected keys as they happen")
             .details(
                 "Select one `key`, a `prefix`, a range with `from` and `to`, or all keys. The answer is a \
@@ -172,8 +173,8 @@ fn reads() -> Vec<Route> {
             .params(query::WATCH)
             .gives(&[events::<schemas::WatchEvent>()])
             .problems(&[Code::OtherStateMachine, Code::Overloaded, Code::NoLeader, Code::Timeout])
-            .pages(Pages::Allowed)
-            .marks(&[Stream])
+            .pages(CorsAccess::Allowed)
+            .flags(&[Stream])
             .http(|call| Box::pin(watch::watch(call))),
     ]
 }
@@ -184,25 +185,25 @@ fn leases() -> Vec<Route> {
             .details("If `more` is true, ask again with the last lease as `after`.")
             .params(&[AfterLease, Limit, Consistency, TimeoutMs])
             .gives(&[json::<leases::Leases>()])
-            .json(|asked| Box::pin(leases::list(asked))),
+            .json(|request| Box::pin(leases::list(request))),
         write("POST /api/leases", "grant_lease", "Creates a lease")
             .details("Its keys are deleted when it has not been kept for `ttl_ms`.")
             .bodies(&[json::<leases::LeaseRequest>()], &[json::<leases::LeaseAnswer>()])
-            .json(|asked| Box::pin(leases::grant(asked))),
+            .json(|request| Box::pin(leases::grant(request))),
         read("GET /api/leases/{id}", "show_lease", "Shows a lease with its keys")
             .gives(&[json::<leases::Lease>()])
             .problems(&[Code::LeaseNotFound])
-            .json(|asked| Box::pin(leases::show(asked))),
+            .json(|request| Box::pin(leases::show(request))),
         change("POST /api/leases/{id}/keep", "keep_lease", "Lets a lease last its full time again")
             .gives(&[json::<leases::LeaseAnswer>()])
-            .json(|asked| Box::pin(leases::keep(asked))),
+            .json(|request| Box::pin(leases::keep(request))),
         change("DELETE /api/leases/{id}", "revoke_lease", "Ends a lease and deletes its keys")
             .gives(&[json::<leases::RevokeAnswer>()])
-            .json(|asked| Box::pin(leases::revoke(asked))),
+            .json(|request| Box::pin(leases::revoke(request))),
     ]
 }
 
-/// The objects of the user's own.
+/// The custom state machines.
 fn machine() -> Vec<Route> {
     vec![
         write("POST /api/propose", "propose", "Proposes a command to an object")
@@ -213,84 +214,87 @@ fn machine() -> Vec<Route> {
                  bytes. 409 `other_state_machine` means that the cluster does not run the object.",
             )
             .bodies(&[JSON, BYTES], &[json::<schemas::ProposeAnswer>(), BYTES])
-            .http(|call| Box::pin(own_machine::propose(call))),
+            .http(|call| Box::pin(custom_machine::propose(call))),
         read("POST /api/query", "query", "Asks an object")
             .params(&[On, Consistency, TimeoutMs])
             .details("The body is the question, in JSON or bytes, as with `/api/propose`.")
             .bodies(&[JSON, BYTES], &[json::<schemas::QueryAnswer>(), BYTES])
             .problems(&[Code::OtherStateMachine, Code::UnsupportedMediaType])
-            .http(|call| Box::pin(own_machine::query(call))),
+            .http(|call| Box::pin(custom_machine::query(call))),
     ]
 }
 
 /// The state of the node.
 fn state() -> Vec<Route> {
-    let open = |at, id, summary| row(at, id, summary).need(Need::Nothing).pages(Pages::Allowed);
+    let open =
+        |at, id, summary| row(at, id, summary).need(RequiredAccess::Nothing).pages(CorsAccess::Allowed);
     vec![
         open("GET /health", "health", "Checks whether the node can serve requests")
-            .gives(&[json::<calls::Health<'_>>()])
+            .gives(&[json::<health::Health<'_>>()])
             .problems(&[Code::NoLeader, Code::Failed])
-            .pages(Pages::Both)
-            .marks(&[Urgent])
-            .http(|call| Box::pin(calls::health(call))),
+            .pages(CorsAccess::Both)
+            .flags(&[Urgent])
+            .http(|call| Box::pin(health::health(call))),
         open("GET /livez", "livez", "Checks whether the node works")
             .details("503 means that it has failed for good, and must be started again.")
-            .gives(&[json::<calls::Live>()])
+            .gives(&[json::<health::Live>()])
             .problems(&[Code::Failed])
-            .marks(&[Urgent])
-            .http(|call| Box::pin(calls::livez(call))),
+            .flags(&[Urgent])
+            .http(|call| Box::pin(health::livez(call))),
         open("GET /readyz", "readyz", "Checks whether the node serves reads and writes")
             .details(
                 "The node has applied everything that was acknowledged before the request. It answers within \
                  a second.",
             )
-            .gives(&[json::<calls::Health<'_>>()])
+            .gives(&[json::<health::Health<'_>>()])
             .problems(&[Code::NoLeader, Code::Failed, Code::SeparateCluster, Code::Overloaded, Code::Timeout])
-            .marks(&[Urgent])
-            .http(|call| Box::pin(calls::readyz(call))),
+            .flags(&[Urgent])
+            .http(|call| Box::pin(health::readyz(call))),
         open("GET /openapi.json", "openapi", "This description")
             .gives(&[JSON])
             .http(|_| Box::pin(openapi::answer())),
         report("GET /api/status", "status", "The node's view of itself and its cluster")
             .gives(&[json::<Status>()])
-            .pages(Pages::Both)
-            .json(|asked| Box::pin(async move { document(&asked.node.status().await) })),
+            .pages(CorsAccess::Both)
+            .json(|request| Box::pin(async move { document(&request.node.status().await) })),
         report("GET /api/why", "why", "Explains what is wrong, and what would help")
             .gives(&[json::<Explanation>()])
-            .pages(Pages::Both)
-            .json(|asked| Box::pin(async move { document(&asked.node.explain().await) })),
+            .pages(CorsAccess::Both)
+            .json(|request| Box::pin(async move { document(&request.node.explain().await) })),
         report("GET /api/history", "history", "The node's elections, rare events and rates since its start")
             .details("The node keeps them in memory. Only the texts of log entries show keys or values.")
             .params(&[SinceSeq])
             .gives(&[json::<History>()])
             .problems(&[Code::Failed])
-            .pages(Pages::Both)
-            .json(|asked| Box::pin(administration::history(asked))),
+            .pages(CorsAccess::Both)
+            .json(|request| Box::pin(administration::history(request))),
         row("GET /metrics", "metrics", "Metrics for Prometheus")
             .gives(&[any("text/plain"), any("application/openmetrics-text")])
-            .need(Need::Token(TokenRole::Read))
-            .marks(&[Urgent])
-            .http(|call| Box::pin(calls::metrics(call))),
+            .need(RequiredAccess::Token(TokenRole::Read))
+            .flags(&[Urgent])
+            .http(|call| Box::pin(health::metrics(call))),
     ]
 }
 
 /// The requests of other members.
 fn peers() -> Vec<Route> {
-    let rpc = |at, id, summary| read(at, id, summary).params(&[]).need(Need::Member).pages(Pages::Own);
+    let rpc = |at, id, summary| {
+        read(at, id, summary).params(&[]).need(RequiredAccess::Member).pages(CorsAccess::Own)
+    };
     vec![
         rpc("POST /api/vote", "request_vote", "RequestVote, as in Figure 2 of the Raft paper")
-            .bodies(&[json::<rpc::VoteRequest>()], &[json::<rpc::VoteAnswer>()])
+            .bodies(&[json::<raft_rpc::VoteRequest>()], &[json::<raft_rpc::VoteAnswer>()])
             .problems(&[Code::UnsupportedMediaType])
-            .http(|call| Box::pin(rpc::vote(call))),
+            .http(|call| Box::pin(raft_rpc::vote(call))),
         rpc("POST /api/append_entries", "append_entries", "AppendEntries, as in Figure 2 of the Raft paper")
-            .bodies(&[json::<rpc::AppendEntriesRequest<'_>>()], &[json::<AppendOutcome>()])
+            .bodies(&[json::<raft_rpc::AppendEntriesRequest<'_>>()], &[json::<AppendOutcome>()])
             .problems(&[Code::UnsupportedMediaType])
-            .http(|call| Box::pin(rpc::append_entries(call))),
+            .http(|call| Box::pin(raft_rpc::append_entries(call))),
         report("GET /raft/stream", "stream", "Opens a connection between members")
             .details("Clients do not use this. It needs the header `Upgrade: raft`.")
-            .need(Need::Member)
-            .marks(&[Stream, Urgent])
-            .run(Run::Upgrade),
+            .need(RequiredAccess::Member)
+            .flags(&[Stream, Urgent])
+            .run(RouteHandler::Upgrade),
     ]
 }
 
@@ -299,13 +303,13 @@ fn page() -> Vec<Route> {
     vec![
         row("GET /", "dashboard", "The dashboard")
             .gives(&[any("text/html")])
-            .need(Need::Nothing)
-            .run(Run::Page(Part::Document)),
+            .need(RequiredAccess::Nothing)
+            .run(RouteHandler::Page(DashboardResource::Document)),
         row("GET /dashboard/{file}", "dashboard_file", "A file of the dashboard's page")
             .gives(&[any("text/css"), any("text/javascript"), any("image/svg+xml")])
             .problems(&[Code::NotFound])
-            .need(Need::Nothing)
-            .run(Run::Page(Part::File)),
+            .need(RequiredAccess::Nothing)
+            .run(RouteHandler::Page(DashboardResource::File)),
         row(
             "GET /api/dashboard/events",
             "dashboard_events",
@@ -318,10 +322,10 @@ fn page() -> Vec<Route> {
         )
         .gives(&[events::<Frame<'_>>()])
         .problems(&[Code::Overloaded])
-        .need(Need::Token(TokenRole::Read))
-        .pages(Pages::Members)
-        .marks(&[Stream])
-        .run(Run::Page(Part::Events)),
+        .need(RequiredAccess::Token(TokenRole::Read))
+        .pages(CorsAccess::Members)
+        .flags(&[Stream])
+        .run(RouteHandler::Page(DashboardResource::Events)),
         read(
             "GET /api/dashboard/contents",
             "dashboard_contents",
@@ -332,9 +336,9 @@ fn page() -> Vec<Route> {
         )
         .params(&[Prefix, Contains, Folders, Limit, After, Consistency, TimeoutMs])
         .gives(&[json::<Contents<'_>>()])
-        .pages(Pages::Members)
-        .marks(&[Relayed])
-        .http(|call| Box::pin(calls::contents(call))),
+        .pages(CorsAccess::Members)
+        .flags(&[Relayed])
+        .http(|call| Box::pin(health::contents(call))),
     ]
 }
 
@@ -349,12 +353,12 @@ fn members() -> Vec<Route> {
                  `another_leads` if a different server was elected.",
             )
             .bodies(&[json::<TransferRequest>()], &[json::<TransferAnswer>()])
-            .marks(&[Relayed])
-            .json(|asked| Box::pin(administration::transfer(asked))),
+            .flags(&[Relayed])
+            .json(|request| Box::pin(administration::transfer(request))),
         report("GET /api/members", "members", "Lists the members, as far as this node knows")
             .gives(&[json::<Members>()])
-            .pages(Pages::Members)
-            .json(|asked| Box::pin(async move { document(&asked.node.members()) })),
+            .pages(CorsAccess::Members)
+            .json(|request| Box::pin(async move { document(&request.node.members()) })),
         order("POST /api/members", "change_members", "Changes the members")
             .details(
                 "The answer comes once the whole change is committed. A new voter is a learner until it has \
@@ -363,8 +367,8 @@ fn members() -> Vec<Route> {
                  `already_member`, `no_such_member`, `would_lose_quorum`, `last_voter` …",
             )
             .bodies(&[json::<MemberRequest>()], &[json::<MemberAnswer>()])
-            .marks(&[Relayed])
-            .json(|asked| Box::pin(administration::change_members(asked))),
+            .flags(&[Relayed])
+            .json(|request| Box::pin(administration::change_members(request))),
         order("DELETE /api/members/{id}", "remove_member", "Removes a member")
             .details(
                 "The answer comes once the change is committed. 409 `would_lose_quorum` means that a \
@@ -373,8 +377,8 @@ fn members() -> Vec<Route> {
             )
             .params(&[NodeId, Force, TimeoutMs])
             .gives(&[json::<MemberAnswer>()])
-            .marks(&[AlsoByQuery, Relayed])
-            .json(|asked| Box::pin(administration::remove_member(asked))),
+            .flags(&[AlsoByQuery, Relayed])
+            .json(|request| Box::pin(administration::remove_member(request))),
     ]
 }
 
@@ -391,8 +395,8 @@ fn saves() -> Vec<Route> {
             )
             .params(&[LongTimeoutMs])
             .bodies(&[json::<SnapshotRequest>()], &[json::<SnapshotAnswer>()])
-            .marks(&[Relayed])
-            .json(|asked| Box::pin(administration::snapshot(asked))),
+            .flags(&[Relayed])
+            .json(|request| Box::pin(administration::snapshot(request))),
         row("GET /api/backup", "backup", "Returns a snapshot of the whole state")
             .details(
                 "The file has the state and the sessions at one log index; `raft-server restore` makes a \
@@ -404,9 +408,9 @@ fn saves() -> Vec<Route> {
             .gives(&[BYTES])
             .problems(&[Code::Conflict, Code::NoLeader, Code::Timeout])
             .problems(file_problems)
-            .need(Need::Backup)
-            .marks(&[Stream, Relayed])
-            .http(|call| Box::pin(files::backup(call))),
+            .need(RequiredAccess::Backup)
+            .flags(&[Stream, Relayed])
+            .http(|call| Box::pin(downloads::backup(call))),
         row("GET /api/recording", "recording", "The flight recorder's recording")
             .details(
                 "It has everything that the node's replica received, keys and values too, as far back as the \
@@ -415,21 +419,21 @@ fn saves() -> Vec<Route> {
             )
             .gives(&[BYTES])
             .problems(file_problems)
-            .marks(&[Stream])
-            .http(|call| Box::pin(files::recording(call))),
+            .flags(&[Stream])
+            .http(|call| Box::pin(downloads::recording(call))),
     ]
 }
 
 /// Access tokens. An administrator of some keys manages the tokens for these keys.
 fn access() -> Vec<Route> {
-    let admin = Need::Token(TokenRole::Admin);
+    let admin = RequiredAccess::Token(TokenRole::Admin);
     vec![
         report("GET /api/tokens", "tokens", "Lists the access tokens, without their texts")
             .details("A token with prefixes sees only those for keys that it has itself.")
             .gives(&[json::<tokens::Tokens<'_>>()])
             .problems(&[Code::TooLarge, Code::Overloaded, Code::NoLeader, Code::Timeout])
             .need(admin)
-            .json(|asked| Box::pin(tokens::tokens(asked))),
+            .json(|request| Box::pin(tokens::tokens(request))),
         order("POST /api/tokens", "add_token", "Creates an access token")
             .details(
                 "Only this answer has its text: the cluster stores a hash. 409 means that there is a token \
@@ -437,11 +441,11 @@ fn access() -> Vec<Route> {
             )
             .bodies(&[json::<tokens::NewToken>()], &[json::<tokens::CreatedToken>()])
             .need(admin)
-            .json(|asked| Box::pin(tokens::add(asked))),
+            .json(|request| Box::pin(tokens::add(request))),
         order("DELETE /api/tokens/{name}", "revoke_token", "Revokes an access token")
             .details("After the answer, no node accepts the token for writes or linearizable reads.")
             .gives(&[json::<tokens::RevokedToken>()])
             .need(admin)
-            .json(|asked| Box::pin(tokens::revoke(asked))),
+            .json(|request| Box::pin(tokens::revoke(request))),
     ]
 }

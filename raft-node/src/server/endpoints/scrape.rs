@@ -13,12 +13,12 @@ use prometheus_client::registry::{Metric, Registry};
 /// The names and values of a sample's labels.
 pub(super) type Labels = Vec<(&'static str, String)>;
 
-/// The metrics of one answer.
-pub(super) struct Scrape(Registry);
+/// The metrics of one response.
+pub(super) struct MetricsScrape(Registry);
 
-impl Scrape {
-    pub(super) fn new() -> Scrape {
-        Scrape(Registry::default())
+impl MetricsScrape {
+    pub(super) fn new() -> MetricsScrape {
+        MetricsScrape(Registry::default())
     }
 
     pub(super) fn add(&mut self, name: &str, help: &str, metric: impl Metric) {
@@ -57,7 +57,7 @@ impl Scrape {
         self.add(name, help, Labelled(MetricType::Gauge, samples.collect()));
     }
 
-    /// As [`Scrape::gauges`], for a counter.
+    /// As [`MetricsScrape::gauges`], for a counter.
     pub(super) fn counters(
         &mut self,
         name: &str,

@@ -9,20 +9,20 @@ use raft_core::kv::{Attach, Operation, Set};
 use raft_core::types::LogIndex;
 use serde::de::IgnoredAny;
 
-use super::api::{Api, Call};
+use super::dispatch::{Api, RequestContext};
 use crate::api::protocol::{NOT_SET, RAFT_REVISION};
 use crate::api::value::{BytesAs, push_json, push_string};
 use crate::node::{
     Consistency, Deleted, Item, Key, ListRequest, Node, ReadOptions, Value, WriteOptions, Written,
 };
-use crate::server::http::budget::{LISTING, SMALL};
 use crate::server::http::input::{self, Media};
 use crate::server::http::json::push_number;
+use crate::server::http::memory_budget::{LISTING_BYTES, SMALL_BODY_BYTES};
 use crate::server::http::problem::{Code, Problem};
 use crate::server::http::query::Query;
-use crate::server::http::reply::{self, Body, Response};
+use crate::server::http::response::{self, Body, Response};
 use crate::server::http::rows::push_written;
-use crate::server::store_json::operations::Described;
+use crate::server::store_json::operations::OperationSpec;
 use crate::server::store_json::{self, Conditional};
 
 impl Query {
@@ -31,14 +31,14 @@ impl Query {
     }
 }
 
-pub(super) fn write_options(call: &Call<'_>, query: &Query) -> Result<WriteOptions, Problem> {
+pub(super) fn write_options(call: &RequestContext<'_>, query: &Query) -> Result<WriteOptions, Problem> {
     Ok(WriteOptions { session: input::session_step(call.headers())?, timeout: query.timeout })
 }
 
 /// `POST /api/set`.
-pub(super) async fn set(call: &mut Call<'_>) -> Result<Response, Problem> {
+pub(super) async fn set(call: &mut RequestContext<'_>) -> Result<Response, Problem> {
     let options = write_options(call, &call.query()?)?;
-    let (body, _, _grant) = call.body().await?;
+    let (body, _, _reservation) = call.body().await?;
     let (key, value) = match input::parse_set(&body, call.api.max_value) {
         parsed if needs_transaction(call, parsed.is_err(), &body, &["key", "value"]) => {
             return Box::pin(write(call, &body, options)).await;
@@ -46,18 +46,18 @@ pub(super) async fn set(call: &mut Call<'_>) -> Result<Response, Problem> {
         plain => plain?,
     };
     let written = call.node.set_parsed(key.clone(), value, &options).await?;
-    Ok(reply::json(render_set(&key, written)))
+    Ok(response::json(render_set(&key, written)))
 }
 
 /// `PUT /api/raw/{key}` and `PUT /api/raw?key=`.
-pub(super) async fn raw_put(call: &mut Call<'_>) -> Result<Response, Problem> {
+pub(super) async fn raw_put(call: &mut RequestContext<'_>) -> Result<Response, Problem> {
     let (key, options) = {
         let query = call.query()?;
         let options = write_options(call, &query)?;
         (call.key(&query)?, options)
     };
     input::has_value(call.headers())?;
-    let (body, media, _grant) = call.body().await?;
+    let (body, media, _reservation) = call.body().await?;
     let value = input::parse_raw(body, media, call.api.max_value)?;
     if input::has_conditions(call.headers()) {
         let key = Bytes::copy_from_slice(key.as_str().as_bytes());
@@ -66,13 +66,13 @@ pub(super) async fn raw_put(call: &mut Call<'_>) -> Result<Response, Problem> {
         return Box::pin(write_if(call, Conditional { conditions: Vec::new(), operation }, options)).await;
     }
     let written = call.node.set_parsed(key.clone(), value, &options).await?;
-    Ok(reply::json(render_set(&key, written)))
+    Ok(response::json(render_set(&key, written)))
 }
 
 /// `POST /api/delete`.
-pub(super) async fn delete(call: &mut Call<'_>) -> Result<Response, Problem> {
+pub(super) async fn delete(call: &mut RequestContext<'_>) -> Result<Response, Problem> {
     let options = write_options(call, &call.query()?)?;
-    let (body, _, _grant) = call.body().await?;
+    let (body, _, _reservation) = call.body().await?;
     let key = match input::parse_delete(&body) {
         parsed if needs_transaction(call, parsed.is_err(), &body, &["key"]) => {
             return Box::pin(write(call, &body, options)).await;
@@ -80,19 +80,19 @@ pub(super) async fn delete(call: &mut Call<'_>) -> Result<Response, Problem> {
         plain => plain?,
     };
     let deleted = call.node.delete(key.clone(), options).await?;
-    Ok(reply::json(render_delete(&key, deleted)))
+    Ok(response::json(render_delete(&key, deleted)))
 }
 
 /// `POST /api/increment`, and the endpoints of all other operations that the table offers.
-pub(super) async fn update(call: &mut Call<'_>) -> Result<Response, Problem> {
+pub(super) async fn update(call: &mut RequestContext<'_>) -> Result<Response, Problem> {
     let options = write_options(call, &call.query()?)?;
-    let (body, _, _grant) = call.body().await?;
+    let (body, _, _reservation) = call.body().await?;
     write(call, &body, options).await
 }
 
 /// Whether a write has conditions, or other fields than the `plain` ones. The error about an unknown field
 /// then names all fields.
-fn needs_transaction(call: &Call<'_>, is_not_plain: bool, body: &[u8], plain: &[&str]) -> bool {
+fn needs_transaction(call: &RequestContext<'_>, is_not_plain: bool, body: &[u8], plain: &[&str]) -> bool {
     let has_other =
         |fields: BTreeMap<String, IgnoredAny>| fields.keys().any(|name| !plain.contains(&&**name));
     input::has_conditions(call.headers())
@@ -100,14 +100,14 @@ fn needs_transaction(call: &Call<'_>, is_not_plain: bool, body: &[u8], plain: &[
 }
 
 /// Reads the route's operation with all its fields, and runs it as a transaction.
-async fn write(call: &Call<'_>, body: &Bytes, options: WriteOptions) -> Result<Response, Problem> {
-    let described = Described::at(call.route.path).expect("only the routes of operations lead here");
+async fn write(call: &RequestContext<'_>, body: &Bytes, options: WriteOptions) -> Result<Response, Problem> {
+    let described = OperationSpec::at(call.route.path).expect("only the routes of operations lead here");
     write_if(call, Conditional::read(body, described)?, options).await
 }
 
 /// Runs a write if its own conditions and those in the headers hold.
 async fn write_if(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     mut write: Conditional,
     options: WriteOptions,
 ) -> Result<Response, Problem> {
@@ -116,23 +116,23 @@ async fn write_if(
 }
 
 /// Sends a JSON document whose length is not known in advance.
-pub(super) fn answer(call: &Call<'_>, document: Vec<u8>) -> Result<Response, Problem> {
+pub(super) fn answer(call: &RequestContext<'_>, document: Vec<u8>) -> Result<Response, Problem> {
     let body = Body::from(document);
-    let grant = call.api.budgets.answers.take(body.len())?;
-    Ok(reply::json(body.holding(grant)))
+    let reservation = call.api.budgets.responses.take(body.len())?;
+    Ok(response::json(body.holding(reservation)))
 }
 
 /// `POST /api/session`.
-pub(super) async fn session(call: &mut Call<'_>) -> Result<Response, Problem> {
+pub(super) async fn session(call: &mut RequestContext<'_>) -> Result<Response, Problem> {
     let timeout = call.query()?.timeout;
-    let (body, _, _grant) = call.body().await?;
+    let (body, _, _reservation) = call.body().await?;
     let client = input::parse_session(&body)?;
     call.node.open_session(client, timeout).await?;
-    Ok(reply::json(&b"{\"success\":true}"[..]))
+    Ok(response::json(&b"{\"success\":true}"[..]))
 }
 
 /// Returns which key a read is for, and its options.
-fn asked(call: &Call<'_>) -> Result<(Key, ReadOptions), Problem> {
+fn read_request(call: &RequestContext<'_>) -> Result<(Key, ReadOptions), Problem> {
     let query = call.query()?;
     Ok((call.key(&query)?, query.read_options()))
 }
@@ -145,7 +145,7 @@ pub(super) async fn read(
     key: Key,
     options: ReadOptions,
 ) -> Result<Option<Item>, Problem> {
-    if let Some(item) = node.get_short(key.clone(), SMALL as u32, options).await? {
+    if let Some(item) = node.get_short(key.clone(), SMALL_BODY_BYTES as u32, options).await? {
         return Ok(item);
     }
     let _copy = api.budgets.copies.wait(2 * api.max_value).await?;
@@ -154,8 +154,8 @@ pub(super) async fn read(
 }
 
 /// `GET /api/get/{key}` and `GET /api/get?key=`.
-pub(super) async fn get(call: &Call<'_>) -> Result<Response, Problem> {
-    let (key, options) = asked(call)?;
+pub(super) async fn get(call: &RequestContext<'_>) -> Result<Response, Problem> {
+    let (key, options) = read_request(call)?;
     let item = read(call.api, call.node, key.clone(), options).await?;
     let revision = item.as_ref().map(|item| item.revision.0);
     if let Some(revision) = revision.filter(|revision| input::is_known(call.headers(), *revision)) {
@@ -163,15 +163,15 @@ pub(super) async fn get(call: &Call<'_>) -> Result<Response, Problem> {
     }
     let mut response = answer(call, render_get(&key, item.as_ref()))?;
     if let Some(revision) = revision {
-        response.headers_mut().insert(ETAG, reply::etag(revision));
+        response.headers_mut().insert(ETAG, response::etag(revision));
         response.headers_mut().insert(RAFT_REVISION, HeaderValue::from(revision));
     }
     Ok(response)
 }
 
 /// `GET /api/raw/{key}` and `GET /api/raw?key=`.
-pub(super) async fn raw_get(call: &Call<'_>) -> Result<Response, Problem> {
-    let (key, options) = asked(call)?;
+pub(super) async fn raw_get(call: &RequestContext<'_>) -> Result<Response, Problem> {
+    let (key, options) = read_request(call)?;
     let Some(item) = read(call.api, call.node, key, options).await? else {
         return Err(Problem::new(Code::NotFound, NOT_SET));
     };
@@ -179,19 +179,19 @@ pub(super) async fn raw_get(call: &Call<'_>) -> Result<Response, Problem> {
     if input::is_known(call.headers(), revision.0) {
         return Ok(not_modified(revision.0));
     }
-    let grant = call.api.budgets.answers.take(value.len())?;
+    let reservation = call.api.budgets.responses.take(value.len())?;
     let (media, data) = raw(value);
-    let mut response = Response::new(Body::from(data).holding(grant));
+    let mut response = Response::new(Body::from(data).holding(reservation));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(media.name()));
     headers.insert(RAFT_REVISION, HeaderValue::from(revision.0));
-    headers.insert(ETAG, reply::etag(revision.0));
+    headers.insert(ETAG, response::etag(revision.0));
     // Prevent browsers from treating stored bytes as a page of this origin.
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     Ok(response)
 }
 
-/// The body of an answer that is only the value, and its type.
+/// The body of a response that is only the value, and its type.
 pub(super) fn raw(value: Value) -> (Media, Bytes) {
     match value {
         Value::Json(text) => (Media::Json, text),
@@ -203,22 +203,22 @@ pub(super) fn raw(value: Value) -> (Media, Bytes) {
 fn not_modified(revision: u64) -> Response {
     let mut response = Response::new(Body::default());
     *response.status_mut() = StatusCode::NOT_MODIFIED;
-    response.headers_mut().insert(ETAG, reply::etag(revision));
+    response.headers_mut().insert(ETAG, response::etag(revision));
     response
 }
 
 /// `GET /api/state_machine`.
-pub(super) async fn state_machine(call: &Call<'_>) -> Result<Response, Problem> {
+pub(super) async fn state_machine(call: &RequestContext<'_>) -> Result<Response, Problem> {
     let query = call.query()?;
-    let mut grant = call.api.budgets.answers.wait(LISTING).await?;
+    let mut reservation = call.api.budgets.responses.wait(LISTING_BYTES).await?;
     let options = query.read_options();
     let Query { prefix, after, limit, keys_only, bytes_as, .. } = query;
     let request = ListRequest { prefix, after, limit: limit.unwrap_or(u32::MAX), values: !keys_only };
-    let add = |rows: &mut Rows, key, item: Option<Item>| rows.add(key, item.as_ref(), bytes_as);
+    let add = |rows: &mut ListingJson, key, item: Option<Item>| rows.add(key, item.as_ref(), bytes_as);
     let (rows, more, revision) = call.node.list_into(request, options, add).await?;
     let body = Body::from(rows.finish(!keys_only, more, revision));
-    grant.resize(body.len())?;
-    Ok(reply::json(body.holding(Some(grant))))
+    reservation.resize(body.len())?;
+    Ok(response::json(body.holding(Some(reservation))))
 }
 
 pub(super) fn render_set(key: &Key, written: Written) -> Vec<u8> {
@@ -264,12 +264,12 @@ fn render_get(key: &Key, item: Option<&Item>) -> Vec<u8> {
 
 /// The entries of a page in JSON, without the braces around them.
 #[derive(Default)]
-struct Rows {
+struct ListingJson {
     text: Vec<u8>,
     last: Option<Key>,
 }
 
-impl Rows {
+impl ListingJson {
     fn add(&mut self, key: Key, item: Option<&Item>, bytes_as: BytesAs) {
         if self.last.is_some() {
             self.text.push(b',');
@@ -282,7 +282,7 @@ impl Rows {
         self.last = Some(key);
     }
 
-    /// Returns the whole answer.
+    /// Returns the whole response.
     fn finish(self, values: bool, more: bool, revision: LogIndex) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.text.len() + Key::MAX_LEN + 80);
         out.extend_from_slice(if values { b"{\"state_machine\":{" } else { b"{\"keys\":[" });
@@ -334,7 +334,7 @@ mod tests {
     fn a_page_says_where_to_go_on_only_when_cut() {
         let page = |entries: Vec<(Key, Option<Item>)>, more| {
             let values = entries.iter().all(|(_, item)| item.is_some());
-            let mut rows = Rows::default();
+            let mut rows = ListingJson::default();
             for (key, item) in entries {
                 rows.add(key, item.as_ref(), BytesAs::Text);
             }

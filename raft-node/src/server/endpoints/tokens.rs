@@ -6,7 +6,7 @@ use raft_core::access::TokenRole;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::asked::{Answer, Asked, document, in_path};
+use super::json_request::{JsonRequest, JsonResult, document, in_path};
 use super::openapi::schemas;
 use crate::api::error::RequestError;
 use crate::node;
@@ -66,23 +66,23 @@ pub(super) struct RevokedToken {
 }
 
 /// `GET /api/tokens`.
-pub(super) async fn tokens(asked: Asked<'_>) -> Answer {
-    let tokens = asked.node.tokens().await?;
-    let managed = tokens.iter().filter(|(_, _, token)| asked.node.manages(token));
+pub(super) async fn tokens(request: JsonRequest<'_>) -> JsonResult {
+    let tokens = request.node.tokens().await?;
+    let managed = tokens.iter().filter(|(_, _, token)| request.node.manages(token));
     let known = managed.map(|(name, id, token)| KnownToken {
         name,
         role: name_of(token.role),
         prefixes: token.prefixes.iter().map(|prefix| String::from_utf8_lossy(prefix)).collect(),
         revision: id.0.0,
     });
-    document(&Tokens { required: asked.node.authenticator().needs_token(), tokens: known.collect() })
+    document(&Tokens { required: request.node.authenticator().needs_token(), tokens: known.collect() })
 }
 
 /// `POST /api/tokens`.
-pub(super) async fn add(asked: Asked<'_>) -> Answer {
-    let NewToken { name, role, prefixes } = asked.parse()?;
+pub(super) async fn add(request: JsonRequest<'_>) -> JsonResult {
+    let NewToken { name, role, prefixes } = request.parse()?;
     let token = node::NewToken { name: name.clone(), role: role_named(&role)?, prefixes: prefixes.clone() };
-    let created = asked.node.add_token(token, asked.write_options()).await?;
+    let created = request.node.add_token(token, request.write_options()).await?;
     document(&CreatedToken { name, token: created.text, role, prefixes, revision: created.revision.0 })
 }
 
@@ -93,8 +93,8 @@ fn role_named(name: &str) -> Result<TokenRole, RequestError> {
 }
 
 /// `DELETE /api/tokens/{name}`.
-pub(super) async fn revoke(asked: Asked<'_>) -> Answer {
-    let name = in_path("name", asked.named)?.into_owned();
-    let (revoked, revision) = asked.node.revoke_token(name, asked.write_options()).await?;
+pub(super) async fn revoke(request: JsonRequest<'_>) -> JsonResult {
+    let name = in_path("name", request.named)?.into_owned();
+    let (revoked, revision) = request.node.revoke_token(name, request.write_options()).await?;
     document(&RevokedToken { revoked, revision: revision.0 })
 }

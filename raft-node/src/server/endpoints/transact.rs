@@ -1,14 +1,14 @@
 //! Endpoints for transactions, and for listings with all properties.
 
-use super::asked::{Answer, Asked};
+use super::json_request::{JsonRequest, JsonResult};
 use crate::server::store_json;
 
 /// `POST /api/txn`.
-pub(super) async fn transact(asked: Asked<'_>) -> Answer {
-    store_json::transact(asked.node, &asked.body, asked.write_options()).await
+pub(super) async fn transact(request: JsonRequest<'_>) -> JsonResult {
+    store_json::transact(request.node, &request.body, request.write_options()).await
 }
 
 /// `GET /api/keys`.
-pub(super) async fn keys(asked: Asked<'_>) -> Answer {
-    store_json::range(asked.node, &asked.query, asked.query.read_options()).await
+pub(super) async fn keys(request: JsonRequest<'_>) -> JsonResult {
+    store_json::range(request.node, &request.query, request.query.read_options()).await
 }

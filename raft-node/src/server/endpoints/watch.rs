@@ -6,28 +6,28 @@ use raft_core::kv::Changes;
 use raft_core::types::LogIndex;
 use tokio::time::timeout;
 
-use super::api::Call;
+use super::dispatch::RequestContext;
 use crate::api::error::RequestError;
 use crate::api::protocol::{LAST_EVENT_ID, RAFT_CLUSTER, WATCH_BEAT};
 use crate::api::value::BytesAs;
 use crate::node::{WatchRequest, Watcher};
 use crate::server::http::json::push_number;
 use crate::server::http::problem::Problem;
-use crate::server::http::reply::{self, Response, Rest};
+use crate::server::http::response::{self, LazyStream, Response};
 use crate::server::store_json::{push_changes, selected};
 
 /// Events are sent together up to about this many bytes.
-const TOGETHER: usize = 64 << 10;
+const BATCH_BYTES: usize = 64 << 10;
 
 /// A stream of events to a client.
-struct Stream {
+struct WatchStream {
     watcher: Watcher,
     bytes_as: BytesAs,
     has_ended: bool,
 }
 
 /// `GET /api/watch`.
-pub(super) async fn watch(call: &Call<'_>) -> Result<Response, Problem> {
+pub(super) async fn watch(call: &RequestContext<'_>) -> Result<Response, Problem> {
     let query = call.query()?;
     // A browser that connects again repeats the query, and adds the header.
     let last_event = last_event(call.headers())?;
@@ -35,15 +35,15 @@ pub(super) async fn watch(call: &Call<'_>) -> Result<Response, Problem> {
     let request = WatchRequest { keys: selected(&query)?, since, previous: query.previous };
     let watcher = match call.node.watch(request).await {
         // After an error, the browser would not connect once more.
-        Err(error) if last_event.is_some() && may_pass(&error) => {
-            return Ok(reply::events_on_demand(Rest::beginning(last(error), None)));
+        Err(error) if last_event.is_some() && is_transient(&error) => {
+            return Ok(response::lazy_events(LazyStream::beginning(last(error), None)));
         }
         watcher => watcher?,
     };
-    // The first event says where the watch begins. So the client can go on from there after any fault.
+    // The first event says where the watch begins. So the client can continue from there after any fault.
     let begins = progress(since.unwrap_or_else(|| watcher.revision()));
-    let stream = Stream { watcher, bytes_as: query.bytes_as, has_ended: false };
-    let mut response = reply::events_on_demand(Rest::beginning(begins, Some(stream.rest())));
+    let stream = WatchStream { watcher, bytes_as: query.bytes_as, has_ended: false };
+    let mut response = response::lazy_events(LazyStream::beginning(begins, Some(stream.rest())));
     if let Some(id) = call.node.cluster_id().await.and_then(|id| id.to_string().parse().ok()) {
         response.headers_mut().insert(RAFT_CLUSTER, id);
     }
@@ -51,7 +51,7 @@ pub(super) async fn watch(call: &Call<'_>) -> Result<Response, Problem> {
 }
 
 /// Whether a later request may succeed.
-fn may_pass(error: &RequestError) -> bool {
+fn is_transient(error: &RequestError) -> bool {
     matches!(Problem::from(error.clone()).status(), 429 | 503 | 504)
 }
 
@@ -63,12 +63,12 @@ fn last_event(headers: &HeaderMap) -> Result<Option<LogIndex>, Problem> {
     revision.map(|revision| Some(LogIndex(revision))).ok_or_else(|| Problem::bad_request(expected))
 }
 
-impl Stream {
-    fn rest(self) -> Rest {
-        Rest(Box::pin(self.next()))
+impl WatchStream {
+    fn rest(self) -> LazyStream {
+        LazyStream(Box::pin(self.next()))
     }
 
-    async fn next(mut self) -> Option<(Bytes, Rest)> {
+    async fn next(mut self) -> Option<(Bytes, LazyStream)> {
         if self.has_ended {
             return None;
         }
@@ -76,7 +76,7 @@ impl Stream {
             Ok(Ok(first)) => {
                 let mut events = Vec::new();
                 push_change(&mut events, &first, self.bytes_as);
-                while events.len() < TOGETHER
+                while events.len() < BATCH_BYTES
                     && let Some(next) = self.watcher.take()
                 {
                     push_change(&mut events, &next, self.bytes_as);
@@ -97,7 +97,7 @@ fn progress(revision: LogIndex) -> Bytes {
     format!("event: progress\nid: {revision}\ndata: {{\"revision\":{revision}}}\n\n").into()
 }
 
-/// Returns the last event of a watch, which has no id: the client can go on from the one before.
+/// Returns the last event of a watch, which has no id: the client can continue from the one before.
 fn last(error: RequestError) -> Bytes {
     if let RequestError::Compacted { oldest } = error {
         return format!("event: compacted\ndata: {{\"oldest\":{oldest}}}\n\n").into();

@@ -1,4 +1,4 @@
-//! Lets clients log in. The password is an access token, and the user's name does not matter.
+//! etcd's Auth service. The password is an access token, and the user name is ignored.
 
 use raft_core::access::TokenRole;
 use raft_core::types::LogIndex;
@@ -6,7 +6,7 @@ use raft_etcd::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateR
 use raft_etcd::{Backend as _, Error};
 
 use super::call::{Call, bearer};
-use super::errors::in_etcd;
+use super::errors::to_etcd_error;
 use crate::api::error::RequestError;
 
 /// Checks the token, and returns it for the client's further calls.
@@ -22,7 +22,7 @@ pub(super) async fn authenticate(
             Ok(AuthenticateResponse { header: call.origin().header(LogIndex::ZERO), token: request.password })
         }
         Err(RequestError::Unauthorized { .. }) => Err(Error::AUTH_FAILED),
-        Err(error) => Err(in_etcd(error)),
+        Err(error) => Err(to_etcd_error(error)),
     }
 }
 

@@ -12,21 +12,21 @@ use raft_etcd::{Backend, Error, Origin};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::errors::in_etcd;
+use super::codec::Format;
+use super::errors::to_etcd_error;
 use super::service::Service;
-use super::wire::Format;
 use crate::api::error::RequestError;
 use crate::client::session::{NoRandomNumbers, Ticket};
 use crate::node::access::Caller;
 use crate::node::{ClientId, Consistency, Node, ReadOptions, Sequence, SessionStep, WriteOptions};
-use crate::server::http::budget::LISTING;
+use crate::server::http::memory_budget::LISTING_BYTES;
 
 /// How long a call that can do without a leader, or is to fail without one, waits for an election to end.
-pub(super) const ELECTION: Duration = Duration::from_secs(1);
+pub(super) const ELECTION_WAIT: Duration = Duration::from_secs(1);
 
 /// What a caller needs, if the cluster requires tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Need {
+pub(super) enum RequiredAccess {
     Nothing,
     /// A token with this role. The node itself checks the keys.
     Token(TokenRole),
@@ -97,19 +97,19 @@ impl Call {
     pub(super) async fn admit(
         service: Arc<Service>,
         format: Format,
-        need: Need,
+        need: RequiredAccess,
         metadata: Metadata,
     ) -> Result<Call, Error> {
         if metadata.needs_leader && service.node.leader().leader_id.is_none() {
-            Box::pin(wait_for_leader(&service.node, ELECTION)).await?;
+            Box::pin(wait_for_leader(&service.node, ELECTION_WAIT)).await?;
         }
         let authorization = metadata.authorization.as_ref();
         let node = match need {
-            Need::Nothing => Ok(service.node.as_caller(Caller::Nobody)),
-            Need::Token(role) => service.node.admit(authorization, role, false).await,
-            Need::Operator => service.node.admit(authorization, TokenRole::Admin, true).await,
+            RequiredAccess::Nothing => Ok(service.node.as_caller(Caller::Nobody)),
+            RequiredAccess::Token(role) => service.node.admit(authorization, role, false).await,
+            RequiredAccess::Operator => service.node.admit(authorization, TokenRole::Admin, true).await,
         };
-        let node = node.map_err(in_etcd)?;
+        let node = node.map_err(to_etcd_error)?;
         service.learn_cluster().await;
         Ok(Call { service, node, format, metadata, caller: None, has_written: AtomicBool::new(false) })
     }
@@ -141,7 +141,7 @@ impl Call {
         !self.metadata.needs_leader && self.node.unavailable().is_none()
     }
 
-    /// Waits until the node has had no leader for as long as its watchers put up with.
+    /// Waits until the node has had no leader for as long as its watchers tolerate.
     pub(super) async fn until_leaderless(&self) -> Error {
         let mut changes = self.node.leadership();
         while let Some(leadership) = changes.next().await {
@@ -162,7 +162,7 @@ impl Call {
             NoLeader { .. } | ShuttingDown | Overloaded | Failed { .. } if self.has_written() => {
                 Error::TIMEOUT
             }
-            error => in_etcd(error),
+            error => to_etcd_error(error),
         }
     }
 
@@ -213,25 +213,27 @@ impl Call {
 
     async fn read(&self, request: &kv::Request, consistency: Consistency) -> Result<kv::Response, Error> {
         let _memory = match is_listing(request) {
-            true => Some(self.service.budgets.copies.wait(LISTING).await.or(Err(Error::TOO_MANY_REQUESTS))?),
+            true => Some(
+                self.service.budgets.copies.wait(LISTING_BYTES).await.or(Err(Error::TOO_MANY_REQUESTS))?,
+            ),
             false => None,
         };
-        let shown = LogIndex(self.service.shown.load(Ordering::Relaxed));
+        let max_revision_returned = LogIndex(self.service.max_revision_returned.load(Ordering::Relaxed));
         let ask = |consistency, timeout| {
             self.node.execute(request, ReadOptions { consistency, timeout }, WriteOptions::default())
         };
         let response = ask(consistency, self.timeout()).await.map_err(|error| self.failed(error))?;
-        if response.revision >= shown {
+        if response.revision >= max_revision_returned {
             return Ok(response);
         }
-        // A follower can have the answer to a write before it has applied the write. A member of etcd cannot,
-        // so its clients expect to see their own writes in a stale read.
-        Ok(Box::pin(ask(Consistency::Linearizable, Some(ELECTION))).await.unwrap_or(response))
+        // A follower can have the response to a write before it has applied the write. A member of etcd
+        // cannot, so its clients expect to see their own writes in a stale read.
+        Ok(Box::pin(ask(Consistency::Linearizable, Some(ELECTION_WAIT))).await.unwrap_or(response))
     }
 
     /// Notes a revision that the client is about to see.
-    async fn show(&self, revision: LogIndex) {
-        self.service.shown.fetch_max(revision.0, Ordering::Relaxed);
+    async fn record_revision(&self, revision: LogIndex) {
+        self.service.max_revision_returned.fetch_max(revision.0, Ordering::Relaxed);
         self.service.learn_cluster().await;
     }
 }
@@ -253,7 +255,8 @@ impl Backend for Call {
     async fn commit(&self, command: kv::Command) -> Result<(kv::Answer, LogIndex), Error> {
         let (answer, index) = self.write(|options| self.node.run_command(&command, options)).await?;
         // The index of another command is no revision if the command has changed nothing.
-        self.show(if matches!(answer, kv::Answer::Written(_)) { index } else { LogIndex::ZERO }).await;
+        self.record_revision(if matches!(answer, kv::Answer::Written(_)) { index } else { LogIndex::ZERO })
+            .await;
         Ok((answer, index))
     }
 
@@ -263,11 +266,11 @@ impl Backend for Call {
             _ if request.is_read() => self.read(&request, consistency).await?,
             // To keep a lease twice does no harm.
             kv::Request::KeepAll { .. } => {
-                Box::pin(attempt(WriteOptions::default())).await.map_err(in_etcd)?
+                Box::pin(attempt(WriteOptions::default())).await.map_err(to_etcd_error)?
             }
             _ => Box::pin(self.write(attempt)).await?,
         };
-        self.show(response.revision).await;
+        self.record_revision(response.revision).await;
         Ok(response)
     }
 
@@ -281,16 +284,16 @@ impl Backend for Call {
                 }
             }
         };
-        let Some(mut caller) = self.caller.clone() else { return changed.await.map_err(in_etcd) };
+        let Some(mut caller) = self.caller.clone() else { return changed.await.map_err(to_etcd_error) };
         tokio::select! {
             biased;
             _ = caller.changed() => Err(Error::CANCELED),
-            next = changed => next.map_err(in_etcd),
+            next = changed => next.map_err(to_etcd_error),
         }
     }
 }
 
-/// Whether the answer to a read can have a whole page of the store.
+/// Whether the response to a read can have a whole page of the store.
 fn is_listing(request: &kv::Request) -> bool {
     match request {
         kv::Request::Query(kv::Query::Range { listing, .. }) => {

@@ -1,4 +1,4 @@
-//! Answers the calls about the members and their health.
+//! etcd's Cluster and Maintenance services, and gRPC's health service.
 
 use raft_core::access::TokenRole;
 use raft_core::types::{LogIndex, NodeId};
@@ -10,12 +10,12 @@ use raft_etcd::messages::{
 use raft_etcd::{Backend as _, Code, Error, VERSION, calls, member_id};
 
 use super::call::Call;
-use super::errors::in_etcd;
+use super::errors::to_etcd_error;
 use crate::client;
 use crate::node::{Change, Consistency, MemberStatus, Node, ReadOptions};
 use crate::settings::config::TlsMode;
 
-/// Returns the header of an answer that is not about the store.
+/// Returns the header of a response that is not about the store.
 fn header(call: &Call) -> Option<ResponseHeader> {
     call.origin().header(LogIndex::ZERO).map(|header| ResponseHeader { revision: 0, ..header })
 }
@@ -51,7 +51,7 @@ async fn catch_up(call: &Call) -> Result<(), Error> {
     call.node
         .catch_up(ReadOptions { timeout: call.timeout(), ..ReadOptions::default() })
         .await
-        .map_err(in_etcd)
+        .map_err(to_etcd_error)
 }
 
 /// Lists the members. As in etcd, that needs no token: some clients ask before they log in, and
@@ -59,7 +59,7 @@ async fn catch_up(call: &Call) -> Result<(), Error> {
 pub(super) async fn member_list(call: &Call, request: MemberListRequest) -> Result<MembersResponse, Error> {
     let authorization = call.metadata.authorization.as_ref();
     if authorization.is_some() {
-        call.node.admit(authorization, TokenRole::Read, false).await.map_err(in_etcd)?;
+        call.node.admit(authorization, TokenRole::Read, false).await.map_err(to_etcd_error)?;
     }
     if request.linearizable {
         catch_up(call).await?;
@@ -73,7 +73,10 @@ pub(super) async fn member_remove(
 ) -> Result<MembersResponse, Error> {
     catch_up(call).await?;
     let id = find(call, request.id).ok_or(Error::MEMBER_NOT_FOUND)?.node_id;
-    call.node.change_members(Change::Remove { id, force: false }, call.timeout()).await.map_err(in_etcd)?;
+    call.node
+        .change_members(Change::Remove { id, force: false }, call.timeout())
+        .await
+        .map_err(to_etcd_error)?;
     // This node may not have heard of the change yet, and never will if it was removed.
     let mut left = members(call);
     left.members.retain(|member| member.id != request.id);
@@ -96,7 +99,7 @@ pub(super) async fn member_promote(
     call.node
         .change_members(Change::Promote { id: member.node_id }, call.timeout())
         .await
-        .map_err(in_etcd)?;
+        .map_err(to_etcd_error)?;
     let mut all = members(call);
     all.members.iter_mut().for_each(|member| member.is_learner &= member.id != request.id);
     Ok(all)
@@ -123,7 +126,7 @@ async fn has_caught_up(node: &Node, id: &NodeId) -> Option<bool> {
 /// Transfers leadership. Unlike etcd, any node accepts this.
 pub(super) async fn move_leader(call: &Call, request: MoveLeaderRequest) -> Result<HeaderResponse, Error> {
     let to: NodeId = find(call, request.target_id).ok_or(Error::BAD_TRANSFEREE)?.node_id;
-    call.node.transfer(Some(to), call.timeout()).await.map_err(in_etcd)?;
+    call.node.transfer(Some(to), call.timeout()).await.map_err(to_etcd_error)?;
     Ok(HeaderResponse { header: header(call) })
 }
 
@@ -172,7 +175,7 @@ pub(super) async fn hash(call: &Call, _: Empty) -> Result<HashResponse, Error> {
     Ok(HashResponse { header: found.header, hash: found.hash })
 }
 
-/// The store has no file with free pages, so there is nothing to do. etcd's answer has no header.
+/// The store has no file with free pages, so there is nothing to do. etcd's response has no header.
 pub(super) async fn defragment(_: &Call, _: Empty) -> Result<Empty, Error> {
     Ok(Empty::default())
 }

@@ -1,4 +1,4 @@
-//! Names the node's errors as etcd does.
+//! Maps the node's errors to etcd's.
 //!
 //! Clients take an error such as "no leader" for a write that did not happen. So each write whose outcome is
 //! unknown gets one of etcd's timeouts.
@@ -11,7 +11,7 @@ use crate::api::error::RequestError;
 use crate::node::access::no_token;
 
 /// Returns etcd's error for one of the node's.
-pub(super) fn in_etcd(error: RequestError) -> Error {
+pub(super) fn to_etcd_error(error: RequestError) -> Error {
     match error {
         RequestError::NoLeader { .. } => Error::NO_LEADER,
         RequestError::Unknown | RequestError::FailedMeanwhile { .. } => Error::TIMEOUT_LEADER_FAILED,

@@ -12,15 +12,15 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::call::Call;
-use super::service::{Keeping, Kept};
-use super::wire::Duplex;
+use super::codec::BidiStream;
+use super::service::{KeepAliveResults, PendingKeepAlive};
 
 /// About how many leases one log entry keeps at most.
-const AT_ONCE: usize = 16_384;
+const MAX_BATCH_LEASES: usize = 16_384;
 /// After an entry with several leases, the next one waits this long for each further lease. So a single
 /// client never waits, and many clients need few entries.
-const PAUSE: Duration = Duration::from_millis(1);
-const LONGEST_PAUSE: Duration = Duration::from_millis(20);
+const BATCH_DELAY_PER_LEASE: Duration = Duration::from_millis(1);
+const MAX_BATCH_DELAY: Duration = Duration::from_millis(20);
 
 /// Returns how long a lease still lasts by the leader's clock.
 pub(super) async fn time_to_live(
@@ -38,13 +38,13 @@ pub(super) async fn time_to_live(
 }
 
 /// Answers each request of a stream, in order.
-pub(super) async fn keep_alive(call: Call, mut stream: Duplex) -> Result<(), Error> {
+pub(super) async fn keep_alive(call: Call, mut stream: BidiStream) -> Result<(), Error> {
     loop {
         let requests: Vec<LeaseKeepAliveRequest> = stream.requests().await?;
         if requests.is_empty() {
             return Ok(());
         }
-        for leases in requests.chunks(AT_ONCE) {
+        for leases in requests.chunks(MAX_BATCH_LEASES) {
             let kept = keep(&call, leases.iter().map(|request| request.id).collect()).await;
             let pushed = kept.into_iter().try_for_each(|response| response.map(|kept| stream.push(&kept)));
             stream.flush().await;
@@ -53,20 +53,20 @@ pub(super) async fn keep_alive(call: Call, mut stream: Duplex) -> Result<(), Err
     }
 }
 
-async fn keep(call: &Call, leases: Vec<i64>) -> Kept {
+async fn keep(call: &Call, leases: Vec<i64>) -> KeepAliveResults {
     if call.level() < Level::RIGHTS {
         // Each lease needs an entry of its own.
         return join_all(leases.chunks(1).map(|lease| keep_now(call, lease))).await.concat();
     }
     let (respond, kept) = oneshot::channel();
-    let keeping = Keeping { leases, respond };
+    let keep_alives = PendingKeepAlive { leases, respond };
     let caller = call.node.caller();
     {
-        let mut all = call.service.keeping.lock();
+        let mut all = call.service.keep_alives.lock();
         match all.iter_mut().find(|(other, _)| *other == caller) {
-            Some((_, waiting)) => waiting.push(keeping),
+            Some((_, waiting)) => waiting.push(keep_alives),
             None => {
-                all.push((caller, vec![keeping]));
+                all.push((caller, vec![keep_alives]));
                 tokio::spawn(keep_all(call.detached()));
             }
         }
@@ -74,28 +74,28 @@ async fn keep(call: &Call, leases: Vec<i64>) -> Kept {
     kept.await.unwrap_or_else(|_| vec![Err(Error::STOPPED)])
 }
 
-async fn keep_now(call: &Call, leases: &[i64]) -> Kept {
+async fn keep_now(call: &Call, leases: &[i64]) -> KeepAliveResults {
     calls::lease_keep_alive(call, leases).await.unwrap_or_else(|error| vec![Err(error); leases.len()])
 }
 
 /// Keeps the leases that wait for this caller, until none are left.
 async fn keep_all(call: Call) {
     while let Some(batch) = next_batch(&call) {
-        let leases: Vec<i64> = batch.iter().flat_map(|keeping| &keeping.leases).copied().collect();
+        let leases: Vec<i64> = batch.iter().flat_map(|keep_alives| &keep_alives.leases).copied().collect();
         let mut kept = keep_now(&call, &leases).await.into_iter();
-        for Keeping { leases, respond } in batch {
+        for PendingKeepAlive { leases, respond } in batch {
             // Ignore the error: the stream has ended.
             let _ = respond.send(kept.by_ref().take(leases.len()).collect());
         }
         if leases.len() > 1 {
-            sleep((PAUSE * (leases.len() as u32 - 1)).min(LONGEST_PAUSE)).await;
+            sleep((BATCH_DELAY_PER_LEASE * (leases.len() as u32 - 1)).min(MAX_BATCH_DELAY)).await;
         }
     }
 }
 
 /// Takes the leases for the next entry. If there are none, the next stream starts another task.
-fn next_batch(call: &Call) -> Option<Vec<Keeping>> {
-    let mut all = call.service.keeping.lock();
+fn next_batch(call: &Call) -> Option<Vec<PendingKeepAlive>> {
+    let mut all = call.service.keep_alives.lock();
     let position = all.iter().position(|(caller, _)| *caller == call.node.caller())?;
     let waiting = &mut all[position].1;
     if waiting.is_empty() {
@@ -103,11 +103,11 @@ fn next_batch(call: &Call) -> Option<Vec<Keeping>> {
         return None;
     }
     let mut leases = 0;
-    let has_room = |keeping: &&Keeping| {
-        let has_room = leases < AT_ONCE;
-        leases += keeping.leases.len();
-        has_room
+    let fits = |keep_alives: &&PendingKeepAlive| {
+        let fits = leases < MAX_BATCH_LEASES;
+        leases += keep_alives.leases.len();
+        fits
     };
-    let count = waiting.iter().take_while(has_room).count();
+    let count = waiting.iter().take_while(fits).count();
     Some(waiting.drain(..count).collect())
 }

@@ -1,22 +1,22 @@
-//! Answers the calls that wait for a lock or an election.
+//! The lock and election calls that block.
 
 use raft_etcd::messages::{CampaignRequest, CampaignResponse, LockRequest, LockResponse};
 use raft_etcd::{Error, calls};
 use tokio::sync::watch;
 
 use super::call::Call;
-use super::wire::Duplex;
+use super::codec::BidiStream;
 
 pub(super) async fn lock(call: &Call, request: LockRequest) -> Result<LockResponse, Error> {
-    outliving(call, |call| async move { calls::lock(&call, request).await }).await
+    run_detached(call, |call| async move { calls::lock(&call, request).await }).await
 }
 
 pub(super) async fn campaign(call: &Call, request: CampaignRequest) -> Result<CampaignResponse, Error> {
-    outliving(call, |call| async move { calls::campaign(&call, request).await }).await
+    run_detached(call, |call| async move { calls::campaign(&call, request).await }).await
 }
 
 /// Runs a call in a task of its own, so that it can remove its key from the queue after the caller has gone.
-async fn outliving<T: Send + 'static, F>(call: &Call, work: impl FnOnce(Call) -> F) -> Result<T, Error>
+async fn run_detached<T: Send + 'static, F>(call: &Call, work: impl FnOnce(Call) -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>> + Send + 'static,
 {
@@ -27,7 +27,7 @@ where
 }
 
 /// Reports each leader of an election, and each of its values.
-pub(super) async fn observe(call: Call, mut stream: Duplex) -> Result<(), Error> {
+pub(super) async fn observe(call: Call, mut stream: BidiStream) -> Result<(), Error> {
     let mut observer = calls::Observer::new(stream.requests().await?.pop().unwrap_or_default());
     loop {
         stream.push(&observer.next(&call).await?);

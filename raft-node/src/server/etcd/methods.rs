@@ -10,19 +10,19 @@ use raft_etcd::{Code, Error, calls};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::timeout;
 
-use super::call::{Call, Metadata, Need};
-use super::service::{MOST_METHODS, Service};
-use super::wire::{Arrived, Duplex, Format, Message, Running, Work};
+use super::call::{Call, Metadata, RequiredAccess};
+use super::codec::{BidiStream, CallFuture, Format, Message, RequestMessage, RunningStream};
+use super::service::{MAX_METHODS, Service};
 use super::{auth, cluster, leases, locks, watch};
-use crate::server::http::budget::Grant;
-use crate::server::http::tally::{self, Tally};
+use crate::server::http::memory_budget::Reservation;
+use crate::server::http::route_metrics::{self, RouteMetrics};
 
-type Answer = for<'a> fn(&'a Call, Bytes) -> Work<'a, Vec<u8>>;
-type Serve = fn(Call, Duplex) -> Work<'static, ()>;
+type Answer = for<'a> fn(&'a Call, Bytes) -> CallFuture<'a, Vec<u8>>;
+type Serve = fn(Call, BidiStream) -> CallFuture<'static, ()>;
 
 /// What answers a call.
 #[derive(Clone, Copy)]
-pub(super) enum Run {
+pub(super) enum MethodKind {
     /// One response, within the time limit of the node.
     Unary(Answer),
     /// One response, after any time.
@@ -41,19 +41,19 @@ pub(super) struct Method {
     grpc: &'static str,
     /// The path in the JSON gateway. Empty if there is none.
     json: &'static str,
-    need: Need,
-    pub(super) run: Run,
+    need: RequiredAccess,
+    pub(super) run: MethodKind,
 }
 
-const READ: Need = Need::Token(TokenRole::Read);
-const WRITE: Need = Need::Token(TokenRole::Write);
+const READ: RequiredAccess = RequiredAccess::Token(TokenRole::Read);
+const WRITE: RequiredAccess = RequiredAccess::Token(TokenRole::Write);
 
-const fn row(grpc: &'static str, json: &'static str, need: Need, run: Run) -> Method {
+const fn row(grpc: &'static str, json: &'static str, need: RequiredAccess, run: MethodKind) -> Method {
     Method { grpc, json, need, run }
 }
 
 const fn missing(grpc: &'static str, json: &'static str, advice: &'static str) -> Method {
-    row(grpc, json, Need::Nothing, Run::Missing(advice))
+    row(grpc, json, RequiredAccess::Nothing, MethodKind::Missing(advice))
 }
 
 /// Decodes the request, calls `work`, and encodes its response.
@@ -61,17 +61,17 @@ fn answer<'a, Q: Message, A: Message, F>(
     call: &'a Call,
     request: Bytes,
     work: impl FnOnce(&'a Call, Q) -> F + Send + 'a,
-) -> Work<'a, Vec<u8>>
+) -> CallFuture<'a, Vec<u8>>
 where
     F: Future<Output = Result<A, Error>> + Send + 'a,
 {
     Box::pin(async move { Ok(call.format.encode(&work(call, call.format.decode(request)?).await?)) })
 }
 
-/// A row's [`Run::Unary`] with this function.
+/// A row's [`MethodKind::Unary`] with this function.
 macro_rules! unary {
     ($work:expr) => {
-        Run::Unary(|call, request| answer(call, request, $work))
+        MethodKind::Unary(|call, request| answer(call, request, $work))
     };
 }
 
@@ -94,10 +94,10 @@ static METHODS: &[Method] = &[
     row("/etcdserverpb.KV/DeleteRange", "/v3/kv/deleterange", WRITE, unary!(calls::delete_range)),
     row("/etcdserverpb.KV/Compact", "/v3/kv/compaction", WRITE, unary!(calls::compact)),
     row("/etcdserverpb.Watch/Watch", "/v3/watch", READ,
-        Run::Endless(|call, stream| Box::pin(watch::watch(call, stream)))),
+        MethodKind::Endless(|call, stream| Box::pin(watch::watch(call, stream)))),
 
     row("/etcdserverpb.Lease/LeaseKeepAlive", "/v3/lease/keepalive", WRITE,
-        Run::Exchange(|call, stream| Box::pin(leases::keep_alive(call, stream)))),
+        MethodKind::Exchange(|call, stream| Box::pin(leases::keep_alive(call, stream)))),
     row("/etcdserverpb.Lease/LeaseGrant", "/v3/lease/grant", WRITE, unary!(calls::lease_grant)),
     row("/etcdserverpb.Lease/LeaseRevoke", "/v3/lease/revoke", WRITE, unary!(calls::lease_revoke)),
     row("/etcdserverpb.Lease/LeaseTimeToLive", "/v3/lease/timetolive", READ,
@@ -106,22 +106,22 @@ static METHODS: &[Method] = &[
         unary!(|call, _: Empty| calls::lease_leases(call))),
 
     row("/v3lockpb.Lock/Lock", "/v3/lock/lock", WRITE,
-        Run::Waiting(|call, request| answer(call, request, locks::lock))),
+        MethodKind::Waiting(|call, request| answer(call, request, locks::lock))),
     row("/v3lockpb.Lock/Unlock", "/v3/lock/unlock", WRITE, unary!(calls::unlock)),
     row("/v3electionpb.Election/Campaign", "/v3/election/campaign", WRITE,
-        Run::Waiting(|call, request| answer(call, request, locks::campaign))),
+        MethodKind::Waiting(|call, request| answer(call, request, locks::campaign))),
     row("/v3electionpb.Election/Proclaim", "/v3/election/proclaim", WRITE, unary!(calls::proclaim)),
     row("/v3electionpb.Election/Leader", "/v3/election/leader", READ, unary!(calls::leader)),
     row("/v3electionpb.Election/Resign", "/v3/election/resign", WRITE, unary!(calls::resign)),
     row("/v3electionpb.Election/Observe", "/v3/election/observe", READ,
-        Run::Endless(|call, stream| Box::pin(locks::observe(call, stream)))),
+        MethodKind::Endless(|call, stream| Box::pin(locks::observe(call, stream)))),
 
     // The handler checks a token, if there is one.
-    row("/etcdserverpb.Cluster/MemberList", "/v3/cluster/member/list", Need::Nothing,
+    row("/etcdserverpb.Cluster/MemberList", "/v3/cluster/member/list", RequiredAccess::Nothing,
         unary!(cluster::member_list)),
-    row("/etcdserverpb.Cluster/MemberRemove", "/v3/cluster/member/remove", Need::Operator,
+    row("/etcdserverpb.Cluster/MemberRemove", "/v3/cluster/member/remove", RequiredAccess::Operator,
         unary!(cluster::member_remove)),
-    row("/etcdserverpb.Cluster/MemberPromote", "/v3/cluster/member/promote", Need::Operator,
+    row("/etcdserverpb.Cluster/MemberPromote", "/v3/cluster/member/promote", RequiredAccess::Operator,
         unary!(cluster::member_promote)),
     missing("/etcdserverpb.Cluster/MemberAdd", "/v3/cluster/member/add", JOIN),
     missing("/etcdserverpb.Cluster/MemberUpdate", "/v3/cluster/member/update", MOVE),
@@ -130,17 +130,17 @@ static METHODS: &[Method] = &[
     row("/etcdserverpb.Maintenance/Alarm", "/v3/maintenance/alarm", READ, unary!(cluster::alarm)),
     row("/etcdserverpb.Maintenance/Hash", "/v3/maintenance/hash", READ, unary!(cluster::hash)),
     row("/etcdserverpb.Maintenance/HashKV", "/v3/maintenance/hashkv", READ, unary!(calls::hash_kv)),
-    row("/etcdserverpb.Maintenance/MoveLeader", "/v3/maintenance/transfer-leadership", Need::Operator,
-        unary!(cluster::move_leader)),
-    row("/etcdserverpb.Maintenance/Defragment", "/v3/maintenance/defragment", Need::Operator,
+    row("/etcdserverpb.Maintenance/MoveLeader", "/v3/maintenance/transfer-leadership",
+        RequiredAccess::Operator, unary!(cluster::move_leader)),
+    row("/etcdserverpb.Maintenance/Defragment", "/v3/maintenance/defragment", RequiredAccess::Operator,
         unary!(cluster::defragment)),
     missing("/etcdserverpb.Maintenance/Snapshot", "/v3/maintenance/snapshot", BACKUP),
     missing("/etcdserverpb.Maintenance/Downgrade", "/v3/maintenance/downgrade", DOWNGRADE),
-    row("/grpc.health.v1.Health/Check", "", Need::Nothing, unary!(cluster::health)),
+    row("/grpc.health.v1.Health/Check", "", RequiredAccess::Nothing, unary!(cluster::health)),
 
-    row("/etcdserverpb.Auth/Authenticate", "/v3/auth/authenticate", Need::Nothing,
+    row("/etcdserverpb.Auth/Authenticate", "/v3/auth/authenticate", RequiredAccess::Nothing,
         unary!(auth::authenticate)),
-    row("/etcdserverpb.Auth/AuthStatus", "/v3/auth/status", Need::Nothing, unary!(auth::status)),
+    row("/etcdserverpb.Auth/AuthStatus", "/v3/auth/status", RequiredAccess::Nothing, unary!(auth::status)),
     missing("/etcdserverpb.Auth/AuthEnable", "/v3/auth/enable", SWITCH),
     missing("/etcdserverpb.Auth/AuthDisable", "/v3/auth/disable", SWITCH),
     missing("/etcdserverpb.Auth/User*", "/v3/auth/user/*", USERS),
@@ -148,17 +148,17 @@ static METHODS: &[Method] = &[
     missing("/*", "/v3/*", UNKNOWN),
 ];
 
-const _: () = assert!(METHODS.len() <= MOST_METHODS);
+const _: () = assert!(METHODS.len() <= MAX_METHODS);
 
 /// A call that a client has asked for.
 #[derive(Clone, Copy)]
-pub(super) struct Found {
+pub(super) struct ResolvedMethod {
     row: usize,
     format: Format,
 }
 
 /// The response of a call, and the memory that is reserved for it.
-pub(super) type Answered = Result<(Vec<u8>, Option<Grant>), Error>;
+pub(super) type Answered = Result<(Vec<u8>, Option<Reservation>), Error>;
 
 impl Method {
     fn path(&self, format: Format) -> &'static str {
@@ -166,17 +166,17 @@ impl Method {
     }
 }
 
-impl Found {
+impl ResolvedMethod {
     /// Finds the row of a path. `*` at the end of a row's path matches any text.
-    pub(super) fn at(path: &[u8], format: Format) -> Found {
+    pub(super) fn at(path: &[u8], format: Format) -> ResolvedMethod {
         let matches = |method: &Method| match method.path(format).as_bytes() {
             [start @ .., b'*'] => path.starts_with(start),
             own => own == path && !own.is_empty(),
         };
-        Found { row: METHODS.iter().position(matches).unwrap_or(METHODS.len() - 1), format }
+        ResolvedMethod { row: METHODS.iter().position(matches).unwrap_or(METHODS.len() - 1), format }
     }
 
-    pub(super) fn run(self) -> Run {
+    pub(super) fn run(self) -> MethodKind {
         METHODS[self.row].run
     }
 
@@ -184,15 +184,17 @@ impl Found {
     pub(super) async fn answer(self, service: Arc<Service>, metadata: Metadata, request: Bytes) -> Answered {
         let call = Call::admit(service, self.format, METHODS[self.row].need, metadata).await?;
         let response = match self.run() {
-            Run::Unary(answer) => answer(&call, request).await?,
-            Run::Waiting(answer) => Box::pin(within(call.metadata.timeout, answer(&call, request))).await?,
-            Run::Missing(advice) => return Err(Error::new(Code::Unimplemented, advice)),
-            Run::Exchange(_) | Run::Endless(_) => {
+            MethodKind::Unary(answer) => answer(&call, request).await?,
+            MethodKind::Waiting(answer) => {
+                Box::pin(within(call.metadata.timeout, answer(&call, request))).await?
+            }
+            MethodKind::Missing(advice) => return Err(Error::new(Code::Unimplemented, advice)),
+            MethodKind::Exchange(_) | MethodKind::Endless(_) => {
                 return Err(Error::new(Code::Internal, "this call is a stream"));
             }
         };
-        match call.service.budgets.answers.take(response.len()) {
-            Ok(grant) => Ok((response, grant)),
+        match call.service.budgets.responses.take(response.len()) {
+            Ok(reservation) => Ok((response, reservation)),
             Err(_) if call.has_written() => Ok((response, None)),
             Err(_) => Err(Error::TOO_MANY_REQUESTS),
         }
@@ -205,8 +207,8 @@ impl Found {
         service: Arc<Service>,
         metadata: Metadata,
         serve: Serve,
-    ) -> (UnboundedSender<Arrived>, Running) {
-        Running::begin(self.format, |stream| {
+    ) -> (UnboundedSender<RequestMessage>, RunningStream) {
+        RunningStream::begin(self.format, |stream| {
             Box::pin(async move {
                 let call = Call::admit(service, self.format, METHODS[self.row].need, metadata).await?;
                 let node = call.node.clone();
@@ -225,10 +227,10 @@ impl Found {
         let status = error.map_or(200, |error| error.code.http_status());
         let tally = service.answered[self.row][self.format as usize].get_or_init(Box::default);
         // The time of the other calls is up to their clients.
-        if let Run::Unary(_) = self.run() {
+        if let MethodKind::Unary(_) = self.run() {
             tally.count(status, Some(took));
             let route = || ("POST", METHODS[self.row].path(self.format));
-            tally::tell_if_slow(&service.node.figures().slow, route, status, took);
+            route_metrics::log_if_slow(&service.node.figures().slow, route, status, took);
         } else {
             tally.count(status, None);
         }
@@ -236,7 +238,7 @@ impl Found {
 }
 
 /// Ends a call that waits at its client's deadline.
-async fn within<T>(limit: Option<Duration>, work: Work<'_, T>) -> Result<T, Error> {
+async fn within<T>(limit: Option<Duration>, work: CallFuture<'_, T>) -> Result<T, Error> {
     match limit {
         Some(limit) => timeout(limit, work).await.unwrap_or(Err(Error::DEADLINE_EXCEEDED)),
         None => work.await,
@@ -244,11 +246,11 @@ async fn within<T>(limit: Option<Duration>, work: Work<'_, T>) -> Result<T, Erro
 }
 
 /// Returns the path and the counts of each call that was used.
-pub(super) fn tallies(service: &Service) -> Vec<(&'static str, &Tally)> {
+pub(super) fn route_metrics(service: &Service) -> Vec<(&'static str, &RouteMetrics)> {
     let mut used = Vec::new();
-    for (method, tallies) in METHODS.iter().zip(&service.answered) {
+    for (method, route_metrics) in METHODS.iter().zip(&service.answered) {
         for format in [Format::Grpc, Format::Json] {
-            used.extend(tallies[format as usize].get().map(|tally| (method.path(format), &**tally)));
+            used.extend(route_metrics[format as usize].get().map(|tally| (method.path(format), &**tally)));
         }
     }
     used

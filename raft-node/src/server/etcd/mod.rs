@@ -7,12 +7,13 @@
 //! | `methods` | has the table of all calls, which both use |
 //! | `watch`, `keep`, `locks`, `cluster`, `auth` | answer the calls that need more than the store |
 //! | `call`, `errors` | run a call's commands and queries on the node, and name its errors as etcd does |
-//! | `wire` | encodes messages, and passes those of streams |
+//! | `codec` | encodes messages, and passes those of streams |
 //! | `service` | has what all calls share |
 
 mod auth;
 mod call;
 mod cluster;
+mod codec;
 mod errors;
 mod gateway;
 mod grpc;
@@ -21,7 +22,6 @@ mod locks;
 mod methods;
 mod service;
 mod watch;
-mod wire;
 
 use std::sync::Arc;
 
@@ -29,19 +29,19 @@ use hyper::http::request::Parts;
 
 use crate::node::Node;
 use crate::server::http::body::RequestBody;
-use crate::server::http::budget::Budgets;
-use crate::server::http::deadlines::Activity;
+use crate::server::http::cors::{CorsAccess, OriginPolicy};
 use crate::server::http::handler::Http2;
-use crate::server::http::origins::{Origins, Pages};
-use crate::server::http::reply::Response;
-use crate::server::http::tally::Tally;
+use crate::server::http::memory_budget::MemoryBudgets;
+use crate::server::http::response::Response;
+use crate::server::http::route_metrics::RouteMetrics;
+use crate::server::http::timeouts::ConnectionState;
 use service::Service;
 
 /// etcd's API of a node. `without_etcd.rs` has the same functions.
 pub(crate) struct Etcd(Arc<Service>);
 
 impl Etcd {
-    pub(crate) fn new(node: &Node, origins: &Arc<Origins>, budgets: &Budgets) -> Etcd {
+    pub(crate) fn new(node: &Node, origins: &Arc<OriginPolicy>, budgets: &MemoryBudgets) -> Etcd {
         Etcd(Arc::new(Service::new(node.clone(), Arc::clone(origins), budgets.clone())))
     }
 
@@ -56,7 +56,7 @@ impl Etcd {
     }
 
     /// Returns which web pages may use a path of the gateway.
-    pub(crate) fn pages(path: &str) -> Option<Pages> {
+    pub(crate) fn pages(path: &str) -> Option<CorsAccess> {
         Etcd::has(path).then_some(gateway::PAGES)
     }
 
@@ -65,7 +65,7 @@ impl Etcd {
         &self,
         parts: &Parts,
         body: &mut RequestBody,
-        activity: &Activity,
+        activity: &ConnectionState,
     ) -> Response {
         gateway::answer(&self.0, parts, body, activity).await
     }
@@ -76,7 +76,7 @@ impl Etcd {
     }
 
     /// Returns the path and the counts of each call that was used.
-    pub(crate) fn tallies(&self) -> Vec<(&'static str, &Tally)> {
-        methods::tallies(&self.0)
+    pub(crate) fn route_metrics(&self) -> Vec<(&'static str, &RouteMetrics)> {
+        methods::route_metrics(&self.0)
     }
 }

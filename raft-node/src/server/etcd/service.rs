@@ -1,4 +1,4 @@
-//! What all calls of etcd's clients share on a node.
+//! The state that all etcd calls on a node share.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -11,44 +11,44 @@ use tokio::sync::oneshot;
 
 use crate::client::session::Sessions;
 use crate::node::Node;
-use crate::server::http::budget::Budgets;
-use crate::server::http::origins::Origins;
-use crate::server::http::tally::Tally;
+use crate::server::http::cors::OriginPolicy;
+use crate::server::http::memory_budget::MemoryBudgets;
+use crate::server::http::route_metrics::RouteMetrics;
 
 /// At least as many as there are calls in the table.
-pub(super) const MOST_METHODS: usize = 64;
-/// Room in a message for everything but its keys and values.
+pub(super) const MAX_METHODS: usize = 64;
+/// Room in a message foreverything but its keys and values.
 const OVERHEAD: usize = 64 << 10;
 
 /// The result for each lease of a keep-alive.
-pub(super) type Kept = Vec<Result<LeaseKeepAliveResponse, Error>>;
+pub(super) type KeepAliveResults = Vec<Result<LeaseKeepAliveResponse, Error>>;
 
 /// Leases that a stream wants to keep.
-pub(super) struct Keeping {
+pub(super) struct PendingKeepAlive {
     pub(super) leases: Vec<i64>,
-    pub(super) respond: oneshot::Sender<Kept>,
+    pub(super) respond: oneshot::Sender<KeepAliveResults>,
 }
 
 /// etcd's API of one node.
 pub(super) struct Service {
     pub(super) node: Node,
-    pub(super) origins: Arc<Origins>,
-    pub(super) budgets: Budgets,
+    pub(super) origins: Arc<OriginPolicy>,
+    pub(super) budgets: MemoryBudgets,
     /// Numbers the writes that this node forwards.
     pub(super) sessions: Sessions,
-    /// For each caller with a keep-alive under way, the leases for the next one.
-    pub(super) keeping: Mutex<Vec<(Option<access::Caller>, Vec<Keeping>)>>,
+    /// For each caller with a keep-alive in flight, the leases for the next one.
+    pub(super) keep_alives: Mutex<Vec<(Option<access::Caller>, Vec<PendingKeepAlive>)>>,
     /// The highest revision that this node has given a client.
-    pub(super) shown: AtomicU64,
+    pub(super) max_revision_returned: AtomicU64,
     /// The answered calls, by their rows in the table and by their formats.
-    pub(super) answered: [[OnceLock<Box<Tally>>; 2]; MOST_METHODS],
+    pub(super) answered: [[OnceLock<Box<RouteMetrics>>; 2]; MAX_METHODS],
     member_id: u64,
     /// 0 until the node knows its cluster.
     cluster_id: AtomicU64,
 }
 
 impl Service {
-    pub(super) fn new(node: Node, origins: Arc<Origins>, budgets: Budgets) -> Service {
+    pub(super) fn new(node: Node, origins: Arc<OriginPolicy>, budgets: MemoryBudgets) -> Service {
         Service {
             member_id: raft_etcd::member_id(&node.config().node_id),
             cluster_id: AtomicU64::new(0),
@@ -56,14 +56,14 @@ impl Service {
             origins,
             budgets,
             sessions: Sessions::default(),
-            keeping: Mutex::default(),
-            shown: AtomicU64::new(0),
+            keep_alives: Mutex::default(),
+            max_revision_returned: AtomicU64::new(0),
             answered: std::array::from_fn(|_| Default::default()),
         }
     }
 
     /// Returns the most bytes of a request in protobuf. The longest transaction fits.
-    pub(super) fn longest_message(&self) -> usize {
+    pub(super) fn max_message_bytes(&self) -> usize {
         self.node.max_command_bytes() + OVERHEAD
     }
 

@@ -12,27 +12,27 @@ use raft_etcd::{Backend as _, Code, Error, calls};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
 
-use super::call::{Call, ELECTION};
-use super::errors::in_etcd;
-use super::wire::{Duplex, Format};
+use super::call::{Call, ELECTION_WAIT};
+use super::codec::{BidiStream, Format};
+use super::errors::to_etcd_error;
 use crate::api::error::RequestError;
 use crate::node::watchers::WatchNotifier;
 use crate::node::{Consistency, Watcher};
 
 /// How often a quiet watch reports its progress, if it asks for that. Kubernetes sets etcd to this time.
-const PROGRESS: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// How soon a requested report of progress is tried again.
-const AGAIN: Duration = Duration::from_millis(2);
+const PROGRESS_RETRY: Duration = Duration::from_millis(2);
 /// About how many bytes go to the connection at once.
-const AT_ONCE: usize = 128 << 10;
+const BATCH_BYTES: usize = 128 << 10;
 
 /// How long a watch waits before it reports that it has just missed the history. Clients read keys and then
 /// watch them from the revision of that answer. A snapshot that an older release has written lacks the
 /// changes of that revision. Some clients would then read and watch again without a pause.
-const JUST_MISSED: Duration = Duration::from_secs(1);
+const COMPACTED_DELAY: Duration = Duration::from_secs(1);
 
 /// The source of a watch's changes.
-struct Source {
+struct WatchSource {
     watcher: Watcher,
     keys: Keys,
     previous: bool,
@@ -42,17 +42,17 @@ struct Source {
 struct Watches {
     call: Call,
     stream: Stream,
-    sources: BTreeMap<i64, Source>,
+    sources: BTreeMap<i64, WatchSource>,
     /// The ids of the sources that have news. A source may be gone when its id arrives.
     rings: mpsc::UnboundedSender<i64>,
     rung: mpsc::UnboundedReceiver<i64>,
 }
 
 /// Serves the stream until the client ends it. The end of its requests does not end the watches.
-pub(super) async fn watch(call: Call, mut duplex: Duplex) -> Result<(), Error> {
+pub(super) async fn watch(call: Call, mut duplex: BidiStream) -> Result<(), Error> {
     let (rings, rung) = mpsc::unbounded_channel();
     let mut all = Watches { call, stream: Stream::new(MESSAGE_BYTES), sources: BTreeMap::new(), rings, rung };
-    let mut progress = interval_at(Instant::now() + PROGRESS, PROGRESS);
+    let mut progress = interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
     progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut has_requests = true;
     loop {
@@ -65,7 +65,7 @@ pub(super) async fn watch(call: Call, mut duplex: Duplex) -> Result<(), Error> {
             }
             Some(id) = all.rung.recv() => done = all.take_all(id).await,
             _ = progress.tick() => all.stream.notify_progress(|id| reached(&all.sources, id)),
-            () = async { sleep(AGAIN).await }, if all.stream.owes_progress() => {}
+            () = async { sleep(PROGRESS_RETRY).await }, if all.stream.owes_progress() => {}
         }
         all.stream.report_progress(|id| reached(&all.sources, id));
         let origin = all.call.origin();
@@ -75,27 +75,27 @@ pub(super) async fn watch(call: Call, mut duplex: Duplex) -> Result<(), Error> {
         duplex.flush().await;
         done?;
         // In JSON, all requests are in the first body. Some clients overlook that their watch was canceled,
-        // and would trust it for ever.
+        // and would trust it forever.
         if all.sources.is_empty() && all.call.format == Format::Json {
             return Ok(());
         }
     }
 }
 
-fn push(duplex: &mut Duplex, format: Format, response: Response) {
+fn push(duplex: &mut BidiStream, format: Format, response: Response) {
     match format {
         Format::Grpc => duplex.push_with(&response.head, response.events),
         Format::Json => duplex.push(&response.whole()),
     }
 }
 
-fn reached(sources: &BTreeMap<i64, Source>, id: i64) -> LogIndex {
+fn reached(sources: &BTreeMap<i64, WatchSource>, id: i64) -> LogIndex {
     sources.get(&id).map_or(LogIndex::ZERO, |source| source.watcher.revision())
 }
 
 /// Returns the store's revision, after every acknowledged write if there is a leader to ask.
 async fn current(call: &Call) -> Result<LogIndex, Error> {
-    match timeout(ELECTION, calls::revision(call, Consistency::Linearizable)).await {
+    match timeout(ELECTION_WAIT, calls::revision(call, Consistency::Linearizable)).await {
         Ok(Ok(revision)) => Ok(revision),
         Ok(Err(_)) | Err(_) => calls::revision(call, Consistency::Stale).await,
     }
@@ -128,7 +128,7 @@ impl Watches {
         let Some(opening) = self.stream.create(request, current) else { return Ok(()) };
         match self.open(opening.id, opening.keys.clone(), opening.since, opening.previous).await {
             Ok(()) => self.stream.opened(opening),
-            // The client goes on at another node.
+            // The client continues at another node.
             Err(error) if error.code == Code::Unavailable => return Err(error),
             Err(error) => self.stream.refuse(&error, current),
         }
@@ -137,9 +137,13 @@ impl Watches {
 
     async fn open(&mut self, id: i64, keys: Keys, since: LogIndex, previous: bool) -> Result<(), Error> {
         let notifier = Some(WatchNotifier { sender: self.rings.clone(), id });
-        let watcher =
-            self.call.node.watch_since(keys.clone(), since, previous, notifier).await.map_err(in_etcd)?;
-        self.sources.insert(id, Source { watcher, keys, previous, has_waited: false });
+        let watcher = self
+            .call
+            .node
+            .watch_since(keys.clone(), since, previous, notifier)
+            .await
+            .map_err(to_etcd_error)?;
+        self.sources.insert(id, WatchSource { watcher, keys, previous, has_waited: false });
         Ok(())
     }
 
@@ -147,13 +151,13 @@ impl Watches {
     async fn take_all(&mut self, first: i64) -> Result<(), Error> {
         let mut next = Some(first);
         while let Some(id) = next {
-            if let Some(Source { watcher, .. }) = self.sources.get_mut(&id) {
+            if let Some(WatchSource { watcher, .. }) = self.sources.get_mut(&id) {
                 watcher.take_all().iter().for_each(|batch| self.stream.add(id, batch.events()));
                 if let Err(error) = watcher.request_more().await {
                     Box::pin(self.ended(id, error)).await?;
                 }
             }
-            next = if self.stream.bytes() < AT_ONCE { self.rung.try_recv().ok() } else { None };
+            next = if self.stream.bytes() < BATCH_BYTES { self.rung.try_recv().ok() } else { None };
         }
         Ok(())
     }
@@ -163,12 +167,12 @@ impl Watches {
         let Some(source) = self.sources.remove(&id) else { return Ok(()) };
         let since = source.watcher.revision();
         if error == (RequestError::Compacted { oldest: since.next() }) && !source.has_waited {
-            self.sources.insert(id, Source { has_waited: true, ..source });
+            self.sources.insert(id, WatchSource { has_waited: true, ..source });
             let rings = self.rings.clone();
-            tokio::spawn(sleep(JUST_MISSED).map(move |()| rings.send(id)));
+            tokio::spawn(sleep(COMPACTED_DELAY).map(move |()| rings.send(id)));
             return Ok(());
         }
-        let Source { watcher, keys, previous, .. } = source;
+        let WatchSource { watcher, keys, previous, .. } = source;
         drop(watcher);
         match error {
             RequestError::Compacted { oldest } => {
@@ -184,7 +188,7 @@ impl Watches {
                 self.open(id, keys, since, previous).await
             }
             // The node has one error for all callers that it does not admit any more.
-            error => Err(in_etcd(self.call.node.check_admitted().err().unwrap_or(error))),
+            error => Err(to_etcd_error(self.call.node.check_admitted().err().unwrap_or(error))),
         }
     }
 }

@@ -6,25 +6,25 @@ use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Incoming};
 
-use super::budget::{Budget, Grant, SMALL};
-use super::deadlines::Activity;
+use super::memory_budget::{MemoryBudget, Reservation, SMALL_BODY_BYTES};
 use super::problem::Problem;
+use super::timeouts::ConnectionState;
 
-/// Room for everything but the value: a key of 4 KiB, which can grow sixfold with escapes, and the JSON
-/// around both.
-const OVERHEAD: usize = 32 << 10;
-/// How much of an unwanted body is read and dropped, so that the client can receive the answer.
+/// Room foreverything but the value: a key of 4 KiB, which can grow sixfold with escapes, and the JSON around
+/// both.
+const ENVELOPE_BYTES: usize = 32 << 10;
+/// How much of an unwanted body is read and dropped, so that the client can receive the response.
 const DRAIN_BYTES: usize = 32 << 20;
 /// How long that may take.
 const DRAIN_TIME: Duration = Duration::from_secs(5);
 
-/// How long an answer waits for the rest of a short body.
+/// How long a response waits for the rest of a short body.
 const FINISH_TIME: Duration = Duration::from_secs(1);
 
 /// The body of a request.
 pub(crate) enum RequestBody {
     /// It may still be on its way.
-    Arriving(Incoming),
+    Incoming(Incoming),
     Whole(Bytes),
 }
 
@@ -36,7 +36,7 @@ impl Default for RequestBody {
 
 /// Returns the largest body that a node accepts if values may have `max_value` bytes. Base64 adds a third.
 pub(crate) fn limit(max_value: usize) -> usize {
-    max_value + max_value / 3 + OVERHEAD
+    max_value + max_value / 3 + ENVELOPE_BYTES
 }
 
 /// Reads a body of at most `limit` bytes. The `activity` limits the time.
@@ -46,39 +46,39 @@ pub(crate) fn limit(max_value: usize) -> usize {
 pub(crate) async fn read(
     body: &mut RequestBody,
     limit: usize,
-    budget: &Budget,
-    activity: &Activity,
-) -> Result<(Bytes, Option<Grant>), Problem> {
+    budget: &MemoryBudget,
+    activity: &ConnectionState,
+) -> Result<(Bytes, Option<Reservation>), Problem> {
     match body {
         RequestBody::Whole(data) if data.len() > limit => {
             Err(Problem::too_large("the body", data.len(), limit))
         }
         // The server accepts only short ones so.
         RequestBody::Whole(data) => {
-            activity.bounds().body.saw(data.len());
+            activity.bounds().body.observe(data.len());
             Ok((std::mem::take(data), None))
         }
-        RequestBody::Arriving(body) => Box::pin(read_arriving(body, limit, budget, activity)).await,
+        RequestBody::Incoming(body) => Box::pin(read_arriving(body, limit, budget, activity)).await,
     }
 }
 
 async fn read_arriving(
     body: &mut Incoming,
     limit: usize,
-    budget: &Budget,
-    activity: &Activity,
-) -> Result<(Bytes, Option<Grant>), Problem> {
+    budget: &MemoryBudget,
+    activity: &ConnectionState,
+) -> Result<(Bytes, Option<Reservation>), Problem> {
     let announced = body.size_hint().exact().map(|size| usize::try_from(size).unwrap_or(usize::MAX));
     if let Some(size) = announced.filter(|size| *size > limit) {
         return Err(Problem::too_large("the body", size, limit));
     }
     activity.reading_body();
-    let mut grant = budget.take(announced.unwrap_or(0))?;
+    let mut reservation = budget.take(announced.unwrap_or(0))?;
     let first = chunk(body).await?.unwrap_or_default();
     if body.is_end_stream() && first.len() <= limit {
         activity.working();
-        activity.bounds().body.saw(first.len());
-        return Ok((first, grant));
+        activity.bounds().body.observe(first.len());
+        return Ok((first, reservation));
     }
     let mut all = BytesMut::with_capacity(announced.unwrap_or(first.len()));
     let mut next = Some(first);
@@ -87,15 +87,15 @@ async fn read_arriving(
         if size > limit {
             return Err(Problem::too_large("the body, so far,", size, limit));
         }
-        if grant.is_none() && budget.take(size)?.is_some() {
-            grant = budget.take(limit)?;
+        if reservation.is_none() && budget.take(size)?.is_some() {
+            reservation = budget.take(limit)?;
         }
         all.extend_from_slice(&data);
         next = chunk(body).await?;
     }
     activity.working();
-    activity.bounds().body.saw(all.len());
-    Ok((all.freeze(), grant))
+    activity.bounds().body.observe(all.len());
+    Ok((all.freeze(), reservation))
 }
 
 /// Returns the next chunk, or `None` at the end.
@@ -115,22 +115,23 @@ async fn chunk(body: &mut Incoming) -> Result<Option<Bytes>, Problem> {
     }
 }
 
-/// Waits for the rest of a short body before its answer is sent. HAProxy can otherwise use the connection for
-/// its next request without having sent that rest, and the beginning of that request would be taken for it.
+/// Waits for the rest of a short body before its response is sent. HAProxy can otherwise use the connection
+/// for its next request without having sent that rest, and the beginning of that request would be taken for
+/// it.
 pub(super) async fn finish(body: &mut RequestBody) {
-    let RequestBody::Arriving(body) = body else { return };
-    let is_short = body.size_hint().exact().is_some_and(|size| size <= SMALL as u64);
-    if is_short && !body.is_end_stream() {
+    let RequestBody::Incoming(body) = body else { return };
+    let supports_fast_path = body.size_hint().exact().is_some_and(|size| size <= SMALL_BODY_BYTES as u64);
+    if supports_fast_path && !body.is_end_stream() {
         let dropping = async { while let Ok(Some(_)) = chunk(body).await {} };
-        // After the time limit, the client gets its answer anyway.
+        // After the time limit, the client gets its response anyway.
         let _ = tokio::time::timeout(FINISH_TIME, dropping).await;
     }
 }
 
 /// Drops the rest of a body that was already answered. Closing the connection would reset it, and the client
-/// could lose the answer.
+/// could lose the response.
 pub(super) fn leave(body: &mut RequestBody) {
-    if let RequestBody::Arriving(body) = std::mem::take(body)
+    if let RequestBody::Incoming(body) = std::mem::take(body)
         && !body.is_end_stream()
     {
         tokio::spawn(drain(body));

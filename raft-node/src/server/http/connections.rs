@@ -1,4 +1,4 @@
-//! Limits the number of open connections, and closes idle ones to make room.
+//! Limits the number of open connections, and closes idle ones to free a slot.
 
 use std::sync::Arc;
 
@@ -6,33 +6,33 @@ use raft_fork::sync::Mutex;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-use super::bounds::Bounds;
-use super::deadlines::Activity;
+use super::request_limits::RequestLimits;
+use super::timeouts::ConnectionState;
 use crate::api::figures::Figure;
 use crate::settings::config::Config;
 
 /// File descriptors that are left for the log, the peers and the host program.
-const RESERVED: usize = 256;
-/// How many connections without a place get an answer at one time. The others are closed at once.
-const TURNED_AWAY: usize = 64;
+const RESERVED_DESCRIPTORS: usize = 256;
+/// How many connections without a slot get a response at one time. The others are closed at once.
+const MAX_PENDING_REJECTIONS: usize = 64;
 /// How many connections are searched for an idle one.
-const SAMPLE: usize = 64;
+const EVICTION_SAMPLE: usize = 64;
 
 /// All connections of a server.
 #[derive(Debug)]
 pub(crate) struct Connections {
     limit: usize,
     /// The limits on each request.
-    bounds: Arc<Bounds>,
+    bounds: Arc<RequestLimits>,
     refused: Figure,
-    turned_away: Arc<Semaphore>,
-    table: Mutex<Table>,
+    rejections: Arc<Semaphore>,
+    table: Mutex<SlotTable>,
     changed: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Table {
-    slots: Vec<Option<Arc<Activity>>>,
+struct SlotTable {
+    slots: Vec<Option<Arc<ConnectionState>>>,
     free: Vec<usize>,
     open: usize,
     /// Where the next search begins. Searches take turns through all connections.
@@ -41,7 +41,7 @@ struct Table {
 
 /// A connection's entry in the table. Dropping it removes the entry.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct ConnectionSlot {
     all: Arc<Connections>,
     slot: usize,
 }
@@ -49,16 +49,16 @@ pub(crate) struct Place {
 impl Connections {
     /// The connections of a node.
     pub(crate) fn of_node(config: &Config) -> Arc<Connections> {
-        let bounds = Bounds::new(&config.limits, config.max_value_bytes);
-        Connections::new(fitting_limit(config.limits.connections), bounds)
+        let bounds = RequestLimits::new(&config.limits, config.max_value_bytes);
+        Connections::new(limit_within_rlimit(config.limits.connections), bounds)
     }
 
-    pub(crate) fn new(limit: usize, bounds: Bounds) -> Arc<Connections> {
+    pub(crate) fn new(limit: usize, bounds: RequestLimits) -> Arc<Connections> {
         Arc::new(Connections {
             limit,
             bounds: Arc::new(bounds),
             refused: Figure::default(),
-            turned_away: Arc::new(Semaphore::new(TURNED_AWAY)),
+            rejections: Arc::new(Semaphore::new(MAX_PENDING_REJECTIONS)),
             table: Mutex::default(),
             changed: Notify::new(),
         })
@@ -67,11 +67,11 @@ impl Connections {
     /// Adds a connection. At the limit, it closes the connection that has been idle longest, among those it
     /// searches.
     ///
-    /// Returns `None` if all of these have a request under way.
-    pub(crate) fn admit(self: &Arc<Self>, activity: Arc<Activity>) -> Option<Place> {
+    /// Returns `None` if all of these have a request in flight.
+    pub(crate) fn admit(self: &Arc<Self>, activity: Arc<ConnectionState>) -> Option<ConnectionSlot> {
         let mut table = self.table.lock();
         if table.open >= self.limit {
-            table.idlest()?.evict();
+            table.longest_idle()?.evict();
         }
         table.open += 1;
         let slot = match table.free.pop() {
@@ -82,11 +82,11 @@ impl Connections {
             }
         };
         table.slots[slot] = Some(activity);
-        Some(Place { all: Arc::clone(self), slot })
+        Some(ConnectionSlot { all: Arc::clone(self), slot })
     }
 
     /// Returns the limits on each request.
-    pub(crate) fn bounds(&self) -> &Arc<Bounds> {
+    pub(crate) fn bounds(&self) -> &Arc<RequestLimits> {
         &self.bounds
     }
 
@@ -100,9 +100,9 @@ impl Connections {
         self.limit
     }
 
-    /// Returns the right to answer a connection without a place, unless too many others are being answered.
-    pub(crate) fn turn_away(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.turned_away).try_acquire_owned().ok()
+    /// Returns the right to answer a connection without a slot, unless too many others are being answered.
+    pub(crate) fn rejection_permit(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.rejections).try_acquire_owned().ok()
     }
 
     /// Counts a connection that was refused.
@@ -134,12 +134,12 @@ impl Connections {
     }
 }
 
-impl Table {
-    fn idlest(&mut self) -> Option<Arc<Activity>> {
+impl SlotTable {
+    fn longest_idle(&mut self) -> Option<Arc<ConnectionState>> {
         let count = self.slots.len();
         let start = self.cursor;
-        self.cursor = (start + SAMPLE) % count.max(1);
-        (0..SAMPLE.min(count))
+        self.cursor = (start + EVICTION_SAMPLE) % count.max(1);
+        (0..EVICTION_SAMPLE.min(count))
             .filter_map(|step| self.slots[(start + step) % count].as_ref())
             .filter_map(|activity| Some((activity.idle_since()?, activity)))
             .min_by_key(|(since, _)| *since)
@@ -147,7 +147,7 @@ impl Table {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut table = self.all.table.lock();
         table.slots[self.slot] = None;
@@ -159,7 +159,7 @@ impl Drop for Place {
 }
 
 /// Raises the limit on open files as far as allowed. Returns how many connections fit, at most `most`.
-pub(crate) fn fitting_limit(most: usize) -> usize {
+pub(crate) fn limit_within_rlimit(max: usize) -> usize {
     let now = getrlimit(Resource::Nofile);
     // macOS says that there is no maximum, and then allows this many (OPEN_MAX).
     let most_files = now.maximum.unwrap_or(10_240);
@@ -174,8 +174,8 @@ pub(crate) fn fitting_limit(most: usize) -> usize {
     }
     let files =
         getrlimit(Resource::Nofile).current.and_then(|n| usize::try_from(n).ok()).unwrap_or(usize::MAX);
-    let fitting = files.saturating_sub(RESERVED).max(files / 2).min(most);
-    if fitting < most {
+    let fitting = files.saturating_sub(RESERVED_DESCRIPTORS).max(files / 2).min(max);
+    if fitting < max {
         tracing::info!(
             connections = fitting,
             open_files = files,
@@ -191,8 +191,8 @@ mod tests {
 
     #[test]
     fn an_idle_connection_makes_room_and_a_busy_one_does_not() {
-        let all = Connections::new(2, Bounds::default());
-        let activity = || Activity::new(Arc::default());
+        let all = Connections::new(2, RequestLimits::default());
+        let activity = || ConnectionState::new(Arc::default());
         let busy = activity();
         let idle = activity();
         let third = activity();
@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn the_connections_fit_under_the_limit_on_files() {
-        let limit = fitting_limit(16_384);
+        let limit = limit_within_rlimit(16_384);
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         assert!(limit > 0 && (limit as u64) < files);
     }

@@ -1,4 +1,4 @@
-//! What a server does with its requests.
+//! The trait through which the HTTP server calls a node or a dashboard.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -9,15 +9,15 @@ use hyper::http::request::Parts;
 use hyper::{Method, StatusCode, Version};
 
 use super::body::{self, RequestBody};
-use super::deadlines::{Activity, Watchdog};
 use super::problem::Problem;
-use super::reply::{Body, Response};
+use super::response::{Body, Response};
+use super::timeouts::{ConnectionState, ConnectionTimer};
 use crate::api::protocol::RAFT_REVISION;
 use crate::api::protocol::calls::CallHead;
 use crate::network::tls::{Caller, Stream};
 
 /// The work on a call. It is in a box, because it moves several times before it begins.
-pub(crate) type Answering<'a> = Pin<Box<dyn Future<Output = CallAnswer> + Send + 'a>>;
+pub(crate) type CallFuture<'a> = Pin<Box<dyn Future<Output = CallResponse> + Send + 'a>>;
 
 /// Answers requests.
 pub(crate) trait Handler: Send + Sync + 'static {
@@ -26,25 +26,25 @@ pub(crate) trait Handler: Send + Sync + 'static {
         &self,
         parts: &Parts,
         body: &mut RequestBody,
-        activity: &Activity,
+        activity: &ConnectionState,
     ) -> impl Future<Output = Response> + Send;
 
     /// Answers a call that can be answered without an HTTP request. Returns `None` for all others.
-    fn answer_call<'a>(
+    fn handle_fast_call<'a>(
         &'a self,
         _call: &CallHead<'_>,
         _body: &Bytes,
         _authorization: Option<&'a HeaderValue>,
-    ) -> Option<Answering<'a>> {
+    ) -> Option<CallFuture<'a>> {
         None
     }
 
-    /// Whether the length of the answer is known before it is sent, whatever the request to this path is. So
-    /// the answer is neither a stream nor another protocol.
-    fn is_short(&self, path: &str) -> bool;
+    /// Whether the length of the response is known before it is sent, whatever the request to this path is.
+    /// So the response is neither a stream nor another protocol.
+    fn supports_fast_path(&self, path: &str) -> bool;
 
-    /// Whether to answer requests to this path even if there is no place for another connection.
-    fn always_answers(&self, _path: &str) -> bool {
+    /// Whether to answer requests to this path even if there is no free connection slot.
+    fn is_exempt_from_connection_limit(&self, _path: &str) -> bool {
         false
     }
 
@@ -61,13 +61,13 @@ pub(crate) trait Http2: Sync {
         &self,
         stream: Stream,
         read: Bytes,
-        watched: (Arc<Activity>, Watchdog),
+        watched: (Arc<ConnectionState>, ConnectionTimer),
     ) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;
 }
 
-/// The answer to a call, with the parts of an HTTP response that clients use.
+/// The response to a call, with the parts of an HTTP response that clients use.
 #[derive(Debug)]
-pub(crate) struct CallAnswer {
+pub(crate) struct CallResponse {
     pub(crate) status: StatusCode,
     pub(crate) content_type: HeaderValue,
     /// The revision of a raw value.
@@ -75,13 +75,13 @@ pub(crate) struct CallAnswer {
     pub(crate) body: Body,
 }
 
-impl From<Response> for CallAnswer {
-    fn from(response: Response) -> CallAnswer {
+impl From<Response> for CallResponse {
+    fn from(response: Response) -> CallResponse {
         let (head, body) = response.into_parts();
         let headers = head.headers;
         let content_type = headers.get(CONTENT_TYPE).cloned().unwrap_or(HeaderValue::from_static(""));
         let revision = headers.get(RAFT_REVISION).and_then(|value| value.to_str().ok()?.parse().ok());
-        CallAnswer { status: head.status, content_type, revision, body }
+        CallResponse { status: head.status, content_type, revision, body }
     }
 }
 
@@ -89,7 +89,7 @@ impl From<Response> for CallAnswer {
 ///
 /// Without `Connection: upgrade`, the wish is not for this node: it was for a proxy, which has passed it on
 /// (RFC 9110 §7.8).
-pub(crate) fn asks_for<'a>(
+pub(crate) fn requests_upgrade<'a>(
     protocol: &[u8],
     mut upgrade: impl Iterator<Item = &'a [u8]>,
     mut connection: impl Iterator<Item = &'a [u8]>,
@@ -106,7 +106,11 @@ fn check_host(handler: &impl Handler, parts: &Parts) -> Result<(), Problem> {
     match count {
         1 => Ok(()),
         // HAProxy's health checks in HTTP/1.1 have none.
-        0 if parts.version < Version::HTTP_11 || handler.always_answers(parts.uri.path()) => Ok(()),
+        0 if parts.version < Version::HTTP_11
+            || handler.is_exempt_from_connection_limit(parts.uri.path()) =>
+        {
+            Ok(())
+        }
         _ => Err(Problem::bad_request(format!(
             "an HTTP/1.1 request has one header Host, and this one has {count}"
         ))),
@@ -119,7 +123,7 @@ fn check_host(handler: &impl Handler, parts: &Parts) -> Result<(), Problem> {
 pub(super) async fn answer<H: Handler>(
     handler: &H,
     caller: &Caller,
-    activity: &Activity,
+    activity: &ConnectionState,
     (parts, body): (&mut Parts, &mut RequestBody),
 ) -> Response {
     if caller.has_certificate() {
@@ -127,7 +131,7 @@ pub(super) async fn answer<H: Handler>(
     }
     activity.working();
     // The other requests have passed the check, or have no headers of their own.
-    let checked = if matches!(body, RequestBody::Arriving(_)) { check_host(handler, parts) } else { Ok(()) };
+    let checked = if matches!(body, RequestBody::Incoming(_)) { check_host(handler, parts) } else { Ok(()) };
     let mut response = match checked {
         Ok(()) => handler.handle(parts, body, activity).await,
         Err(problem) => problem.response(),

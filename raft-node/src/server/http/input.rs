@@ -149,7 +149,7 @@ pub(crate) fn is_known(headers: &HeaderMap, revision: u64) -> bool {
 
 /// Returns the revision in an entity tag.
 ///
-/// Proxies that compress an answer change its tag, and do not always change it back: nginx makes `W/"17"` of
+/// Proxies that compress a response change its tag, and do not always change it back: nginx makes `W/"17"` of
 /// `"17"`, and Apache and Caddy make `"17-gzip"`. The revision still says which value is meant.
 fn revision_in(tag: &[u8]) -> Option<u64> {
     let tag = tag.strip_prefix(b"W/").unwrap_or(tag);
@@ -258,7 +258,7 @@ pub(crate) fn has_value(headers: &HeaderMap) -> Result<(), Problem> {
     Err(Problem::new(Code::LengthRequired, detail))
 }
 
-/// Reads the headers that prevent a repeated write from being applied twice.
+/// Reads the headers that prevent a retried write from being applied twice.
 ///
 /// # Errors
 /// 400, naming the header.

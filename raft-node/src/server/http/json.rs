@@ -102,7 +102,7 @@ pub(crate) struct Whole<T>(pub(crate) T);
 
 impl<'de, T: TryFrom<i128>> Deserialize<'de> for Whole<T> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Whole<T>, D::Error> {
-        from.deserialize_u64(WholeReader(PhantomData)).map(Whole)
+        from.deserialize_u64(WholeNumberVisitor(PhantomData)).map(Whole)
     }
 }
 
@@ -118,9 +118,9 @@ pub(crate) fn maybe_whole<'de, D: Deserializer<'de>, T: TryFrom<i128>>(
     Ok(Option::deserialize(from)?.map(|Whole(number)| number))
 }
 
-struct WholeReader<T>(PhantomData<T>);
+struct WholeNumberVisitor<T>(PhantomData<T>);
 
-impl<T: TryFrom<i128>> Visitor<'_> for WholeReader<T> {
+impl<T: TryFrom<i128>> Visitor<'_> for WholeNumberVisitor<T> {
     type Value = T;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

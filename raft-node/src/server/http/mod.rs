@@ -1,31 +1,31 @@
 //! The parts of HTTP that nodes and the standalone dashboard share.
 //!
-//! | files | do |
+//! | Files | Responsibility |
 //! | --- | --- |
-//! | `server`, `connections`, `slices` | accept connections, limit their number, give each its turn |
-//! | `short`, `handler` | serve plain requests, leave the others to hyper, and call the handlers |
-//! | `bounds`, `deadlines`, `budget` | limit each request, how slow a client may be, and the memory of all |
-//! | `origins` | decides which web pages may use an endpoint |
-//! | `body`, `query`, `input`, `json` | read the request |
-//! | `reply`, `rows` | write answers, and long lists in parts |
-//! | `problem`, `refusal` | write errors, and those of requests that hyper would answer itself |
-//! | `tally` | counts and times the answers |
+//! | `server`, `connections`, `fair_scheduler` | Accept, limit and schedule connections |
+//! | `fast_path`, `handler` | Parse simple requests without hyper, and call the handlers |
+//! | `request_limits`, `timeouts`, `memory_budget` | Limit request sizes, slow clients and total memory |
+//! | `cors` | Decides which web origins may use an endpoint |
+//! | `body`, `query`, `input`, `json` | Parse requests |
+//! | `response`, `rows` | Write responses |
+//! | `problem`, `protocol_errors` | Write errors |
+//! | `route_metrics` | Counts and times responses |
 
 pub(crate) mod body;
-pub(crate) mod bounds;
-pub(crate) mod budget;
 pub(crate) mod connections;
-pub(crate) mod deadlines;
+pub(crate) mod cors;
+mod fair_scheduler;
+mod fast_path;
 pub(crate) mod handler;
 pub(crate) mod input;
 pub(crate) mod json;
-pub(crate) mod origins;
+pub(crate) mod memory_budget;
 pub(crate) mod problem;
+mod protocol_errors;
 pub(crate) mod query;
-mod refusal;
-pub(crate) mod reply;
+pub(crate) mod request_limits;
+pub(crate) mod response;
+pub(crate) mod route_metrics;
 pub(crate) mod rows;
 pub(crate) mod server;
-mod short;
-mod slices;
-pub(crate) mod tally;
+pub(crate) mod timeouts;

@@ -9,7 +9,7 @@ use raft_core::kv::Refusal;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use super::reply::{Body, Response};
+use super::response::{Body, Response};
 use super::rows::row_or_null;
 use crate::api::error::RequestError;
 use crate::api::protocol::{PROBLEM_TYPE, SESSION_EXPIRED};

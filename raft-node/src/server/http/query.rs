@@ -48,7 +48,7 @@ pub(crate) enum Param {
     Since,
     /// Whether a watch returns what the keys held before.
     Previous,
-    /// The object that a command or a question is for.
+    /// The object that a command or a query is for.
     On,
     /// As `Since`, but a change of the node's history.
     SinceSeq,
@@ -241,23 +241,27 @@ fn number(text: &str) -> Option<u64> {
 }
 
 fn decode<'a>(text: &'a str, name: &str) -> Result<Cow<'a, str>, Problem> {
-    percent::decode(text, Plus::Space)
-        .map_err(|error| Problem::bad_request(format!("the query parameter {} {error}", shown(name))))
+    percent::decode(text, Plus::Space).map_err(|error| {
+        Problem::bad_request(format!("the query parameter {} {error}", quote_truncated(name)))
+    })
 }
 
 fn bad(param: Param, value: &str, expected: &str) -> Problem {
     let name = param.name();
-    Problem::bad_request(format!("the query parameter {name} is {}: it must be {expected}", shown(value)))
+    Problem::bad_request(format!(
+        "the query parameter {name} is {}: it must be {expected}",
+        quote_truncated(value)
+    ))
 }
 
 fn unknown(name: &str, known: &[Param]) -> Problem {
     let known = known.iter().map(|param| param.name()).collect::<Vec<_>>().join(", ");
     let advice = if known.is_empty() { "none is known here".into() } else { format!("known here: {known}") };
-    Problem::bad_request(format!("the query parameter {} is not known ({advice})", shown(name)))
+    Problem::bad_request(format!("the query parameter {} is not known ({advice})", quote_truncated(name)))
 }
 
 /// Quotes a client's text for an error message, in at most 80 characters.
-fn shown(text: &str) -> String {
+fn quote_truncated(text: &str) -> String {
     let short: String = text.chars().take(80).collect();
     format!("{short:?}")
 }

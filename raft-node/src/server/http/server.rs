@@ -21,11 +21,13 @@ use tokio::time::timeout;
 
 use super::body::RequestBody;
 use super::connections::Connections;
-use super::deadlines::{Activity, CLOSING, FRESH, Socket, Verdict, Watchdog};
+use super::fair_scheduler::FairScheduler;
+use super::fast_path::{self, FastPathExit};
 use super::handler::{self, Handler};
-use super::refusal;
-use super::short::{self, End};
-use super::slices::Slices;
+use super::protocol_errors;
+use super::timeouts::{
+    ConnectionState, ConnectionTimer, FIRST_BYTE_TIMEOUT, SHUTDOWN_GRACE, TimerAction, TrackedSocket,
+};
 use crate::network::sockets;
 use crate::network::tls::{Caller, Door, Opened, Stream};
 use crate::system::platform;
@@ -36,13 +38,13 @@ const READ_BUFFER: usize = 64 << 10;
 /// How much is read at first of a request that may be refused.
 const REQUEST_LINE: usize = 1 << 10;
 
-/// How many unsent bytes of an answer the operating system buffers for each connection. Its default can grow
+/// How many unsent bytes of a response the operating system buffers for each connection. Its default can grow
 /// to megabytes for each slow reader, and no budget counts that memory.
-const UNSENT: u32 = 128 << 10;
+const MAX_UNSENT_BYTES: u32 = 128 << 10;
 
-/// After this time without a sign of life, the operating system asks whether the other side still exists. If
-/// its machine was cut off, the connection would otherwise stay open for ever.
-const QUIET: Duration = Duration::from_secs(30);
+/// After this time without traffic, the operating system sends a TCP keepalive probe. If its host was
+/// partitioned, the connection would otherwise stay open forever.
+const KEEPALIVE_TIME: Duration = Duration::from_secs(30);
 
 /// Accepts connections until `shutdown` becomes true or its sender is dropped. After that, requests in
 /// progress have a second to finish.
@@ -58,7 +60,7 @@ pub(crate) async fn run<H: Handler>(
         let _ = shutdown.wait_for(|stop| *stop).await;
     });
     let mut pause = Backoff::default();
-    let slices = Slices::new();
+    let scheduler = FairScheduler::new();
     loop {
         let accepted = tokio::select! {
             biased;
@@ -68,7 +70,7 @@ pub(crate) async fn run<H: Handler>(
         match accepted {
             Ok(stream) => {
                 pause = Backoff::default();
-                admit(stream, &door, &handler, (&connections, &slices));
+                admit(stream, &door, &handler, (&connections, &scheduler));
             }
             Err(error) if concerns_one_connection(&error) => {}
             Err(error) => {
@@ -83,7 +85,7 @@ pub(crate) async fn run<H: Handler>(
     }
     sockets::stop_listening(listener);
     connections.close();
-    let _ = timeout(CLOSING + Duration::from_millis(200), connections.emptied()).await;
+    let _ = timeout(SHUTDOWN_GRACE + Duration::from_millis(200), connections.emptied()).await;
 }
 
 /// Whether the error concerns only this connection, so that the server can accept the next one at once.
@@ -109,26 +111,28 @@ fn admit<H: Handler>(
     stream: TcpStream,
     door: &Arc<Door>,
     handler: &Arc<H>,
-    (connections, slices): (&Arc<Connections>, &Arc<Slices>),
+    (connections, scheduler): (&Arc<Connections>, &Arc<FairScheduler>),
 ) {
     if let Err(error) = prepare(&stream) {
         tracing::trace!(%error, "a connection went away at once");
         return;
     }
-    let activity = Activity::new(Arc::clone(connections.bounds()));
-    let Some(place) = connections.admit(Arc::clone(&activity)) else {
-        return turn_away(stream, activity, (door, handler, connections));
+    let activity = ConnectionState::new(Arc::clone(connections.bounds()));
+    let Some(slot) = connections.admit(Arc::clone(&activity)) else {
+        return reject(stream, activity, (door, handler, connections));
     };
     let door = Arc::clone(door);
     let handler = Arc::clone(handler);
-    tokio::spawn(slices.run(async move {
-        let _place = place;
-        match timeout(FRESH, door.open(stream)).await {
+    tokio::spawn(scheduler.run(async move {
+        let _slot = slot;
+        match timeout(FIRST_BYTE_TIMEOUT, door.open(stream)).await {
             Ok(Ok(Opened::Stream(stream, caller))) => {
                 serve_connection(stream, caller, activity, handler).await;
             }
             Ok(Ok(Opened::NeedsTls(stream))) => {
-                Socket::new(stream, Bytes::new(), activity).say_last(refusal::needs_tls()).await;
+                TrackedSocket::new(stream, Bytes::new(), activity)
+                    .send_and_close(protocol_errors::needs_tls())
+                    .await;
             }
             Ok(Err(error)) => tracing::debug!(%error, "a caller could not agree on TLS with this node"),
             Err(_) => tracing::debug!("a caller took too long to agree on TLS with this node"),
@@ -136,28 +140,28 @@ fn admit<H: Handler>(
     }));
 }
 
-/// Handles a connection for which there is no place: answers what the handler always answers, and refuses
+/// Handles a connection for which there is no slot: answers what the handler always answers, and refuses
 /// everything else.
-fn turn_away<H: Handler>(
+fn reject<H: Handler>(
     stream: TcpStream,
-    activity: Arc<Activity>,
+    activity: Arc<ConnectionState>,
     (door, handler, connections): (&Arc<Door>, &Arc<H>, &Arc<Connections>),
 ) {
-    let Some(turn) = connections.turn_away() else { return connections.count_refusal() };
+    let Some(permit) = connections.rejection_permit() else { return connections.count_refusal() };
     let door = Arc::clone(door);
     let handler = Arc::clone(handler);
     let connections = Arc::clone(connections);
     tokio::spawn(async move {
-        let _turn = turn;
-        let Ok(Ok(opened)) = timeout(CLOSING, door.open(stream)).await else {
+        let _permit = permit;
+        let Ok(Ok(opened)) = timeout(SHUTDOWN_GRACE, door.open(stream)).await else {
             return connections.count_refusal();
         };
         let (stream, read) = match opened {
             Opened::Stream(mut stream, caller) => {
                 let read = read_line(&mut stream).await;
-                if path_in(&read).is_some_and(|path| handler.always_answers(path)) {
-                    let watchdog = Watchdog::new(Arc::clone(&activity));
-                    let socket = Socket::new(stream, read, Arc::clone(&activity));
+                if path_in(&read).is_some_and(|path| handler.is_exempt_from_connection_limit(path)) {
+                    let watchdog = ConnectionTimer::new(Arc::clone(&activity));
+                    let socket = TrackedSocket::new(stream, read, Arc::clone(&activity));
                     return serve_with_hyper(socket, caller, (activity, watchdog), handler, false).await;
                 }
                 (stream, read)
@@ -166,7 +170,9 @@ fn turn_away<H: Handler>(
         };
         tracing::debug!("a connection was refused: all places are taken by requests under way");
         connections.count_refusal();
-        Socket::new(stream, read, activity).say_last(refusal::crowded(connections.limit())).await;
+        TrackedSocket::new(stream, read, activity)
+            .send_and_close(protocol_errors::too_many_connections(connections.limit()))
+            .await;
     });
 }
 
@@ -179,7 +185,7 @@ async fn read_line(stream: &mut Stream) -> Bytes {
             && stream.read_buf(&mut read).await.is_ok_and(|count| count > 0)
         {}
     };
-    let _ = timeout(CLOSING, line).await;
+    let _ = timeout(SHUTDOWN_GRACE, line).await;
     read.freeze()
 }
 
@@ -194,29 +200,30 @@ fn path_in(request: &[u8]) -> Option<&str> {
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
-    let keepalive = TcpKeepalive::new().with_time(QUIET).with_interval(QUIET / 3).with_retries(3);
+    let keepalive =
+        TcpKeepalive::new().with_time(KEEPALIVE_TIME).with_interval(KEEPALIVE_TIME / 3).with_retries(3);
     socket.set_tcp_keepalive(&keepalive)?;
-    platform::limit_unsent(&socket, UNSENT)
+    platform::limit_unsent(&socket, MAX_UNSENT_BYTES)
 }
 
 async fn serve_connection<H: Handler>(
     stream: Stream,
     caller: Caller,
-    activity: Arc<Activity>,
+    activity: Arc<ConnectionState>,
     handler: Arc<H>,
 ) {
-    let mut watchdog = Watchdog::new(Arc::clone(&activity));
-    let socket = match short::serve(stream, &caller, (&activity, &mut watchdog), &*handler).await {
-        End::Closed => return,
-        End::TooSlow(stream, slow) => {
-            let answer = refusal::too_slow(slow, activity.bounds());
-            return Socket::new(stream, Bytes::new(), activity).say_last(answer).await;
+    let mut watchdog = ConnectionTimer::new(Arc::clone(&activity));
+    let socket = match fast_path::serve(stream, &caller, (&activity, &mut watchdog), &*handler).await {
+        FastPathExit::Closed => return,
+        FastPathExit::TooSlow(stream, slow) => {
+            let answer = protocol_errors::too_slow(slow, activity.bounds());
+            return TrackedSocket::new(stream, Bytes::new(), activity).send_and_close(answer).await;
         }
-        End::ContinueWithHyper(stream, read) => match handler.http2() {
+        FastPathExit::ContinueWithHyper(stream, read) => match handler.http2() {
             Some(http2) if read.starts_with(b"PRI * HTTP/2") => {
                 return http2.serve(stream, read, (activity, watchdog)).await;
             }
-            _ => Socket::new(stream, read, Arc::clone(&activity)),
+            _ => TrackedSocket::new(stream, read, Arc::clone(&activity)),
         },
     };
     serve_with_hyper(socket, caller, (activity, watchdog), handler, true).await;
@@ -224,11 +231,11 @@ async fn serve_connection<H: Handler>(
 
 /// Serves a request, and those after it if the connection is kept.
 async fn serve_with_hyper<H: Handler>(
-    socket: Socket,
+    socket: TrackedSocket,
     caller: Caller,
-    (activity, mut watchdog): (Arc<Activity>, Watchdog),
+    (activity, mut watchdog): (Arc<ConnectionState>, ConnectionTimer),
     handler: Arc<H>,
-    is_kept: bool,
+    keep_alive: bool,
 ) {
     let answering = socket.answering();
     let service = service_fn(|request: Request<Incoming>| {
@@ -237,22 +244,22 @@ async fn serve_with_hyper<H: Handler>(
         let caller = caller.clone();
         let answering = answering.clone();
         async move {
-            activity.bounds().head.saw(head_bytes(&request));
+            activity.bounds().head.observe(head_bytes(&request));
             let (mut parts, body) = request.into_parts();
-            let mut body = RequestBody::Arriving(body);
+            let mut body = RequestBody::Incoming(body);
             let response = handler::answer(&*handler, &caller, &activity, (&mut parts, &mut body)).await;
             Ok::<_, Infallible>(response.map(|body| body.answering(answering.upgrade())))
         }
     });
-    let most = activity.bounds().head_bytes();
+    let max = activity.bounds().head_bytes();
     let mut connection = http1::Builder::new()
         .header_read_timeout(None)
-        // A client may close its sending side and wait for the answer, as `nc -N` does. If it has gone
+        // A client may close its sending side and wait for the response, as `nc -N` does. If it has gone
         // instead, a write fails soon.
         .half_close(true)
-        .keep_alive(is_kept)
-        .max_buf_size(READ_BUFFER.max(2 * most))
-        .max_header_size(most)
+        .keep_alive(keep_alive)
+        .max_buf_size(READ_BUFFER.max(2 * max))
+        .max_header_size(max)
         .serve_connection(socket, service)
         .with_upgrades();
     loop {
@@ -261,16 +268,16 @@ async fn serve_with_hyper<H: Handler>(
             Poll::Pending => watchdog.poll(cx).map(Ok),
         });
         match next.await {
-            Ok(Verdict::Finish) => Pin::new(&mut connection).graceful_shutdown(),
-            Ok(Verdict::Close(reason)) => {
+            Ok(TimerAction::Finish) => Pin::new(&mut connection).graceful_shutdown(),
+            Ok(TimerAction::Close(reason)) => {
                 tracing::debug!(reason, "a connection was closed");
                 return;
             }
-            Ok(Verdict::Refuse(slow)) => {
+            Ok(TimerAction::Refuse(slow)) => {
                 tracing::debug!(?slow, "a request took too long to arrive");
-                let answer = refusal::too_slow(slow, activity.bounds());
+                let answer = protocol_errors::too_slow(slow, activity.bounds());
                 if let Some(parts) = connection.into_parts() {
-                    parts.io.say_last(answer).await;
+                    parts.io.send_and_close(answer).await;
                 }
                 return;
             }
@@ -278,7 +285,7 @@ async fn serve_with_hyper<H: Handler>(
             Err(Err(error)) => {
                 tracing::trace!(%error, "a connection ended");
                 if error.is_parse() || error.is_incomplete_message() {
-                    refuse_silence(connection.into_parts().map(|parts| parts.io)).await;
+                    reject_if_unanswered(connection.into_parts().map(|parts| parts.io)).await;
                 }
                 return;
             }
@@ -295,19 +302,13 @@ fn head_bytes(request: &Request<Incoming>) -> usize {
     line + headers.sum::<usize>() + "\r\n".len()
 }
 
-/// Sends an error on a connection that hyper gave up without an answer. Hyper does so for some clients that
+/// Sends an error on a connection that hyper gave up without a response. Hyper does so for some clients that
 /// do not speak HTTP/1.1, and for clients that stop within the headers.
-async fn refuse_silence(socket: Option<Socket>) {
-    if let Some(socket) = socket.filter(Socket::is_silent) {
-        socket.say_last(refusal::unreadable()).await;
+async fn reject_if_unanswered(socket: Option<TrackedSocket>) {
+    if let Some(socket) = socket.filter(TrackedSocket::is_silent) {
+        socket.send_and_close(protocol_errors::unreadable()).await;
     }
 }
 
 #[cfg(test)]
 mod tests;
-
-/// The same tests, with hyper from the first request on.
-#[cfg(test)]
-#[path = "server/tests.rs"]
-#[allow(clippy::duplicate_mod)]
-mod tests_with_hyper;

@@ -2,7 +2,7 @@
 
 use raft_core::kv::LONGEST_TTL;
 
-use super::shape::{Field, Kind, Shape};
+use super::object_schema::{Field, Kind, ObjectSchema};
 use crate::api::protocol::MAX_LEASE;
 
 pub(super) const fn field(name: &'static str, kind: Kind, about: &'static str) -> Field {
@@ -34,7 +34,7 @@ pub(crate) const PREVIOUS: Field = field("previous", Kind::Flag, "Whether to ret
 /// The condition of a write that is a request of its own. It selects no keys: it is about those of the write.
 pub(crate) const IF: Field = field("if", Kind::Object(&CONDITION), "Writes only if this holds.");
 
-pub(crate) const CONDITION: Shape = Shape {
+pub(crate) const CONDITION: ObjectSchema = ObjectSchema {
     name: "condition",
     summary: "A test of one key, or of all keys in a range",
     fields: &[

@@ -1,11 +1,11 @@
-//! The store's operations with requests and answers in JSON. HTTP, Python, C and the shell share them.
+//! The store's operations with requests and answers in JSON. HTTP, Python, C and the CLI share them.
 
-mod answer;
 pub(crate) mod fields;
-mod given;
+mod object_schema;
 pub mod operations;
+mod parsed_object;
 mod request;
-mod shape;
+mod response;
 mod watching;
 
 use base64::Engine as _;
@@ -17,7 +17,7 @@ use crate::api::error::RequestError;
 use crate::node::{Node, ReadOptions, WriteOptions};
 use crate::server::http::query::Query;
 
-pub(crate) use given::{lease_id, wrong};
+pub(crate) use parsed_object::{lease_id, wrong};
 pub(crate) use request::{Conditional, OPERATION, TRANSACTION};
 pub use watching::changes_to_json;
 pub(crate) use watching::{push_changes, watch_request};
@@ -29,7 +29,7 @@ pub(crate) async fn transact(
     options: WriteOptions,
 ) -> Result<Vec<u8>, RequestError> {
     let (result, revision) = node.transact_parsed(request::transaction(body)?, options).await?;
-    Ok(answer::transacted(&result, revision))
+    Ok(response::transacted(&result, revision))
 }
 
 /// Runs one operation if its conditions hold. Otherwise the error has the key as it is.
@@ -46,7 +46,7 @@ pub(crate) async fn write_if(
         Some(OperationResult::Got(page)) => {
             Err(RequestError::ConditionFailed { current: page.items.into_iter().next().map(Box::new) })
         }
-        Some(done) => Ok(answer::write(&keys, &done, revision)),
+        Some(done) => Ok(response::write(&keys, &done, revision)),
         None => Err(RequestError::Failed { reason: "the transaction has no result".to_owned() }),
     }
 }
@@ -81,13 +81,18 @@ fn after(query: &Query) -> Result<Option<Vec<u8>>, RequestError> {
 pub(crate) fn selected(query: &Query) -> Result<Keys, RequestError> {
     let Query { key, key_base64, prefix, from, to, .. } = query;
     let prefix = Some(prefix.as_str()).filter(|prefix| !prefix.is_empty());
-    let keys =
-        given::select([key.as_deref(), key_base64.as_deref(), prefix, from.as_deref(), to.as_deref()])?;
+    let keys = parsed_object::select([
+        key.as_deref(),
+        key_base64.as_deref(),
+        prefix,
+        from.as_deref(),
+        to.as_deref(),
+    ])?;
     Ok(keys.unwrap_or(Keys::all()))
 }
 
 /// `GET /api/keys`.
 pub(crate) async fn range(node: &Node, query: &Query, options: ReadOptions) -> Result<Vec<u8>, RequestError> {
     let (page, revision) = node.range(listing(query)?, query.revision, options).await?;
-    Ok(answer::range(&page, revision))
+    Ok(response::range(&page, revision))
 }

@@ -1,31 +1,31 @@
 //! The table of the store's operations.
 //!
-//! A row makes an operation available in transactions, with its schema in `/openapi.json`. With an [`Offer`],
-//! the operation also gets the endpoint `POST /api/NAME` and a command of `raft-server client`.
-//! Python and Rust use that endpoint too.
+//! A row makes an operation available in transactions, with its schema in `/openapi.json`. With an
+//! [`EndpointSpec`], the operation also gets the endpoint `POST /api/NAME` and a command of `raft-server
+//! client`. Python and Rust use that endpoint too.
 
 use raft_core::kv::{Attach, Listing, Operation, Set, Show};
 
 use super::fields::{FROM, IF, KEY, KEY_BASE64, LEASE, PREFIX, PREVIOUS, TO, TTL_MS, VALUE, field};
-use super::given::{Given, lease_id, wrong};
-pub use super::shape::{Field, Kind, Shape};
+pub use super::object_schema::{Field, Kind, ObjectSchema};
+use super::parsed_object::{ParsedObject, lease_id, wrong};
 use crate::api::error::RequestError;
 
 /// All operations.
-pub const OPERATIONS: &[Described] = &[
+pub const OPERATIONS: &[OperationSpec] = &[
     SET,
     DELETE,
     GET,
-    Described {
-        shape: Shape {
+    OperationSpec {
+        shape: ObjectSchema {
             name: "increment",
             summary: "Adds to a whole number",
             fields: &[IF, KEY, KEY_BASE64, field("by", Kind::Signed, "What to add; 1 if missing.")],
         },
         read: |given| Ok(Operation::Increment { key: given.key()?, by: given.number("by").unwrap_or(1) }),
-        offer: Some(Offer {
+        offer: Some(EndpointSpec {
             details: "A key that is not set counts as 0. The key keeps its lease.",
-            gives: Gives::Number,
+            gives: ResultKind::Number,
             command: "incr",
             help: "Add to a whole number, and print the new one; a key that is not set counts as 0",
             arguments: &[Argument { name: "BY", help: "What to add", default: Some("1") }],
@@ -35,32 +35,32 @@ pub const OPERATIONS: &[Described] = &[
 
 /// An operation as clients write it.
 #[derive(Debug)]
-pub struct Described {
+pub struct OperationSpec {
     /// Its name and its fields. The first field of an operation with an endpoint is `if`.
-    pub shape: Shape,
+    pub shape: ObjectSchema,
     /// Makes the operation from the fields.
-    pub(super) read: fn(&Given<'_>) -> Result<Operation, RequestError>,
+    pub(super) read: fn(&ParsedObject<'_>) -> Result<Operation, RequestError>,
     /// `None` for `set`, `delete` and `get`, whose endpoints and commands are written by hand.
-    pub offer: Option<Offer>,
+    pub offer: Option<EndpointSpec>,
 }
 
-impl Described {
+impl OperationSpec {
     /// Returns the operation whose endpoint has this path.
-    pub(crate) fn at(path: &str) -> Option<&'static Described> {
+    pub(crate) fn at(path: &str) -> Option<&'static OperationSpec> {
         let name = path.strip_prefix("/api/")?;
         OPERATIONS
             .iter()
-            .find(|Described { shape, .. }| shape.name == name && shape.fields[0].name == IF.name)
+            .find(|OperationSpec { shape, .. }| shape.name == name && shape.fields[0].name == IF.name)
     }
 }
 
 /// The endpoint and the command of an operation on one key.
 #[derive(Debug)]
-pub struct Offer {
+pub struct EndpointSpec {
     /// What the description of the endpoint says after the summary.
     pub details: &'static str,
     /// What the operation returns.
-    pub gives: Gives,
+    pub gives: ResultKind,
     /// The name of the command.
     pub command: &'static str,
     /// The help of the command.
@@ -71,7 +71,7 @@ pub struct Offer {
 
 /// What an operation returns.
 #[derive(Clone, Copy, Debug)]
-pub enum Gives {
+pub enum ResultKind {
     /// The key's new revision, version and lease, as `set` does.
     Written,
     /// The same, and the new number in `value`. The command prints only the number.
@@ -89,8 +89,8 @@ pub struct Argument {
     pub default: Option<&'static str>,
 }
 
-const SET: Described = Described {
-    shape: Shape {
+const SET: OperationSpec = OperationSpec {
+    shape: ObjectSchema {
         name: "set",
         summary: "Sets a key",
         fields: &[IF, KEY, KEY_BASE64, VALUE, LEASE, TTL_MS, PREVIOUS],
@@ -99,7 +99,7 @@ const SET: Described = Described {
     offer: None,
 };
 
-fn read_set(given: &Given<'_>) -> Result<Operation, RequestError> {
+fn read_set(given: &ParsedObject<'_>) -> Result<Operation, RequestError> {
     let key = given.key()?;
     let value = Some(given.value("value")?);
     let lease = match (given.number("lease"), given.number("ttl_ms")) {
@@ -111,8 +111,8 @@ fn read_set(given: &Given<'_>) -> Result<Operation, RequestError> {
     Ok(Operation::Set(Set { key, value, lease, previous: given.flag("previous").unwrap_or(false) }))
 }
 
-const DELETE: Described = Described {
-    shape: Shape {
+const DELETE: OperationSpec = OperationSpec {
+    shape: ObjectSchema {
         name: "delete",
         summary: "Deletes a key, or those with a prefix or in a range: at most 100,000 at once",
         fields: &[IF, KEY, KEY_BASE64, PREFIX, FROM, TO, PREVIOUS],
@@ -128,8 +128,8 @@ const LIMIT: Field = field("limit", Kind::Count, "The most keys to return.");
 const VALUES: Field = field("values", Kind::Flag, "`false` returns only keys.");
 const COUNT: Field = field("count", Kind::Flag, "`true` returns only their number.");
 
-const GET: Described = Described {
-    shape: Shape {
+const GET: OperationSpec = OperationSpec {
+    shape: ObjectSchema {
         name: "get",
         summary: "Reads keys",
         fields: &[KEY, KEY_BASE64, PREFIX, FROM, TO, ORDER, LIMIT, VALUES, COUNT],
@@ -138,7 +138,7 @@ const GET: Described = Described {
     offer: None,
 };
 
-fn read_get(given: &Given<'_>) -> Result<Operation, RequestError> {
+fn read_get(given: &ParsedObject<'_>) -> Result<Operation, RequestError> {
     let keys = given.keys()?;
     let descending = match given.text("order") {
         None | Some("ascending") => false,
@@ -166,9 +166,12 @@ mod tests {
 
     #[test]
     fn each_offer_has_an_endpoint_and_a_field_for_each_argument() {
-        for Described { shape, offer, .. } in OPERATIONS {
+        for OperationSpec { shape, offer, .. } in OPERATIONS {
             let Some(offer) = offer else { continue };
-            assert!(Described::at(&format!("/api/{}", shape.name)).is_some(), "{shape:?}: `if` comes first");
+            assert!(
+                OperationSpec::at(&format!("/api/{}", shape.name)).is_some(),
+                "{shape:?}: `if` comes first"
+            );
             for name in offer.arguments.iter().map(|argument| argument.name).chain(["KEY"]) {
                 assert!(
                     shape.fields.iter().any(|field| field.name.to_uppercase() == name),
@@ -176,6 +179,6 @@ mod tests {
                 );
             }
         }
-        assert!(Described::at("/api/get").is_none());
+        assert!(OperationSpec::at("/api/get").is_none());
     }
 }

@@ -8,9 +8,9 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::fields::{CONDITION, SELECTION, field};
-use super::given::{Given, wrong};
-use super::operations::{Described, OPERATIONS};
-use super::shape::{Field, Item, Kind, Shape};
+use super::object_schema::{Field, Item, Kind, ObjectSchema};
+use super::operations::{OPERATIONS, OperationSpec};
+use super::parsed_object::{ParsedObject, wrong};
 use crate::api::error::RequestError;
 use crate::api::value;
 use crate::server::http::json;
@@ -18,7 +18,7 @@ use crate::server::http::json;
 /// How deep transactions may be nested.
 const MAX_DEPTH: usize = 16;
 
-pub(crate) static TRANSACTION: Shape = Shape {
+pub(crate) static TRANSACTION: ObjectSchema = ObjectSchema {
     name: "transaction",
     summary: "Conditions, and the operations that follow from them",
     fields: &[
@@ -28,8 +28,8 @@ pub(crate) static TRANSACTION: Shape = Shape {
     ],
 };
 
-pub(crate) static OPERATION: Shape =
-    Shape { name: "operation", summary: "One operation: exactly one of the fields", fields: &CHOICES };
+pub(crate) static OPERATION: ObjectSchema =
+    ObjectSchema { name: "operation", summary: "One operation: exactly one of the fields", fields: &CHOICES };
 
 /// A field for each operation, and a last one for a nested transaction.
 static CHOICES: [Field; OPERATIONS.len() + 1] = {
@@ -47,12 +47,12 @@ static CHOICES: [Field; OPERATIONS.len() + 1] = {
 pub(crate) fn transaction(body: &Bytes) -> Result<Transaction, RequestError> {
     let object = &Item::read(body, &TRANSACTION).map_err(wrong)?;
     let mut blocks = Vec::new();
-    add_block(&Given { body, object, what: format_args!("the request") }, 0, &mut blocks)?;
+    add_block(&ParsedObject { body, object, what: format_args!("the request") }, 0, &mut blocks)?;
     Ok(Transaction { blocks })
 }
 
 /// Adds a transaction and those nested in it. Returns its position.
-fn add_block(given: &Given<'_>, depth: usize, blocks: &mut Vec<Block>) -> Result<u32, RequestError> {
+fn add_block(given: &ParsedObject<'_>, depth: usize, blocks: &mut Vec<Block>) -> Result<u32, RequestError> {
     if depth > MAX_DEPTH {
         return Err(wrong(format!("transactions are nested deeper than {MAX_DEPTH} levels")));
     }
@@ -60,7 +60,7 @@ fn add_block(given: &Given<'_>, depth: usize, blocks: &mut Vec<Block>) -> Result
     blocks.push(Block::default());
     let mut conditions = Vec::new();
     for object in given.list("if") {
-        let condition = Given { object, what: format_args!("a condition"), ..*given };
+        let condition = ParsedObject { object, what: format_args!("a condition"), ..*given };
         add_tests(&condition, &condition.keys()?, &mut conditions)?;
     }
     let mut operations = |name| -> Result<Vec<Operation>, RequestError> {
@@ -86,7 +86,7 @@ fn operation(
             names.join("`, `")
         )));
     };
-    let given = Given { body, object, what: format_args!("`{name}`") };
+    let given = ParsedObject { body, object, what: format_args!("`{name}`") };
     match OPERATIONS.iter().find(|described| described.shape.name == *name) {
         None => add_block(&given, depth + 1, blocks).map(Operation::Transact),
         Some(_) if given.item("if").is_some() => Err(wrong(format!(
@@ -105,12 +105,12 @@ pub(crate) struct Conditional {
 
 impl Conditional {
     /// Reads the body of an operation that is a request of its own, such as `POST /api/increment`.
-    pub(crate) fn read(body: &Bytes, described: &'static Described) -> Result<Conditional, RequestError> {
+    pub(crate) fn read(body: &Bytes, described: &'static OperationSpec) -> Result<Conditional, RequestError> {
         let object = &Item::read(body, &described.shape).map_err(wrong)?;
-        let given = Given { body, object, what: format_args!("the request") };
+        let given = ParsedObject { body, object, what: format_args!("the request") };
         let mut write = Conditional { conditions: Vec::new(), operation: (described.read)(&given)? };
         if let Some(object) = given.item("if") {
-            let condition = Given { body, object, what: format_args!("a condition") };
+            let condition = ParsedObject { body, object, what: format_args!("a condition") };
             if SELECTION.iter().any(|field| condition.item(field.name).is_some()) {
                 return Err(wrong("`if` is about the keys of the request: it has none of its own"));
             }
@@ -130,13 +130,17 @@ impl Conditional {
 }
 
 /// Makes an operand of a number.
-type Make = fn(u64) -> Operand;
+type MakeOperand = fn(u64) -> Operand;
 
 /// Reads what must hold for some keys.
-fn add_tests(given: &Given<'_>, keys: &Keys, conditions: &mut Vec<Condition>) -> Result<(), RequestError> {
+fn add_tests(
+    given: &ParsedObject<'_>,
+    keys: &Keys,
+    conditions: &mut Vec<Condition>,
+) -> Result<(), RequestError> {
     let before = conditions.len();
     let mut add = |is, operand| conditions.push(Condition { keys: keys.clone(), is, operand });
-    let numbers: [(_, Make); 4] = [
+    let numbers: [(_, MakeOperand); 4] = [
         ("revision", Operand::Revision),
         ("created", Operand::Created),
         ("version", Operand::Version),

@@ -2,7 +2,7 @@
 
 use raft_core::kv::Changes;
 
-use super::given::wrong;
+use super::parsed_object::wrong;
 use super::selected;
 use crate::api::error::RequestError;
 use crate::api::value::BytesAs;

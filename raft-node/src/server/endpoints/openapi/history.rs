@@ -1,4 +1,4 @@
-//! The schemas of `GET /api/history`. The core writes the answer, and a test compares the two.
+//! The schemas of `GET /api/history`. The core writes the response, and a test compares the two.
 #![expect(dead_code, reason = "these are never made: only their schemas are used")]
 
 use utoipa::ToSchema;
@@ -31,7 +31,7 @@ pub(crate) struct History {
     beats: Vec<HistoryBeat>,
     /// The last 12 entries of the log.
     log: Vec<HistoryEntry>,
-    /// One sample for every 10 seconds of the last hour.
+    /// One sample forevery 10 seconds of the last hour.
     samples: Vec<HistorySample>,
     /// The last 512 events.
     events: Vec<HistoryEvent>,

@@ -1,10 +1,10 @@
 //! The OpenAPI 3.1 description of the HTTP API.
 
+mod field_constraints;
 pub(super) mod history;
+pub(super) mod operation_schemas;
 mod operations;
-mod rules;
 pub(super) mod schemas;
-pub(super) mod shapes;
 
 use std::sync::OnceLock;
 
@@ -15,7 +15,7 @@ use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
 
 use super::routes::ROUTES;
 use crate::server::http::problem::Problem;
-use crate::server::http::reply::{self, Response};
+use crate::server::http::response::{self, Response};
 
 /// How the document calls access tokens.
 const TOKEN: &str = "token";
@@ -28,11 +28,11 @@ const TOKEN: &str = "token";
             every path, a malformed request is answered with 400 `bad_request`, a URL or head that is too \
             long with 414 or 431, and a method that the path does not have with 405 `method_not_allowed`."
 ))]
-struct Head;
+struct ApiInfo;
 
 /// `GET /openapi.json`.
 pub(super) async fn answer() -> Result<Response, Problem> {
-    Ok(reply::json(document()))
+    Ok(response::json(document()))
 }
 
 /// Returns the document. It never changes, so it is created only once.
@@ -40,17 +40,17 @@ fn document() -> Bytes {
     static DOCUMENT: OnceLock<Bytes> = OnceLock::new();
     let write = || {
         let mut document = serde_json::to_value(describe()).expect("a description in memory");
-        for (name, shape) in shapes::all() {
-            document["components"]["schemas"][name] = shapes::schema(&shape);
+        for (name, shape) in operation_schemas::all() {
+            document["components"]["schemas"][name] = operation_schemas::schema(&shape);
         }
-        rules::add(&mut document);
+        field_constraints::add(&mut document);
         document.to_string().into()
     };
     DOCUMENT.get_or_init(write).clone()
 }
 
 fn describe() -> utoipa::openapi::OpenApi {
-    let mut api = Head::openapi();
+    let mut api = ApiInfo::openapi();
     let mut schemas = Vec::new();
     let mut paths = PathsBuilder::new();
     for route in ROUTES.iter() {
@@ -92,9 +92,9 @@ mod tests {
         AppendOutcome, Explanation, LoopLatency, MachineStatus, MemberStatus, Members, ObjectStatus,
         PeerStatus, Reason, Role, Status,
     };
-    use crate::server::endpoints::limits::Limit;
-    use crate::server::endpoints::metrics::Observed;
-    use crate::server::endpoints::requests::Requests;
+    use crate::server::endpoints::limit_metrics::LimitUsage;
+    use crate::server::endpoints::metrics::MetricsInput;
+    use crate::server::endpoints::request_metrics::RequestMetrics;
     use crate::server::http::problem::Code;
 
     fn parsed() -> Value {
@@ -290,7 +290,7 @@ mod tests {
 
     #[test]
     fn metrics_follow_the_status() {
-        let requests = Requests::new();
+        let requests = RequestMetrics::new();
         let figures = Figures::new(Duration::ZERO);
         requests.count(
             ROUTES.iter().find(|route| route.id == "set"),
@@ -302,14 +302,14 @@ mod tests {
         figures.submitted.set(9);
         figures.persisted.set(7);
         figures.answered(&Reply::Refused(Refused::Unknown), Duration::ZERO, Instant::now());
-        let observed = Observed {
+        let observed = MetricsInput {
             resident: None,
             status: &status(),
             pace: &LoopLatency::new(),
             figures: &figures,
             requests: &requests,
             etcd_calls: &[],
-            limits: &[Limit { name: "keys", most: 0, used: 7, refused: 8 }],
+            limits: &[LimitUsage { name: "keys", max: 0, used: 7, refused: 8 }],
             connections: 3,
             watchers: WatchMetrics::default(),
             backlog: 5,

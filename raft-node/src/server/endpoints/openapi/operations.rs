@@ -6,17 +6,19 @@ use utoipa::openapi::schema::{KnownFormat, ObjectBuilder, SchemaFormat, SchemaTy
 use utoipa::openapi::security::SecurityRequirement;
 use utoipa::openapi::{self, HeaderBuilder, Required, ResponseBuilder};
 
-use super::{TOKEN, rules, schemas};
+use super::{TOKEN, field_constraints, schemas};
 use crate::api::protocol::{MAX_LEASE, MAX_LONG_TIMEOUT_MS, MAX_TIMEOUT_MS};
 use crate::node::Key;
-use crate::server::endpoints::route::{BYTES, Content, JSON, Mark, Need, Route, Run, Schemas, refer};
+use crate::server::endpoints::route::{
+    BYTES, Content, JSON, RequiredAccess, Route, RouteFlag, RouteHandler, Schemas, refer,
+};
 use crate::server::http::problem::{Code, PROBLEM_JSON};
 use crate::server::http::query::Param;
 
 /// Describes the operation of a route, and adds the schemas that it refers to.
 pub(super) fn describe(route: &Route, schemas: &mut Schemas) -> Operation {
     // Operation ids are unique, so the same endpoint on another path gets another id.
-    let suffix = if route.is(Mark::ByQuery) { "_by_query" } else { "" };
+    let suffix = if route.is(RouteFlag::ByQuery) { "_by_query" } else { "" };
     let parameters = parameters(route);
     let mut operation = OperationBuilder::new()
         .operation_id(Some(format!("{}{suffix}", route.id)))
@@ -31,7 +33,7 @@ pub(super) fn describe(route: &Route, schemas: &mut Schemas) -> Operation {
         operation = operation.request_body(Some(body.build()));
     }
     let (status, mut answer) = match route.run {
-        Run::Upgrade => {
+        RouteHandler::Upgrade => {
             ("101", ResponseBuilder::new().description("The connection belongs to the members now"))
         }
         _ => ("200", ResponseBuilder::new().description("Done")),
@@ -39,27 +41,27 @@ pub(super) fn describe(route: &Route, schemas: &mut Schemas) -> Operation {
     for given in &route.gives {
         answer = answer.content(given.media, content(route, given, schemas));
     }
-    if matches!(route.run, Run::RawGet) {
+    if matches!(route.run, RouteHandler::RawGet) {
         let header = HeaderBuilder::new()
             .schema(Some(whole_number(0, u64::MAX)))
             .description(Some("The log index at which the key last changed"));
         answer = answer.header("Raft-Revision", header.build());
     }
     operation = operation.response(status, answer);
-    if route.is(Mark::Conditional) && route.method == "GET" {
+    if route.is(RouteFlag::Conditional) && route.method == "GET" {
         let known = ResponseBuilder::new().description("The value is still the one of `If-None-Match`");
         operation = operation.response("304", known);
     }
     // Any request can be too slow, and a node on loopback refuses requests for other host names.
     let mut codes = [&route.problems[..], &[Code::Forbidden, Code::RequestTimeout]].concat();
-    if !matches!(route.need, Need::Nothing | Need::Member) {
+    if !matches!(route.need, RequiredAccess::Nothing | RequiredAccess::Member) {
         codes.push(Code::Unauthorized);
         // The first one says that nothing is needed, as in a cluster without tokens.
         let needs = [SecurityRequirement::default(), SecurityRequirement::new(TOKEN, [] as [&str; 0])];
         operation = operation.securities(Some(needs));
     }
     let mut problems = by_status(&codes);
-    if route.is(Mark::Numbered) {
+    if route.is(RouteFlag::Numbered) {
         problems.push((422, "`conflict`, where the `Idempotency-Key` was another write's".to_owned()));
     } else if route.id == "open_session" {
         problems.push((422, "`conflict`, where the name was the `Idempotency-Key` of a write".to_owned()));
@@ -77,15 +79,15 @@ pub(super) fn describe(route: &Route, schemas: &mut Schemas) -> Operation {
 fn parameters(route: &Route) -> Vec<Parameter> {
     let mut all = Vec::from_iter(path_parameter(route.path));
     for param in route.params {
-        let may_be_in_path = route.is(Mark::AlsoByQuery) && matches!(param, Param::Key | Param::NodeId);
-        if !may_be_in_path || route.is(Mark::ByQuery) {
+        let may_be_in_path = route.is(RouteFlag::AlsoByQuery) && matches!(param, Param::Key | Param::NodeId);
+        if !may_be_in_path || route.is(RouteFlag::ByQuery) {
             all.push(query_parameter(*param, may_be_in_path));
         }
     }
-    if route.is(Mark::Numbered) {
+    if route.is(RouteFlag::Numbered) {
         all.extend(idempotency_headers());
     }
-    if route.is(Mark::Conditional) {
+    if route.is(RouteFlag::Conditional) {
         all.extend(conditional_headers(route.method));
     }
     all
@@ -234,18 +236,20 @@ fn query_parameter(param: Param, is_required: bool) -> Parameter {
         Param::Prefix => ("Only keys that start with this.", text()),
         Param::Limit => ("The most keys or leases to return.", whole_number(1, u64::from(u32::MAX))),
         Param::After => ("Only keys after this one.", text()),
-        Param::AfterBase64 => {
-            ("As `after`, for a key that is not text, in base64.", text().pattern(Some(rules::BASE64)))
-        }
+        Param::AfterBase64 => (
+            "As `after`, for a key that is not text, in base64.",
+            text().pattern(Some(field_constraints::BASE64)),
+        ),
         Param::AfterLease => ("Only leases after this one.", whole_number(0, u64::MAX)),
         Param::Values => ("`false` returns only keys, in `keys`.", switch()),
         Param::Force => (
             "`true` removes the member even if a majority of the remaining voters cannot be reached.",
             switch(),
         ),
-        Param::KeyBase64 => {
-            ("A key that is not text, in base64.", text().min_length(Some(4)).pattern(Some(rules::BASE64)))
-        }
+        Param::KeyBase64 => (
+            "A key that is not text, in base64.",
+            text().min_length(Some(4)).pattern(Some(field_constraints::BASE64)),
+        ),
         Param::From => ("The first key of a range.", text()),
         Param::To => ("The end of the range, which does not belong to it.", text()),
         Param::Order => ("`descending` returns the last key first.", one_of(["ascending", "descending"])),

@@ -15,12 +15,12 @@ use tokio::time::Instant;
 
 use super::framing::{self, HEAD, Head, Reader};
 use crate::server::etcd::call::Metadata;
-use crate::server::etcd::methods::{Answered, Found, Run};
+use crate::server::etcd::codec::{RequestMessage, RunningStream};
+use crate::server::etcd::methods::{Answered, MethodKind, ResolvedMethod};
 use crate::server::etcd::service::Service;
-use crate::server::etcd::wire::{Arrived, Running};
-use crate::server::http::bounds::Bounds;
-use crate::server::http::budget::{Budget, Grant, SMALL};
-use crate::server::http::deadlines::time_to_read;
+use crate::server::http::memory_budget::{MemoryBudget, Reservation, SMALL_BODY_BYTES};
+use crate::server::http::request_limits::RequestLimits;
+use crate::server::http::timeouts::response_timeout;
 use crate::server::http2::{Connection, Event, Frame, Reason, Unsent, Violation};
 
 /// The most calls of a connection that the node works on, apart from streams and those that wait for a lock.
@@ -33,12 +33,12 @@ const MEMORY: usize = 64 << 20;
 #[derive(Default)]
 enum Stage {
     /// The only request of a call has not ended yet.
-    Arriving(Found, Metadata, Option<Arrived>),
+    Incoming(ResolvedMethod, Metadata, Option<RequestMessage>),
     /// The node works on the call, or its answer is being sent.
     #[default]
     Working,
     /// The call takes any number of requests.
-    Open(UnboundedSender<Arrived>),
+    Open(UnboundedSender<RequestMessage>),
 }
 
 /// The state of a stream.
@@ -53,22 +53,22 @@ pub(super) struct Exchange {
     /// A call that goes on once its last responses are sent.
     paused: Option<Box<Flow>>,
     /// The memory of the responses that wait for the client.
-    grant: Option<Grant>,
+    reservation: Option<Reservation>,
 }
 
 /// A call with a stream of responses.
 struct Flow {
-    found: Found,
-    running: Running,
+    found: ResolvedMethod,
+    running: RunningStream,
     canceled: oneshot::Receiver<()>,
 }
 
 /// What the work on a call has led to.
 enum Step {
     /// The only response of a call that began at this time.
-    Answered(Found, Instant, Answered),
+    Answered(ResolvedMethod, Instant, Answered),
     Responses(Unsent, Box<Flow>),
-    Ended(Found, Option<Error>),
+    Ended(ResolvedMethod, Option<Error>),
 }
 
 /// The work that leads to the next step of a stream.
@@ -81,18 +81,18 @@ pub(super) struct Calls {
     steps: FuturesUnordered<Stepping>,
     /// How many calls count for [`AT_ONCE`].
     unary: usize,
-    memory: Budget,
+    memory: MemoryBudget,
     body_timeout: Duration,
 }
 
 impl Calls {
-    pub(super) fn new(service: Arc<Service>, bounds: &Bounds) -> Calls {
+    pub(super) fn new(service: Arc<Service>, bounds: &RequestLimits) -> Calls {
         Calls {
             connection: Connection::new(bounds.head_bytes()),
             service,
             steps: FuturesUnordered::new(),
             unary: 0,
-            memory: Budget::new(MEMORY),
+            memory: MemoryBudget::new(MEMORY),
             body_timeout: bounds.body_timeout(),
         }
     }
@@ -131,36 +131,38 @@ impl Calls {
         };
         let Some(exchange) = self.connection.state(stream) else { return };
         match found.run() {
-            Run::Unary(_) | Run::Waiting(_) => {
-                exchange.stage = Stage::Arriving(found, metadata, None);
+            MethodKind::Unary(_) | MethodKind::Waiting(_) => {
+                exchange.stage = Stage::Incoming(found, metadata, None);
                 exchange.due = Some(now + self.body_timeout);
             }
-            Run::Exchange(serve) | Run::Endless(serve) => {
+            MethodKind::Exchange(serve) | MethodKind::Endless(serve) => {
                 let (requests, running) = found.begin(Arc::clone(&self.service), metadata, serve);
                 let (cancel, canceled) = oneshot::channel();
                 exchange.stage = Stage::Open(requests);
                 exchange.cancel = Some(cancel);
                 self.resume(stream, Box::new(Flow { found, running, canceled }));
             }
-            Run::Missing(advice) => self.end(stream, found, Some(&Error::new(Code::Unimplemented, advice))),
+            MethodKind::Missing(advice) => {
+                self.end(stream, found, Some(&Error::new(Code::Unimplemented, advice)))
+            }
         }
     }
 
     fn take_data(&mut self, stream: u32, mut data: &[u8], is_last: bool, now: Instant) -> Result<(), Error> {
         let Some(exchange) = self.connection.state(stream) else { return Ok(()) };
         let reserve = |bytes| {
-            let budget = if bytes > SMALL { &self.service.budgets.requests } else { &self.memory };
-            budget.take_any(bytes).or(Err(Error::TOO_MANY_REQUESTS))
+            let budget = if bytes > SMALL_BODY_BYTES { &self.service.budgets.requests } else { &self.memory };
+            budget.try_reserve(bytes).or(Err(Error::TOO_MANY_REQUESTS))
         };
         while let Some(mut request) =
-            exchange.reader.take(&mut data, self.service.longest_message(), reserve)?
+            exchange.reader.take(&mut data, self.service.max_message_bytes(), reserve)?
         {
-            let begins_now = is_last && matches!(exchange.stage, Stage::Arriving(..));
-            if request.grant.is_none() && !begins_now {
-                request.grant = Some(reserve(request.data.len())?);
+            let begins_now = is_last && matches!(exchange.stage, Stage::Incoming(..));
+            if request.reservation.is_none() && !begins_now {
+                request.reservation = Some(reserve(request.data.len())?);
             }
             match &mut exchange.stage {
-                Stage::Arriving(_, _, only @ None) => *only = Some(request),
+                Stage::Incoming(_, _, only @ None) => *only = Some(request),
                 Stage::Open(requests) => {
                     exchange.due = None;
                     // Ignore the error: the call has ended, and the stream is about to.
@@ -177,7 +179,7 @@ impl Calls {
         }
         exchange.due = None;
         match std::mem::take(&mut exchange.stage) {
-            Stage::Arriving(found, metadata, Some(request)) if !exchange.reader.is_within_message() => {
+            Stage::Incoming(found, metadata, Some(request)) if !exchange.reader.is_within_message() => {
                 self.begin(stream, (found, metadata), request, now);
                 Ok(())
             }
@@ -189,7 +191,7 @@ impl Calls {
     /// Ends a call whose request cannot be read.
     fn refuse(&mut self, stream: u32, error: &Error) {
         let Some(exchange) = self.connection.state(stream) else { return };
-        if let Stage::Arriving(found, ..) = exchange.stage {
+        if let Stage::Incoming(found, ..) = exchange.stage {
             found.count(&self.service, Some(error), Duration::ZERO);
         }
         // The trailers cannot overtake responses that are half sent.
@@ -200,12 +202,18 @@ impl Calls {
     }
 
     /// Begins to work on a call that has one response.
-    fn begin(&mut self, stream: u32, (found, metadata): (Found, Metadata), request: Arrived, now: Instant) {
+    fn begin(
+        &mut self,
+        stream: u32,
+        (found, metadata): (ResolvedMethod, Metadata),
+        request: RequestMessage,
+        now: Instant,
+    ) {
         let service = Arc::clone(&self.service);
-        if let Run::Unary(_) = found.run() {
+        if let MethodKind::Unary(_) = found.run() {
             self.unary += 1;
             return self.steps.push(Box::pin(async move {
-                let Arrived { data, grant: _grant } = request;
+                let RequestMessage { data, reservation: _reservation } = request;
                 (stream, Step::Answered(found, now, found.answer(service, metadata, data).await))
             }));
         }
@@ -213,7 +221,7 @@ impl Calls {
         let (cancel, canceled) = oneshot::channel();
         exchange.cancel = Some(cancel);
         self.steps.push(Box::pin(async move {
-            let Arrived { data, grant: _grant } = request;
+            let RequestMessage { data, reservation: _reservation } = request;
             let step = tokio::select! {
                 biased;
                 _ = canceled => Step::Ended(found, Some(Error::CANCELED)),
@@ -251,7 +259,7 @@ impl Calls {
                 if let Some(exchange) = self.connection.state(stream)
                     && let Some(flow) = exchange.paused.take()
                 {
-                    exchange.grant = None;
+                    exchange.reservation = None;
                     self.resume(stream, flow);
                 }
             }
@@ -273,15 +281,15 @@ impl Calls {
         }
     }
 
-    fn answer(&mut self, stream: u32, found: Found, answered: Answered, now: Instant) {
-        let is_unary = matches!(found.run(), Run::Unary(_));
+    fn answer(&mut self, stream: u32, found: ResolvedMethod, answered: Answered, now: Instant) {
+        let is_unary = matches!(found.run(), MethodKind::Unary(_));
         self.unary -= usize::from(is_unary);
         match answered {
-            Ok((response, grant)) => {
+            Ok((response, reservation)) => {
                 let length = response.len();
-                let response = (response.into(), grant);
+                let response = (response.into(), reservation);
                 if let Some(exchange) = self.send(stream, response, Some(framing::trailers(None))) {
-                    exchange.due = Some(now + time_to_read(length));
+                    exchange.due = Some(now + response_timeout(length));
                 }
             }
             // The call had no effect. gRPC sends it to another node by itself, even if it is a write.
@@ -300,23 +308,23 @@ impl Calls {
     fn send(
         &mut self,
         stream: u32,
-        (data, mut grant): (Unsent, Option<Grant>),
+        (data, mut reservation): (Unsent, Option<Reservation>),
         trailers: Option<Bytes>,
     ) -> Option<&mut Exchange> {
         let length = data.remaining();
         self.connection.send(stream, HEAD, data, trailers);
         self.connection.state(stream)?;
-        grant = grant.or_else(|| self.memory.take_any(length.min(MEMORY / 4)).ok());
-        if grant.is_none() {
+        reservation = reservation.or_else(|| self.memory.try_reserve(length.min(MEMORY / 4)).ok());
+        if reservation.is_none() {
             // The client reads far too little. Unlike a refusal, this says nothing about a write's outcome.
             self.connection.reset(stream, Reason::Internal);
         }
         let exchange = self.connection.state(stream)?;
-        exchange.grant = grant;
+        exchange.reservation = reservation;
         Some(exchange)
     }
 
-    fn end(&mut self, stream: u32, found: Found, error: Option<&Error>) {
+    fn end(&mut self, stream: u32, found: ResolvedMethod, error: Option<&Error>) {
         found.count(&self.service, error, Duration::ZERO);
         self.send_status(stream, error);
     }

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use raft_etcd::{Code, Error};
 
 use crate::server::etcd::call::Metadata;
-use crate::server::etcd::methods::Found;
-use crate::server::etcd::wire::{Arrived, Format, PREFIX};
-use crate::server::http::budget::Grant;
-use crate::server::http::origins::Origins;
+use crate::server::etcd::codec::{Format, PREFIX, RequestMessage};
+use crate::server::etcd::methods::ResolvedMethod;
+use crate::server::http::cors::OriginPolicy;
+use crate::server::http::memory_budget::Reservation;
 use crate::server::http2::{Fields, push_field};
 
 /// The headers of an answer: `:status: 200`, and `content-type` by its index.
@@ -21,14 +21,14 @@ const LONGEST_TEXT: usize = 2000;
 
 /// What the headers of a request say.
 pub(super) enum Head {
-    Call(Found, Metadata),
-    Refused(Found, Error),
+    Call(ResolvedMethod, Metadata),
+    Refused(ResolvedMethod, Error),
     /// The request is not one of gRPC.
     Other,
 }
 
 impl Head {
-    pub(super) fn read(fields: &Fields, origins: &Origins) -> Head {
+    pub(super) fn read(fields: &Fields, origins: &OriginPolicy) -> Head {
         let mut metadata = Metadata::default();
         let mut path = &[][..];
         let mut is_post = false;
@@ -48,7 +48,7 @@ impl Head {
                 _ => metadata.note(name, value),
             }
         }
-        let found = Found::at(path, Format::Grpc);
+        let found = ResolvedMethod::at(path, Format::Grpc);
         match refusal {
             _ if !(is_post && is_grpc) => Head::Other,
             Some(detail) => Head::Refused(found, Error::new(Code::PermissionDenied, detail)),
@@ -88,7 +88,7 @@ pub(super) fn trailers(error: Option<&Error>) -> Bytes {
 pub(super) struct Reader {
     /// The beginning of a message, with its prefix.
     begun: Vec<u8>,
-    grant: Option<Grant>,
+    reservation: Option<Reservation>,
 }
 
 impl Reader {
@@ -105,20 +105,20 @@ impl Reader {
         &mut self,
         data: &mut &[u8],
         longest: usize,
-        reserve: impl FnOnce(usize) -> Result<Grant, Error>,
-    ) -> Result<Option<Arrived>, Error> {
+        reserve: impl FnOnce(usize) -> Result<Reservation, Error>,
+    ) -> Result<Option<RequestMessage>, Error> {
         if self.begun.is_empty()
             && let Some((prefix, rest)) = data.split_first_chunk()
             && let Some((message, rest)) = rest.split_at_checked(length(prefix, longest)?)
         {
             *data = rest;
-            return Ok(Some(Arrived { data: Bytes::copy_from_slice(message), grant: None }));
+            return Ok(Some(RequestMessage { data: Bytes::copy_from_slice(message), reservation: None }));
         }
         self.fill(data, PREFIX);
         let Some(prefix) = self.begun.first_chunk() else { return Ok(None) };
         let length = length(prefix, longest)?;
-        if self.grant.is_none() {
-            self.grant = Some(reserve(length)?);
+        if self.reservation.is_none() {
+            self.reservation = Some(reserve(length)?);
             self.begun.reserve_exact(length);
         }
         self.fill(data, PREFIX + length);
@@ -126,7 +126,7 @@ impl Reader {
             return Ok(None);
         }
         let data = Bytes::from(std::mem::take(&mut self.begun)).slice(PREFIX..);
-        Ok(Some(Arrived { data, grant: self.grant.take() }))
+        Ok(Some(RequestMessage { data, reservation: self.reservation.take() }))
     }
 
     fn fill(&mut self, data: &mut &[u8], up_to: usize) {
@@ -149,12 +149,12 @@ fn length(&[is_compressed, length @ ..]: &[u8; PREFIX], longest: usize) -> Resul
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::http::budget::Budget;
+    use crate::server::http::memory_budget::MemoryBudget;
 
     #[test]
     fn messages_are_found_however_the_data_is_cut() {
-        let budget = Budget::new(1 << 20);
-        let reserve = |bytes| budget.take_any(bytes).or(Err(Error::TOO_MANY_REQUESTS));
+        let budget = MemoryBudget::new(1 << 20);
+        let reserve = |bytes| budget.try_reserve(bytes).or(Err(Error::TOO_MANY_REQUESTS));
         let all = b"\0\0\0\0\x03abc\0\0\0\0\0\0\0\0\0\x02de";
         for size in 1..=all.len() {
             let mut reader = Reader::default();

@@ -20,8 +20,8 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 use super::service::Service;
 use crate::network::tls::Stream;
-use crate::server::http::deadlines::{Activity, Socket, Verdict, Watchdog};
 use crate::server::http::handler::Http2;
+use crate::server::http::timeouts::{ConnectionState, ConnectionTimer, TimerAction, TrackedSocket};
 use crate::server::http2::{Frame, PREFACE, Reason, Violation};
 use calls::Calls;
 
@@ -38,7 +38,7 @@ impl Http2 for Arc<Service> {
         &self,
         stream: Stream,
         read: Bytes,
-        (activity, watchdog): (Arc<Activity>, Watchdog),
+        (activity, watchdog): (Arc<ConnectionState>, ConnectionTimer),
     ) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         let calls = Calls::new(Arc::clone(self), activity.bounds());
         let mut sweep = interval_at(Instant::now() + SWEEP, SWEEP);
@@ -100,8 +100,8 @@ struct Link {
     /// Whether TLS may still hold bytes that were written.
     must_flush: bool,
     calls: Calls,
-    activity: Arc<Activity>,
-    watchdog: Watchdog,
+    activity: Arc<ConnectionState>,
+    watchdog: ConnectionTimer,
     sweep: Interval,
     has_preface: bool,
     /// Whether the activity was last told of open streams. `None` before the first frame.
@@ -128,8 +128,8 @@ impl Link {
         }
         loop {
             match ready!(self.watchdog.poll(cx)) {
-                Verdict::Finish if self.is_leaving => {}
-                Verdict::Finish => {
+                TimerAction::Finish if self.is_leaving => {}
+                TimerAction::Finish => {
                     self.leave();
                     cx.waker().wake_by_ref();
                 }
@@ -241,6 +241,6 @@ impl Link {
         }
         let last = self.calls.connection.out.take_all();
         drop(self.calls);
-        Socket::new(self.stream, Bytes::new(), self.activity).say_last(last).await;
+        TrackedSocket::new(self.stream, Bytes::new(), self.activity).send_and_close(last).await;
     }
 }

@@ -11,26 +11,50 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::*;
-use crate::server::http::bounds::Bounds;
-use crate::server::http::budget::{Budget, TOTAL};
-use crate::server::http::reply::Response;
-use crate::server::http::{body, reply};
+use crate::server::http::memory_budget::{DEFAULT_BUDGET_BYTES, MemoryBudget};
+use crate::server::http::request_limits::RequestLimits;
+use crate::server::http::response::Response;
+use crate::server::http::{body, response};
 use crate::settings::limits::Limits;
 
-#[path = "tests/ending.rs"]
-mod ending;
-
-/// Echoes bodies of at most 1,000 bytes. Delays the answer to `/wait` until the test allows it. Answers
-/// `/large` with more than the socket buffers hold, and reserves memory for it.
-struct Echo {
-    release: Notify,
-    waiting: Notify,
-    answers: Budget,
+/// Which parser gets the first request of a connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Parser {
+    FastPath,
+    Hyper,
 }
 
-/// The size of the answer to `/large`.
+/// Runs a test once with each [`Parser`]. Further arguments go to `tokio::test`.
+macro_rules! test_both_parsers {
+    ($test:ident $(, $($options:tt)+)?) => {
+        mod $test {
+            #[tokio::test$(($($options)+))?]
+            async fn fast_path() {
+                super::$test(super::Parser::FastPath).await;
+            }
+
+            #[tokio::test$(($($options)+))?]
+            async fn hyper() {
+                super::$test(super::Parser::Hyper).await;
+            }
+        }
+    };
+}
+
+mod half_close;
+
+/// Echoes bodies of at most 1,000 bytes. Delays the response to `/wait` until the test allows it. Answers
+/// `/large` with more than the socket buffers hold, and reserves memory for it.
+struct Echo {
+    parser: Parser,
+    release: Notify,
+    waiting: Notify,
+    answers: MemoryBudget,
+}
+
+/// The size of the response to `/large`.
 const LARGE: usize = 64 << 20;
-/// Looks like an answer of hyper to an invalid request. Parts of a body begin and end with it, because their
+/// Looks like a response of hyper to an invalid request. Parts of a body begin and end with it, because their
 /// length is a power of two too.
 const ERROR: &str = "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\ndate: 123456789\r\n\r\n";
 const _: () = assert!(ERROR.len().is_power_of_two());
@@ -38,15 +62,15 @@ const _: () = assert!(ERROR.len().is_power_of_two());
 const HEAD: usize = 32 << 10;
 
 impl Handler for Echo {
-    fn is_short(&self, _: &str) -> bool {
-        !module_path!().contains("hyper")
+    fn supports_fast_path(&self, _: &str) -> bool {
+        self.parser == Parser::FastPath
     }
 
-    fn always_answers(&self, path: &str) -> bool {
+    fn is_exempt_from_connection_limit(&self, path: &str) -> bool {
         path == "/important"
     }
 
-    async fn handle(&self, parts: &Parts, body: &mut RequestBody, activity: &Activity) -> Response {
+    async fn handle(&self, parts: &Parts, body: &mut RequestBody, activity: &ConnectionState) -> Response {
         match parts.uri.path() {
             "/wait" => {
                 self.waiting.notify_one();
@@ -54,7 +78,9 @@ impl Handler for Echo {
             }
             "/large" => {
                 return match self.answers.take(LARGE) {
-                    Ok(grant) => reply::json(reply::Body::from(vec![b' '; LARGE]).holding(grant)),
+                    Ok(reservation) => {
+                        response::json(response::Body::from(vec![b' '; LARGE]).holding(reservation))
+                    }
                     Err(problem) => problem.response(),
                 };
             }
@@ -66,19 +92,19 @@ impl Handler for Echo {
                     let (mut from, mut to) = tokio::io::split(stream);
                     let _ = tokio::io::copy(&mut from, &mut to).await;
                 });
-                let mut response = reply::json("");
+                let mut response = response::json("");
                 *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
                 return response;
             }
             "/errors" => {
                 let before = parts.uri.query().unwrap_or_default().len();
-                return reply::json(" ".repeat(before) + &ERROR.repeat(LARGE / 16 / ERROR.len()));
+                return response::json(" ".repeat(before) + &ERROR.repeat(LARGE / 16 / ERROR.len()));
             }
             _ => {}
         }
-        let budget = Budget::new(TOTAL);
+        let budget = MemoryBudget::new(DEFAULT_BUDGET_BYTES);
         match body::read(body, 1000, &budget, activity).await {
-            Ok((data, _)) => reply::json(data),
+            Ok((data, _)) => response::json(data),
             Err(problem) => problem.response(),
         }
     }
@@ -92,18 +118,18 @@ struct Server {
     connections: Arc<Connections>,
 }
 
-async fn start(limit: usize) -> Server {
-    start_with(limit, Bounds::default()).await
+async fn start(parser: Parser, limit: usize) -> Server {
+    start_with(parser, limit, RequestLimits::default()).await
 }
 
-async fn start_with(limit: usize, bounds: Bounds) -> Server {
+async fn start_with(parser: Parser, limit: usize, bounds: RequestLimits) -> Server {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (shutdown, told) = watch::channel(false);
     let release = Notify::new();
     let waiting = Notify::new();
-    let answers = Budget::new(TOTAL);
-    let echo = Arc::new(Echo { release, waiting, answers });
+    let answers = MemoryBudget::new(DEFAULT_BUDGET_BYTES);
+    let echo = Arc::new(Echo { parser, release, waiting, answers });
     let connections = Connections::new(limit, bounds);
     let running =
         tokio::spawn(run(listener, Arc::default(), Arc::clone(&echo), Arc::clone(&connections), told));
@@ -152,9 +178,9 @@ async fn seconds_until_closed(stream: &mut TcpStream) -> u64 {
     (start.elapsed() + Duration::from_millis(500)).as_secs()
 }
 
-#[tokio::test]
-async fn connections_are_kept_and_requests_pipelined() {
-    let server = start(10).await;
+test_both_parsers!(connections_are_kept_and_requests_pipelined);
+async fn connections_are_kept_and_requests_pipelined(parser: Parser) {
+    let server = start(parser, 10).await;
     let mut stream = server.send("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\n\r\nfirst").await;
     assert!(read_until(&mut stream, "first").await.starts_with("HTTP/1.1 200"));
     let two = "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na\
@@ -164,9 +190,9 @@ async fn connections_are_kept_and_requests_pipelined() {
     assert_eq!(both.matches("HTTP/1.1 200").count(), 2, "{both}");
 }
 
-#[tokio::test]
-async fn requests_of_all_kinds_share_a_connection() {
-    let server = start(10).await;
+test_both_parsers!(requests_of_all_kinds_share_a_connection);
+async fn requests_of_all_kinds_share_a_connection(parser: Parser) {
+    let server = start(parser, 10).await;
     let mut stream = server
         .send(
             "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\n\r\nfirst\
@@ -181,9 +207,9 @@ async fn requests_of_all_kinds_share_a_connection() {
     assert!(places.is_sorted(), "{answers}");
 }
 
-#[tokio::test]
-async fn a_request_names_one_host() {
-    let server = start(10).await;
+test_both_parsers!(a_request_names_one_host);
+async fn a_request_names_one_host(parser: Parser) {
+    let server = start(parser, 10).await;
     for (head, status) in [
         (" HTTP/1.1\r\nHost: h\r\n", 200),
         (" HTTP/1.1\r\nHost:\r\n", 200),
@@ -207,13 +233,13 @@ async fn a_connection_to_a_machine_that_is_gone_ends() {
     prepare(&accepted).unwrap();
     let socket = socket2::SockRef::from(&accepted);
     assert!(socket.keepalive().unwrap());
-    assert_eq!(socket.tcp_keepalive_time().unwrap(), QUIET);
+    assert_eq!(socket.tcp_keepalive_time().unwrap(), KEEPALIVE_TIME);
 }
 
-/// The operating system takes a large answer in parts, which can begin anywhere.
-#[tokio::test]
-async fn text_that_looks_like_an_error_stays_as_it_is() {
-    let server = start(10).await;
+test_both_parsers!(text_that_looks_like_an_error_stays_as_it_is);
+/// The operating system takes a large response in parts, which can begin anywhere.
+async fn text_that_looks_like_an_error_stays_as_it_is(parser: Parser) {
+    let server = start(parser, 10).await;
     for before in 0..ERROR.len() {
         let get =
             format!("GET /errors?{} HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n", "a".repeat(before));
@@ -224,9 +250,9 @@ async fn text_that_looks_like_an_error_stays_as_it_is() {
     }
 }
 
-#[tokio::test]
-async fn a_body_may_come_after_its_head() {
-    let server = start(10).await;
+test_both_parsers!(a_body_may_come_after_its_head);
+async fn a_body_may_come_after_its_head(parser: Parser) {
+    let server = start(parser, 10).await;
     let mut stream = server.send("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 8\r\n\r\n").await;
     for half in ["half", "half"] {
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -250,9 +276,9 @@ async fn problem(stream: &mut TcpStream) -> (u16, String, String) {
     (status, text("code"), text("detail"))
 }
 
-#[tokio::test]
-async fn what_is_not_http_is_refused_in_words() {
-    let server = start(10).await;
+test_both_parsers!(what_is_not_http_is_refused_in_words);
+async fn what_is_not_http_is_refused_in_words(parser: Parser) {
+    let server = start(parser, 10).await;
     let path = format!("GET /{} HTTP/1.1\r\nHost: h\r\n\r\n", "a".repeat(HEAD));
     let header = format!("GET / HTTP/1.1\r\na: {}\r\n\r\n", "a".repeat(HEAD));
     let headers = format!("GET / HTTP/1.1\r\n{}\r\n", "a: b\r\n".repeat(200));
@@ -289,9 +315,9 @@ async fn what_is_not_http_is_refused_in_words() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn slow_clients_are_told_so() {
-    let server = start(10).await;
+test_both_parsers!(slow_clients_are_told_so, start_paused = true);
+async fn slow_clients_are_told_so(parser: Parser) {
+    let server = start(parser, 10).await;
     for (half, seconds) in [
         ("GET / HTTP/1.1\r\nHos", "5s (head-timeout)"),
         (
@@ -305,9 +331,9 @@ async fn slow_clients_are_told_so() {
     }
 }
 
-#[tokio::test]
-async fn too_large_a_body_is_refused_at_once() {
-    let server = start(10).await;
+test_both_parsers!(too_large_a_body_is_refused_at_once);
+async fn too_large_a_body_is_refused_at_once(parser: Parser) {
+    let server = start(parser, 10).await;
     for request in [
         "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 100001\r\n\r\n".to_owned(),
         format!("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 1001\r\n\r\n{}", "x".repeat(1001)),
@@ -325,9 +351,9 @@ async fn too_large_a_body_is_refused_at_once() {
     assert!(read_until(&mut stream, "abcdef").await.starts_with("HTTP/1.1 200"));
 }
 
-#[tokio::test(start_paused = true)]
-async fn slow_clients_are_cut_off_in_time() {
-    let server = start(10).await;
+test_both_parsers!(slow_clients_are_cut_off_in_time, start_paused = true);
+async fn slow_clients_are_cut_off_in_time(parser: Parser) {
+    let server = start(parser, 10).await;
     assert_eq!(seconds_until_closed(&mut server.dial().await).await, 10, "nothing came");
     let mut head = server.send("GET / HTTP/1.1\r\nHos").await;
     assert_eq!(seconds_until_closed(&mut head).await, 5, "half a head came");
@@ -344,9 +370,9 @@ async fn slow_clients_are_cut_off_in_time() {
     assert_eq!(seconds_until_closed(&mut wait).await, 5, "half a second head came");
 }
 
-#[tokio::test(start_paused = true)]
-async fn one_byte_at_a_time_does_not_help() {
-    let server = start(10).await;
+test_both_parsers!(one_byte_at_a_time_does_not_help, start_paused = true);
+async fn one_byte_at_a_time_does_not_help(parser: Parser) {
+    let server = start(parser, 10).await;
     let mut stream = server.dial().await;
     let start = Instant::now();
     for byte in GET.bytes() {
@@ -358,9 +384,9 @@ async fn one_byte_at_a_time_does_not_help() {
     assert!((5..9).contains(&start.elapsed().as_secs()), "{:?}", start.elapsed());
 }
 
-#[tokio::test(start_paused = true)]
-async fn an_answer_that_is_not_read_is_given_up() {
-    let server = start(10).await;
+test_both_parsers!(an_answer_that_is_not_read_is_given_up, start_paused = true);
+async fn an_answer_that_is_not_read_is_given_up(parser: Parser) {
+    let server = start(parser, 10).await;
     let stream = server.send("GET /large HTTP/1.1\r\nHost: h\r\n\r\n").await;
     let start = Instant::now();
     while server.connections.open() == 0 {
@@ -371,9 +397,9 @@ async fn an_answer_that_is_not_read_is_given_up() {
     drop(stream);
 }
 
-#[tokio::test]
-async fn an_answer_counts_until_it_has_been_read() {
-    let server = start(10).await;
+test_both_parsers!(an_answer_counts_until_it_has_been_read);
+async fn an_answer_counts_until_it_has_been_read(parser: Parser) {
+    let server = start(parser, 10).await;
     let mut slow = Vec::new();
     while server.echo.answers.take(LARGE).is_ok() {
         let mut stream = server.send("GET /large HTTP/1.1\r\nHost: h\r\n\r\n").await;
@@ -390,9 +416,9 @@ async fn an_answer_counts_until_it_has_been_read() {
     }
 }
 
-#[tokio::test]
-async fn idle_connections_make_room() {
-    let server = start(50).await;
+test_both_parsers!(idle_connections_make_room);
+async fn idle_connections_make_room(parser: Parser) {
+    let server = start(parser, 50).await;
     let mut idle = Vec::new();
     for _ in 0..50 {
         idle.push(server.dial().await);
@@ -405,9 +431,9 @@ async fn idle_connections_make_room() {
     assert!(server.connections.open() <= 52, "{}", server.connections.open());
 }
 
-#[tokio::test]
-async fn without_a_place_a_connection_is_told_so() {
-    let server = start(1).await;
+test_both_parsers!(without_a_place_a_connection_is_told_so);
+async fn without_a_place_a_connection_is_told_so(parser: Parser) {
+    let server = start(parser, 1).await;
     let mut busy = server.send("GET /wait HTTP/1.1\r\nHost: h\r\n\r\n").await;
     server.echo.waiting.notified().await;
     let (status, code, detail) = problem(&mut server.send(GET).await).await;
@@ -423,10 +449,10 @@ async fn without_a_place_a_connection_is_told_so() {
     assert!(read_until(&mut busy, "\r\n\r\n").await.starts_with("HTTP/1.1 200"));
 }
 
-#[tokio::test]
-async fn thousands_of_idle_connections_do_no_harm() {
+test_both_parsers!(thousands_of_idle_connections_do_no_harm);
+async fn thousands_of_idle_connections_do_no_harm(parser: Parser) {
     let count = fitting_count();
-    let server = start(16_384).await;
+    let server = start(parser, 16_384).await;
     let mut idle = Vec::new();
     for _ in 0..count {
         idle.push(server.dial().await);
@@ -438,12 +464,12 @@ async fn thousands_of_idle_connections_do_no_harm() {
 
 /// Returns how many connections this process can open. It holds both ends of each.
 fn fitting_count() -> usize {
-    (crate::server::http::connections::fitting_limit(16_384) / 2).saturating_sub(200).min(4000)
+    (crate::server::http::connections::limit_within_rlimit(16_384) / 2).saturating_sub(200).min(4000)
 }
 
-#[tokio::test]
-async fn stopping_lets_requests_finish_and_closes_the_rest() {
-    let server = start(10).await;
+test_both_parsers!(stopping_lets_requests_finish_and_closes_the_rest);
+async fn stopping_lets_requests_finish_and_closes_the_rest(parser: Parser) {
+    let server = start(parser, 10).await;
     let mut idle = server.send(GET).await;
     read_until(&mut idle, "\r\n\r\n").await;
     let mut busy = server.send("GET /wait HTTP/1.1\r\nHost: h\r\n\r\n").await;
@@ -457,9 +483,9 @@ async fn stopping_lets_requests_finish_and_closes_the_rest() {
     assert!(TcpStream::connect(server.address).await.is_err(), "nobody listens any more");
 }
 
-#[tokio::test(start_paused = true)]
-async fn stopping_does_not_wait_for_ever() {
-    let server = start(10).await;
+test_both_parsers!(stopping_does_not_wait_for_ever, start_paused = true);
+async fn stopping_does_not_wait_for_ever(parser: Parser) {
+    let server = start(parser, 10).await;
     let mut stuck = server.send("GET /wait HTTP/1.1\r\nHost: h\r\n\r\n").await;
     server.echo.waiting.notified().await;
     let start = Instant::now();
@@ -476,20 +502,20 @@ fn waiting_grows_and_is_bounded() {
     assert_eq!(waits, [20, 40, 80, 160, 320, 640, 640, 640]);
 }
 
-#[tokio::test]
-async fn the_head_may_be_as_large_as_the_limit_says() {
+test_both_parsers!(the_head_may_be_as_large_as_the_limit_says);
+async fn the_head_may_be_as_large_as_the_limit_says(parser: Parser) {
     let head = |size: usize| {
         let start = "GET / HTTP/1.1\r\nhost: h\r\na: ";
         format!("{start}{}\r\n\r\n", "a".repeat(size - start.len() - 4))
     };
     for most in [4 << 10, 256 << 10] {
         let limits = Limits { head_bytes: most, ..Limits::default() };
-        let server = start_with(10, Bounds::new(&limits, 1000)).await;
+        let server = start_with(parser, 10, RequestLimits::new(&limits, 1000)).await;
         let head_bound = &server.connections.bounds().head;
         let mut stream = server.send(&head(most)).await;
         assert!(read_until(&mut stream, "\r\n\r\n").await.starts_with("HTTP/1.1 200"), "{most}");
         assert_eq!(
-            (head_bound.most(), head_bound.peak(), head_bound.refused()),
+            (head_bound.max(), head_bound.peak(), head_bound.refused()),
             (most as u64, most as u64, 0)
         );
         let (status, code, detail) = problem(&mut server.send(&head(most + 1)).await).await;
@@ -499,12 +525,12 @@ async fn the_head_may_be_as_large_as_the_limit_says() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn the_time_for_head_and_body_can_be_set() {
+test_both_parsers!(the_time_for_head_and_body_can_be_set, start_paused = true);
+async fn the_time_for_head_and_body_can_be_set(parser: Parser) {
     let head_timeout = Duration::from_secs(20);
     let body_timeout = Duration::from_secs(3);
     let limits = Limits { head_timeout, body_timeout, ..Limits::default() };
-    let server = start_with(10, Bounds::new(&limits, 1000)).await;
+    let server = start_with(parser, 10, RequestLimits::new(&limits, 1000)).await;
     let bounds = server.connections.bounds();
     let mut slow = server.send("POST / HTTP/1.1\r\nHos").await;
     tokio::time::sleep(Duration::from_secs(18)).await;
@@ -520,9 +546,9 @@ async fn the_time_for_head_and_body_can_be_set() {
     assert_eq!((bounds.head_time.refused(), bounds.body_time.refused()), (1, 1));
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_connection_that_became_a_stream_has_no_unfinished_head() {
-    let server = start(10).await;
+test_both_parsers!(a_connection_that_became_a_stream_has_no_unfinished_head, start_paused = true);
+async fn a_connection_that_became_a_stream_has_no_unfinished_head(parser: Parser) {
+    let server = start(parser, 10).await;
     let mut stream =
         server.send("GET /switch HTTP/1.1\r\nHost: h\r\nConnection: upgrade\r\nUpgrade: raft\r\n\r\n").await;
     assert!(read_until(&mut stream, "\r\n\r\n").await.starts_with("HTTP/1.1 101"));

@@ -1,0 +1,204 @@
+//! Accepts connections from peers: authenticates the peer, then passes its messages to the node.
+
+use bytes::BytesMut;
+use hyper::header::{AUTHORIZATION, CONNECTION, HeaderMap, UPGRADE};
+use hyper::http::Extensions;
+use hyper::{Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use raft_core::types::{Incarnation, Level, NodeId};
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use super::duplicate_process::other_process;
+use crate::machine::SupportedObjects;
+use crate::node::Node;
+use crate::node::inbox::Input;
+use crate::node::transport::header::{self, level, text};
+use crate::node::transport::{DUPLICATE_REASON, Duplicate, frame};
+use crate::server::http::body::RequestBody;
+use crate::server::http::problem::{Code, Problem};
+use crate::settings::config::Config;
+
+const LOG_TARGET: &str = "raft_node::server::endpoints::accept";
+
+/// How long an accepted HTTP connection may take to switch protocols.
+const UPGRADE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// The minimum free buffer space for a read, in bytes.
+const MIN_READ_SPACE: usize = 64 << 10;
+
+/// Answers a request to open a connection. If it is accepted, a task receives the messages.
+///
+/// # Errors
+/// 400, 403 or 409 if the caller is refused; 503 if this node has failed.
+pub(crate) async fn accept(request: Request<RequestBody>, node: &Node) -> Result<Response<()>, Problem> {
+    let refused =
+        |problem: &Problem| tracing::debug!(target: LOG_TARGET, reason = %problem.detail, "refused a stream");
+    let (from, incarnation) = check(request.headers(), node.config()).inspect_err(refused)?;
+    check_member(node, request.headers(), request.extensions(), &from).inspect_err(refused)?;
+    check_level(request.headers(), &from, node.links().level()).inspect_err(refused)?;
+    let is_warning = request.headers().contains_key(header::DUPLICATE);
+    let objects = header::objects(request.headers());
+    if let Err(why) = objects.check(node.objects()).map_err(|why| format!("{from} cannot join: {why}"))
+        && !is_warning
+    {
+        let problem = Problem::new(Code::OtherStateMachine, why);
+        refused(&problem);
+        return Err(problem);
+    }
+    if let Some(address) = text(request.headers(), header::DUPLICATE) {
+        if node.links().record_duplicate(address.to_owned()) {
+            tracing::error!(target: LOG_TARGET, "{}", Duplicate::warning(&node.config().node_id, address));
+        }
+    } else if let Some(address) = other_process(request.headers(), &from, node).await {
+        let problem = Problem {
+            reason: Some(DUPLICATE_REASON),
+            ..Problem::new(Code::Conflict, copied(&from, &address))
+        };
+        refused(&problem);
+        return Err(problem);
+    }
+    if let Some(error) = node.failure() {
+        return Err(error.into());
+    }
+    let introduction = SupportedObjects::of(node.objects());
+    let process = node.process();
+    let inbox = node.inbox();
+    let node = node.clone();
+    tokio::spawn(async move {
+        match timeout(UPGRADE_TIMEOUT, hyper::upgrade::on(request)).await {
+            Ok(Ok(upgraded)) => {
+                let reason = tokio::select! {
+                    reason = receive(TokioIo::new(upgraded), &from, incarnation, &inbox) => reason,
+                    // Close the connection as if the process had died. Then the others need not wait for a
+                    // timeout.
+                    () = node.until_failed() => "this node has failed".to_owned(),
+                };
+                tracing::debug!(
+                    target: LOG_TARGET, peer = %from, reason, "the peer's stream to this node ended"
+                );
+            }
+            Ok(Err(error)) => {
+                tracing::debug!(target: LOG_TARGET, peer = %from, %error, "a stream did not come about")
+            }
+            Err(_) => {
+                tracing::debug!(target: LOG_TARGET, peer = %from, "a stream did not come about in time")
+            }
+        }
+    });
+    let mut response = Response::new(());
+    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+    response.headers_mut().insert(CONNECTION, hyper::header::HeaderValue::from_static("upgrade"));
+    response.headers_mut().insert(UPGRADE, hyper::header::HeaderValue::from_static("raft"));
+    response.headers_mut().insert(header::LEVEL, Level::LATEST.0.into());
+    header::introduce(&introduction, response.headers_mut());
+    if let Ok(process) = format!("{:016x}", process).parse() {
+        response.headers_mut().insert(header::PROCESS, process);
+    }
+    Ok(response)
+}
+
+/// Refuses a caller that claims to be the member `from`, and is not.
+pub(super) fn check_member(
+    node: &Node,
+    headers: &HeaderMap,
+    extensions: &Extensions,
+    from: &NodeId,
+) -> Result<(), Problem> {
+    let is_proven = node.door().check_member(extensions.get(), from);
+    let checked = is_proven.and_then(|is_proven| {
+        if is_proven {
+            return Ok(());
+        }
+        node.authenticator().check_member(headers.get(AUTHORIZATION), from, &node.config().node_id)
+    });
+    checked.map_err(|why| Problem::new(Code::Forbidden, why))
+}
+
+/// Refuses a release that could not read the cluster's log.
+fn check_level(headers: &HeaderMap, from: &NodeId, cluster: Level) -> Result<(), Problem> {
+    let level = level(headers);
+    if level >= cluster {
+        return Ok(());
+    }
+    Err(Problem::bad_request(format!(
+        "the cluster runs at level {cluster}, and {from} runs a release that understands levels up to \
+         {level}: install the release of the other members on it"
+    )))
+}
+
+/// The message for a process that uses a copy of a member's data directory.
+fn copied(from: &NodeId, address: &str) -> String {
+    format!(
+        "{from} runs already, at {address}, with the data directory of which this one is a copy: stop one \
+         of the two. For another member, start a node with a name of its own and an empty --data-dir"
+    )
+}
+
+/// Returns the caller. Checks that the caller wants to reach this node, and that both use the same format.
+pub(crate) fn check(headers: &HeaderMap, config: &Config) -> Result<(NodeId, Incarnation), Problem> {
+    let bad = |reason: String| Problem::bad_request(reason);
+    let text = |name: &str| text(headers, name);
+    let protocol = text("upgrade").unwrap_or_default();
+    if !protocol.eq_ignore_ascii_case("raft") {
+        return Err(bad(format!("streams here are opened with Upgrade: raft, not {protocol:?}")));
+    }
+    let version = text(header::VERSION).unwrap_or_default();
+    if version.parse() != Ok(frame::VERSION) {
+        let ours = frame::VERSION;
+        return Err(bad(format!(
+            "the caller speaks version {version:?} of the stream, this node version {ours}: run the same \
+             release of the software on all members"
+        )));
+    }
+    let own = &config.node_id;
+    let to = text(header::TO).unwrap_or_default();
+    if to != own.as_str() {
+        let reason = format!("this node is {own}, and {to:?} was called: one of them has a wrong address");
+        return Err(Problem::new(Code::Forbidden, reason));
+    }
+    let from = text(header::FROM).unwrap_or_default();
+    let from = NodeId::new(from).map_err(|error| bad(error.to_string()))?;
+    if from == *own {
+        let reason = format!("{from} is this node itself: give every node a name of its own");
+        return Err(Problem::new(Code::Forbidden, reason));
+    }
+    let incarnation = text(header::INCARNATION).and_then(|text| u64::from_str_radix(text, 16).ok());
+    let incarnation = incarnation.ok_or_else(|| bad("the caller's incarnation is missing".to_owned()))?;
+    Ok((from, Incarnation(incarnation)))
+}
+
+/// Passes messages to the node until the connection ends. Returns why it ended.
+async fn receive(
+    mut stream: impl AsyncRead + Unpin,
+    from: &NodeId,
+    incarnation: Incarnation,
+    inbox: &mpsc::Sender<Input>,
+) -> String {
+    let mut received = BytesMut::with_capacity(2 * MIN_READ_SPACE);
+    loop {
+        let mut messages = Vec::new();
+        loop {
+            match frame::decode(&mut received) {
+                Ok(Some(message)) => messages.push(message),
+                Ok(None) => break,
+                Err(error) => return error.to_string(),
+            }
+        }
+        if !messages.is_empty() {
+            let input = Input::Received { from: from.clone(), incarnation, messages };
+            // If the node is busy, this makes the peer wait, too: its connection fills up.
+            if inbox.send(input).await.is_err() {
+                return "this node is stopping".to_owned();
+            }
+        }
+        // This uses the same memory again. At the end of the buffer, a short read would split a message.
+        received.reserve(MIN_READ_SPACE);
+        match stream.read_buf(&mut received).await {
+            Ok(0) => return "closed by the peer".to_owned(),
+            Ok(_) => {}
+            Err(error) => return error.to_string(),
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Endpoints for the custom state machines. A request in JSON gets a response in JSON, and a request in bytes
+//! gets the object's bytes.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use hyper::header::HeaderValue;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::dispatch::RequestContext;
+use super::store::write_options;
+use crate::api::error::RequestError;
+use crate::api::protocol::RAFT_REVISION;
+use crate::api::value::{BytesAs, push_json};
+use crate::node::{Applied, Value};
+use crate::server::http::input::Media;
+use crate::server::http::json::{any_value, push_number};
+use crate::server::http::problem::Problem;
+use crate::server::http::response::{self, Body, Response};
+
+/// `POST /api/propose`.
+pub(super) async fn propose(call: &mut RequestContext<'_>) -> Result<Response, Problem> {
+    let query = call.query()?;
+    let options = write_options(call, &query)?;
+    check_size(call, query.on.as_deref())?;
+    let (command, media, _reservation) = call.body().await?;
+    let command = checked(command, media)?;
+    let Applied { answer, revision } = call.node.propose_on(query.on.as_deref(), command, options).await?;
+    let mut response = respond(call, answer, media, Some(revision.0))?;
+    response.headers_mut().insert(RAFT_REVISION, HeaderValue::from(revision.0));
+    Ok(response)
+}
+
+/// `POST /api/query`.
+pub(super) async fn query(call: &mut RequestContext<'_>) -> Result<Response, Problem> {
+    let query = call.query()?;
+    check_size(call, query.on.as_deref())?;
+    let (question, media, _reservation) = call.body().await?;
+    let question = checked(question, media)?;
+    let answer = call.node.query_on(query.on.as_deref(), question, query.read_options()).await?;
+    if let Some(refusal) = refusal(&answer, media) {
+        return Err(Problem::bad_request(refusal));
+    }
+    respond(call, answer, media, None)
+}
+
+/// Refuses a request if connections get scarce, and its object has more than its share. The callers of an
+/// object that hangs would take them all.
+fn check_size(call: &RequestContext<'_>, on: Option<&str>) -> Result<(), Problem> {
+    let Ok(object) = call.node.object(on) else { return Ok(()) };
+    let connections = &call.api.connections;
+    let share = connections.limit() / (call.node.objects().iter().len() + 1);
+    if object.requests() >= share.max(1) && connections.open() > connections.limit() / 2 {
+        call.node.figures().crowded.add_one();
+        return Err(RequestError::Overloaded.into());
+    }
+    Ok(())
+}
+
+/// The response of a state machine in Python that has raised an exception.
+#[derive(Deserialize)]
+struct PythonError<'a> {
+    #[serde(borrow, rename = "$error")]
+    error: Exception<'a>,
+}
+
+#[derive(Deserialize)]
+struct Exception<'a> {
+    #[serde(borrow, rename = "type")]
+    kind: Cow<'a, str>,
+    args: Vec<serde_json::Value>,
+}
+
+/// Returns why a state machine in Python refuses a query.
+///
+/// Clients in Python ask in bytes, and raise the exceptions that the state machine declares themselves.
+fn refusal(answer: &Bytes, media: Media) -> Option<String> {
+    if !answer.starts_with(b"{\"$error\":") {
+        return None;
+    }
+    let Exception { kind, args } = serde_json::from_slice::<PythonError<'_>>(answer).ok()?.error;
+    let is_plain = kind == "BadRequestError";
+    if media == Media::OctetStream && !is_plain {
+        return None;
+    }
+    let args = args.iter().map(|arg| arg.as_str().map_or_else(|| arg.to_string(), ToOwned::to_owned));
+    let text = args.collect::<Vec<_>>().join(", ");
+    Some(if is_plain { text } else { format!("{kind}: {text}") })
+}
+
+/// Checks that a JSON body is one JSON value, and removes the space around it.
+fn checked(body: Bytes, media: Media) -> Result<Bytes, Problem> {
+    if media == Media::OctetStream {
+        return Ok(body);
+    }
+    Ok(body.slice_ref(any_value(&body)?.get().as_bytes()))
+}
+
+fn respond(
+    call: &RequestContext<'_>,
+    answer: Bytes,
+    media: Media,
+    revision: Option<u64>,
+) -> Result<Response, Problem> {
+    let body = if media == Media::Json { Body::from(render(answer, revision)) } else { Body::from(answer) };
+    let reservation = call.api.budgets.responses.take(body.len())?;
+    Ok(response::ok(media.name(), body.holding(reservation)))
+}
+
+/// Renders a response as JSON. If the state machine answered something else, it appears as bytes.
+fn render(answer: Bytes, revision: Option<u64>) -> Vec<u8> {
+    let is_json = serde_json::from_slice::<&RawValue>(&answer).is_ok();
+    let value = if is_json { Value::Json(answer) } else { Value::Bytes(answer) };
+    let mut out = Vec::with_capacity(value.len() + 48);
+    out.extend_from_slice(b"{\"answer\":");
+    push_json(&mut out, &value, BytesAs::Base64);
+    if let Some(revision) = revision {
+        out.extend_from_slice(b",\"revision\":");
+        push_number(&mut out, revision);
+    }
+    out.push(b'}');
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_is_json_or_bytes() {
+        let text = |answer: &'static [u8], revision| {
+            String::from_utf8(render(Bytes::from_static(answer), revision)).unwrap()
+        };
+        assert_eq!(text(br#"{"Ok":5}"#, Some(7)), r#"{"answer":{"Ok":5},"revision":7}"#);
+        assert_eq!(text(b"", None), r#"{"answer":{"$base64":""}}"#);
+        assert_eq!(text(&[255], None), r#"{"answer":{"$base64":"/w=="}}"#);
+    }
+
+    #[test]
+    fn a_question_that_is_refused_has_a_reason() {
+        let of = |answer: &'static str, media| refusal(&Bytes::from_static(answer.as_bytes()), media);
+        let plain = r#"{"$error":{"type":"BadRequestError","args":["who is bob?"]}}"#;
+        let own = r#"{"$error":{"type":"Unknown","args":["bob",7],"attributes":{"x":1}}}"#;
+        for media in [Media::Json, Media::OctetStream] {
+            assert_eq!(of(plain, media).unwrap(), "who is bob?");
+            assert_eq!(of(r#"{"error":{"type":"A","args":[]}}"#, media), None);
+        }
+        assert_eq!(of(own, Media::Json).unwrap(), "Unknown: bob, 7");
+        assert_eq!(of(own, Media::OctetStream), None, "a client in Python raises it");
+    }
+
+    #[test]
+    fn a_json_body_is_one_value() {
+        assert_eq!(checked(Bytes::from_static(b" [1] \n"), Media::Json).unwrap(), "[1]");
+        assert!(checked(Bytes::from_static(b"[1"), Media::Json).is_err());
+        assert_eq!(checked(Bytes::from_static(b"[1"), Media::OctetStream).unwrap(), "[1");
+    }
+}

@@ -1,0 +1,308 @@
+//! Dispatches requests: finds the route, authenticates the caller and calls the handler.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::header::{AUTHORIZATION, CONNECTION, HeaderValue, UPGRADE};
+use hyper::http::request::Parts;
+use hyper::{HeaderMap, Method, Request, StatusCode};
+use raft_core::access::TokenRole;
+use raft_core::types::NodeId;
+use tokio::sync::watch::Receiver;
+
+use super::fast_calls::{self, FastCall};
+use super::json_request::{JsonRequest, in_path_or_query};
+use super::request_metrics::{self, RequestMetrics};
+use super::route::{JsonHandler, RequiredAccess, Route, RouteFlag, RouteHandler};
+use super::router::{self, RouteMatch};
+use super::routes::ROUTES;
+use super::{accept_peer, store};
+use crate::api::protocol::calls::CallHead;
+use crate::node::access::Caller;
+use crate::node::{Key, Node, SessionStep};
+use crate::server::dashboard::{self, Dashboard};
+use crate::server::etcd::Etcd;
+use crate::server::http::body::{self, RequestBody};
+use crate::server::http::connections::Connections;
+use crate::server::http::cors::{CorsAccess, OriginPolicy};
+use crate::server::http::handler::{CallFuture, Handler, Http2, requests_upgrade};
+use crate::server::http::input::{self, Media};
+use crate::server::http::memory_budget::{LISTING_BYTES, MemoryBudgets, Reservation};
+use crate::server::http::problem::Problem;
+use crate::server::http::query::{Param, Query};
+use crate::server::http::response::{self, Body, Response};
+use crate::server::http::route_metrics;
+use crate::server::http::timeouts::ConnectionState;
+use crate::settings::features;
+use crate::system::text;
+
+/// Everything that handlers need.
+pub(super) struct Api {
+    pub(super) node: Node,
+    pub(super) budgets: MemoryBudgets,
+    pub(super) answered: RequestMetrics,
+    pub(super) connections: Arc<Connections>,
+    pub(super) max_value: usize,
+    /// The paths of the rows with [`RouteFlag::Stream`].
+    streams: Vec<&'static str>,
+    origins: Arc<OriginPolicy>,
+    pub(super) etcd: Etcd,
+    dashboard: Dashboard,
+}
+
+/// A request that a handler works on.
+pub(crate) struct RequestContext<'a> {
+    pub(super) api: &'a Api,
+    /// The node, for what the caller may do.
+    pub(super) node: &'a Node,
+    pub(super) route: &'static Route,
+    parts: &'a Parts,
+    body: &'a mut RequestBody,
+    activity: &'a ConnectionState,
+    /// The last part of the path: a key, node id or file name, still percent-encoded.
+    named: &'a str,
+}
+
+impl Api {
+    /// Event streams end when `shutdown` becomes true.
+    pub(super) fn new(node: Node, connections: Arc<Connections>, shutdown: Receiver<bool>) -> Api {
+        let budgets = MemoryBudgets::new(node.config().limits.buffer_mib << 20);
+        let origins = Arc::new(OriginPolicy::of_node(node.config()).following(node.subscribe_members()));
+        Api {
+            etcd: Etcd::new(&node, &origins, &budgets),
+            budgets,
+            answered: RequestMetrics::new(),
+            connections,
+            max_value: node.config().max_value_bytes,
+            streams: ROUTES
+                .iter()
+                .filter(|route| route.is(RouteFlag::Stream))
+                .map(|route| route.path)
+                .collect(),
+            origins,
+            dashboard: Dashboard::of_node(&node, shutdown),
+            node,
+        }
+    }
+
+    /// Calls the handler.
+    async fn dispatch(&self, mut call: RequestContext<'_>) -> Result<Response, Problem> {
+        match call.route.run {
+            RouteHandler::Set => store::set(&mut call).await,
+            RouteHandler::Get => store::get(&call).await,
+            RouteHandler::RawPut => store::raw_put(&mut call).await,
+            RouteHandler::RawGet => store::raw_get(&call).await,
+            RouteHandler::Json(handler) => Box::pin(call.run_json_handler(handler)).await,
+            RouteHandler::Http(handler) => handler(&mut call).await,
+            RouteHandler::Page(_) if !features::DASHBOARD => Err(dashboard::missing()),
+            RouteHandler::Page(part) => {
+                self.dashboard.serve(part, call.named, &call.parts.uri, Some(call.node))
+            }
+            RouteHandler::Upgrade => Err(Problem::bad_request(
+                "only members of the cluster use this path, with the header `Upgrade: raft`",
+            )),
+        }
+    }
+
+    /// Checks that a caller with this header `Authorization` has what the endpoint needs. Returns the node
+    /// with the caller's rights.
+    pub(super) async fn admit(
+        &self,
+        authorization: Option<&HeaderValue>,
+        need: RequiredAccess,
+    ) -> Result<Node, Problem> {
+        let (role, is_about_all) = match need {
+            RequiredAccess::Nothing | RequiredAccess::Member => {
+                return Ok(self.node.as_caller(Caller::Nobody));
+            }
+            RequiredAccess::Token(role) => (role, false),
+            RequiredAccess::Backup => (TokenRole::Backup, true),
+            RequiredAccess::Operator => (TokenRole::Admin, true),
+        };
+        Ok(self.node.admit(authorization, role, is_about_all).await?)
+    }
+
+    /// Completes and records the response to a request.
+    fn finish(
+        &self,
+        route: Option<&Route>,
+        parts: &Parts,
+        answer: Result<Response, Problem>,
+        activity: &ConnectionState,
+    ) -> Response {
+        let mut response = answer.unwrap_or_else(|problem| activity.bounds().counted(&problem).response());
+        self.origins.add_cors_headers(
+            route.map_or(CorsAccess::Own, |route| route.pages),
+            &parts.headers,
+            &mut response,
+        );
+        self.count(route, response.status(), activity.taken());
+        response
+    }
+
+    /// Records an answered request.
+    pub(super) fn count(&self, route: Option<&Route>, status: StatusCode, took: Duration) {
+        self.answered.count(route, status, took);
+        route_metrics::log_if_slow(
+            &self.node.figures().slow,
+            || request_metrics::named(route),
+            status.as_u16(),
+            took,
+        );
+    }
+}
+
+impl Handler for Api {
+    fn supports_fast_path(&self, path: &str) -> bool {
+        !self.streams.iter().any(|stream| path.starts_with(stream)) && !Etcd::is_long(path)
+    }
+
+    fn http2(&self) -> Option<&dyn Http2> {
+        self.etcd.grpc()
+    }
+
+    fn is_exempt_from_connection_limit(&self, path: &str) -> bool {
+        ROUTES.iter().any(|route| route.path == path && route.is(RouteFlag::Urgent))
+    }
+
+    fn handle_fast_call<'a>(
+        &'a self,
+        call: &CallHead<'_>,
+        body: &Bytes,
+        authorization: Option<&'a HeaderValue>,
+    ) -> Option<CallFuture<'a>> {
+        let call = FastCall::read(call, body)?;
+        let route = call.route()?;
+        Some(Box::pin(fast_calls::answer(self, call, route, authorization)))
+    }
+
+    async fn handle(&self, parts: &Parts, body: &mut RequestBody, activity: &ConnectionState) -> Response {
+        if parts.method == Method::OPTIONS {
+            let path = parts.uri.path();
+            let pages = |method: &Method| router::pages(method, path).or(Etcd::pages(path));
+            let allowed = self.origins.preflight(parts, pages);
+            let answer = allowed.map_or_else(|| router::options(path), Ok);
+            let answer = answer.unwrap_or_else(|problem| problem.response());
+            self.count(None, answer.status(), activity.taken());
+            return answer;
+        }
+        let RouteMatch { route, named } = match router::find(&parts.method, parts.uri.path()) {
+            Ok(found) => found,
+            Err(_) if Etcd::has(parts.uri.path()) => {
+                return Box::pin(self.etcd.answer(parts, body, activity)).await;
+            }
+            Err(problem) => return self.finish(None, parts, Err(problem), activity),
+        };
+        if matches!(route.run, RouteHandler::Upgrade) && requests_peer_upgrade(&parts.headers) {
+            let request = Request::from_parts(parts.clone(), std::mem::take(body));
+            return Box::pin(upgrade_to_peer(request, &self.node)).await;
+        }
+        let admitted = match self.origins.check_request_host(parts) {
+            Ok(()) => self.admit(parts.headers.get(AUTHORIZATION), route.need).await,
+            Err(problem) => Err(problem),
+        };
+        let answer = match admitted {
+            Ok(node) => {
+                self.dispatch(RequestContext { api: self, node: &node, route, parts, body, activity, named })
+                    .await
+            }
+            Err(problem) => Err(problem),
+        };
+        self.finish(Some(route), parts, answer, activity)
+    }
+}
+
+fn requests_peer_upgrade(headers: &HeaderMap) -> bool {
+    let named = |name| headers.get_all(name).iter().map(HeaderValue::as_bytes);
+    requests_upgrade(b"raft", named(UPGRADE), named(CONNECTION))
+}
+
+async fn upgrade_to_peer(request: Request<RequestBody>, node: &Node) -> Response {
+    match accept_peer::accept(request, node).await {
+        Ok(granted) => granted.map(|()| Body::default()),
+        Err(problem) => problem.response(),
+    }
+}
+
+impl RequestContext<'_> {
+    /// Reads the request for a handler that needs no HTTP, and sends the handler's document.
+    async fn run_json_handler(&mut self, handler: JsonHandler) -> Result<Response, Problem> {
+        let query = self.query()?;
+        let session = self.session()?;
+        let (body, _reservation) = match self.route.takes[..] {
+            [] => (Bytes::new(), None),
+            _ => self.body().await.map(|(body, _, reservation)| (body, reservation))?,
+        };
+        let answers = &self.api.budgets.responses;
+        let page =
+            if self.route.is(RouteFlag::Listing) { Some(answers.wait(LISTING_BYTES).await?) } else { None };
+        let body = Body::from(
+            handler(JsonRequest { node: self.node, named: self.named, query, body, session }).await?,
+        );
+        let reservation = answers.fit(page, body.len())?;
+        Ok(response::json(body.holding(reservation)))
+    }
+
+    /// Parses the query. Parameters that the row does not have are errors.
+    pub(super) fn query(&self) -> Result<Query, Problem> {
+        Query::parse(self.parts.uri.query(), self.route.params)
+    }
+
+    /// Reads the headers that make a retried write take effect only once.
+    fn session(&self) -> Result<Option<SessionStep>, Problem> {
+        if self.route.is(RouteFlag::Numbered) { input::session_step(self.headers()) } else { Ok(None) }
+    }
+
+    /// Whether the response has a body. The response to a HEAD request has none.
+    pub(super) fn wants_body(&self) -> bool {
+        self.parts.method != Method::HEAD
+    }
+
+    /// Refuses a caller that claims to be this member, and is not.
+    pub(super) fn check_member(&self, node: &NodeId) -> Result<(), Problem> {
+        accept_peer::check_member(self.node, &self.parts.headers, &self.parts.extensions, node)
+    }
+
+    /// Returns the headers.
+    pub(super) fn headers(&self) -> &HeaderMap {
+        &self.parts.headers
+    }
+
+    /// Returns the key from the path or the query.
+    pub(super) fn key(&self, query: &Query) -> Result<Key, Problem> {
+        input::key(&in_path_or_query("key", self.named, Param::Key, query.key.as_deref())?)
+    }
+
+    /// Reads a body that has one of the row's media types.
+    pub(super) async fn body(&mut self) -> Result<(Bytes, Media, Option<Reservation>), Problem> {
+        let media = input::media(&self.parts.headers, self.route.media())?;
+        let limit = body::limit(self.api.max_value);
+        let (data, reservation) =
+            body::read(self.body, limit, &self.api.budgets.requests, self.activity).await?;
+        Ok((as_utf8(data, media), media, reservation))
+    }
+}
+
+/// Converts JSON that is in another encoding.
+pub(super) fn as_utf8(body: Bytes, media: Media) -> Bytes {
+    if media == Media::Json { text::to_utf8(body) } else { body }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn state<F: Future>(
+        _: impl FnOnce(&'static Api, &'static Parts, &'static mut RequestBody, &'static ConnectionState) -> F,
+    ) -> usize {
+        size_of::<F>()
+    }
+
+    /// It is copied several times for each request.
+    #[test]
+    fn the_state_of_a_request_is_small() {
+        let size = state(|api, parts, body, activity| api.handle(parts, body, activity));
+        assert!(size <= 1200, "{size} bytes: put what is rare into a box");
+    }
+}

@@ -1,0 +1,128 @@
+//! Endpoints for health checks, metrics and the status of the node.
+
+use std::time::Duration;
+
+use hyper::header::{HeaderValue, VARY};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::dispatch::{Api, RequestContext};
+use super::json_request::document;
+use super::metrics::MetricsInput;
+use super::metrics_format::Format;
+use super::openapi::schemas;
+use super::request_metrics::RequestMetrics;
+use crate::node::{Node, Role, Unready};
+use crate::server::dashboard;
+use crate::server::http::problem::{Code, Problem};
+use crate::server::http::response::{self, Response};
+use crate::settings::features;
+use crate::system::platform;
+
+/// How long `/readyz` waits for the node to become ready. Kubernetes waits for a second by default.
+const READY_TIMEOUT: Duration = Duration::from_millis(800);
+
+/// The node can serve requests, and knows a leader.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Health<'a> {
+    status: &'a str,
+    node_id: &'a str,
+    #[schema(value_type = schemas::Role)]
+    state: Role,
+    leader_id: &'a str,
+    term: u64,
+    #[schema(value_type = String)]
+    cluster_id: Option<String>,
+    /// Always `"true"`. etcd's clients look for it.
+    health: &'a str,
+}
+
+/// The node works.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Live {
+    status: &'static str,
+}
+
+/// `GET /livez`.
+pub(super) async fn livez(call: &RequestContext<'_>) -> Result<Response, Problem> {
+    match call.node.failure() {
+        None => Ok(response::json(document(&Live { status: "ok" })?)),
+        Some(failure) => Err(failure.into()),
+    }
+}
+
+/// `GET /readyz`.
+pub(super) async fn readyz(call: &RequestContext<'_>) -> Result<Response, Problem> {
+    call.node.ready(READY_TIMEOUT).await.map_err(|unready| match unready {
+        Unready::Request(error) => error.into(),
+        Unready::WithoutVote(reason) | Unready::Stuck(reason) => Problem::new(Code::Timeout, reason),
+        Unready::DataGone(reason) => Problem::new(Code::Failed, reason),
+        Unready::Apart(reason) => Problem::new(Code::SeparateCluster, reason),
+    })?;
+    health(call).await
+}
+
+/// `GET /health`.
+pub(super) async fn health(call: &RequestContext<'_>) -> Result<Response, Problem> {
+    let status = call.node.status().await;
+    let (Some(leader_id), None, None) = (&status.leader_id, &status.failed, call.node.unavailable()) else {
+        let code = if status.failed.is_some() { Code::Failed } else { Code::NoLeader };
+        return Err(Problem::new(code, call.node.explain().await.summary));
+    };
+    Ok(response::json(document(&Health {
+        status: "ok",
+        node_id: status.node_id.as_str(),
+        state: status.state,
+        leader_id: leader_id.as_str(),
+        term: status.term.0,
+        cluster_id: status.cluster_id.map(|id| id.to_string()),
+        health: "true",
+    })?))
+}
+
+/// `GET /api/dashboard/contents`.
+pub(super) async fn contents(call: &RequestContext<'_>) -> Result<Response, Problem> {
+    if !features::DASHBOARD {
+        return Err(dashboard::missing());
+    }
+    dashboard::contents(call.node, call.query()?).await
+}
+
+/// `GET /metrics`.
+pub(super) async fn metrics(call: &RequestContext<'_>) -> Result<Response, Problem> {
+    let text = open_metrics(call.node, Some(call.api), platform::resident_bytes()).await;
+    let format = Format::accepted(call.headers());
+    let mut response = response::ok(format.media_type(), format.write(text));
+    response.headers_mut().insert(VARY, HeaderValue::from_static("accept"));
+    Ok(response)
+}
+
+impl Node {
+    /// Returns the text of `GET /metrics` in the format of Prometheus, for a program that serves it beside
+    /// its own metrics.
+    pub async fn metrics(&self) -> String {
+        let api = self.server().get().and_then(|server| server.upgrade()?.downcast::<Api>().ok());
+        // The program reports its memory itself, and no metric may come twice.
+        Format::PlainText.write(open_metrics(self, api.as_deref(), None).await)
+    }
+}
+
+/// Returns the metrics as OpenMetrics. There is no `api` just after the start, and after the end.
+async fn open_metrics(node: &Node, api: Option<&Api>, resident: Option<u64>) -> String {
+    let status = node.status().await;
+    let observed = MetricsInput {
+        status: &status,
+        limits: &api.map(|api| api.limits(&status)).unwrap_or_default(),
+        pace: node.pace(),
+        figures: node.figures(),
+        requests: if let Some(api) = api { &api.answered } else { &RequestMetrics::new() },
+        etcd_calls: &api.map(|api| api.etcd.route_metrics()).unwrap_or_default(),
+        connections: api.map_or(0, |api| api.connections.open()),
+        watchers: node.watch_metrics(),
+        backlog: node.backlog(),
+        expires: node.door().expires(),
+        is_refused: node.door().problem().is_some(),
+        resident,
+    };
+    observed.render()
+}

@@ -1,0 +1,66 @@
+//! Metrics for the limits of a node: the value, usage and rejection count of each.
+
+use raft_core::replica::MAX_SESSIONS;
+
+use super::dispatch::Api;
+use super::scrape::{MetricsScrape, sample};
+use crate::node::Status;
+use crate::server::http::memory_budget::MemoryBudget;
+use crate::server::http::request_limits::RequestLimit;
+
+/// A limit.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LimitUsage {
+    /// The setting without `max-`, with underscores.
+    pub(super) name: &'static str,
+    /// 0 if there is none.
+    pub(super) max: u64,
+    pub(super) used: u64,
+    /// How often something was refused.
+    pub(super) refused: u64,
+}
+
+impl Api {
+    /// Returns the limits and their use.
+    pub(super) fn limits(&self, status: &Status) -> Vec<LimitUsage> {
+        let limits = self.node.config().limits;
+        let figures = self.node.figures();
+        let watchers = self.node.watch_metrics();
+        let connections = &self.connections;
+        let bounds = connections.bounds();
+        let limit = |name, max: usize, used, refused| LimitUsage { name, max: max as u64, used, refused };
+        let bound = |name, of: &RequestLimit| LimitUsage {
+            name,
+            max: of.max(),
+            used: of.peak(),
+            refused: of.refused(),
+        };
+        let budget = |name, of: &MemoryBudget| limit(name, limits.buffer_mib << 20, of.used(), of.refused());
+        let store_bytes = limits.store_mib << 20;
+        vec![
+            limit("connections", connections.limit(), connections.open() as u64, connections.refused()),
+            limit("requests", limits.requests, figures.open_requests.get(), figures.crowded.get()),
+            limit("watchers", limits.watchers, watchers.open, watchers.refused),
+            bound("head_bytes", &bounds.head),
+            bound("head_milliseconds", &bounds.head_time),
+            bound("body_bytes", &bounds.body),
+            bound("body_milliseconds", &bounds.body_time),
+            limit("sessions", MAX_SESSIONS, figures.sessions.get(), figures.session_expired.get()),
+            limit("keys", limits.keys, status.keys, figures.too_many_keys.get()),
+            limit("store_bytes", store_bytes, figures.store_bytes.get(), figures.store_too_large.get()),
+            budget("request_bytes", &self.budgets.requests),
+            budget("answer_bytes", &self.budgets.responses),
+            budget("read_bytes", &self.budgets.copies),
+        ]
+    }
+}
+
+pub(super) fn add_to(scrape: &mut MetricsScrape, limits: &[LimitUsage]) {
+    let samples =
+        |value: fn(&LimitUsage) -> u64| limits.iter().map(move |of| sample("limit", of.name, value(of)));
+    let max = samples(|limit| limit.max).filter(|(_, max)| *max > 0);
+    scrape.gauges("limit", "What clients may use of this node", max);
+    scrape.gauges("limit_used", "What clients use of it", samples(|limit| limit.used));
+    let help = "Requests and connections refused because of a limit";
+    scrape.counters("limit_refused", help, samples(|limit| limit.refused));
+}

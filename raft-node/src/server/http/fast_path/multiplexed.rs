@@ -1,0 +1,357 @@
+//! Serves concurrent calls of one client over one connection, with batched reads and writes.
+//! `protocol::calls` describes the frames.
+//!
+//! A client asks for this with `Upgrade: raft-frames`. A call can be any request that is served here. Those
+//! that programs make most are answered without an HTTP request.
+
+use std::collections::VecDeque;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::{Buf as _, Bytes};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, Stream as _};
+use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderValue};
+use hyper::http::uri::PathAndQuery;
+use hyper::{Request, Uri};
+
+use super::{BUFFER_BYTES, Connection, LargeBody, MAX_REQUEST_BYTES, is_end, method, poll_write};
+use crate::api::protocol::calls::{self, CALLS, CallHead, Frame, with_timeout};
+use crate::api::protocol::{IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE};
+use crate::network::tls::Caller;
+use crate::server::http::body::RequestBody;
+use crate::server::http::handler::{CallFuture, CallResponse, Handler, answer, requests_upgrade};
+use crate::server::http::timeouts::ConnectionState;
+
+const LOG_TARGET: &str = "raft_node::server::http::short::calls";
+
+/// The path of the request that asks for this protocol.
+const UPGRADE_PATH: &str = "/livez";
+/// The maximum number of calls of one connection that are in flight. The others wait in the client's socket.
+const MAX_IN_FLIGHT: usize = 1024;
+/// No further calls begin while those in flight have as many bytes.
+const MAX_IN_FLIGHT_BYTES: usize = 1 << 20;
+/// About how many bytes of short answers are sent at once.
+const WRITE_BATCH_BYTES: usize = 256 << 10;
+/// How much is read at once.
+const READ_BYTES: usize = 16 * BUFFER_BYTES;
+
+/// If a request asks for this protocol, returns it as an ordinary request.
+pub(super) fn upgrade_request(head: &httparse::Request<'_, '_>) -> Option<Request<RequestBody>> {
+    let all = |name: &'static str| {
+        let named = head.headers.iter().filter(move |header| header.name.eq_ignore_ascii_case(name));
+        named.map(|header| header.value)
+    };
+    let is_wanted = (head.method, head.path) == (Some("GET"), Some(UPGRADE_PATH))
+        && requests_upgrade(CALLS.as_bytes(), all("upgrade"), all("connection"))
+        && all("host").count() == 1
+        && all("content-length").next().is_none();
+    if !is_wanted {
+        return None;
+    }
+    let mut request = Request::new(RequestBody::default());
+    *request.uri_mut() = Uri::from_static(UPGRADE_PATH);
+    for (name, value) in [(HOST, all("host").next()), (AUTHORIZATION, all("authorization").next())] {
+        if let Some(value) = value {
+            request.headers_mut().insert(name, HeaderValue::from_bytes(value).ok()?);
+        }
+    }
+    Some(request)
+}
+
+/// Answers the request that opens the connection. If that succeeds, serves calls until the connection ends.
+/// The request's header `Authorization` counts for all of them.
+pub(super) async fn serve<H: Handler>(
+    connection: &mut Connection<'_>,
+    caller: &Caller,
+    handler: &H,
+    opening: Request<RequestBody>,
+) {
+    let (mut parts, mut body) = opening.into_parts();
+    let response = answer(handler, caller, connection.activity, (&mut parts, &mut body)).await;
+    if !response.status().is_success() {
+        // If this fails, the client has gone.
+        let _ = connection.send(response).await;
+        return;
+    }
+    let authorization = parts.headers.remove(AUTHORIZATION);
+    let dispatcher = CallDispatcher { handler, caller, authorization };
+    if let Err(error) = serve_all(connection, &dispatcher).await {
+        tracing::debug!(target: LOG_TARGET, %error, "a connection with many calls ended");
+    }
+}
+
+async fn serve_all<H: Handler>(
+    connection: &mut Connection<'_>,
+    dispatcher: &CallDispatcher<'_, H>,
+) -> io::Result<()> {
+    let switched =
+        format!("HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: {CALLS}\r\n\r\n");
+    connection.out.extend_from_slice(switched.as_bytes());
+    connection.write_prepared(None).await?;
+    connection.flush().await?;
+    let mut calls = InFlightCalls {
+        in_flight: FuturesUnordered::new(),
+        bytes: 0,
+        answered: VecDeque::new(),
+        long: None,
+        written: 0,
+        is_flushed: true,
+        has_ended: false,
+    };
+    let begin = |frame: &Frame<'_>, activity: &ConnectionState| dispatcher.begin(frame, activity);
+    while !connection.is_closing {
+        // Nothing is in flight, so the usual limits on the time between requests apply.
+        let mut has_begun = false;
+        while Frame::next(&connection.read, MAX_REQUEST_BYTES)?.is_none() {
+            if !connection.read.is_empty() && !std::mem::replace(&mut has_begun, true) {
+                connection.activity.reading_body();
+            }
+            connection.reserve_read_space();
+            if connection.read_more().await.is_err() {
+                return Ok(());
+            }
+        }
+        connection.activity.working();
+        std::future::poll_fn(|cx| calls.poll(cx, connection, &begin)).await?;
+        connection.activity.answered(0);
+    }
+    Ok(())
+}
+
+/// The handler of a connection's calls, and their caller.
+struct CallDispatcher<'a, H> {
+    handler: &'a H,
+    caller: &'a Caller,
+    authorization: Option<HeaderValue>,
+}
+
+/// The response to a call, and the number and length of the call.
+struct CompletedCall {
+    number: u64,
+    length: usize,
+    answer: CallResponse,
+}
+
+impl<H: Handler> CallDispatcher<'_, H> {
+    /// Begins to answer a call.
+    fn begin(
+        &self,
+        frame: &Frame<'_>,
+        activity: &ConnectionState,
+    ) -> io::Result<impl Future<Output = CompletedCall> + use<'_, H>> {
+        let (call, body) = frame.split::<CallHead<'_>>()?;
+        // Copied, so that a value that stays does not keep all that was read with it.
+        let body = Bytes::copy_from_slice(body);
+        let answering = match self.handler.handle_fast_call(&call, &body, self.authorization.as_ref()) {
+            Some(answering) => {
+                activity.bounds().body.observe(body.len());
+                answering
+            }
+            None => self.request(&call, body, activity.of_a_call())?,
+        };
+        let number = frame.number;
+        let length = frame.length();
+        Ok(answering.map(move |answer| CompletedCall { number, length, answer }))
+    }
+
+    /// Answers a call as an HTTP request.
+    fn request(
+        &self,
+        call: &CallHead<'_>,
+        body: Bytes,
+        activity: ConnectionState,
+    ) -> io::Result<CallFuture<'_>> {
+        let (mut parts, mut body) = self.as_request(call, body)?.into_parts();
+        Ok(Box::pin(async move {
+            answer(self.handler, self.caller, &activity, (&mut parts, &mut body)).await.into()
+        }))
+    }
+
+    fn as_request(&self, call: &CallHead<'_>, body: Bytes) -> io::Result<Request<RequestBody>> {
+        let bad = |what: &str| calls::invalid(format!("a call that is not allowed here: {what}"));
+        let path = call.target.split('?').next().unwrap_or_default();
+        if !path.starts_with('/') || !self.handler.supports_fast_path(path) {
+            return Err(bad("its path"));
+        }
+        let target = match call.timeout_ms {
+            None => PathAndQuery::try_from(call.target),
+            Some(millis) => PathAndQuery::try_from(with_timeout(call.target, millis)),
+        };
+        let mut request = Request::new(RequestBody::Whole(body.clone()));
+        *request.method_mut() = method(call.method).ok_or_else(|| bad("its method"))?;
+        *request.uri_mut() = target.map_err(|_| bad("its path"))?.into();
+        let headers = request.headers_mut();
+        headers.insert(CONTENT_LENGTH, body.len().into());
+        if let Some(authorization) = &self.authorization {
+            headers.insert(AUTHORIZATION, authorization.clone());
+        }
+        let value = |text| HeaderValue::from_str(text).map_err(|_| bad("its content type or session"));
+        if let Some(content_type) = call.content_type {
+            headers.insert(CONTENT_TYPE, value(content_type)?);
+        }
+        if let Some(step) = &call.step {
+            headers.insert(IDEMPOTENCY_KEY, value(step.client)?);
+            headers.insert(IDEMPOTENCY_SEQUENCE, step.number.into());
+            headers.insert(IDEMPOTENCY_ANSWERED_BELOW, step.answered_below.into());
+        }
+        Ok(request)
+    }
+}
+
+/// The calls of a connection.
+struct InFlightCalls<F> {
+    in_flight: FuturesUnordered<F>,
+    /// Their length.
+    bytes: usize,
+    /// Answers that are not in the connection's buffer yet.
+    answered: VecDeque<CompletedCall>,
+    /// A body that follows the buffer.
+    long: Option<LargeBody>,
+    /// How much of the buffer is written.
+    written: usize,
+    is_flushed: bool,
+    /// Whether the client sends nothing more. It still gets its responses.
+    has_ended: bool,
+}
+
+impl<F: Future<Output = CompletedCall>> InFlightCalls<F> {
+    /// Whether everything that was answered is sent.
+    fn is_sent(&self, connection: &Connection<'_>) -> bool {
+        connection.out.is_empty() && self.long.is_none() && self.answered.is_empty() && self.is_flushed
+    }
+
+    /// Ready once everything is answered and sent. Meanwhile, further calls begin.
+    fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        connection: &mut Connection<'_>,
+        begin: &impl Fn(&Frame<'_>, &ConnectionState) -> io::Result<F>,
+    ) -> Poll<io::Result<()>> {
+        loop {
+            let mut has_moved = self.poll_answers(cx);
+            has_moved |= self.poll_send(cx, connection)?;
+            has_moved |= self.poll_begin(cx, connection, begin)?;
+            if self.in_flight.is_empty() && self.is_sent(connection) {
+                return Poll::Ready(Ok(()));
+            }
+            if !has_moved {
+                return connection.poll_timeout(cx);
+            }
+        }
+    }
+
+    /// Begins the calls that have arrived. Returns whether there were any.
+    fn poll_begin(
+        &mut self,
+        cx: &mut Context<'_>,
+        connection: &mut Connection<'_>,
+        begin: &impl Fn(&Frame<'_>, &ConnectionState) -> io::Result<F>,
+    ) -> io::Result<bool> {
+        let mut has_begun = false;
+        // A client that does not read its responses cannot begin anything else.
+        while self.in_flight.len() < MAX_IN_FLIGHT
+            && self.bytes < MAX_IN_FLIGHT_BYTES
+            && self.answered.is_empty()
+            && !connection.is_closing
+        {
+            let Some(frame) = Frame::next(&connection.read, MAX_REQUEST_BYTES)? else {
+                if self.has_ended || poll_read(cx, connection, &mut self.has_ended)?.is_pending() {
+                    break;
+                }
+                continue;
+            };
+            let length = frame.length();
+            self.in_flight.push(begin(&frame, connection.activity)?);
+            self.bytes += length;
+            connection.read.advance(length);
+            has_begun = true;
+        }
+        Ok(has_begun)
+    }
+
+    /// Collects the responses that are ready, also while the client does not read: they free what others
+    /// need.
+    fn poll_answers(&mut self, cx: &mut Context<'_>) -> bool {
+        let before = self.answered.len();
+        while let Poll::Ready(Some(answered)) = Pin::new(&mut self.in_flight).poll_next(cx) {
+            self.bytes -= answered.length;
+            self.answered.push_back(answered);
+        }
+        self.answered.len() > before
+    }
+
+    /// Sends as much as the client takes now. Returns whether there was anything.
+    fn poll_send(&mut self, cx: &mut Context<'_>, connection: &mut Connection<'_>) -> io::Result<bool> {
+        let mut has_moved = false;
+        loop {
+            if self.written == connection.out.len() && self.long.is_none() {
+                self.prepare(connection)?;
+            }
+            let is_buffer = self.written < connection.out.len();
+            let data = match &self.long {
+                _ if is_buffer => &connection.out[self.written..],
+                Some(long) => &long.data,
+                None if self.is_flushed => return Ok(has_moved),
+                None => {
+                    self.is_flushed = connection.poll_flush(cx)?.is_ready();
+                    return Ok(has_moved);
+                }
+            };
+            let written = poll_write(&mut connection.stream, connection.activity, cx, data)?;
+            let Poll::Ready(count) = written else { return Ok(has_moved) };
+            if is_buffer {
+                self.written += count;
+            } else if let Some(long) = &mut self.long {
+                long.data.advance(count);
+            }
+            self.long.take_if(|long| long.data.is_empty());
+            has_moved = true;
+        }
+    }
+
+    /// Puts the next responses into the connection's buffer, which was written.
+    fn prepare(&mut self, connection: &mut Connection<'_>) -> io::Result<()> {
+        connection.out.clear();
+        self.written = 0;
+        while connection.out.len() < WRITE_BATCH_BYTES
+            && self.long.is_none()
+            && let Some(CompletedCall { number, answer, .. }) = self.answered.pop_front()
+        {
+            let (data, reservation) = answer.body.into_data().ok_or(io::ErrorKind::Unsupported)?;
+            let head = calls::AnswerHead {
+                status: answer.status.as_u16(),
+                content_type: answer.content_type.to_str().unwrap_or_default(),
+                revision: answer.revision,
+            };
+            calls::push_head(&mut connection.out, number, &head, data.len());
+            if data.len() > MAX_REQUEST_BYTES {
+                self.long = Some(LargeBody { data, _reservation: reservation });
+            } else {
+                connection.out.extend_from_slice(&data);
+            }
+        }
+        if !connection.out.is_empty() {
+            self.is_flushed = false;
+            let long = self.long.as_ref().map_or(0, |long| long.data.len());
+            connection.activity.sending(connection.out.len() + long);
+        }
+        Ok(())
+    }
+}
+
+/// Reads what has arrived, or finds out that nothing more will.
+fn poll_read(
+    cx: &mut Context<'_>,
+    connection: &mut Connection<'_>,
+    has_ended: &mut bool,
+) -> Poll<io::Result<()>> {
+    if connection.read.capacity() - connection.read.len() < BUFFER_BYTES {
+        connection.read.reserve(READ_BYTES);
+    }
+    connection.poll_read(cx).map(|read| {
+        *has_ended = is_end(&read);
+        if *has_ended { Ok(()) } else { read.map(drop) }
+    })
+}

@@ -1,0 +1,108 @@
+//! Problem documents for requests that cannot be parsed, arrive too slowly, or exceed the connection limit.
+//!
+//! hyper answers invalid HTTP with a status only, and does not know about the time limits.
+
+use hyper::StatusCode;
+
+use super::problem::{Code, PROBLEM_JSON, Problem};
+use super::request_limits::{RequestLimits, RequestPart};
+use super::timeouts::BODY_IDLE_TIMEOUT;
+use crate::api::protocol::NEEDS_TLS;
+
+/// hyper's limit.
+const MAX_HEADERS: usize = 100;
+
+/// Returns the problem to send instead of hyper's response to an invalid request, which has no body. Returns
+/// `None` for any other response.
+pub(super) fn as_problem(answer: &[u8], bounds: &RequestLimits) -> Option<Vec<u8>> {
+    let status = answer.strip_prefix(b"HTTP/1.1 ")?.get(..3)?;
+    let status = StatusCode::from_bytes(status).ok().filter(StatusCode::is_client_error)?;
+    if !answer.ends_with(b"\r\n\r\n") {
+        return None;
+    }
+    memchr::memmem::find(answer, b"\r\ncontent-length: 0\r\n")?;
+    let problem = match status {
+        StatusCode::URI_TOO_LONG | StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => {
+            bounds.head.refuse();
+            let limits = format!(
+                "the head of the request is too large: at most {} bytes (max-head-bytes) and {MAX_HEADERS} \
+                 headers are accepted",
+                bounds.head.max()
+            );
+            Problem::new(Code::TooLarge, limits)
+        }
+        _ => return Some(unreadable()),
+    };
+    Some(closing_response(status, &problem))
+}
+
+/// Returns the response to invalid HTTP or an incomplete request.
+pub(super) fn unreadable() -> Vec<u8> {
+    let problem = Problem::bad_request("this is not a complete HTTP/1.1 request");
+    closing_response(StatusCode::BAD_REQUEST, &problem)
+}
+
+/// Returns the response to a request without TLS, where it is required.
+pub(super) fn needs_tls() -> Vec<u8> {
+    let problem = Problem::bad_request(NEEDS_TLS);
+    closing_response(StatusCode::BAD_REQUEST, &problem)
+}
+
+/// Counts a request that was too slow, and returns the response to it.
+pub(super) fn too_slow(what: RequestPart, bounds: &RequestLimits) -> Vec<u8> {
+    let detail = match what {
+        RequestPart::Head => {
+            bounds.head_time.refuse();
+            format!("the head of the request took longer than {:?} (head-timeout)", bounds.head_timeout())
+        }
+        RequestPart::Body => {
+            bounds.body_time.refuse();
+            let all = bounds.body_timeout();
+            format!(
+                "the body of the request stood still for {BODY_IDLE_TIMEOUT:?}, or took longer than {all:?} \
+                 (body-timeout)"
+            )
+        }
+    };
+    closing_response(StatusCode::REQUEST_TIMEOUT, &Problem::new(Code::RequestTimeout, detail))
+}
+
+/// Returns the response to a connection for which there is no slot.
+pub(super) fn too_many_connections(limit: usize) -> Vec<u8> {
+    let detail = format!(
+        "{limit} connections have requests under way on this node, and it accepts no more: try again later, \
+         or raise max-connections"
+    );
+    closing_response(StatusCode::TOO_MANY_REQUESTS, &Problem::new(Code::Overloaded, detail))
+}
+
+fn closing_response(status: StatusCode, problem: &Problem) -> Vec<u8> {
+    let document = problem.document_with(status.as_u16());
+    let retry = if status == StatusCode::TOO_MANY_REQUESTS { "retry-after: 1\r\n" } else { "" };
+    let mut answer = format!(
+        "HTTP/1.1 {status}\r\ncontent-type: {PROBLEM_JSON}\r\ncache-control: no-store\r\n\
+         {retry}connection: close\r\ncontent-length: {}\r\n\r\n",
+        document.len()
+    )
+    .into_bytes();
+    answer.extend_from_slice(&document);
+    answer
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_refusals_are_put_in_words() {
+        for other in [&b""[..], b"HTTP/1.1", b"HTTP/1.1 100 Continue\r\n\r\n", b"HTTP/1.1 200 OK\r\n\r\n"] {
+            assert_eq!(as_problem(other, &RequestLimits::default()), None);
+        }
+        let answer =
+            as_problem(b"HTTP/1.1 414 URI Too Long\r\ncontent-length: 0\r\n\r\n", &RequestLimits::default())
+                .unwrap();
+        let answer = String::from_utf8(answer).unwrap();
+        assert!(answer.starts_with("HTTP/1.1 414 URI Too Long\r\n"), "{answer}");
+        assert!(answer.contains("\"status\":414") && answer.contains("too_large"), "{answer}");
+    }
+}

@@ -1,0 +1,213 @@
+//! Response bodies. A body is a buffer, which may hold reserved memory, or a stream.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use hyper::body::{Body as HttpBody, Frame, SizeHint};
+use hyper::header::{CONNECTION, CONTENT_DISPOSITION, CONTENT_TYPE, HeaderName, HeaderValue};
+use tokio::sync::mpsc;
+
+use super::json::push_number;
+use super::memory_budget::Reservation;
+
+/// How many bytes of a body hyper gets at once. It copies them, and asks for more once most are sent.
+const CHUNK_BYTES: usize = 32 << 10;
+
+/// The response of a handler.
+pub(crate) type Response = hyper::Response<Body>;
+
+/// A stream failed before its end. The connection is cut, so that the client notices that the data is
+/// incomplete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the answer broke off")]
+pub(crate) struct StreamAborted;
+
+/// The source of a stream.
+#[derive(Debug)]
+enum StreamSource {
+    /// Ends without an error when the sender is dropped.
+    Events(mpsc::Receiver<Bytes>),
+    Chunks(mpsc::Receiver<Result<Bytes, StreamAborted>>),
+    /// Makes each part when the last one is sent.
+    LazyStream(LazyStream),
+}
+
+/// The next part of a stream and the rest after it, or `None` at the end.
+pub(crate) type NextChunk = Option<(Bytes, LazyStream)>;
+
+/// The rest of a stream.
+pub(crate) struct LazyStream(pub(crate) Pin<Box<dyn Future<Output = NextChunk> + Send>>);
+
+impl LazyStream {
+    /// This part, and the rest after it.
+    pub(crate) fn beginning(part: Bytes, rest: Option<LazyStream>) -> LazyStream {
+        let rest = rest.unwrap_or_else(|| LazyStream(Box::pin(std::future::ready(None))));
+        LazyStream(Box::pin(std::future::ready(Some((part, rest)))))
+    }
+}
+
+impl std::fmt::Debug for LazyStream {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Rest")
+    }
+}
+
+impl StreamSource {
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, StreamAborted>>> {
+        match self {
+            StreamSource::Events(events) => events.poll_recv(cx).map(|event| event.map(Ok)),
+            StreamSource::Chunks(chunks) => chunks.poll_recv(cx),
+            StreamSource::LazyStream(rest) => {
+                Poll::Ready(ready!(rest.0.as_mut().poll(cx)).map(|(part, after)| {
+                    *rest = after;
+                    Ok(part)
+                }))
+            }
+        }
+    }
+}
+
+/// A response body.
+#[derive(Debug, Default)]
+pub(crate) struct Body {
+    data: Bytes,
+    /// Released with the body. A slow client therefore keeps the memory reserved as long as its response
+    /// needs it.
+    reservation: Option<Reservation>,
+    /// If present, it is sent instead of the data.
+    stream: Option<StreamSource>,
+    /// Held as long as hyper may ask for more of this body.
+    answering: Option<Arc<()>>,
+}
+
+impl Body {
+    /// Keeps a memory reservation until the body is dropped.
+    pub(crate) fn holding(mut self, reservation: Option<Reservation>) -> Body {
+        self.reservation = reservation;
+        self
+    }
+
+    /// Keeps this until the body is dropped.
+    pub(super) fn answering(mut self, answering: Option<Arc<()>>) -> Body {
+        self.answering = answering;
+        self
+    }
+
+    /// Returns the size in bytes, or 0 for a stream.
+    pub(crate) fn len(&self) -> usize {
+        self.data.len()
+    }
+
+    /// Returns the data and the memory reserved for it. `None` for a stream.
+    pub(super) fn into_data(self) -> Option<(Bytes, Option<Reservation>)> {
+        self.stream.is_none().then_some((self.data, self.reservation))
+    }
+
+    /// Whether this is a stream, whose size is unknown.
+    pub(crate) fn is_stream(&self) -> bool {
+        self.stream.is_some()
+    }
+}
+
+impl<T: Into<Bytes>> From<T> for Body {
+    fn from(data: T) -> Body {
+        Body { data: data.into(), ..Body::default() }
+    }
+}
+
+impl HttpBody for Body {
+    type Data = Bytes;
+    type Error = StreamAborted;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, StreamAborted>>> {
+        if let Some(stream) = &mut self.stream {
+            return stream.poll_next(cx).map(|next| next.map(|data| data.map(Frame::data)));
+        }
+        let size = self.data.len().min(CHUNK_BYTES);
+        let data = self.data.split_to(size);
+        Poll::Ready((!data.is_empty()).then(|| Ok(Frame::data(data))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.data.is_empty() && !self.is_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self.stream {
+            Some(_) => SizeHint::default(),
+            None => SizeHint::with_exact(self.data.len() as u64),
+        }
+    }
+}
+
+/// Returns 200 with a body of this media type.
+pub(crate) fn ok(media_type: &'static str, body: impl Into<Body>) -> Response {
+    let mut response = Response::new(body.into());
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
+    response
+}
+
+/// Returns 200 with JSON.
+pub(crate) fn json(body: impl Into<Body>) -> Response {
+    ok("application/json", body)
+}
+
+/// The revision of a key as an entity tag, for `If-Match`.
+pub(crate) fn etag(revision: u64) -> HeaderValue {
+    let mut tag = Vec::with_capacity(24);
+    tag.push(b'"');
+    push_number(&mut tag, revision);
+    tag.push(b'"');
+    HeaderValue::try_from(tag).expect("a number in quotes")
+}
+
+/// Returns 200 with a stream of events.
+pub(crate) fn events(events: mpsc::Receiver<Bytes>) -> Response {
+    event_stream(StreamSource::Events(events))
+}
+
+/// Returns 200 with a stream of events that are made one after another.
+pub(crate) fn lazy_events(events: LazyStream) -> Response {
+    event_stream(StreamSource::LazyStream(events))
+}
+
+/// Returns 200 with a stream of this media type, each of whose parts is a chunk.
+#[cfg(feature = "etcd")]
+pub(crate) fn parts(media_type: &'static str, parts: LazyStream) -> Response {
+    live(media_type, StreamSource::LazyStream(parts))
+}
+
+fn event_stream(events: StreamSource) -> Response {
+    live("text/event-stream", events)
+}
+
+/// Returns 200 with a stream whose parts must reach the client at once.
+fn live(media_type: &'static str, parts: StreamSource) -> Response {
+    let mut response = stream(media_type, parts);
+    // Otherwise nginx keeps the parts until it has several kilobytes of them.
+    let name = HeaderName::from_static("x-accel-buffering");
+    response.headers_mut().insert(name, HeaderValue::from_static("no"));
+    response
+}
+
+/// Returns 200 with a file, sent in chunks, and a name to save it under.
+pub(crate) fn file(name: &str, chunks: mpsc::Receiver<Result<Bytes, StreamAborted>>) -> Response {
+    let mut response = stream("application/octet-stream", StreamSource::Chunks(chunks));
+    if let Ok(disposition) = HeaderValue::from_str(&format!("attachment; filename=\"{name}\"")) {
+        response.headers_mut().insert(CONTENT_DISPOSITION, disposition);
+    }
+    response
+}
+
+fn stream(media_type: &'static str, stream: StreamSource) -> Response {
+    let mut response = ok(media_type, Body { stream: Some(stream), ..Body::default() });
+    let headers = response.headers_mut();
+    // A stream ends when its connection closes, so the connection cannot be reused.
+    headers.insert(CONNECTION, HeaderValue::from_static("close"));
+    response
+}
