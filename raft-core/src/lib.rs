@@ -72,7 +72,7 @@
 //! The crate decides the bytes of the files, with their checksums. You decide where they are kept. After a
 //! restart, [`log::recover`] reads them, and [`Stored`](replica::Stored) is made from its result.
 //!
-//! `testing/bench/core/src/ours.rs` in the repository is a whole example: three replicas on one thread, which
+//! `testing/bench/core/src/replicas.rs` in the repository is a whole example: three replicas on one thread, which
 //! pass their messages by calls.
 //!
 //! # Reading the code

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 
 use bytes::Bytes;
 use raft_core::state_machine::{Committed, RestoreError, StateMachine};
-use raft_sim::Dice;
-use raft_sim::own::Trial;
+use raft_sim::SeededRng;
+use raft_sim::custom_machine::StateMachineTest;
 
 /// The seats of a theatre. The command `12 Ada` books seat 12 for Ada, if it is free.
 #[derive(Default)]
@@ -24,13 +24,13 @@ fn read(line: &str) -> Option<(u64, String)> {
 
 impl StateMachine for Seats {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
-        let book = |committed: &Committed<'_>| {
+        let command_log = |committed: &Committed<'_>| {
             let command = String::from_utf8_lossy(committed.command);
             let Some((seat, person)) = read(&command) else { return Bytes::from("what?") };
-            // Try `Instant::now()` in the answer, or a `HashMap` instead of the `BTreeMap`.
+            // Try `Instant::now()` in the result, or a `HashMap` instead of the `BTreeMap`.
             Bytes::from(format!("{seat} is {}'s", self.booked.entry(seat).or_insert(person)))
         };
-        batch.iter().map(book).collect()
+        batch.iter().map(command_log).collect()
     }
 
     fn query(&self, _: &Bytes) -> Bytes {
@@ -63,11 +63,14 @@ impl StateMachine for Seats {
 }
 
 fn main() -> ExitCode {
-    let draw = |dice: &mut Dice| {
-        let person = ["Ada", "Ben", "Cleo"][dice.index(3)];
-        Bytes::from(format!("{} {person}", dice.below(40)))
+    let draw = |rng: &mut SeededRng| {
+        let person = ["Ada", "Ben", "Cleo"][rng.index(3)];
+        Bytes::from(format!("{} {person}", rng.below(40)))
     };
-    match Trial::new(|| Box::new(Seats::default()), draw).with_queries(|_| Bytes::new()).check(0..200) {
+    match StateMachineTest::new(|| Box::new(Seats::default()), draw)
+        .with_queries(|_| Bytes::new())
+        .check(0..200)
+    {
         Ok(counts) => println!("{} clusters, {} commands: all agree", counts.seeds, counts.answered),
         Err(failure) => {
             println!("{failure}");

@@ -10,8 +10,8 @@ use crate::{Failure, Fault, Options, run_forcing};
 
 /// How a bug was caught.
 #[derive(Clone, Debug)]
-pub struct Caught {
-    /// The first seed that failed. The hunt began with seed 0.
+pub struct Detection {
+    /// The first seed that failed. The search starts at seed 0.
     pub seed: u64,
     /// The failed check and its message.
     pub failure: Failure,
@@ -28,13 +28,13 @@ pub fn forced_for(bug: Bug) -> &'static [Fault] {
     }
 }
 
-/// Plants a bug and runs seeds from 0 until one fails. Returns `None` if all pass. Only one hunt may run at
+/// Plants a bug and runs seeds from 0 until one fails. Returns `None` if all pass. Only one search may run at
 /// a time, because all replicas of the process share the planted bug.
 #[must_use]
-pub fn hunt(bug: Bug, seeds: u64, jobs: usize) -> Option<Caught> {
+pub fn find_failing_seed(bug: Bug, seeds: u64, jobs: usize) -> Option<Detection> {
     planted::plant(Some(bug));
     let next = AtomicU64::new(0);
-    let first = Mutex::new(None::<Caught>);
+    let first = Mutex::new(None::<Detection>);
     std::thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {
@@ -49,7 +49,7 @@ pub fn hunt(bug: Bug, seeds: u64, jobs: usize) -> Option<Caught> {
                     let Some(failure) = failure else { continue };
                     let mut first = first.lock().expect("nobody panics holding it");
                     if first.as_ref().is_none_or(|known| seed < known.seed) {
-                        *first = Some(Caught { seed, failure });
+                        *first = Some(Detection { seed, failure });
                     }
                 }
             });

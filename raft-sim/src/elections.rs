@@ -6,8 +6,8 @@
 //! paper gives only their sum, roughly 15 ms, and its shortest trials were faster than that. The curves for
 //! 150–155 ms differ most. They depend on how much the delays of messages vary, which the paper does not say.
 //!
-//! The shipped servers need a round trip for pre-votes, and store their vote before they request others. That
-//! adds some milliseconds. But followers that cannot win do not spend their votes on themselves, so most
+//! The production servers need a round trip for pre-votes, and store their vote before they request others.
+//! That adds some milliseconds. But followers that cannot win do not spend their votes on themselves, so most
 //! first elections succeed even without randomness.
 
 use std::sync::Mutex;
@@ -16,16 +16,16 @@ use std::time::Duration;
 
 use raft_core::consensus::Timing;
 
-pub use crate::plan::Crash;
-use crate::plan::Plan;
+pub use crate::plan::CrashMode;
+use crate::plan::SimulationPlan;
 use crate::world::World;
 
 /// A trial ends after this time, even without a leader.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TRIAL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A curve of the figure: how long the paper's servers had no leader, in milliseconds.
 #[derive(Clone, Copy, Debug)]
-pub struct Curve {
+pub struct DowntimeCurve {
     /// The shortest and longest election timeout, in milliseconds.
     pub timeouts: (u64, u64),
     /// The times within which a tenth of the trials had a new leader, two tenths, and so on.
@@ -38,14 +38,14 @@ pub struct Curve {
     pub longest: f64,
 }
 
-const fn curve(timeouts: (u64, u64), deciles: [f64; 9], [mean, p99, longest]: [f64; 3]) -> Curve {
-    Curve { timeouts, deciles, mean, p99, longest }
+const fn curve(timeouts: (u64, u64), deciles: [f64; 9], [mean, p99, longest]: [f64; 3]) -> DowntimeCurve {
+    DowntimeCurve { timeouts, deciles, mean, p99, longest }
 }
 
 /// The figure. The numbers are measured in the vector graphics of the same figure in Diego Ongaro's
 /// dissertation, "Consensus: Bridging Theory and Practice" (2014), section 9.4, licensed under CC BY 3.0 US.
 #[rustfmt::skip]
-pub const FIGURE: [Curve; 10] = [
+pub const FIGURE_16: [DowntimeCurve; 10] = [
     curve((150, 150), [21_270., 27_180., 31_990., 36_460., 42_610., 50_440., 57_180., 66_360., 84_930.],
         [55_360., 528_000., 528_000.]),
     curve((150, 151), [434.5, 690.1, 849.1, 1021., 1199., 1476., 1779., 2238., 3132.], [1538., 6013., 8231.]),
@@ -59,7 +59,7 @@ pub const FIGURE: [Curve; 10] = [
     curve((12, 24), [19.8, 23.0, 25.8, 27.9, 30.1, 32.9, 39.1, 44.7, 53.0], [34.7, 86.9, 151.7]),
 ];
 
-impl Curve {
+impl DowntimeCurve {
     /// How many trials the paper has.
     #[must_use]
     pub fn trials(&self) -> u64 {
@@ -79,21 +79,25 @@ impl Curve {
     }
 }
 
-/// Crashes a leader, and returns how long the cluster then has none, at most [`PATIENCE`]. `timeouts` are the
-/// shortest and longest election timeout in milliseconds.
+/// Crashes a leader, and returns how long the cluster then has none, at most [`TRIAL_TIMEOUT`]. `timeouts`
+/// are the shortest and longest election timeout in milliseconds.
 #[must_use]
-pub fn run(seed: u64, timeouts: (u64, u64), crash: Crash) -> Duration {
+pub fn run(seed: u64, timeouts: (u64, u64), crash: CrashMode) -> Duration {
     let timing = Timing {
         election_timeout_min: Duration::from_millis(timeouts.0),
         election_timeout_max: Duration::from_millis(timeouts.1),
         heartbeat_interval: Duration::from_millis(timeouts.0) / 2,
     };
-    World::for_election(seed, Plan::for_election(seed, timing, crash)).replace_leader(seed, crash, PATIENCE)
+    World::for_election(seed, SimulationPlan::for_election(seed, timing, crash)).replace_leader(
+        seed,
+        crash,
+        TRIAL_TIMEOUT,
+    )
 }
 
 /// Runs the seeds below `trials` on `jobs` threads. Returns the times in ascending order.
 #[must_use]
-pub fn run_all(trials: u64, timeouts: (u64, u64), crash: Crash, jobs: usize) -> Vec<Duration> {
+pub fn run_all(trials: u64, timeouts: (u64, u64), crash: CrashMode, jobs: usize) -> Vec<Duration> {
     let next = AtomicU64::new(0);
     let times = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
@@ -114,3 +118,12 @@ pub fn run_all(trials: u64, timeouts: (u64, u64), crash: Crash, jobs: usize) -> 
     times.sort_unstable();
     times
 }
+
+/// The former name of [`CrashMode`].
+pub use CrashMode as Crash;
+/// The former name of [`DowntimeCurve`].
+pub use DowntimeCurve as Curve;
+/// The former name of [`FIGURE_16`].
+pub use FIGURE_16 as FIGURE;
+/// The former name of [`TRIAL_TIMEOUT`].
+pub use TRIAL_TIMEOUT as PATIENCE;

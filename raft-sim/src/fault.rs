@@ -1,10 +1,10 @@
-//! Names everything that can go wrong, and counts how often it does.
+//! The faults that the simulator can inject, and how often each was injected.
 
-use crate::dice::Dice;
+use crate::rng::SeededRng;
 
 macro_rules! faults {
     ($($variant:ident = $name:literal, one in $rarity:literal, $what:literal;)*) => {
-        /// A point at which the simulator can cause harm.
+        /// A fault that the simulator can inject.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         #[repr(usize)]
         pub enum Fault {
@@ -27,7 +27,7 @@ macro_rules! faults {
                 match self { $(Fault::$variant => $what),* }
             }
 
-            /// How rarely the fault strikes by default: once in this many opportunities.
+            /// How rarely the fault fires by default: once in this many opportunities.
             fn rarity(self) -> u64 {
                 match self { $(Fault::$variant => $rarity),* }
             }
@@ -58,12 +58,12 @@ faults! {
     StrangersCall = "net.strangers-call", one in 60, "a documented RPC is called with a term out of reach";
     SlowDisk = "disk.slow", one in 25, "a flush takes up to 100 ms";
     HungDisk = "disk.hung", one in 400, "a flush takes up to 3 s";
-    FlushFails = "disk.flush-fails", one in 300, "a flush fails, and what it was to write is there in part";
-    FullDisk = "disk.full", one in 30, "there is no room for the next segment for up to 3 s";
-    AllLost = "disk.all-lost", one in 3, "power fails: nothing that was not flushed is there";
-    AllKept = "disk.all-kept", one in 3, "power fails: all that was written is there, flushed or not";
+    FlushFails = "disk.flush-fails", one in 300, "a flush fails, and its data is partly written";
+    FullDisk = "disk.full", one in 30, "there is no space for the next segment for up to 3 s";
+    AllLost = "disk.all-lost", one in 3, "power fails: all unflushed data is lost";
+    AllKept = "disk.all-kept", one in 3, "power fails: all unflushed data survives";
     SubsetLost = "disk.subset-lost", one in 4, "power fails: some unflushed writes are lost, in any order";
-    TornSector = "disk.torn", one in 2, "power fails: of an unflushed write some sectors are lost";
+    TornSector = "disk.torn", one in 2, "power fails: an unflushed write loses some sectors";
     MidBatch = "disk.mid-batch", one in 2, "a crash comes in the middle of a batch";
     PrepareTorn = "disk.prepare-torn", one in 2, "a crash leaves a new segment short, or without a header";
     ReplaceLost = "disk.replace-lost", one in 2, "a crash comes before a file was replaced";
@@ -71,12 +71,12 @@ faults! {
     RotSector = "disk.rot-sector", one in 8, "a sector of flushed data is zeroed while a server is down";
     RotIdentity = "disk.rot-identity", one in 10, "a bit of the identity file flips while a server is down";
     SegmentGone = "disk.segment-gone", one in 10, "a segment in use is removed while a server is down";
-    SegmentCut = "disk.segment-cut", one in 10, "a segment in use is made shorter while a server is down";
+    SegmentCut = "disk.segment-cut", one in 10, "a segment in use is truncated while a server is down";
     DriftFast = "clock.fast", one in 3, "a clock runs up to 20 % fast";
     DriftSlow = "clock.slow", one in 3, "a clock runs up to 20 % slow";
     Jump = "clock.jump", one in 30, "a clock jumps ahead by up to 2 s";
-    EarlyTick = "clock.early-tick", one in 20, "the clock calls before its time";
-    LateTick = "clock.late-tick", one in 40, "the clock calls up to 50 ms late";
+    EarlyTick = "clock.early-tick", one in 20, "a timer fires early";
+    LateTick = "clock.late-tick", one in 40, "a timer fires up to 50 ms late";
     Crash = "node.crash", one in 60, "a process is killed";
     CrashLeader = "node.crash-leader", one in 60, "the leader's process is killed";
     CrashAll = "node.crash-all", one in 240, "all processes are killed at once";
@@ -96,14 +96,14 @@ faults! {
     Wipe = "node.wipe", one in 8, "a server that is down loses its disk";
     ShortDeadline = "client.short-deadline", one in 10, "a client waits only some milliseconds";
     TwiceAtOnce = "client.twice-at-once", one in 10, "a client sends one command by two servers at once";
-    AgainAfterAnswer = "client.again-after-answer", one in 10, "a client repeats a command that was answered";
+    AgainAfterAnswer = "client.again-after-answer", one in 10, "a client retries a command that succeeded";
     KeyReused = "client.key-reused", one in 20, "a client uses one key for two commands";
-    GivesUp = "client.gives-up", one in 20, "a client does not repeat what failed";
-    AnswerLost = "client.answer-lost", one in 30, "an answer is lost on its way to the client";
+    GivesUp = "client.gives-up", one in 20, "a client does not retry a failed request";
+    AnswerLost = "client.answer-lost", one in 30, "a response is lost on its way to the client";
     Burst = "client.burst", one in 20, "all clients ask at once";
     LargeValue = "client.large-value", one in 30, "a value fills more than a segment";
     StateBit = "memory.state-bit", one in 30, "a bit of a value turns over in a server's store";
-    EntryBit = "memory.entry-bit", one in 20, "a bit of an entry turns over on its way into a server's log";
+    EntryBit = "memory.entry-bit", one in 20, "a bit of an entry flips on its way into a server's log";
     Transfer = "operator.transfer", one in 60, "an operator asks for another leader, or one of his choice";
     AddMember = "operator.add", one in 12, "an operator adds a fresh server, or one that was removed";
     RemoveMember = "operator.remove", one in 16, "an operator removes a member, perhaps the leader";
@@ -113,9 +113,9 @@ faults! {
     RemoveCutOff = "operator.remove-cut-off", one in 20, "an operator removes a member that is cut off";
     StrandLeader = "net.strand-leader", one in 60, "a leader is cut off with all clients asking it";
     RotSnapshot = "disk.rot-snapshot", one in 6, "a bit of a snapshot's file flips while a server is down";
-    SnapshotCut = "disk.snapshot-cut", one in 10, "a snapshot's file is made shorter while a server is down";
+    SnapshotCut = "disk.snapshot-cut", one in 10, "a snapshot's file is truncated while a server is down";
     SnapshotGone = "disk.snapshot-gone", one in 10, "a snapshot's file is removed while a server is down";
-    GoneBack = "disk.gone-back", one in 2, "a server that is down gets an earlier copy of its disk";
+    GoneBack = "disk.gone-back", one in 2, "a stopped server's disk is rolled back";
     SlowObject = "object.slow", one in 4, "an object of a process takes up to 200 ms for each batch";
     HungObject = "object.hung", one in 30, "an object of a process stands still for up to 3 s";
     HungEverywhere = "object.hung-everywhere", one in 90, "an object stands still in all processes";
@@ -129,25 +129,25 @@ impl Fault {
     }
 }
 
-/// How often each fault struck.
-pub type Tally = Vec<u64>;
+/// How often each fault fired.
+pub type FaultCounts = Vec<u64>;
 
-/// Which faults a seed has switched on, and how strong they are. This is swarm testing: a random subset for
+/// Decides which faults a seed enables, and how often they fire. This is swarm testing: a random subset for
 /// each seed, so that rare combinations occur.
 #[derive(Debug)]
-pub struct Faults {
+pub struct FaultInjector {
     one_in: Vec<u64>,
-    dice: Vec<Dice>,
-    fired: Tally,
+    rng: Vec<SeededRng>,
+    fired: FaultCounts,
     healed: bool,
 }
 
-impl Faults {
-    /// Draws the subset of a seed. The faults in `without` never strike. Leaving them out does not change
-    /// the others.
+impl FaultInjector {
+    /// Draws the subset of a seed. The faults in `without` never fire. Leaving them out does not change the
+    /// others.
     #[must_use]
-    pub fn draw(seed: u64, without: &[Fault]) -> Faults {
-        let mut swarm = Dice::stream(seed, "swarm");
+    pub fn draw(seed: u64, without: &[Fault]) -> FaultInjector {
+        let mut swarm = SeededRng::stream(seed, "swarm");
         let share = [8, 25, 50, 75][swarm.index(4)];
         let mut one_in = Vec::with_capacity(Fault::ALL.len());
         for &fault in Fault::ALL {
@@ -162,46 +162,46 @@ impl Faults {
             };
             one_in.push(if is_on && !without.contains(&fault) { rarity.max(2) } else { 0 });
         }
-        let dice = Fault::ALL.iter().map(|fault| Dice::stream(seed, fault.name())).collect();
-        Faults { one_in, dice, fired: vec![0; Fault::ALL.len()], healed: false }
+        let rng = Fault::ALL.iter().map(|fault| SeededRng::stream(seed, fault.name())).collect();
+        FaultInjector { one_in, rng, fired: vec![0; Fault::ALL.len()], healed: false }
     }
 
-    /// Switches a fault on, at the greatest strength that a seed can draw.
+    /// Enables a fault, at the highest rate that a seed can draw.
     pub(crate) fn force(&mut self, fault: Fault) {
         self.one_in[fault as usize] = fault.rarity().div_ceil(4).max(2);
     }
 
-    /// Whether the fault can strike at all.
+    /// Whether the fault can fire at all.
     pub fn may_strike(&self, fault: Fault) -> bool {
         !self.healed && self.one_in[fault as usize] > 0
     }
 
-    /// Whether the fault strikes now. If so, it is counted.
+    /// Whether the fault fires now. If so, it is counted.
     pub fn strikes(&mut self, fault: Fault) -> bool {
         let at = fault as usize;
-        let strikes = !self.healed && self.dice[at].one_in(self.one_in[at]);
+        let strikes = !self.healed && self.rng[at].one_in(self.one_in[at]);
         self.fired[at] += u64::from(strikes);
         strikes
     }
 
-    /// Counts a fault that strikes by its caller's decision.
+    /// Counts a fault that the caller has decided to inject.
     pub(crate) fn count(&mut self, fault: Fault) {
         self.fired[fault as usize] += 1;
     }
 
-    /// The fault's own random numbers, which decide how hard and where it strikes.
-    pub fn dice(&mut self, fault: Fault) -> &mut Dice {
-        &mut self.dice[fault as usize]
+    /// The fault's own random number generator, which decides its severity and target.
+    pub fn dice(&mut self, fault: Fault) -> &mut SeededRng {
+        &mut self.rng[fault as usize]
     }
 
-    /// Stops all faults for good.
+    /// Stops all faults permanently.
     pub fn heal(&mut self) {
         self.healed = true;
     }
 
-    /// How often each fault struck.
+    /// How often each fault fired.
     #[must_use]
-    pub fn fired(&self) -> &Tally {
+    pub fn fired(&self) -> &FaultCounts {
         &self.fired
     }
 }

@@ -1,23 +1,23 @@
-//! Simulates a whole cluster in one thread, from one seed. The cluster runs the shipped code: the replica
-//! with its log format, recovery, store and sessions.
+//! A deterministic simulator: it runs a whole cluster in one thread, from one seed. The cluster runs the
+//! production code: the replica with its log format, recovery, store and sessions.
 //!
-//! A seed switches on a random subset of the named [`Fault`]s, each at a random strength:
+//! A seed enables a random subset of the named [`Fault`]s, each at a random rate:
 //!
-//! - Messages are lost, delayed, repeated and reordered, and the network splits.
-//! - Disks are slow, hang, fail, tear writes, lose unflushed data, and go back in time.
-//! - Clocks drift and jump. Processes and machines die, sometimes all at once.
-//! - Servers run different releases, and change them. Clients repeat their requests.
-//! - Objects beside the store are slow, hang, and are added later.
+//! - Messages are lost, delayed, duplicated and reordered, and the network is partitioned.
+//! - Disks are slow, hang, fail, tear writes, lose unflushed data, and are rolled back.
+//! - Clocks drift and jump. Processes crash and hosts lose power, sometimes all at once.
+//! - Servers run different releases, and are upgraded and downgraded. Clients retry their requests.
+//! - Objects (additional state machines) are slow, hang, and are added later.
 //!
 //! In some seeds, further clients use etcd's API.
 //!
-//! After every step, `checks` verifies what must always hold. At the end, all faults stop, and the cluster
-//! must work again. Then `history` and [`linearizable`] check the answers that clients received.
+//! After every step, `checks` verifies the invariants. At the end, all faults stop, and the cluster must
+//! recover. Then `history` and [`linearizable`] check the responses that clients received.
 //!
-//! The same seed gives the same run, to the byte, on every machine and in every build. [`Counts::trace`]
+//! The same seed gives the same run, byte for byte, on every host and in every build. [`RunStats::trace`]
 //! proves it.
 //!
-//! [`own`] runs a state machine of the user on such a cluster. [`playground`] shows runs in a browser.
+//! [`custom_machine`] runs a custom state machine on such a cluster. [`playground`] shows runs in a browser.
 //!
 //! Some seeds then run a second cluster, whose disks are rolled back and wiped without restriction. It may
 //! lose writes, but must not serve two histories.
@@ -26,38 +26,57 @@
 #[cfg(feature = "planted-bugs")]
 pub mod bugs;
 mod checks;
-mod dice;
+pub mod custom_machine;
 mod disk;
 pub mod elections;
 mod etcd;
 mod fault;
-mod film;
 mod history;
-mod leases;
+mod keys_and_values;
+mod lease_check;
 pub mod linearizable;
-mod machine;
+mod log_replay;
 pub mod minimise;
-mod model;
 mod objects;
-pub mod own;
-mod past;
 mod plan;
 pub mod playground;
-pub mod recorded;
-mod report;
-mod tested;
+pub mod recorded_history;
+mod recorded_store;
+mod rng;
+mod stats;
+mod store_model;
+mod timeline;
 mod trace;
-mod values;
-mod watching;
+mod under_test;
+mod watch_check;
 mod world;
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-pub use dice::Dice;
-pub use fault::{Fault, Faults, Tally};
-pub use plan::{Plan, Releases};
-pub use report::Counts;
+pub use fault::{Fault, FaultCounts, FaultInjector};
+pub use plan::{ReleaseMix, SimulationPlan};
+pub use rng::SeededRng;
+pub use stats::RunStats;
+
+/// The former name of [`custom_machine`].
+pub use self::custom_machine as own;
+/// The former name of [`recorded_history`].
+pub use self::recorded_history as recorded;
+/// The former name of [`FaultCounts`].
+pub use FaultCounts as Tally;
+/// The former name of [`FaultInjector`].
+pub use FaultInjector as Faults;
+/// The former name of [`ReleaseMix`].
+pub use ReleaseMix as Releases;
+/// The former name of [`RunResult`].
+pub use RunResult as Run;
+/// The former name of [`RunStats`].
+pub use RunStats as Counts;
+/// The former name of [`SeededRng`].
+pub use SeededRng as Dice;
+/// The former name of [`SimulationPlan`].
+pub use SimulationPlan as Plan;
 
 use world::World;
 
@@ -68,7 +87,7 @@ pub struct Options {
     pub without: Vec<Fault>,
     /// The number of operations that clients request. `None` for the number that the seed draws.
     pub operations: Option<u64>,
-    /// Whether to describe the run, line by line.
+    /// Whether to collect a line-by-line event log of the run.
     pub wants_story: bool,
 }
 
@@ -83,50 +102,50 @@ pub struct Failure {
 
 /// The result of running a seed.
 #[derive(Debug)]
-pub struct Run {
+pub struct RunResult {
     /// The seed.
     pub seed: u64,
-    /// The numbers of the run.
-    pub counts: Counts,
+    /// The statistics of the run.
+    pub counts: RunStats,
     /// The failed check, if any.
     pub failure: Option<Failure>,
-    /// The description, if it was requested.
+    /// The event log, if it was requested.
     pub story: Vec<String>,
 }
 
 /// Runs a seed.
 #[must_use]
-pub fn run(seed: u64, options: &Options) -> Run {
+pub fn run(seed: u64, options: &Options) -> RunResult {
     run_forcing(seed, options, &[])
 }
 
-/// Runs a seed with these faults at full strength, whether or not the seed draws them.
+/// Runs a seed with these faults at their highest rate, whether or not the seed enables them.
 #[must_use]
-pub fn run_forcing(seed: u64, options: &Options, forced: &[Fault]) -> Run {
+pub fn run_forcing(seed: u64, options: &Options, forced: &[Fault]) -> RunResult {
     let mut first = run_world(seed, World::of_seed(seed, options).forcing(forced), World::run);
     if first.failure.is_none()
         && let Some(world) = World::for_disaster(seed, options, forced)
     {
         let second = run_world(seed, world, World::run_disaster);
-        first.counts.add(&Counts { seeds: 0, ..second.counts });
+        first.counts.add(&RunStats { seeds: 0, ..second.counts });
         first.story.extend(second.story);
         first.failure = second.failure;
     }
     first
 }
 
-fn run_world(seed: u64, mut world: World, run: fn(&mut World)) -> Run {
+fn run_world(seed: u64, mut world: World, run: fn(&mut World)) -> RunResult {
     let result = catch_unwind(AssertUnwindSafe(|| run(&mut world)));
     let failure = result.err().map(|panic| Failure::from_panic(panic.as_ref()));
-    Run { seed, counts: world.counts(), failure, story: world.take_story() }
+    RunResult { seed, counts: world.counts(), failure, story: world.take_story() }
 }
 
 impl Failure {
     fn from_panic(panic: &(dyn Any + Send)) -> Failure {
-        Failure::from_words(&words_of(panic))
+        Failure::from_message(&panic_message(panic))
     }
 
-    fn from_words(text: &str) -> Failure {
+    fn from_message(text: &str) -> Failure {
         // `assert_eq!` puts this text before the message.
         let words = text.strip_prefix("assertion `left == right` failed: ").unwrap_or(text).to_owned();
         let check = words.split_once(':').map(|(check, _)| check).filter(|check| {
@@ -138,7 +157,7 @@ impl Failure {
 }
 
 /// Returns the message of a panic.
-pub(crate) fn words_of(panic: &(dyn Any + Send)) -> String {
+pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().cloned();
     let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
     text.unwrap_or_else(|| "a panic without words".to_owned())

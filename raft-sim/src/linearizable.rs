@@ -1,10 +1,10 @@
 //! Checks linearizability (Herlihy and Wing): is there an order in which a single register could have
-//! carried out the operations, each at some moment between its request and its answer? The search goes
+//! executed the operations, each at some moment between its request and its response? The search goes
 //! depth-first through the operations that may come next, and remembers the states that it has visited (Wing
-//! and Gong; Lowe). It does not know how the answers came about. The log only suggests which operation to
+//! and Gong; Lowe). It does not know how the responses came about. The log only suggests which operation to
 //! try first.
 //!
-//! An operation without an answer may take effect at any later time, or never. Each such operation could
+//! An operation without a response may take effect at any later time, or never. Each such operation could
 //! double the number of states. This is avoided because no two writes have the same value:
 //!
 //! - If a client read the value of an unanswered write, the write took effect before that read was answered.
@@ -20,25 +20,25 @@ use std::collections::{HashMap, HashSet};
 /// The effect of an operation on the register of one key. Values are numbers, and no two writes have the
 /// same one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Action {
+pub enum RegisterOp {
     /// Sets the value.
     Write(u64),
-    /// Removes the value. The answer says whether there was one; `None` without an answer.
+    /// Removes the value. The response says whether there was one; `None` without a response.
     Delete(Option<bool>),
     /// Reads the value; `None` if there is none.
     Read(Option<u64>),
-    /// Reads the value and sets another one, at one moment. The operation must have an answer.
+    /// Reads the value and sets another one, at one moment. The operation must have a response.
     Exchange(Option<u64>, u64),
 }
 
 /// An operation as its client saw it.
 #[derive(Clone, Debug)]
-pub struct Call {
+pub struct RegisterCall {
     /// The effect of the operation.
-    pub action: Action,
-    /// When the client sent the request, as a position in the order of all requests and answers.
+    pub action: RegisterOp,
+    /// When the client sent the request, as a position in the order of all requests and responses.
     pub asked: u64,
-    /// When the client received the answer. Without an answer, the operation may have taken effect at any
+    /// When the client received the response. Without a response, the operation may have taken effect at any
     /// later time, or never.
     pub answered: Option<u64>,
     /// The operation's likely position in the order. The search tries lower positions first.
@@ -47,22 +47,22 @@ pub struct Call {
 
 /// The search gives up after this many states. If an order exists, it needs a few states for each operation.
 /// Otherwise it visits all states that can be reached before the point where no operation fits.
-const MOST_STATES: usize = 1 << 20;
+const MAX_STATES: usize = 1 << 20;
 
 /// The result of a search.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Search {
+pub enum SearchResult {
     /// An order exists.
     Found,
     /// No order exists.
-    None(Stuck),
+    None(PartialLinearization),
     /// The search gave up.
-    Undecided(Stuck),
+    Undecided(PartialLinearization),
 }
 
 /// The longest partial order that the search has found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Stuck {
+pub struct PartialLinearization {
     /// The number of operations in it.
     pub placed: usize,
     /// The value of the register after them.
@@ -75,20 +75,21 @@ pub struct Stuck {
 
 /// The state of a partial order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-struct State {
+struct SearchState {
     value: Option<u64>,
-    /// All operations in `Register::due` before this position have taken effect, except those in `left`.
+    /// All operations in `RegisterSearch::due` before this position have taken effect, except those in
+    /// `left`.
     next: usize,
     /// Earlier operations that have not taken effect yet.
     left: Vec<usize>,
-    /// How many of `Register::deletions` have taken effect.
+    /// How many of `RegisterSearch::deletions` have taken effect.
     deletions: usize,
-    /// How many of `Register::writes` have taken effect.
+    /// How many of `RegisterSearch::writes` have taken effect.
     writes: usize,
 }
 
-struct Register<'a> {
-    calls: &'a [Call],
+struct RegisterSearch<'a> {
+    calls: &'a [RegisterCall],
     /// The operations that must have taken effect, in the order of their requests, each with its deadline.
     due: Vec<(usize, u64)>,
     /// Unanswered deletions, in the order of their requests.
@@ -99,13 +100,13 @@ struct Register<'a> {
     readers: HashMap<u64, Vec<usize>>,
 }
 
-/// Searches for an order that explains the answers of all operations.
+/// Searches for an order that explains the responses of all operations.
 #[must_use]
-pub fn search(calls: &[Call]) -> Search {
-    let register = Register::new(calls);
+pub fn search(calls: &[RegisterCall]) -> SearchResult {
+    let register = RegisterSearch::new(calls);
     let mut been = HashSet::new();
-    let mut stuck = Stuck::default();
-    let mut course = vec![vec![State::default()].into_iter()];
+    let mut stuck = PartialLinearization::default();
+    let mut course = vec![vec![SearchState::default()].into_iter()];
     while let Some(branches) = course.last_mut() {
         let Some(state) = branches.next() else {
             course.pop();
@@ -113,22 +114,22 @@ pub fn search(calls: &[Call]) -> Search {
         };
         let state = register.settled(state);
         if state.placed() == register.due.len() {
-            return Search::Found;
+            return SearchResult::Found;
         }
         if been.is_empty() || state.placed() > stuck.placed {
             stuck = register.stuck(&state);
         }
-        if been.len() >= MOST_STATES {
-            return Search::Undecided(stuck);
+        if been.len() >= MAX_STATES {
+            return SearchResult::Undecided(stuck);
         }
         if been.insert(state.clone()) {
             course.push(register.after(&state).into_iter());
         }
     }
-    Search::None(stuck)
+    SearchResult::None(stuck)
 }
 
-impl State {
+impl SearchState {
     fn placed(&self) -> usize {
         self.next - self.left.len()
     }
@@ -150,11 +151,11 @@ impl State {
     }
 }
 
-impl<'a> Register<'a> {
-    fn new(calls: &'a [Call]) -> Register<'a> {
+impl<'a> RegisterSearch<'a> {
+    fn new(calls: &'a [RegisterCall]) -> RegisterSearch<'a> {
         let mut read_by = HashMap::new();
         for call in calls {
-            if let (Action::Read(Some(value)) | Action::Exchange(Some(value), _), Some(answered)) =
+            if let (RegisterOp::Read(Some(value)) | RegisterOp::Exchange(Some(value), _), Some(answered)) =
                 (call.action, call.answered)
             {
                 let first = read_by.entry(value).or_insert(answered);
@@ -167,42 +168,43 @@ impl<'a> Register<'a> {
         let deletions = Vec::new();
         let writes = Vec::new();
         let readers = HashMap::new();
-        let mut register = Register { calls, due, deletions, writes, readers };
+        let mut register = RegisterSearch { calls, due, deletions, writes, readers };
         for at in order {
             let call = &calls[at];
             let by = match call.action {
-                Action::Write(value) | Action::Exchange(_, value) => {
+                RegisterOp::Write(value) | RegisterOp::Exchange(_, value) => {
                     call.answered.into_iter().chain(read_by.get(&value).copied()).min()
                 }
-                Action::Delete(_) | Action::Read(_) => call.answered,
+                RegisterOp::Delete(_) | RegisterOp::Read(_) => call.answered,
             };
-            if let (Some(_), Action::Read(Some(value)) | Action::Exchange(Some(value), _)) = (by, call.action)
+            if let (Some(_), RegisterOp::Read(Some(value)) | RegisterOp::Exchange(Some(value), _)) =
+                (by, call.action)
             {
                 register.readers.entry(value).or_default().push(register.due.len());
             }
             match (by, call.action) {
                 (Some(by), _) => register.due.push((at, by.max(call.asked.saturating_add(1)))),
-                (None, Action::Write(_)) => register.writes.push(at),
-                (None, Action::Delete(_)) => register.deletions.push(at),
-                (None, Action::Read(_) | Action::Exchange(..)) => {}
+                (None, RegisterOp::Write(_)) => register.writes.push(at),
+                (None, RegisterOp::Delete(_)) => register.deletions.push(at),
+                (None, RegisterOp::Read(_) | RegisterOp::Exchange(..)) => {}
             }
         }
         register
     }
 
-    fn stuck(&self, state: &State) -> Stuck {
+    fn stuck(&self, state: &SearchState) -> PartialLinearization {
         let next = self.candidates(state).into_iter().map(|at| self.due[at].0).collect();
         let unread = self.unread(state).map(|at| self.due[at].0).collect();
-        Stuck { placed: state.placed(), value: state.value, next, unread }
+        PartialLinearization { placed: state.placed(), value: state.value, next, unread }
     }
 
-    fn action(&self, at: usize) -> Action {
+    fn action(&self, at: usize) -> RegisterOp {
         self.calls[self.due[at].0].action
     }
 
     /// Returns the operations that may come next, and the earliest deadline among the remaining ones. An
     /// operation may come next if it was requested before that deadline.
-    fn window(&self, state: &State) -> (Vec<usize>, u64) {
+    fn window(&self, state: &SearchState) -> (Vec<usize>, u64) {
         let mut open = Vec::new();
         let mut over = u64::MAX;
         for at in state.left.iter().copied().chain(state.next..self.due.len()) {
@@ -217,29 +219,29 @@ impl<'a> Register<'a> {
         (open, over)
     }
 
-    fn candidates(&self, state: &State) -> Vec<usize> {
+    fn candidates(&self, state: &SearchState) -> Vec<usize> {
         self.window(state).0
     }
 
     /// Returns the operations that still have to read or exchange the current value.
-    fn waiting(&self, state: &State) -> impl Iterator<Item = usize> {
+    fn waiting(&self, state: &SearchState) -> impl Iterator<Item = usize> {
         let readers = state.value.and_then(|value| self.readers.get(&value));
         readers.into_iter().flatten().copied().filter(|at| !state.is_done(*at))
     }
 
     /// Returns the operations that still have to read the current value.
-    fn unread(&self, state: &State) -> impl Iterator<Item = usize> {
-        self.waiting(state).filter(|at| matches!(self.action(*at), Action::Read(_)))
+    fn unread(&self, state: &SearchState) -> impl Iterator<Item = usize> {
+        self.waiting(state).filter(|at| matches!(self.action(*at), RegisterOp::Read(_)))
     }
 
     /// Places the operations that fit the current value without changing it. Placing them first never rules
     /// out an order.
-    fn settled(&self, mut state: State) -> State {
+    fn settled(&self, mut state: SearchState) -> SearchState {
         loop {
             let is_neutral = |at: &usize| match self.action(*at) {
-                Action::Read(found) => found == state.value,
-                Action::Delete(existed) => state.value.is_none() && existed == Some(false),
-                Action::Write(_) | Action::Exchange(..) => false,
+                RegisterOp::Read(found) => found == state.value,
+                RegisterOp::Delete(existed) => state.value.is_none() && existed == Some(false),
+                RegisterOp::Write(_) | RegisterOp::Exchange(..) => false,
             };
             let neutral: Vec<usize> = self.candidates(&state).into_iter().filter(is_neutral).collect();
             if neutral.is_empty() {
@@ -250,7 +252,7 @@ impl<'a> Register<'a> {
     }
 
     /// Returns the possible next states, the suggested one first.
-    fn after(&self, state: &State) -> Vec<State> {
+    fn after(&self, state: &SearchState) -> Vec<SearchState> {
         // After `settled`, every operation that could come next would change the value.
         if self.unread(state).next().is_some() {
             return Vec::new();
@@ -268,12 +270,12 @@ impl<'a> Register<'a> {
             let mut next = state.clone();
             next.take(at);
             match (self.action(at), state.value) {
-                (Action::Write(value), _) => next.value = Some(value),
-                (Action::Exchange(found, value), now) if found == now => next.value = Some(value),
-                (Action::Delete(Some(true) | None), Some(_)) | (Action::Delete(None), None) => {
+                (RegisterOp::Write(value), _) => next.value = Some(value),
+                (RegisterOp::Exchange(found, value), now) if found == now => next.value = Some(value),
+                (RegisterOp::Delete(Some(true) | None), Some(_)) | (RegisterOp::Delete(None), None) => {
                     next.value = None;
                 }
-                (Action::Delete(Some(true)), None) if unheard(&self.writes, state.writes).is_some() => {
+                (RegisterOp::Delete(Some(true)), None) if unheard(&self.writes, state.writes).is_some() => {
                     next.writes += 1;
                 }
                 _ => continue,
@@ -281,7 +283,7 @@ impl<'a> Register<'a> {
             branches.push((suggested, next));
         }
         let finds_nothing = |at: &usize| {
-            use Action::{Delete, Exchange, Read};
+            use RegisterOp::{Delete, Exchange, Read};
             matches!(self.action(*at), Read(None) | Delete(Some(false)) | Exchange(None, _))
         };
         if state.value.is_some()
@@ -289,34 +291,44 @@ impl<'a> Register<'a> {
             && let Some(call) = unheard(&self.deletions, state.deletions)
         {
             let deletions = state.deletions + 1;
-            branches.push((self.calls[call].suggested, State { value: None, deletions, ..state.clone() }));
+            branches
+                .push((self.calls[call].suggested, SearchState { value: None, deletions, ..state.clone() }));
         }
         branches.sort_by_key(|(suggested, _)| *suggested);
         branches.into_iter().map(|(_, state)| state).collect()
     }
 }
 
+/// The former name of [`PartialLinearization`].
+pub use PartialLinearization as Stuck;
+/// The former name of [`RegisterCall`].
+pub use RegisterCall as Call;
+/// The former name of [`RegisterOp`].
+pub use RegisterOp as Action;
+/// The former name of [`SearchResult`].
+pub use SearchResult as Search;
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Dice;
+    use crate::SeededRng;
 
-    fn call(action: Action, asked: u64, answered: u64) -> Call {
-        Call { action, asked, answered: Some(answered), suggested: 0 }
+    fn call(action: RegisterOp, asked: u64, answered: u64) -> RegisterCall {
+        RegisterCall { action, asked, answered: Some(answered), suggested: 0 }
     }
 
-    fn lost(action: Action, asked: u64) -> Call {
-        Call { action, asked, answered: None, suggested: 0 }
+    fn lost(action: RegisterOp, asked: u64) -> RegisterCall {
+        RegisterCall { action, asked, answered: None, suggested: 0 }
     }
 
     #[test]
     fn what_a_register_can_do() {
-        use Action::{Delete, Exchange, Read, Write};
+        use RegisterOp::{Delete, Exchange, Read, Write};
         let w = |value, asked, answered| call(Write(value), asked, answered);
         let r = |found, asked, answered| call(Read(found), asked, answered);
         let d = |existed, asked, answered| call(Delete(Some(existed)), asked, answered);
         let x = |found, value, asked, answered| call(Exchange(found, value), asked, answered);
-        let fine: &[&[Call]] = &[
+        let fine: &[&[RegisterCall]] = &[
             &[],
             &[r(None, 1, 2), w(1, 3, 4), r(Some(1), 5, 6)],
             &[w(1, 1, 10), r(None, 2, 3), r(Some(1), 4, 5)],
@@ -331,9 +343,9 @@ mod tests {
             &[lost(Write(1), 1), x(Some(1), 2, 2, 3), lost(Delete(None), 4), x(None, 3, 5, 6)],
         ];
         for calls in fine {
-            assert_eq!(search(calls), Search::Found, "{calls:?}");
+            assert_eq!(search(calls), SearchResult::Found, "{calls:?}");
         }
-        let wrong: &[&[Call]] = &[
+        let wrong: &[&[RegisterCall]] = &[
             &[r(Some(1), 1, 2)],
             &[w(1, 1, 2), r(None, 3, 4)],
             &[w(1, 1, 2), w(2, 3, 4), r(Some(1), 5, 6)],
@@ -350,23 +362,25 @@ mod tests {
             &[w(1, 1, 2), lost(Delete(None), 3), r(None, 4, 5), w(2, 6, 7), r(None, 8, 9)],
         ];
         for calls in wrong {
-            assert!(matches!(search(calls), Search::None(_)), "{calls:?}");
+            assert!(matches!(search(calls), SearchResult::None(_)), "{calls:?}");
         }
     }
 
     /// Tries every order.
-    fn by_trying_all(calls: &[Call], value: Option<u64>) -> bool {
+    fn by_trying_all(calls: &[RegisterCall], value: Option<u64>) -> bool {
         let over = calls.iter().filter_map(|call| call.answered).min().unwrap_or(u64::MAX);
         if over == u64::MAX {
             return true;
         }
         (0..calls.len()).filter(|&at| calls[at].asked < over).any(|at| {
             let after = match calls[at].action {
-                Action::Write(written) => Some(written),
-                Action::Read(found) if found == value => value,
-                Action::Delete(existed) if existed.is_none_or(|existed| existed == value.is_some()) => None,
-                Action::Exchange(found, written) if found == value => Some(written),
-                Action::Delete(_) | Action::Read(_) | Action::Exchange(..) => return false,
+                RegisterOp::Write(written) => Some(written),
+                RegisterOp::Read(found) if found == value => value,
+                RegisterOp::Delete(existed) if existed.is_none_or(|existed| existed == value.is_some()) => {
+                    None
+                }
+                RegisterOp::Exchange(found, written) if found == value => Some(written),
+                RegisterOp::Delete(_) | RegisterOp::Read(_) | RegisterOp::Exchange(..) => return false,
             };
             let mut left = calls.to_vec();
             left.remove(at);
@@ -375,52 +389,52 @@ mod tests {
     }
 
     /// Draws a history of a few overlapping operations. About half of these histories are possible.
-    fn any_history(dice: &mut Dice) -> Vec<Call> {
-        let count = 2 + dice.below(6);
+    fn any_history(rng: &mut SeededRng) -> Vec<RegisterCall> {
+        let count = 2 + rng.below(6);
         let mut value = None;
         let mut written = Vec::new();
         let mut calls = Vec::new();
         for number in 1..=count {
-            let guess = match dice.below(3) {
+            let guess = match rng.below(3) {
                 0 => None,
-                1 if !written.is_empty() => Some(written[dice.below(written.len() as u64) as usize]),
+                1 if !written.is_empty() => Some(written[rng.below(written.len() as u64) as usize]),
                 _ => value,
             };
-            let mut action = match dice.below(6) {
-                0 | 1 => Action::Write(number),
-                5 => Action::Exchange(guess, number),
-                2 => Action::Delete(Some(guess.is_some())),
-                _ => Action::Read(guess),
+            let mut action = match rng.below(6) {
+                0 | 1 => RegisterOp::Write(number),
+                5 => RegisterOp::Exchange(guess, number),
+                2 => RegisterOp::Delete(Some(guess.is_some())),
+                _ => RegisterOp::Read(guess),
             };
             match action {
-                Action::Write(written_now) | Action::Exchange(_, written_now) => {
+                RegisterOp::Write(written_now) | RegisterOp::Exchange(_, written_now) => {
                     value = Some(written_now);
                     written.push(written_now);
                 }
-                Action::Delete(_) => value = None,
-                Action::Read(_) => {}
+                RegisterOp::Delete(_) => value = None,
+                RegisterOp::Read(_) => {}
             }
-            let asked = (number * 4).saturating_sub(dice.below(7));
-            let mut answered = Some(number * 4 + 1 + dice.below(7));
-            if dice.below(3) == 0 && !matches!(action, Action::Read(_) | Action::Exchange(..)) {
+            let asked = (number * 4).saturating_sub(rng.below(7));
+            let mut answered = Some(number * 4 + 1 + rng.below(7));
+            if rng.below(3) == 0 && !matches!(action, RegisterOp::Read(_) | RegisterOp::Exchange(..)) {
                 answered = None;
-                if let Action::Delete(existed) = &mut action {
+                if let RegisterOp::Delete(existed) = &mut action {
                     *existed = None;
                 }
             }
-            calls.push(Call { action, asked, answered, suggested: dice.below(3) });
+            calls.push(RegisterCall { action, asked, answered, suggested: rng.below(3) });
         }
         calls
     }
 
     #[test]
     fn finds_what_trying_all_finds() {
-        let mut dice = Dice::new(7);
+        let mut rng = SeededRng::new(7);
         let mut counts = [0, 0];
         for _ in 0..30_000 {
-            let calls = any_history(&mut dice);
+            let calls = any_history(&mut rng);
             let expected = by_trying_all(&calls, None);
-            assert_eq!(search(&calls) == Search::Found, expected, "{calls:?}");
+            assert_eq!(search(&calls) == SearchResult::Found, expected, "{calls:?}");
             counts[usize::from(expected)] += 1;
         }
         assert!(counts.iter().all(|count| *count > 3_000), "some are right and some wrong: {counts:?}");
@@ -428,19 +442,19 @@ mod tests {
 
     /// Creates a sequence of writes, each followed by a read. Every tenth write is overlapped by an
     /// unanswered write and an unanswered deletion, half of which take effect.
-    fn long_history() -> Vec<Call> {
+    fn long_history() -> Vec<RegisterCall> {
         let mut calls = Vec::new();
         for n in 0..3_000 {
             let at = n * 10;
-            calls.push(call(Action::Write(n), at + 1, at + 4));
+            calls.push(call(RegisterOp::Write(n), at + 1, at + 4));
             if n % 10 == 3 {
-                calls.push(lost(Action::Write(1_000_000 + n), at + 2));
-                calls.push(lost(Action::Delete(None), at + 2));
+                calls.push(lost(RegisterOp::Write(1_000_000 + n), at + 2));
+                calls.push(lost(RegisterOp::Delete(None), at + 2));
             }
-            calls.push(call(Action::Read(Some(n)), at + 5, at + 6));
+            calls.push(call(RegisterOp::Read(Some(n)), at + 5, at + 6));
             if n % 20 == 3 {
-                calls.push(call(Action::Read(Some(1_000_000 + n)), at + 7, at + 8));
-                calls.push(call(Action::Read(None), at + 8, at + 9));
+                calls.push(call(RegisterOp::Read(Some(1_000_000 + n)), at + 7, at + 8));
+                calls.push(call(RegisterOp::Read(None), at + 8, at + 9));
             }
         }
         calls
@@ -450,21 +464,21 @@ mod tests {
     fn a_write_found_only_at_the_end_is_not_spent_before() {
         let mut calls = long_history();
         for n in 0..10 {
-            calls.push(lost(Action::Write(9_000_000 + n), n));
-            calls.push(call(Action::Read(Some(9_000_000 + n)), 40_000 + n * 10, 40_001 + n * 10));
+            calls.push(lost(RegisterOp::Write(9_000_000 + n), n));
+            calls.push(call(RegisterOp::Read(Some(9_000_000 + n)), 40_000 + n * 10, 40_001 + n * 10));
         }
-        assert_eq!(search(&calls), Search::Found);
-        calls.push(call(Action::Read(Some(9_000_003)), 20_007, 20_008));
-        assert!(matches!(search(&calls), Search::None(_)));
+        assert_eq!(search(&calls), SearchResult::Found);
+        calls.push(call(RegisterOp::Read(Some(9_000_003)), 20_007, 20_008));
+        assert!(matches!(search(&calls), SearchResult::None(_)));
     }
 
     #[test]
     fn operations_nobody_heard_of_do_not_make_it_long() {
         let mut calls = long_history();
-        assert_eq!(search(&calls), Search::Found);
-        let stale = call(Action::Read(Some(2_990)), 29_992, 29_993);
+        assert_eq!(search(&calls), SearchResult::Found);
+        let stale = call(RegisterOp::Read(Some(2_990)), 29_992, 29_993);
         calls.push(stale);
-        let Search::None(stuck) = search(&calls) else { panic!("a stale read passed") };
+        let SearchResult::None(stuck) = search(&calls) else { panic!("a stale read passed") };
         assert!(stuck.unread.contains(&(calls.len() - 1)), "it is named: {stuck:?}");
     }
 }

@@ -1,7 +1,8 @@
-//! `raft-sim`: runs seeds on all cores. It prints those that fail, and can describe or reduce them.
+//! The `raft-sim` command: runs seeds on all cores, and prints those that fail. It can also trace or minimise
+//! them.
 #![forbid(unsafe_code)]
 
-mod figure;
+mod election_report;
 
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
@@ -13,41 +14,42 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 #[cfg(feature = "planted-bugs")]
 use planted::Bug;
-use raft_sim::recorded::{Recorded, Verdict};
-use raft_sim::{Counts, Fault, Options, Run, minimise, playground, run_forcing};
+use raft_sim::recorded_history::{HistoryReport, RecordedHistory};
+use raft_sim::{Fault, Options, RunResult, RunStats, minimise, playground, run_forcing};
 
-/// Simulates whole clusters of the shipped replica, one from each seed, with everything going wrong.
+/// A deterministic simulator. Each seed runs a cluster of the production replica under random faults.
 #[derive(Debug, Parser)]
-#[command(name = "raft-sim", after_long_help = include_str!("recorded/form.txt"))]
+#[command(name = "raft-sim", after_long_help = include_str!("recorded_history/format.txt"))]
 struct Args {
     /// How many seeds to run.
     #[arg(long, default_value_t = 1000)]
     seeds: u64,
-    /// The first of them.
+    /// The first seed.
     #[arg(long, default_value_t = 0)]
     from: u64,
-    /// Stop after so many seconds, whatever is left.
+    /// Stop after this many seconds, even if seeds remain.
     #[arg(long, value_name = "SECONDS")]
     seconds: Option<u64>,
-    /// Run this seed alone.
+    /// Run only this seed.
     #[arg(long, conflicts_with_all = ["seeds", "from"])]
     seed: Option<u64>,
-    /// Tell the run of --seed as a story.
+    /// Print the event log of the run of --seed.
     #[arg(long, requires = "seed")]
     story: bool,
-    /// Leave out of a failing run what the failure does not need.
+    /// Minimise a failing run: remove the faults and operations that the failure does not need.
     #[arg(long)]
     minimise: bool,
-    /// Leave these faults out.
+    /// Disable these faults.
     #[arg(long, value_delimiter = ',', value_name = "FAULT,…", value_parser = fault_named)]
     without: Vec<Fault>,
-    /// Switch these faults on in every seed, at full strength. For example: disk.gone-back,node.wipe
+    /// Enable these faults in every seed, at their highest rate. For example: disk.gone-back,node.wipe
     #[arg(long, value_delimiter = ',', value_name = "FAULT,…", value_parser = fault_named)]
     force: Vec<Fault>,
-    /// Let clients ask for so many operations only.
+    /// Limit the clients to this many operations.
     #[arg(long, value_name = "N")]
     operations: Option<u64>,
-    /// Check what real clients recorded in this file, one operation a line, and simulate nothing.
+    /// Instead of simulating, check the linearizability of a history that real clients recorded in this file,
+    /// one operation per line.
     #[arg(long, value_name = "FILE", exclusive = true)]
     history: Option<PathBuf>,
     /// Repeat the experiment of the paper's Figure 16: crash leaders, and show how long the cluster has none.
@@ -56,7 +58,7 @@ struct Args {
     /// Write the time of each trial of --elections to this file.
     #[arg(long, value_name = "FILE", requires = "elections")]
     csv: Option<PathBuf>,
-    /// Threads; all cores, if not given.
+    /// The number of threads. Defaults to the number of cores.
     #[arg(long)]
     jobs: Option<usize>,
     /// Plant each deliberate bug in turn, and show which check catches it, after how many seeds.
@@ -67,7 +69,7 @@ struct Args {
     #[cfg(feature = "planted-bugs")]
     #[arg(long, value_name = "BUG")]
     bug: Option<String>,
-    /// Show how often each fault struck.
+    /// Show how often each fault fired.
     #[arg(long)]
     faults: bool,
 }
@@ -92,7 +94,7 @@ fn main() -> ExitCode {
         return history(path);
     }
     if args.elections {
-        return figure::print(jobs(&args), args.csv.as_deref());
+        return election_report::print(jobs(&args), args.csv.as_deref());
     }
     if let Some(fault) = args.force.iter().find(|fault| args.without.contains(fault)) {
         eprintln!("raft-sim: {} is in both --force and --without; remove it from one", fault.name());
@@ -106,7 +108,8 @@ fn main() -> ExitCode {
         };
         planted::plant(Some(*bug));
     } else if args.bugs {
-        // Outside the woven copy this panics with advice, which the hook below would hide.
+        // Outside the patched copy that `plant.py` builds, this panics with advice, which the hook below
+        // would hide.
         planted::plant(None);
     }
     // Failing seeds are reported below, so do not print their panics.
@@ -118,22 +121,22 @@ fn main() -> ExitCode {
     let options =
         Options { without: args.without.clone(), operations: args.operations, wants_story: args.story };
     match args.seed {
-        Some(seed) => one(seed, &options, &args),
-        None => many(&options, &args),
+        Some(seed) => run_one_seed(seed, &options, &args),
+        None => run_seeds(&options, &args),
     }
 }
 
 /// Checks a recorded history, and prints the result.
 fn history(path: &Path) -> ExitCode {
     let began = Instant::now();
-    let recorded = match Recorded::read(path) {
+    let recorded = match RecordedHistory::read(path) {
         Ok(recorded) => recorded,
         Err(error) => {
             eprintln!("raft-sim: {error}");
             return ExitCode::from(2);
         }
     };
-    let Verdict { operations, keys, longest, violations } = recorded.check();
+    let HistoryReport { operations, keys, longest, violations } = recorded.check();
     let seconds = began.elapsed().as_secs_f64();
     violations.iter().for_each(|violation| println!("{violation}"));
     let verdict = match violations.len() {
@@ -156,7 +159,7 @@ fn bugs(args: &Args) -> ExitCode {
     let mut missed = 0;
     for bug in Bug::simulated() {
         planted += 1;
-        match raft_sim::bugs::hunt(bug, args.seeds, jobs(args)) {
+        match raft_sim::bugs::find_failing_seed(bug, args.seeds, jobs(args)) {
             Some(caught) => println!("{:<32} {:>4}  {}", bug.name(), caught.seed, caught.failure.check),
             None => {
                 missed += 1;
@@ -168,7 +171,7 @@ fn bugs(args: &Args) -> ExitCode {
     if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn one(seed: u64, options: &Options, args: &Args) -> ExitCode {
+fn run_one_seed(seed: u64, options: &Options, args: &Args) -> ExitCode {
     let began = Instant::now();
     let found = run_forcing(seed, options, &args.force);
     found.story.iter().for_each(|line| println!("{line}"));
@@ -179,14 +182,14 @@ fn one(seed: u64, options: &Options, args: &Args) -> ExitCode {
     report(&found, options, args)
 }
 
-fn report(found: &Run, options: &Options, args: &Args) -> ExitCode {
+fn report(found: &RunResult, options: &Options, args: &Args) -> ExitCode {
     let Some(failure) = &found.failure else { return ExitCode::SUCCESS };
     println!("seed {} fails: {}", found.seed, failure.message);
     println!("  replay: {}", replay(found.seed, options, args));
     // The playground shows neither forced faults nor the second cluster of a seed.
     let print_link = |options: &Options| {
         if args.force.is_empty() && failure.check != "One History" {
-            println!("  watch: {}", watch(found.seed, options, args));
+            println!("  watch: {}", playground_hint(found.seed, options, args));
         }
     };
     print_link(options);
@@ -201,10 +204,10 @@ fn report(found: &Run, options: &Options, args: &Args) -> ExitCode {
 }
 
 /// Returns the link that opens a failing seed in the playground, and the command that serves it.
-fn watch(seed: u64, options: &Options, args: &Args) -> String {
+fn playground_hint(seed: u64, options: &Options, args: &Args) -> String {
     let link = playground::link_of_seed(seed, options, args.planted());
     let mut file = String::new();
-    // Only this program has the planted bug, so it films the run itself.
+    // Only this program has the planted bug, so it captures the run itself.
     if let Some(bug) = args.planted() {
         let name = format!("{bug}-{seed}-{}.json", options.without.len());
         let path = std::env::current_exe().unwrap_or_default().with_file_name(name);
@@ -233,19 +236,19 @@ fn replay(seed: u64, options: &Options, args: &Args) -> String {
     line
 }
 
-fn many(options: &Options, args: &Args) -> ExitCode {
+fn run_seeds(options: &Options, args: &Args) -> ExitCode {
     let began = Instant::now();
     let end = args.from.saturating_add(args.seeds);
     println!("seeds {}..{end}", args.from);
     let shows_progress = std::io::stderr().is_terminal();
     let next = AtomicU64::new(args.from);
     let is_over = AtomicBool::new(false);
-    let total = Mutex::new(Counts::default());
+    let total = Mutex::new(RunStats::default());
     let failed = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
         for _ in 0..jobs(args).max(1) {
             scope.spawn(|| {
-                let mut counts = Counts::default();
+                let mut counts = RunStats::default();
                 while !is_over.load(Ordering::Relaxed) {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     if seed >= end {
@@ -279,7 +282,7 @@ fn many(options: &Options, args: &Args) -> ExitCode {
     }
     let never: Vec<&str> = counts.never_fired().map(Fault::name).collect();
     if !never.is_empty() {
-        println!("never struck: {}", never.join(", "));
+        println!("never fired: {}", never.join(", "));
     }
     for found in &failed {
         report(found, options, args);

@@ -1,18 +1,18 @@
-//! Reduces a failing run: finds fewer faults and operations that still cause the same failure.
+//! Minimises a failing run: finds fewer faults and operations that still cause the same failure.
 
 use crate::fault::Fault;
-use crate::{Options, Run, run_forcing};
+use crate::{Options, RunResult, run_forcing};
 
 /// Leaves out everything that the failure does not need. Returns the smallest options found and their run,
 /// or `None` if the seed does not fail.
 #[must_use]
-pub fn minimise(seed: u64, options: &Options) -> Option<(Options, Run)> {
+pub fn minimise(seed: u64, options: &Options) -> Option<(Options, RunResult)> {
     minimise_forcing(seed, options, &[])
 }
 
 /// As [`minimise`], for a run with forced faults. These stay.
 #[must_use]
-pub fn minimise_forcing(seed: u64, options: &Options, forced: &[Fault]) -> Option<(Options, Run)> {
+pub fn minimise_forcing(seed: u64, options: &Options, forced: &[Fault]) -> Option<(Options, RunResult)> {
     let mut smallest = options.clone();
     let mut failing = run_forcing(seed, &smallest, forced);
     let check = failing.failure.as_ref()?.check.clone();
@@ -20,7 +20,7 @@ pub fn minimise_forcing(seed: u64, options: &Options, forced: &[Fault]) -> Optio
         let found = run_forcing(seed, candidate, forced);
         found.failure.as_ref().is_some_and(|failure| failure.check == check).then_some(found)
     };
-    // Try to leave out many of the faults that struck at once, then smaller groups, then single faults.
+    // Try to leave out many of the faults that fired at once, then smaller groups, then single faults.
     let mut step = Fault::ALL.len();
     while step > 0 {
         let struck: Vec<Fault> = Fault::ALL

@@ -1,22 +1,21 @@
-//! Draws the world of a seed before it starts: the size of the cluster, the speed of its parts, and its
-//! clients.
+//! Derives a simulation's parameters from its seed: cluster size, latencies and client workload.
 
 use std::time::Duration;
 
 use raft_core::consensus::Timing;
 use raft_core::log::LogOptions;
 
-use crate::dice::Dice;
+use crate::rng::SeededRng;
 
-/// The world of one seed.
+/// The parameters of one simulation.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct SimulationPlan {
     /// The number of voters.
     pub servers: usize,
-    /// The number of further machines, which operators may add to the cluster.
+    /// The number of spare hosts, which operators may add to the cluster.
     pub spares: usize,
-    /// Whether the servers already know each other. Otherwise they have new disks, and first have to form a
-    /// cluster.
+    /// Whether the cluster is already bootstrapped. Otherwise the servers have empty disks, and first have to
+    /// form a cluster.
     pub acquainted: bool,
     /// The election timeout and the heartbeat interval.
     pub timing: Timing,
@@ -28,11 +27,11 @@ pub struct Plan {
     /// The number of entries after which servers take a snapshot. `None` if servers take none by themselves.
     pub snapshot_every: Option<u64>,
     /// Which releases the servers run.
-    pub releases: Releases,
-    /// How many times a replica asks its state machine for answers until they are there. 0 if it gets them at
-    /// once.
+    pub releases: ReleaseMix,
+    /// How many times a replica polls its state machine until the results are ready. 0 if they are ready
+    /// immediately.
     pub answers_late: u32,
-    /// The shortest and longest time that a message travels, in microseconds.
+    /// The minimum and maximum message latency, in microseconds.
     pub latency: (u64, u64),
     /// Whether connections deliver messages in order, as real ones do.
     pub in_order: bool,
@@ -40,7 +39,7 @@ pub struct Plan {
     pub flush: (u64, u64),
     /// The shortest and longest time that a step of the replica takes, in microseconds.
     pub processor: (u64, u64),
-    /// The number of clients. Each has one request under way at a time.
+    /// The number of clients. Each has one request in flight at a time.
     pub clients: usize,
     /// The number of keys.
     pub keys: usize,
@@ -58,7 +57,7 @@ pub struct Plan {
 
 /// The releases that the servers of a world run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Releases {
+pub enum ReleaseMix {
     /// All servers run the first release.
     First,
     /// All servers run the latest release.
@@ -69,111 +68,111 @@ pub enum Releases {
 
 /// How the leader crashes, and by which rules its followers replace it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Crash {
-    /// As in the paper. Only election timeouts tell the followers. There is no pre-vote, and a candidate
-    /// requests votes while it writes its own to its disk.
+pub enum CrashMode {
+    /// As in the paper. Followers detect the crash only by election timeouts. There is no pre-vote, and a
+    /// candidate requests votes while it persists its own.
     Paper,
-    /// The leader's machine loses power. Only election timeouts tell the followers.
+    /// The leader's host loses power. Followers detect this only by election timeouts.
     Power,
-    /// The leader's process dies. Its machine closes the connections, which tells the followers.
+    /// The leader's process crashes. Its kernel closes the connections, so the followers detect it at once.
     Process,
 }
 
-/// The shortest and longest time that a message travels, in microseconds. With these times and those of
-/// [`FLUSH`], the simulated servers are as fast as the paper's were in their shortest trials.
+/// The shortest and longest message latency, in microseconds. With these times and those of [`FLUSH`], the
+/// simulated servers are as fast as the paper's were in their shortest trials.
 const LATENCY: (u64, u64) = (300, 4500);
 /// The shortest and longest time that a write to a disk takes, in microseconds.
 const FLUSH: (u64, u64) = (2000, 6000);
 
-impl Plan {
+impl SimulationPlan {
     /// Draws the world of a seed.
     #[must_use]
-    pub fn draw(seed: u64) -> Plan {
-        use Releases::{First, Latest, Mixed};
-        let mut dice = Dice::stream(seed, "plan");
-        let timing = if dice.one_in(4) {
-            let min = dice.between(40, 400);
+    pub fn draw(seed: u64) -> SimulationPlan {
+        use ReleaseMix::{First, Latest, Mixed};
+        let mut rng = SeededRng::stream(seed, "plan");
+        let timing = if rng.one_in(4) {
+            let min = rng.between(40, 400);
             Timing {
                 election_timeout_min: Duration::from_millis(min),
-                election_timeout_max: Duration::from_millis(min + dice.between(min / 4 + 1, min * 2)),
-                heartbeat_interval: Duration::from_millis(dice.between(min / 10 + 1, min / 2)),
+                election_timeout_max: Duration::from_millis(min + rng.between(min / 4 + 1, min * 2)),
+                heartbeat_interval: Duration::from_millis(rng.between(min / 10 + 1, min / 2)),
             }
         } else {
             Timing::default()
         };
-        let fastest = [20, 50, 200, 1000][dice.index(4)];
-        let fastest_flush = [50, 150, 1000, 5000][dice.index(4)];
-        let pace = [500, 2000, 10_000, 40_000][dice.index(4)];
-        let longest = [3000, 10_000, 20_000][dice.index(3)];
-        let most = [100, 300, 600][dice.index(3)];
-        let servers = [3, 3, 3, 3, 3, 5, 5, 5, 2, 1, 4, 7][dice.index(12)];
-        let mut members = Dice::stream(seed, "members");
-        let mut snapshots = Dice::stream(seed, "snapshots");
-        let mut releases = Dice::stream(seed, "releases of a world");
-        let mut machine = Dice::stream(seed, "state machine");
+        let fastest = [20, 50, 200, 1000][rng.index(4)];
+        let fastest_flush = [50, 150, 1000, 5000][rng.index(4)];
+        let pace = [500, 2000, 10_000, 40_000][rng.index(4)];
+        let longest = [3000, 10_000, 20_000][rng.index(3)];
+        let most = [100, 300, 600][rng.index(3)];
+        let servers = [3, 3, 3, 3, 3, 5, 5, 5, 2, 1, 4, 7][rng.index(12)];
+        let mut members = SeededRng::stream(seed, "members");
+        let mut snapshots = SeededRng::stream(seed, "snapshots");
+        let mut releases = SeededRng::stream(seed, "releases of a world");
+        let mut machine = SeededRng::stream(seed, "state machine");
         let spares = if servers <= 5 { [0, 0, 0, 1, 3, 5][members.index(6)] } else { 0 };
-        Plan {
+        SimulationPlan {
             servers,
             spares,
             snapshot_every: [None, None, Some(5), Some(20), Some(60), Some(150)][snapshots.index(6)],
             releases: [First, Latest, Latest, Mixed, Mixed][releases.index(5)],
             answers_late: [0, 0, 0, 0, 1, 3][machine.index(6)],
-            acquainted: !dice.one_in(5),
+            acquainted: !rng.one_in(5),
             timing,
             elects_as_paper: false,
-            log: LogOptions { segment_size: [1024, 4096, 8192, 65_536][dice.index(4)] },
-            latency: (fastest, fastest * dice.between(1, 8)),
-            in_order: dice.one_in(2),
-            flush: (fastest_flush, fastest_flush * dice.between(1, 4)),
-            processor: (1, [2, 20, 200][dice.index(3)]),
-            clients: usize::try_from(dice.between(1, 6)).expect("small"),
-            keys: usize::try_from(dice.between(1, 4)).expect("small"),
-            operations: dice.between(20, most),
-            padding: [0, 0, 200, 3000][dice.index(4)],
+            log: LogOptions { segment_size: [1024, 4096, 8192, 65_536][rng.index(4)] },
+            latency: (fastest, fastest * rng.between(1, 8)),
+            in_order: rng.one_in(2),
+            flush: (fastest_flush, fastest_flush * rng.between(1, 4)),
+            processor: (1, [2, 20, 200][rng.index(3)]),
+            clients: usize::try_from(rng.between(1, 6)).expect("small"),
+            keys: usize::try_from(rng.between(1, 4)).expect("small"),
+            operations: rng.between(20, most),
+            padding: [0, 0, 200, 3000][rng.index(4)],
             think: (pace / 4, pace * 2),
-            turmoil: Duration::from_millis(dice.between(1000, longest)),
-            chaos_every: dice.between(10, 150) * 1000,
+            turmoil: Duration::from_millis(rng.between(1000, longest)),
+            chaos_every: rng.between(10, 150) * 1000,
         }
     }
-    /// Draws a smaller world for a user's state machine. Its servers take snapshots often.
-    pub(crate) fn draw_small(seed: u64) -> Plan {
-        let mut dice = Dice::stream(seed, "small plan");
-        Plan {
-            servers: [3, 3, 3, 4, 5][dice.index(5)],
+    /// Draws a smaller world for a custom state machine. Its servers take snapshots often.
+    pub(crate) fn draw_small(seed: u64) -> SimulationPlan {
+        let mut rng = SeededRng::stream(seed, "small plan");
+        SimulationPlan {
+            servers: [3, 3, 3, 4, 5][rng.index(5)],
             spares: 0,
             acquainted: true,
-            snapshot_every: Some([3, 6, 12, 25][dice.index(4)]),
-            releases: Releases::Latest,
+            snapshot_every: Some([3, 6, 12, 25][rng.index(4)]),
+            releases: ReleaseMix::Latest,
             answers_late: 0,
-            clients: 2 + dice.index(4),
-            operations: dice.between(30, 200),
+            clients: 2 + rng.index(4),
+            operations: rng.between(30, 200),
             padding: 0,
-            ..Plan::draw(seed)
+            ..SimulationPlan::draw(seed)
         }
     }
 
     /// Returns a world for the playground. Its messages are slow enough to be seen beside the timers.
-    pub(crate) fn calm(seed: u64, servers: usize) -> Plan {
-        Plan {
+    pub(crate) fn calm(seed: u64, servers: usize) -> SimulationPlan {
+        SimulationPlan {
             servers,
             log: LogOptions { segment_size: 65_536 },
             latency: (3000, 4000),
             flush: (1000, 2000),
-            ..Plan::for_election(seed, Timing::default(), Crash::Power)
+            ..SimulationPlan::for_election(seed, Timing::default(), CrashMode::Power)
         }
     }
 
     /// Returns a world without faults and clients, in which five servers elect a leader.
-    pub(crate) fn for_election(seed: u64, timing: Timing, crash: Crash) -> Plan {
-        Plan {
+    pub(crate) fn for_election(seed: u64, timing: Timing, crash: CrashMode) -> SimulationPlan {
+        SimulationPlan {
             servers: 5,
             spares: 0,
             acquainted: true,
             timing,
-            elects_as_paper: crash == Crash::Paper,
+            elects_as_paper: crash == CrashMode::Paper,
             log: LogOptions { segment_size: 4096 },
             snapshot_every: None,
-            releases: Releases::Latest,
+            releases: ReleaseMix::Latest,
             answers_late: 0,
             latency: LATENCY,
             in_order: true,
@@ -181,7 +180,7 @@ impl Plan {
             processor: (1, 20),
             clients: 0,
             operations: 0,
-            ..Plan::draw(seed)
+            ..SimulationPlan::draw(seed)
         }
     }
 }

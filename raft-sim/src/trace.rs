@@ -1,4 +1,5 @@
-//! Hashes everything that happens in a run, and describes it if requested.
+//! Hashes everything that happens in a run, to check determinism, and collects the event log (`--story`) if
+//! requested.
 
 use std::fmt::{self, Write};
 use std::hash::Hasher as _;
@@ -8,7 +9,7 @@ use raft_core::replica::Event;
 use raft_core::types::Time;
 use twox_hash::XxHash3_64;
 
-/// The hash and the description of a run.
+/// The hash and the event log of a run.
 pub(crate) struct Trace {
     hash: XxHash3_64,
     wants_story: bool,
@@ -17,12 +18,12 @@ pub(crate) struct Trace {
     buffer: Vec<u8>,
 }
 
-/// The most lines of a description. Later ones are dropped.
-const LONGEST_STORY: usize = 200_000;
+/// The maximum number of lines in the event log. Later ones are dropped.
+const MAX_STORY_LINES: usize = 200_000;
 
-struct Folded<'a>(&'a mut XxHash3_64);
+struct HashWriter<'a>(&'a mut XxHash3_64);
 
-impl Write for Folded<'_> {
+impl Write for HashWriter<'_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         self.0.write(text.as_bytes());
         Ok(())
@@ -38,7 +39,7 @@ impl Trace {
     pub(crate) fn note(&mut self, now: Time, what: fmt::Arguments<'_>) {
         self.hash.write(&now.as_micros().to_le_bytes());
         // Hashing cannot fail.
-        let _ = Folded(&mut self.hash).write_fmt(what);
+        let _ = HashWriter(&mut self.hash).write_fmt(what);
     }
 
     /// Adds an event to the hash. `at` is the server that handles it.
@@ -55,9 +56,9 @@ impl Trace {
         self.hash.write(bytes);
     }
 
-    /// Adds a line to the description, if one was requested.
+    /// Adds a line to the event log, if one was requested.
     pub(crate) fn tell(&mut self, now: Time, line: impl FnOnce() -> String) {
-        if self.wants_story && self.lines.len() < LONGEST_STORY {
+        if self.wants_story && self.lines.len() < MAX_STORY_LINES {
             let micros = now.as_micros();
             self.lines.push(format!("{:>5}.{:03} ms  {}", micros / 1000, micros % 1000, line()));
         }

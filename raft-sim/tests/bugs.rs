@@ -4,12 +4,12 @@
 //! `testing/mutants/plant.py run -p raft-sim -- --bugs --seeds 10000`.
 
 use planted::Bug;
-use raft_sim::bugs::{forced_for, hunt};
+use raft_sim::bugs::{find_failing_seed, forced_for};
 use raft_sim::{Options, run_forcing};
 
 /// Many changes of the code give a seed another run. The test then tries this many seeds, and leaves out the
 /// bugs that may take more. `raft-sim --bugs` checks all of them.
-const MOST_SEEDS: u64 = 400;
+const MAX_SEEDS: u64 = 400;
 
 fn recorded_seed(bug: Bug) -> Option<u64> {
     let mut rows = include_str!("bugs.txt").lines().map(str::split_whitespace);
@@ -28,8 +28,8 @@ fn every_bug_is_caught_about_as_soon_as_it_was() {
     let jobs = std::thread::available_parallelism().map_or(1, Into::into);
     for bug in Bug::simulated() {
         let seed = recorded_seed(bug).unwrap_or_else(|| panic!("bugs.txt has no seed for {}", bug.name()));
-        if !is_caught_at(seed, bug) && seed * 4 < MOST_SEEDS {
-            let caught = hunt(bug, MOST_SEEDS, jobs);
+        if !is_caught_at(seed, bug) && seed * 4 < MAX_SEEDS {
+            let caught = find_failing_seed(bug, MAX_SEEDS, jobs);
             assert!(caught.is_some(), "{} was caught at seed {seed}, and is not any more", bug.name());
         }
     }

@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use raft_sim::elections::{Crash, Curve, FIGURE, run, run_all};
+use raft_sim::elections::{CrashMode, DowntimeCurve, FIGURE_16, run, run_all};
 
 const JOBS: usize = 2;
 
-fn curve(timeouts: (u64, u64)) -> &'static Curve {
-    FIGURE.iter().find(|curve| curve.timeouts == timeouts).expect("a curve of the figure")
+fn curve(timeouts: (u64, u64)) -> &'static DowntimeCurve {
+    FIGURE_16.iter().find(|curve| curve.timeouts == timeouts).expect("a curve of the figure")
 }
 
 #[test]
 fn timeouts_alone_replace_a_leader_as_fast_as_in_the_paper() {
     for timeouts in [(150, 300), (12, 24)] {
-        let times = run_all(40, timeouts, Crash::Paper, JOBS);
+        let times = run_all(40, timeouts, CrashMode::Paper, JOBS);
         let apart = curve(timeouts).distance(&times);
         assert!(apart < 0.25, "{timeouts:?}: {apart:.2} apart, {times:?}");
     }
@@ -21,13 +21,13 @@ fn timeouts_alone_replace_a_leader_as_fast_as_in_the_paper() {
 
 #[test]
 fn a_closed_connection_tells_of_a_crash_before_any_timeout() {
-    let times = run_all(20, (150, 300), Crash::Process, JOBS);
+    let times = run_all(20, (150, 300), CrashMode::Process, JOBS);
     assert!(times[10] < Duration::from_millis(75), "{times:?}");
 }
 
 #[test]
 fn a_seed_repeats_its_trial() {
-    for crash in [Crash::Paper, Crash::Power, Crash::Process] {
+    for crash in [CrashMode::Paper, CrashMode::Power, CrashMode::Process] {
         assert_eq!(run(7, (150, 155), crash), run(7, (150, 155), crash));
     }
 }

@@ -1,9 +1,9 @@
 //! Runs seeds that must pass: the first ones, and all that have ever failed. `./prove` runs them with the
 //! proofs.
 
-use raft_sim::{Counts, Fault, Options, run};
+use raft_sim::{Fault, Options, RunStats, run};
 
-fn passes(seed: u64, options: &Options) -> Counts {
+fn passes(seed: u64, options: &Options) -> RunStats {
     let found = run(seed, options);
     assert_eq!(found.failure, None, "cargo run -p raft-sim -- --seed {seed} --story");
     found.counts
@@ -16,7 +16,7 @@ fn nothing_goes_wrong_when_everything_does() {
     let seeds = std::env::var("SEEDS").unwrap_or_else(|_| "0..60".to_owned());
     let bounds = seeds.split_once("..").and_then(|(from, to)| Some((from.parse().ok()?, to.parse().ok()?)));
     let (from, to): (u64, u64) = bounds.expect("SEEDS=FROM..TO");
-    let mut total = Counts::default();
+    let mut total = RunStats::default();
     for seed in from..to {
         total.add(&passes(seed, &Options::default()));
     }
@@ -26,11 +26,11 @@ fn nothing_goes_wrong_when_everything_does() {
     assert!(total.crashes > 10 && total.leaders > to - from, "{total:?}");
 }
 
-/// Each line of `tests/failed_before.txt` has a seed, and why it failed.
+/// Each line of `tests/regression_seeds.txt` has a seed, and why it failed.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --release")]
 fn what_failed_once_does_not_again() {
-    let seeds = include_str!("failed_before.txt").lines().filter(|line| !line.starts_with('#'));
+    let seeds = include_str!("regression_seeds.txt").lines().filter(|line| !line.starts_with('#'));
     for line in seeds {
         let seed = line.split_whitespace().next().and_then(|seed| seed.parse().ok());
         passes(seed.unwrap_or_else(|| panic!("not a seed: {line}")), &Options::default());
@@ -40,8 +40,8 @@ fn what_failed_once_does_not_again() {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --release")]
 fn every_fault_strikes_somewhere() {
-    // Most faults strike within a few seeds. Memory is damaged only in few worlds, such as the first two.
-    let mut total = Counts::default();
+    // Most faults fire within a few seeds. Memory is corrupted only in few worlds, such as the first two.
+    let mut total = RunStats::default();
     for seed in [374, 824].into_iter().chain(0..400) {
         total.add(&run(seed, &Options { operations: Some(40), ..Options::default() }).counts);
         if total.never_fired().next().is_none() {
@@ -49,7 +49,7 @@ fn every_fault_strikes_somewhere() {
         }
     }
     let never: Vec<&str> = total.never_fired().map(Fault::name).collect();
-    panic!("never struck: {never:?}");
+    panic!("never fired: {never:?}");
 }
 
 #[test]

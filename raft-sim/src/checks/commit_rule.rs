@@ -1,4 +1,4 @@
-//! Checks that a leader commits by counting copies only for entries of its own term (paper §5.4.2, Figure
+//! Checks that a leader commits by counting replicas only for entries of its own term (paper §5.4.2, Figure
 //! 8). A violation rarely causes visible harm, so this checks the rule itself.
 
 use raft_core::consensus::Consensus;
@@ -15,7 +15,7 @@ impl CommitRule {
         CommitRule { led: vec![None; servers] }
     }
 
-    pub(crate) fn starts(&mut self, at: usize) {
+    pub(crate) fn on_start(&mut self, at: usize) {
         self.led[at] = None;
     }
 

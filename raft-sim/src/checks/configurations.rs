@@ -10,11 +10,11 @@ use raft_core::consensus::Configuration;
 use raft_core::replica::Role;
 use raft_core::types::{LogIndex, NodeId};
 
-use super::Server;
-use super::leader_completeness::{LeaderCompleteness, brought_by};
+use super::ServerView;
+use super::leader_completeness::{LeaderCompleteness, configuration_in};
 
 /// The configurations of each server's log.
-pub(crate) struct Configurations {
+pub(crate) struct ConfigurationChecker {
     in_log: Vec<Vec<(LogIndex, Configuration)>>,
 }
 
@@ -31,18 +31,18 @@ fn may_follow(before: &Configuration, after: &Configuration) -> bool {
     }
 }
 
-impl Configurations {
-    pub(crate) fn new(servers: usize) -> Configurations {
-        Configurations { in_log: vec![Vec::new(); servers] }
+impl ConfigurationChecker {
+    pub(crate) fn new(servers: usize) -> ConfigurationChecker {
+        ConfigurationChecker { in_log: vec![Vec::new(); servers] }
     }
 
     /// Records that a server starts. Its log may differ from the one that it had before.
-    pub(crate) fn starts(&mut self, at: usize) {
+    pub(crate) fn on_start(&mut self, at: usize) {
         self.in_log[at].clear();
     }
 
     /// Checks a server after a step. Its log has not changed up to `kept`.
-    pub(crate) fn check(&mut self, server: &Server<'_>, kept: LogIndex, committed: &LeaderCompleteness) {
+    pub(crate) fn check(&mut self, server: &ServerView<'_>, kept: LogIndex, committed: &LeaderCompleteness) {
         let consensus = server.replica.consensus();
         let id = consensus.id();
         let log = consensus.log();
@@ -58,7 +58,7 @@ impl Configurations {
         // After a start, check the whole log.
         let from = if has_started { base } else { kept.max(base) };
         for entry in log.range(from.next()..=log.last_index()) {
-            let Some(brought) = brought_by(entry) else { continue };
+            let Some(brought) = configuration_in(entry) else { continue };
             if let Some((before_at, before)) = known.last() {
                 let may = may_follow(before, brought);
                 assert!(may, "Configuration Change: {id} goes from {before:?} straight to {brought:?}");

@@ -7,7 +7,7 @@ use raft_core::consensus::Consensus;
 use raft_core::replica::Role;
 use raft_core::types::{NodeId, Term};
 
-use super::one_vote::OneVote;
+use super::one_vote_per_term::OneVotePerTerm;
 use super::quorum;
 
 #[derive(Default)]
@@ -34,7 +34,7 @@ impl ElectionSafety {
         &mut self,
         (at, id): (usize, &NodeId),
         consensus: &Consensus,
-        votes: &OneVote,
+        votes: &OneVotePerTerm,
         is_durable: bool,
     ) -> bool {
         if consensus.role() != Role::Leader {
@@ -49,11 +49,11 @@ impl ElectionSafety {
             return false;
         }
         let configuration = consensus.configuration();
-        let is_only_voter = quorum::decides(configuration, |voter| voter == id);
+        let is_only_voter = quorum::is_quorum(configuration, |voter| voter == id);
         self.leaders.insert(term, Leader { at, is_settled: is_durable || !is_only_voter });
         let has = |voter: &NodeId| votes.has_voted(voter, term, id);
         assert!(
-            quorum::decides(configuration, has),
+            quorum::is_quorum(configuration, has),
             "Election Safety: {id} leads term {term}, and no majority voted for it: {configuration:?}"
         );
         true

@@ -4,8 +4,8 @@
 use raft_core::replica::{Replica, Role};
 use raft_core::types::Time;
 
-/// Panics if a server leads others although its disk has not answered for too long. A leader checks its disk
-/// at every timer event, so at every heartbeat at the latest.
+/// Panics if a server still leads others although its disk has been unresponsive for too long. A leader
+/// checks its disk at every timer event, so at every heartbeat at the latest.
 pub(crate) fn check(replica: &Replica, owes_since: Option<Time>, now: Time) {
     let consensus = replica.consensus();
     let Some(since) = owes_since.filter(|_| consensus.role() == Role::Leader) else { return };

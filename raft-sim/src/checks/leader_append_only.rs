@@ -15,7 +15,7 @@ impl LeaderAppendOnly {
         LeaderAppendOnly { ends: vec![None; servers] }
     }
 
-    pub(crate) fn starts(&mut self, at: usize) {
+    pub(crate) fn on_start(&mut self, at: usize) {
         self.ends[at] = None;
     }
 

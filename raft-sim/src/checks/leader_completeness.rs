@@ -5,7 +5,7 @@ use raft_core::consensus::{Configuration, Consensus};
 use raft_core::entry::{Entry, Payload};
 use raft_core::types::{LogIndex, NodeId, Term};
 
-use super::Server;
+use super::ServerView;
 
 pub(crate) struct LeaderCompleteness {
     /// The committed entries from index 1 on. Each has the lowest term in which a server knew that it was
@@ -20,7 +20,7 @@ impl LeaderCompleteness {
     }
 
     /// Records the entries that a server considers committed, and checks that all servers agree on them.
-    pub(crate) fn note_committed(&mut self, server: &Server<'_>, consensus: &Consensus) {
+    pub(crate) fn note_committed(&mut self, server: &ServerView<'_>, consensus: &Consensus) {
         let at = server.at;
         let id = server.id;
         let term = consensus.term();
@@ -39,7 +39,7 @@ impl LeaderCompleteness {
             match self.committed.get_mut(at) {
                 None => self.committed.push((entry.clone(), term)),
                 Some((known, since)) => {
-                    let is_same = server.has_rightly(entry, known);
+                    let is_same = server.has_expected_entry(entry, known);
                     assert!(is_same, "State Machine Safety: {id} takes another entry for committed");
                     *since = term.min(*since);
                 }
@@ -74,7 +74,7 @@ impl LeaderCompleteness {
     /// Returns the latest configuration up to this index, with its own log index.
     pub(crate) fn configuration_at(&self, index: LogIndex) -> Option<(LogIndex, &Configuration)> {
         let entries = self.committed.iter().take(usize::try_from(index.0).ok()?).rev();
-        let mut brought = entries.filter_map(|(entry, _)| Some((entry.index, brought_by(entry)?)));
+        let mut brought = entries.filter_map(|(entry, _)| Some((entry.index, configuration_in(entry)?)));
         brought.next()
     }
 
@@ -86,7 +86,7 @@ impl LeaderCompleteness {
 }
 
 /// The configuration that an entry contains.
-pub(crate) fn brought_by(entry: &Entry) -> Option<&Configuration> {
+pub(crate) fn configuration_in(entry: &Entry) -> Option<&Configuration> {
     match &entry.payload {
         Payload::Genesis(genesis) => Some(&genesis.configuration),
         Payload::Configuration(configuration) => Some(configuration),

@@ -8,7 +8,7 @@ use raft_core::entry::Entry;
 use raft_core::log::Recovered;
 use raft_core::types::{LogIndex, Term};
 
-use super::Server;
+use super::ServerView;
 use super::leader_completeness::LeaderCompleteness;
 
 /// Every entry ever seen, with the term of the entry before it. If that term is the same in all logs, then
@@ -25,7 +25,7 @@ impl LogMatching {
     }
 
     /// Records the log that a server found on its disk. A snapshot covers the entries before it.
-    pub(crate) fn starts(&mut self, at: usize, found: Option<&Recovered>, committed: &LeaderCompleteness) {
+    pub(crate) fn on_start(&mut self, at: usize, found: Option<&Recovered>, committed: &LeaderCompleteness) {
         let before = std::mem::take(&mut self.terms[at]);
         let Some(found) = found else { return };
         self.terms[at] = committed.terms(found.base.index);
@@ -43,7 +43,7 @@ impl LogMatching {
     /// Checks a server's log. Returns the index up to which it has not changed.
     pub(crate) fn check(
         &mut self,
-        server: &Server<'_>,
+        server: &ServerView<'_>,
         log: &EntryLog,
         committed: &LeaderCompleteness,
     ) -> LogIndex {
@@ -77,7 +77,7 @@ impl LogMatching {
                     "Log Matching: {id} has another entry before {}",
                     entry.index
                 );
-                let is_same = server.has_rightly(entry, first);
+                let is_same = server.has_expected_entry(entry, first);
                 assert!(is_same, "Log Matching: {id} has another entry {} of its term", entry.index);
             }
         }
@@ -91,7 +91,7 @@ impl LogMatching {
     }
 
     /// Records that a server has the log from an earlier copy of its disk.
-    pub(crate) fn goes_back(&mut self, at: usize, terms: Vec<Term>) {
+    pub(crate) fn on_rollback(&mut self, at: usize, terms: Vec<Term>) {
         self.terms[at] = terms;
     }
 

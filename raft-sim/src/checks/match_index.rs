@@ -4,8 +4,8 @@
 use raft_core::consensus::Consensus;
 use raft_core::types::{LogIndex, NodeId, Term};
 
-use super::durable_first::DurableFirst;
 use super::log_matching::LogMatching;
+use super::persist_before_send::PersistBeforeSend;
 
 #[derive(Default)]
 pub(crate) struct MatchIndex {
@@ -24,7 +24,7 @@ impl MatchIndex {
         &mut self,
         servers: &[NodeId],
         consensus: &Consensus,
-        safe: &DurableFirst,
+        safe: &PersistBeforeSend,
         logs: &LogMatching,
     ) {
         let term = consensus.term();

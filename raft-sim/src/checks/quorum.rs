@@ -1,11 +1,11 @@
-//! Defines a majority separately from the code that is being checked (paper §5.1, §6): more than half of the
-//! voters. During a change of the voters, also more than half of the outgoing ones.
+//! Defines a quorum independently of the code under test (paper §5.1, §6): more than half of the voters. In a
+//! joint configuration, also more than half of the outgoing voters.
 
 use raft_core::consensus::{Configuration, MemberRole};
 use raft_core::types::NodeId;
 
-/// Whether the servers for which `holds` returns true are a majority.
-pub(crate) fn decides(configuration: &Configuration, holds: impl Fn(&NodeId) -> bool) -> bool {
+/// Whether the servers for which `holds` returns true are a quorum.
+pub(crate) fn is_quorum(configuration: &Configuration, holds: impl Fn(&NodeId) -> bool) -> bool {
     let role = |id: &NodeId| configuration.member(id).map(|member| member.role);
     let more_than_half = |voters: &[&NodeId]| {
         // An outgoing voter that is a learner now has lost its disk, so it does not count.

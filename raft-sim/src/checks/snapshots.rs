@@ -1,6 +1,6 @@
-//! Checks snapshots. A snapshot contains the state at one log index (paper §7). Its file must be undamaged,
-//! the same on every server, and have the state hash and the members of that index. It must be durable
-//! before the log up to its index is removed.
+//! Checks snapshots. A snapshot contains the state at one log index (paper §7). Its file must be intact, the
+//! same on every server, and have the state hash and the members of that index. It must be durable before the
+//! log up to its index is removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use raft_core::types::{LogIndex, NodeId, StateHash};
 use twox_hash::XxHash3_64;
 
 /// What the checks know about snapshots.
-pub(crate) struct Snapshots {
+pub(crate) struct SnapshotChecker {
     /// The hash of the first complete file for each index, from any server.
     first: BTreeMap<LogIndex, u64>,
     /// The complete snapshots on each server's disk.
@@ -21,20 +21,20 @@ pub(crate) struct Snapshots {
 }
 
 /// The expected content of a snapshot at an index.
-pub(crate) struct Expected<'a> {
+pub(crate) struct ExpectedSnapshot<'a> {
     /// The state hash, if a server's step ended at this index.
     pub(crate) state_hash: Option<StateHash>,
     /// The latest configuration up to the index, with its own log index.
     pub(crate) configuration: Option<(LogIndex, &'a Configuration)>,
 }
 
-impl Snapshots {
-    pub(crate) fn new(servers: usize) -> Snapshots {
-        Snapshots { first: BTreeMap::new(), on_disk: vec![BTreeSet::new(); servers] }
+impl SnapshotChecker {
+    pub(crate) fn new(servers: usize) -> SnapshotChecker {
+        SnapshotChecker { first: BTreeMap::new(), on_disk: vec![BTreeSet::new(); servers] }
     }
 
     /// Records the snapshots that a server found on its disk.
-    pub(crate) fn starts(&mut self, at: usize, found: Option<&Recovered>) {
+    pub(crate) fn on_start(&mut self, at: usize, found: Option<&Recovered>) {
         let found = found.into_iter().flat_map(|found| found.earlier.iter().chain(&found.snapshot));
         self.on_disk[at] = found.map(|snapshot| snapshot.index).collect();
     }
@@ -46,7 +46,7 @@ impl Snapshots {
         id: &NodeId,
         file: &[u8],
         index: LogIndex,
-        is: &Expected<'_>,
+        is: &ExpectedSnapshot<'_>,
     ) {
         let header =
             read(index, file).unwrap_or_else(|error| panic!("Snapshot: {id} has one of {index}: {error}"));
@@ -69,7 +69,7 @@ impl Snapshots {
     }
 
     /// Whether a file equals the servers' files for this index, if they had any.
-    pub(crate) fn may_be(&self, index: LogIndex, file: &[u8]) -> bool {
+    pub(crate) fn matches_known_file(&self, index: LogIndex, file: &[u8]) -> bool {
         self.first.get(&index).is_none_or(|first| *first == XxHash3_64::oneshot(file))
     }
 

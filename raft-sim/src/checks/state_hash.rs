@@ -6,23 +6,24 @@ use std::collections::BTreeMap;
 
 use raft_core::types::{LogIndex, StateHash};
 
-use super::Server;
+use super::ServerView;
 
 #[derive(Default)]
-pub(crate) struct EqualHashes {
+pub(crate) struct StateHashChecker {
     known: BTreeMap<LogIndex, StateHash>,
 }
 
-impl EqualHashes {
+impl StateHashChecker {
     /// Returns the state hash at an index, if a server's step ended there.
     pub(crate) fn at(&self, index: LogIndex) -> Option<StateHash> {
         self.known.get(&index).copied()
     }
 
-    pub(crate) fn check(&mut self, server: &Server<'_>) {
+    pub(crate) fn check(&mut self, server: &ServerView<'_>) {
         let applied = server.replica.last_applied();
         let hash = server.replica.applied_hash();
-        // Damaged memory may cause a difference. The other servers have to notice it: see `world/memory.rs`.
+        // Corrupted memory may cause a difference. The other servers have to notice it: see
+        // `world/memory_corruption.rs`.
         if server.memory.is_damaged() || server.spoiled.is_some_and(|entry| entry.index <= applied) {
             return;
         }

@@ -1,28 +1,28 @@
 //! State Machine Safety: if a server has applied a log entry at a given index to its state machine, no other
 //! server will ever apply a different log entry for the same index (paper §5.4.3).
 //!
-//! All servers must also give the same answer to each command, and leave out the same repeated commands:
-//! their session tables are equal (dissertation §6.3).
+//! All servers must also return the same result for each command, and deduplicate the same retries: their
+//! session tables are equal (dissertation §6.3).
 
 use raft_core::types::LogIndex;
 
-use super::Server;
-use crate::machine::Executed;
+use super::ServerView;
+use crate::recorded_store::Executed;
 
 pub(crate) struct StateMachineSafety {
     /// All commands that the log has executed so far, in order, on any server.
     executed: Vec<Executed>,
     /// Up to this index, `executed` is complete.
     applied: LogIndex,
-    /// The index of a command that only a server with damaged memory has executed so far.
+    /// The index of a command that only a server with corrupted memory has executed so far.
     doubtful: Option<LogIndex>,
     /// How many of these commands each server has executed.
-    done: Vec<Done>,
+    done: Vec<ApplyProgress>,
 }
 
 /// The progress of one server.
 #[derive(Clone, Debug, Default)]
-struct Done {
+struct ApplyProgress {
     /// How often a snapshot replaced the server's state.
     restored: u64,
     /// The number of commands that the snapshot covers.
@@ -37,19 +37,19 @@ impl StateMachineSafety {
             executed: Vec::new(),
             applied: LogIndex::ZERO,
             doubtful: None,
-            done: vec![Done::default(); servers],
+            done: vec![ApplyProgress::default(); servers],
         }
     }
 
-    pub(crate) fn starts(&mut self, at: usize) {
-        self.done[at] = Done::default();
+    pub(crate) fn on_start(&mut self, at: usize) {
+        self.done[at] = ApplyProgress::default();
     }
 
     pub(crate) fn executed(&self) -> &[Executed] {
         &self.executed
     }
 
-    pub(crate) fn check(&mut self, server: &Server<'_>) {
+    pub(crate) fn check(&mut self, server: &ServerView<'_>) {
         let id = server.id;
         let done = &mut self.done[server.at];
         let applied = server.replica.handed_out();
@@ -58,7 +58,7 @@ impl StateMachineSafety {
             // notice an error.
             let next = server.memory.executed_since(0).first().map_or(applied.next(), |next| next.index);
             let before = self.executed.partition_point(|executed| executed.index < next);
-            *done = Done { restored: server.memory.restored(), before, since: 0 };
+            *done = ApplyProgress { restored: server.memory.restored(), before, since: 0 };
         }
         for executed in server.memory.executed_since(done.since) {
             let is_spoiled = server.spoiled.is_some_and(|entry| entry.index == executed.index);

@@ -1,11 +1,11 @@
-//! Reads the frames in servers' logs, without the code that is being checked.
+//! Parses log frames independently of the code under test.
 
 /// The length of a frame's header.
 const HEADER: usize = 40;
 const MAGIC: &[u8] = b"RFrm";
 
-/// Splits a sequence of frames after the first one. Returns its header, its payload, and the rest. `None` at
-/// the end, which a torn frame is too.
+/// Splits off the first of a sequence of frames. Returns its header, its payload, and the rest. `None` at the
+/// end of the log or at a torn frame.
 pub(crate) fn next(frames: &[u8]) -> Option<(&[u8; HEADER], &[u8], &[u8])> {
     let header = frames.first_chunk::<HEADER>().filter(|header| header.starts_with(MAGIC))?;
     let end = HEADER.saturating_add(usize::try_from(number(header, 8)).ok()?);
@@ -13,7 +13,7 @@ pub(crate) fn next(frames: &[u8]) -> Option<(&[u8; HEADER], &[u8], &[u8])> {
     Some((header, payload, frames.get(end.next_multiple_of(8)..).unwrap_or_default()))
 }
 
-/// Returns the number of the last frame, and of the last one that it calls durable.
+/// Returns the number of the last frame, and of the last one that it records as durable.
 pub(super) fn last_numbers(mut frames: &[u8]) -> Option<(u64, u64)> {
     let mut last = None;
     while let Some((header, _, rest)) = next(frames) {

@@ -1,6 +1,7 @@
-//! A disk with a cache. A process can read written data at once, but the data is durable only after a flush.
+//! A simulated disk with a page cache. A process can read written data at once, but the data is durable only
+//! after a flush.
 
-mod aside;
+mod background_files;
 pub(crate) mod frame;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -8,10 +9,10 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use raft_core::disk::{AsideOp, AsideOutcome, DiskBatch, DiskOp, FileName};
 
-use crate::fault::{Fault, Faults};
-use aside::AsideFiles;
+use crate::fault::{Fault, FaultInjector};
+use background_files::BackgroundFiles;
 
-/// The number of bytes that a disk writes as a whole or not at all.
+/// The number of bytes that a disk writes atomically.
 pub(crate) const SECTOR: usize = 512;
 
 /// File contents by name.
@@ -19,21 +20,21 @@ pub(crate) type Files = BTreeMap<FileName, Vec<u8>>;
 
 /// How a server's process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Death {
+pub(crate) enum CrashKind {
     /// The process ends. The operating system keeps what the process wrote.
     Process,
-    /// The machine loses power. Any part of the unflushed data may be lost.
+    /// The host loses power. Any part of the unflushed data may be lost.
     Power,
 }
 
 /// A part of a file that was flushed.
 #[derive(Clone, Debug)]
-pub(crate) struct Flushed {
+pub(crate) struct FlushedRange {
     pub(crate) file: FileName,
     pub(crate) offset: usize,
     pub(crate) length: usize,
-    /// The number of the last frame in it, and of the last one that this frame calls durable. `None` if it
-    /// has no frames.
+    /// The number of the last frame in it, and of the last one that this frame records as durable. `None` if
+    /// it has no frames.
     numbers: Option<(u64, u64)>,
     /// Whether recovery only rewrote the data of an earlier process. Such a write does not prove that an
     /// earlier flush happened.
@@ -44,14 +45,14 @@ pub(crate) struct Flushed {
 pub(crate) struct Disk {
     /// The durable files.
     files: Files,
-    /// Operations that were carried out, but not flushed.
+    /// Operations that were executed, but not flushed.
     cached: Vec<DiskOp>,
-    /// Batches that were received, but not carried out.
+    /// Batches that were received, but not executed.
     waiting: VecDeque<DiskBatch>,
     /// The parts of the log that were flushed, in order.
-    flushed: Vec<Flushed>,
+    flushed: Vec<FlushedRange>,
     /// Files written in the background, and not flushed.
-    aside: AsideFiles,
+    aside: BackgroundFiles,
     /// Whether a flush has failed. Unflushed data is lost then.
     has_failed: bool,
 }
@@ -63,7 +64,7 @@ impl Disk {
         self.waiting.len() == 1
     }
 
-    /// The batch that the disk is carrying out.
+    /// The batch that the disk is executing.
     pub(crate) fn current(&self) -> Option<&DiskBatch> {
         self.waiting.front()
     }
@@ -78,7 +79,7 @@ impl Disk {
         (batch, !self.waiting.is_empty())
     }
 
-    /// Carries out the repairs of a recovery, and flushes them. Does nothing if there are none.
+    /// Executes the repairs of a recovery, and flushes them. Does nothing if there are none.
     pub(crate) fn repair(&mut self, ops: &[DiskOp]) {
         if ops.is_empty() {
             return;
@@ -88,15 +89,15 @@ impl Disk {
     }
 
     /// Returns the parts of the log that the last frame proves to have been flushed, and that share no sector
-    /// with others. Several frames can be on their way to the disk at once, and none of them proves anything
+    /// with others. Several frames can be in flight to the disk at once, and none of them proves anything
     /// about the others.
-    pub(crate) fn testified(&self) -> Vec<&Flushed> {
+    pub(crate) fn provably_flushed(&self) -> Vec<&FlushedRange> {
         let Some(last) = self.flushed.iter().rfind(|piece| !piece.is_repair) else { return Vec::new() };
         let Some((_, durable)) = last.numbers else { return Vec::new() };
-        let is_proved = |piece: &&Flushed| piece.numbers.is_some_and(|(number, _)| number <= durable);
+        let is_proved = |piece: &&FlushedRange| piece.numbers.is_some_and(|(number, _)| number <= durable);
         let others = self.flushed.iter().filter(|piece| piece.numbers.is_some() && !is_proved(piece));
         let Some(first) = others.min_by_key(|piece| (&piece.file, piece.offset)) else { return Vec::new() };
-        let is_elsewhere = |piece: &&Flushed| {
+        let is_elsewhere = |piece: &&FlushedRange| {
             first.file != piece.file || first.offset / SECTOR > (piece.offset + piece.length) / SECTOR
         };
         self.flushed.iter().filter(is_proved).filter(is_elsewhere).collect()
@@ -105,7 +106,7 @@ impl Disk {
     fn flush(&mut self, is_repair: bool) {
         for op in std::mem::take(&mut self.cached) {
             if let DiskOp::Write { file, offset, data } = &op {
-                self.flushed.push(Flushed {
+                self.flushed.push(FlushedRange {
                     file: file.clone(),
                     offset: to_usize(*offset),
                     length: data.len(),
@@ -121,17 +122,17 @@ impl Disk {
     pub(crate) fn seen(&self) -> Files {
         let mut files = self.files.clone();
         self.cached.iter().for_each(|op| apply(&mut files, op));
-        self.aside.lay_over(&mut files);
+        self.aside.overlay(&mut files);
         files
     }
 
-    /// Carries out a background operation.
-    pub(crate) fn carry_out_aside(&mut self, op: &AsideOp) -> AsideOutcome {
+    /// Executes a background operation.
+    pub(crate) fn execute_background(&mut self, op: &AsideOp) -> AsideOutcome {
         self.aside.carry_out(op, &mut self.files)
     }
 
-    /// Carries out a background operation that was interrupted, because the process died or the disk failed.
-    pub(crate) fn begin_aside(&mut self, op: &AsideOp, faults: &mut Faults) {
+    /// Executes a background operation that was interrupted, because the process died or the disk failed.
+    pub(crate) fn execute_interrupted(&mut self, op: &AsideOp, faults: &mut FaultInjector) {
         self.aside.begin(op, &mut self.files, faults.dice(Fault::TornSector));
     }
 
@@ -151,11 +152,11 @@ impl Disk {
         *self = Disk::default();
     }
 
-    /// Makes a write or flush fail. Some of the waiting operations are then carried out, the last one
-    /// perhaps partly.
-    pub(crate) fn fail(&mut self, faults: &mut Faults) {
+    /// Makes a write or flush fail. Some of the waiting operations are then executed, the last one perhaps
+    /// partly.
+    pub(crate) fn fail(&mut self, faults: &mut FaultInjector) {
         self.has_failed = true;
-        self.take_what_was_begun(faults);
+        self.execute_prefix(faults);
         self.lose_power(faults);
     }
 
@@ -165,16 +166,16 @@ impl Disk {
     }
 
     /// Ends the process, or cuts the power.
-    pub(crate) fn crash(&mut self, death: Death, faults: &mut Faults) {
+    pub(crate) fn crash(&mut self, death: CrashKind, faults: &mut FaultInjector) {
         self.has_failed = false;
-        self.take_what_was_begun(faults);
-        if death == Death::Power {
+        self.execute_prefix(faults);
+        if death == CrashKind::Power {
             self.lose_power(faults);
         }
     }
 
-    /// Carries out only the first of the waiting operations.
-    fn take_what_was_begun(&mut self, faults: &mut Faults) {
+    /// Executes only the first of the waiting operations.
+    fn execute_prefix(&mut self, faults: &mut FaultInjector) {
         let mut ops: Vec<DiskOp> = self.waiting.drain(..).flat_map(|batch| batch.ops).collect();
         if faults.strikes(Fault::MidBatch) {
             let begun = faults.dice(Fault::MidBatch).index(ops.len() + 1);
@@ -199,13 +200,13 @@ impl Disk {
                 _ => self.cached.push(op.clone()),
             }
         }
-        self.settle_names();
+        self.sync_directory();
     }
 
-    fn half_prepare(&mut self, file: &FileName, size: u64, head: &Bytes, faults: &mut Faults) {
-        let dice = faults.dice(Fault::PrepareTorn);
-        let length = dice.below(size + 1);
-        let has_head = dice.one_in(2);
+    fn half_prepare(&mut self, file: &FileName, size: u64, head: &Bytes, faults: &mut FaultInjector) {
+        let rng = faults.dice(Fault::PrepareTorn);
+        let length = rng.below(size + 1);
+        let has_head = rng.one_in(2);
         let mut content = vec![0; to_usize(length)];
         if has_head && content.len() >= head.len() {
             content[..head.len()].copy_from_slice(head);
@@ -215,7 +216,7 @@ impl Disk {
 
     /// Makes all preparations, replacements and removals durable, in their order among the writes. These
     /// operations are durable as soon as they are done.
-    fn settle_names(&mut self) {
+    fn sync_directory(&mut self) {
         let ops = std::mem::take(&mut self.cached);
         for op in ops {
             if matches!(op, DiskOp::Write { .. }) {
@@ -229,8 +230,8 @@ impl Disk {
         }
     }
 
-    fn lose_power(&mut self, faults: &mut Faults) {
-        self.settle_names();
+    fn lose_power(&mut self, faults: &mut FaultInjector) {
+        self.sync_directory();
         self.aside.lose_power(&mut self.files, faults);
         let ops = std::mem::take(&mut self.cached);
         if ops.is_empty() || faults.strikes(Fault::AllLost) {
@@ -282,7 +283,7 @@ fn apply(files: &mut Files, op: &DiskOp) {
 }
 
 /// Writes some sectors, and leaves the others as they were.
-fn tear(files: &mut Files, op: &DiskOp, faults: &mut Faults) {
+fn tear(files: &mut Files, op: &DiskOp, faults: &mut FaultInjector) {
     let DiskOp::Write { file, offset, data } = op else { return apply(files, op) };
     let start = to_usize(*offset);
     let content = files.get_mut(file).expect("a write to a file that was not prepared");

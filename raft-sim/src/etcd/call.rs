@@ -1,4 +1,4 @@
-//! The calls of etcd's clients, and their responses.
+//! The requests that simulated etcd clients send, and their responses.
 
 use raft_etcd::messages::{
     CampaignRequest, CampaignResponse, CompactionRequest, DeleteRangeRequest, DeleteRangeResponse,

@@ -4,8 +4,8 @@
 //! keys.
 
 pub(crate) mod call;
-pub(crate) mod check;
-pub(crate) mod draw;
+pub(crate) mod call_executor;
+pub(crate) mod generator;
+pub(crate) mod history_check;
 mod model;
-pub(crate) mod port;
 pub(crate) mod watcher;

@@ -1,5 +1,5 @@
-//! A plain model of etcd: it says what each call must answer and change. It shares only the messages and the
-//! errors with `raft_etcd`, and nothing with the store.
+//! A reference model of etcd: it defines the response and the effect of each call. It shares only the
+//! messages and the errors with `raft_etcd`, and nothing with the store.
 //!
 //! It differs from etcd in two ways. A write's revision is given, instead of being one more than the last.
 //! And a transaction that would change a key twice always fails.
@@ -19,29 +19,29 @@ use raft_etcd::messages::{
 
 use super::call::{Call, Response};
 
-/// All that an etcd holds at one moment.
+/// The state of etcd at one moment.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct State {
+pub(super) struct ModelState {
     pub(super) keys: BTreeMap<Bytes, KeyValue>,
-    /// The time of each lease, in seconds.
+    /// The TTL of each lease, in seconds.
     pub(super) leases: BTreeMap<i64, i64>,
     pub(super) revision: i64,
     /// The revision of the last compaction, or 0.
     pub(super) compacted: i64,
 }
 
-/// An etcd that carries out one call.
-pub(super) struct Etcd<'a> {
-    pub(super) state: State,
+/// The model while it executes one call.
+pub(super) struct EtcdModel<'a> {
+    pub(super) state: ModelState,
     /// All its states so far, in order.
-    pub(super) past: &'a [State],
+    pub(super) past: &'a [ModelState],
     /// The revision that a change gets.
     pub(super) next_revision: i64,
     /// The id that a lease gets if the client names none.
     pub(super) next_lease: i64,
 }
 
-/// Whether a key and an end select another key.
+/// Whether the range from `key` to `end` contains another key.
 pub(super) fn selects(key: &[u8], end: &[u8], other: &[u8]) -> bool {
     match end {
         [] => other == key,
@@ -51,13 +51,13 @@ pub(super) fn selects(key: &[u8], end: &[u8], other: &[u8]) -> bool {
 }
 
 /// Returns the state at a revision.
-pub(super) fn state_at(past: &[State], revision: i64) -> &State {
+pub(super) fn state_at(past: &[ModelState], revision: i64) -> &ModelState {
     &past[past.partition_point(|state| state.revision <= revision) - 1]
 }
 
-impl State {
-    pub(super) fn new() -> State {
-        State { keys: BTreeMap::new(), leases: BTreeMap::new(), revision: 1, compacted: 0 }
+impl ModelState {
+    pub(super) fn new() -> ModelState {
+        ModelState { keys: BTreeMap::new(), leases: BTreeMap::new(), revision: 1, compacted: 0 }
     }
 
     fn select(&self, key: &[u8], end: &[u8]) -> Vec<KeyValue> {
@@ -130,9 +130,9 @@ impl State {
     }
 }
 
-impl Etcd<'_> {
-    /// Carries out a call that takes effect at one moment. The time left of a lease is its whole time, and a
-    /// hash is 0.
+impl EtcdModel<'_> {
+    /// Executes a call that takes effect atomically. A lease's remaining TTL is its full TTL, and a hash is
+    /// 0.
     pub(super) fn call(&mut self, call: &Call) -> Result<Response, Error> {
         match call {
             Call::Range(range) => {
@@ -280,7 +280,7 @@ impl Etcd<'_> {
         Ok(TxnResponse { header: self.header(), ..response })
     }
 
-    fn run(&mut self, before: &State, txn: &TxnRequest) -> TxnResponse {
+    fn run(&mut self, before: &ModelState, txn: &TxnRequest) -> TxnResponse {
         let (succeeded, branch) = before.branch(txn);
         let respond = |operation: &RequestOp| ResponseOp {
             response_range: operation.request_range.as_ref().map(|range| self.range(range)),

@@ -1,7 +1,7 @@
 //! A client with several watches on one stream, and the server's side of that stream.
 //!
-//! The client resumes each watch after the last revision that it was told of, as Go's client does. So if a
-//! response splits a revision, or promises too much or too little, events are lost or come twice.
+//! The client resumes each watch after the last revision that it received, as etcd's Go client does. So if a
+//! response splits a revision, or reports wrong progress, events are lost or duplicated.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,14 +11,14 @@ use raft_etcd::Origin;
 use raft_etcd::messages::{Event, WatchCreateRequest, WatchResponse};
 use raft_etcd::watch::Stream;
 
-use super::draw::Draw;
-use crate::dice::Dice;
-use crate::machine::Memory;
+use super::generator::RequestGenerator;
+use crate::recorded_store::Memory;
+use crate::rng::SeededRng;
 
-/// The most watches of a client.
-const WATCHES: usize = 3;
+/// The maximum number of watches of a client.
+const MAX_WATCHES: usize = 3;
 
-/// So few bytes fill a response that revisions need fragments.
+/// The size limit of a response. It is small, so that revisions need fragments.
 const MESSAGE_BYTES: usize = 80;
 
 #[derive(Default)]
@@ -28,7 +28,7 @@ pub(crate) struct Watcher {
     /// The positions of those that have not ended.
     open: Vec<usize>,
     connection: Option<Connection>,
-    pub(super) starts: Vec<Start>,
+    pub(super) starts: Vec<WatchStart>,
 }
 
 /// A watch as its client sees it.
@@ -45,7 +45,7 @@ pub(super) struct Watch {
 
 /// A server's decision whether it still has the changes that a watch needs.
 #[derive(Debug)]
-pub(super) struct Start {
+pub(super) struct WatchStart {
     pub(super) needed: i64,
     /// `None` if the server has them.
     pub(super) compact_revision: Option<i64>,
@@ -56,15 +56,15 @@ pub(super) struct Start {
 
 struct Connection {
     stream: Stream,
-    sources: BTreeMap<i64, Source>,
+    sources: BTreeMap<i64, ChangeSource>,
     /// The positions of the watches that wait for their ids.
     creating: VecDeque<usize>,
     /// The position of the watch with each id.
     created: BTreeMap<i64, usize>,
 }
 
-/// Stands for a node's watcher.
-struct Source {
+/// Simulates a node's watcher.
+struct ChangeSource {
     keys: Keys,
     previous: bool,
     reached: LogIndex,
@@ -77,26 +77,26 @@ impl Watcher {
         self.open.iter().for_each(|open| self.watches[*open].fragments.clear());
     }
 
-    /// Lets client and server go on a little. Returns the number of events that arrived.
-    pub(crate) fn turn(&mut self, server: &Memory, draw: &mut Draw) -> u64 {
+    /// Advances client and server by one step. Returns the number of events that arrived.
+    pub(crate) fn turn(&mut self, server: &Memory, draw: &mut RequestGenerator) -> u64 {
         let current = server.revision();
         let mut connection = self.connect(current);
-        if self.open.len() < WATCHES && draw.dice.one_in(3) {
+        if self.open.len() < MAX_WATCHES && draw.rng.one_in(3) {
             self.begin(&mut connection, draw.watch(), current);
         }
         let ids: Vec<i64> = connection.sources.keys().copied().collect();
-        if let Some(id) = draw.dice.pick(&ids).filter(|_| draw.dice.one_in(15)) {
+        if let Some(id) = draw.rng.pick(&ids).filter(|_| draw.rng.one_in(15)) {
             assert!(connection.stream.cancel(id, current), "Etcd Watch: {id} cannot be canceled");
             connection.sources.remove(&id);
         }
-        if draw.dice.one_in(3) {
+        if draw.rng.one_in(3) {
             connection.stream.request_progress(current);
         }
-        self.starts.extend(connection.feed(server, Some(&mut draw.dice)));
-        if draw.dice.one_in(4) {
+        self.starts.extend(connection.feed(server, Some(&mut draw.rng)));
+        if draw.rng.one_in(4) {
             connection.stream.notify_progress(|id| connection.sources[&id].reached);
         }
-        let most = if draw.dice.one_in(4) { draw.dice.index(4) } else { usize::MAX };
+        let most = if draw.rng.one_in(4) { draw.rng.index(4) } else { usize::MAX };
         self.receive(connection, server, most)
     }
 
@@ -225,19 +225,22 @@ impl Connection {
         self.creating.push_back(position);
         let request = WatchCreateRequest { start_revision: watch.next, ..watch.request.clone() };
         if let Some(opening) = self.stream.create(request, current) {
-            let source =
-                Source { keys: opening.keys.clone(), previous: opening.previous, reached: opening.since };
+            let source = ChangeSource {
+                keys: opening.keys.clone(),
+                previous: opening.previous,
+                reached: opening.since,
+            };
             self.sources.insert(opening.id, source);
             self.stream.opened(opening);
         }
     }
 
-    /// Gives the stream the server's changes. With dice, some sources stay behind.
-    fn feed(&mut self, server: &Memory, mut dice: Option<&mut Dice>) -> Vec<Start> {
+    /// Feeds the server's changes to the stream. With a random number generator, some sources lag behind.
+    fn feed(&mut self, server: &Memory, mut rng: Option<&mut SeededRng>) -> Vec<WatchStart> {
         let current = server.revision();
         let mut starts = Vec::new();
-        self.sources.retain(|id, Source { keys, previous, reached }| {
-            let start = |compact_revision| Start {
+        self.sources.retain(|id, ChangeSource { keys, previous, reached }| {
+            let start = |compact_revision| WatchStart {
                 needed: reached.0.cast_signed() + 1,
                 compact_revision,
                 current: current.0.cast_signed(),
@@ -256,7 +259,7 @@ impl Connection {
                 starts.push(start(None));
             }
             let QueryAnswer::Changes(page) = answer else { panic!("Etcd Watch: a source gets {answer:?}") };
-            let most = dice.as_mut().and_then(|dice| dice.one_in(3).then(|| dice.index(3)));
+            let most = rng.as_mut().and_then(|rng| rng.one_in(3).then(|| rng.index(3)));
             let is_whole = most.is_none_or(|most| most >= page.changes.len());
             let given = page.changes.into_iter().take(most.unwrap_or(usize::MAX));
             self.stream.add(*id, &given.inspect(|changes| *reached = changes.revision).collect());

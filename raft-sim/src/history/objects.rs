@@ -1,24 +1,25 @@
-//! Checks what clients saw of an object. Its count puts all its commands and reads in one order.
+//! Checks the history of an object. The object's counter orders all its commands and reads.
 
 use std::collections::BTreeMap;
 
 use raft_core::parts::is_unknown;
 
-use super::{History, Kind, Operation, Told};
-use crate::objects::journal::{Line, State};
+use super::{ClientResult, History, Operation, OperationKind};
+use crate::objects::counting_object::{ExecutedCommand, ObjectState};
 
 impl Operation {
-    /// The state of the object that the answer showed.
-    fn state(&self) -> Option<State> {
-        let Some(Told::Own(answer)) = &self.told else { return None };
-        let decode = || State::decode(answer).unwrap_or_else(|| panic!("A Value From Nowhere: {self:?}"));
+    /// The state of the object that the response showed.
+    fn state(&self) -> Option<ObjectState> {
+        let Some(ClientResult::Own(answer)) = &self.told else { return None };
+        let decode =
+            || ObjectState::decode(answer).unwrap_or_else(|| panic!("A Value From Nowhere: {self:?}"));
         (!is_unknown(answer)).then(decode)
     }
 }
 
 impl History {
     /// Checks the operations on an object against the commands that it has executed.
-    pub(crate) fn check_object(&self, object: usize, lines: &[Line]) {
+    pub(crate) fn check_object(&self, object: usize, lines: &[ExecutedCommand]) {
         let mut ran = BTreeMap::new();
         for line in lines {
             let before = ran.insert(line.operation, line);
@@ -27,10 +28,10 @@ impl History {
         let mut seen = Vec::new();
         for (number, operation) in (0..).zip(&self.operations) {
             match operation.kind {
-                Kind::Tell { object: its, .. } if its == object => {
+                OperationKind::ObjectCommand { object: its, .. } if its == object => {
                     check_command(operation, ran.get(&number).copied())
                 }
-                Kind::Ask { object: its } if its == object => check_read(operation, lines),
+                OperationKind::ObjectQuery { object: its } if its == object => check_read(operation, lines),
                 _ => continue,
             }
             seen.extend(operation.state().map(|state| (operation, state.count)));
@@ -39,7 +40,7 @@ impl History {
     }
 }
 
-fn check_command(operation: &Operation, ran: Option<&Line>) {
+fn check_command(operation: &Operation, ran: Option<&ExecutedCommand>) {
     if let Some(state) = operation.state() {
         let found = ran.map(|line| (line.index.0, line.after));
         assert_eq!(found, Some((operation.index, state)), "Nothing Acknowledged Is Lost: {operation:?}");
@@ -48,14 +49,14 @@ fn check_command(operation: &Operation, ran: Option<&Line>) {
     }
 }
 
-fn check_read(operation: &Operation, lines: &[Line]) {
-    let Some(state) = operation.state().filter(|state| *state != State::default()) else { return };
+fn check_read(operation: &Operation, lines: &[ExecutedCommand]) {
+    let Some(state) = operation.state().filter(|state| *state != ObjectState::default()) else { return };
     let line = lines.get((state.count as usize).wrapping_sub(1));
     assert!(line.is_some_and(|line| line.after == state), "A Value From Nowhere: {operation:?}");
 }
 
-/// Checks that each operation saw all that was answered before it began. They are in the order of their
-/// requests, each with the count that it saw.
+/// Checks that each operation saw every operation that completed before it began. They are in the order of
+/// their requests, each with the count that it saw.
 fn check_order(seen: &[(&Operation, u64)]) {
     let mut answered: Vec<(u64, u64)> =
         seen.iter().filter_map(|(operation, count)| Some((operation.answered?, *count))).collect();
@@ -66,7 +67,7 @@ fn check_order(seen: &[(&Operation, u64)]) {
         while let Some((_, count)) = answered.next_if(|(at, _)| *at < operation.asked) {
             latest = latest.max(count);
         }
-        let least = latest + u64::from(matches!(operation.kind, Kind::Tell { .. }));
+        let least = latest + u64::from(matches!(operation.kind, OperationKind::ObjectCommand { .. }));
         assert!(
             *count >= least,
             "Linearizability: {operation:?} saw {count} commands, and others {latest} before"

@@ -1,39 +1,39 @@
-//! Reads and writes the links of the playground: the text after `#` in the address of its page.
+//! Parses and formats playground links: the URL fragment of the playground's page.
 
 use std::fmt::Write as _;
 
 use raft_core::kv::Key;
 use raft_core::types::Time;
 
-use crate::world::{Act, Deed, Past};
+use crate::world::{InitialLog, ServerAction, UserAction};
 use crate::{Fault, Options};
 
-/// How long a calm run lasts.
-pub(super) const LONGEST: Time = Time::from_micros(300_000_000);
-/// The most acts in a link.
-const MOST_ACTS: usize = 200;
-/// The longest key or value, in characters.
-const LONGEST_WORD: usize = 12;
-/// The most operations that the clients of a seed may be asked for.
-const MOST_OPERATIONS: u64 = 10_000;
+/// How long an interactive run lasts.
+pub(super) const MAX_DURATION: Time = Time::from_micros(300_000_000);
+/// The maximum number of user actions in a link.
+const MAX_ACTIONS: usize = 200;
+/// The maximum length of a key or value, in characters.
+const MAX_TEXT_CHARS: usize = 12;
+/// The maximum number of client operations that a link may request.
+const MAX_OPERATIONS: u64 = 10_000;
 
-const DEEDS: [(&str, Deed); 12] = [
-    ("kill", Deed::Kill),
-    ("unplug", Deed::Unplug),
-    ("start", Deed::Start),
-    ("pause", Deed::Pause),
-    ("resume", Deed::Resume),
-    ("isolate", Deed::Isolate),
-    ("reconnect", Deed::Reconnect),
-    ("delay", Deed::Delay),
-    ("undelay", Deed::Undelay),
-    ("fill", Deed::Fill),
-    ("free", Deed::Free),
-    ("wipe", Deed::Wipe),
+const SERVER_ACTIONS: [(&str, ServerAction); 12] = [
+    ("kill", ServerAction::Kill),
+    ("unplug", ServerAction::Unplug),
+    ("start", ServerAction::Start),
+    ("pause", ServerAction::Pause),
+    ("resume", ServerAction::Resume),
+    ("isolate", ServerAction::Isolate),
+    ("reconnect", ServerAction::Reconnect),
+    ("delay", ServerAction::Delay),
+    ("undelay", ServerAction::Undelay),
+    ("fill", ServerAction::Fill),
+    ("free", ServerAction::Free),
+    ("wipe", ServerAction::Wipe),
 ];
 
 /// The servers of the paper's Figure 7: its leader, and its followers (a) to (f).
-const FIGURE_7: [Past; 7] = [
+const FIGURE_7: [InitialLog; 7] = [
     (7, &[1, 1, 1, 4, 4, 5, 5, 6, 6, 6]),
     (7, &[1, 1, 1, 4, 4, 5, 5, 6, 6]),
     (7, &[1, 1, 1, 4]),
@@ -45,8 +45,8 @@ const FIGURE_7: [Past; 7] = [
 
 /// What a link shows.
 #[derive(Debug)]
-pub(super) enum Subject {
-    Play(Play),
+pub(super) enum LinkTarget {
+    Play(InteractiveRun),
     Tour(String),
     /// A seed of `raft-sim`, perhaps with a planted bug.
     Run {
@@ -54,55 +54,58 @@ pub(super) enum Subject {
         options: Options,
         bug: Option<String>,
     },
-    /// A recording or a saved film.
+    /// A recording or a saved timeline.
     File,
 }
 
-/// A calm run, and what its user does.
+/// An interactive run with its user's actions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Play {
+pub(super) struct InteractiveRun {
     pub(super) seed: u64,
-    pub(super) cluster: Cluster,
-    pub(super) acts: Vec<(Time, Act)>,
+    pub(super) cluster: InitialCluster,
+    pub(super) acts: Vec<(Time, UserAction)>,
 }
 
-/// The servers with which a calm run begins.
+/// The servers with which an interactive run begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Cluster {
+pub(super) enum InitialCluster {
     New(usize),
     Figure7,
 }
 
-impl Cluster {
+impl InitialCluster {
     pub(super) fn servers(self) -> usize {
         match self {
-            Cluster::New(servers) => servers,
-            Cluster::Figure7 => FIGURE_7.len(),
+            InitialCluster::New(servers) => servers,
+            InitialCluster::Figure7 => FIGURE_7.len(),
         }
     }
 
-    pub(super) fn pasts(self) -> &'static [Past] {
-        if self == Cluster::Figure7 { &FIGURE_7 } else { &[] }
+    pub(super) fn initial_logs(self) -> &'static [InitialLog] {
+        if self == InitialCluster::Figure7 { &FIGURE_7 } else { &[] }
     }
 }
 
 /// Returns what a link shows, and the moment that it names.
-pub(super) fn read(link: &str) -> Result<(Subject, Option<Time>), String> {
-    let mut fields = Fields::of(link);
+pub(super) fn read(link: &str) -> Result<(LinkTarget, Option<Time>), String> {
+    let mut fields = LinkFields::of(link);
     let at = fields.take("at").map(time).transpose()?;
     let subject = if fields.take("file").is_some() {
-        Subject::File
+        LinkTarget::File
     } else if let Some(name) = fields.take("tour") {
-        Subject::Tour(name.to_owned())
+        LinkTarget::Tour(name.to_owned())
     } else if let Some(seed) = fields.take("run") {
-        let fault = |name| Fault::named(name).ok_or_else(|| wrong("a fault of raft-sim", name));
+        let fault = |name| Fault::named(name).ok_or_else(|| invalid_value("a fault of raft-sim", name));
         let without = fields.list("without").map(fault).collect::<Result<_, _>>()?;
-        let operations =
-            fields.take("operations").map(|text| number(text, 0, MOST_OPERATIONS)).transpose()?;
+        let operations = fields.take("operations").map(|text| number(text, 0, MAX_OPERATIONS)).transpose()?;
         let options = Options { without, operations, wants_story: false };
-        Subject::Run { seed: number(seed, 0, u64::MAX)?, options, bug: fields.take("bug").map(str::to_owned) }
+        LinkTarget::Run {
+            seed: number(seed, 0, u64::MAX)?,
+            options,
+            bug: fields.take("bug").map(str::to_owned),
+        }
     } else {
-        Subject::Play(Play::read(&mut fields)?)
+        LinkTarget::Play(InteractiveRun::read(&mut fields)?)
     };
     match fields.0.first() {
         Some((name, _)) => Err(format!("The link has {}, which does not belong there.", quoted(name))),
@@ -127,84 +130,89 @@ pub fn link_of_seed(seed: u64, options: &Options, bug: Option<&str>) -> String {
     link
 }
 
-impl Play {
-    fn read(fields: &mut Fields<'_>) -> Result<Play, String> {
+impl InteractiveRun {
+    fn read(fields: &mut LinkFields<'_>) -> Result<InteractiveRun, String> {
         let seed = fields.take("seed").map_or(Ok(1), |text| number(text, 0, u64::MAX))?;
         let cluster = match fields.take("servers").unwrap_or("3") {
-            "figure-7" => Cluster::Figure7,
-            count => Cluster::New(number(count, 3, 7)? as usize),
+            "figure-7" => InitialCluster::Figure7,
+            count => InitialCluster::New(number(count, 3, 7)? as usize),
         };
-        let mut acts: Vec<(Time, Act)> = Vec::new();
+        let mut acts: Vec<(Time, UserAction)> = Vec::new();
         for text in fields.list("do") {
-            let (at, act) = read_act(text, cluster.servers())?;
-            if acts.len() == MOST_ACTS {
-                return Err(format!("A run has at most {MOST_ACTS} actions. Go back, or start a new one."));
+            let (at, act) = parse_action(text, cluster.servers())?;
+            if acts.len() == MAX_ACTIONS {
+                return Err(format!("A run has at most {MAX_ACTIONS} actions. Go back, or start a new one."));
             }
-            if at > LONGEST || acts.last().is_some_and(|(before, _)| at < *before) {
-                return Err(wrong("an action that follows the one before it, within five minutes", text));
+            if at > MAX_DURATION || acts.last().is_some_and(|(before, _)| at < *before) {
+                return Err(invalid_value(
+                    "an action that follows the one before it, within five minutes",
+                    text,
+                ));
             }
             acts.push((at, act));
         }
-        Ok(Play { seed, cluster, acts })
+        Ok(InteractiveRun { seed, cluster, acts })
     }
 
     /// Returns the link that [`read`] turns into this run.
     pub(super) fn link(&self) -> String {
         let servers = match self.cluster {
-            Cluster::New(count) => count.to_string(),
-            Cluster::Figure7 => "figure-7".to_owned(),
+            InitialCluster::New(count) => count.to_string(),
+            InitialCluster::Figure7 => "figure-7".to_owned(),
         };
-        let acts: Vec<String> = self.acts.iter().map(|(at, act)| write_act(*at, act)).collect();
+        let acts: Vec<String> = self.acts.iter().map(|(at, act)| format_action(*at, act)).collect();
         let acts = if acts.is_empty() { String::new() } else { format!("&do={}", acts.join(",")) };
         format!("seed={}&servers={servers}{acts}", self.seed)
     }
 }
 
-fn read_act(text: &str, servers: usize) -> Result<(Time, Act), String> {
+fn parse_action(text: &str, servers: usize) -> Result<(Time, UserAction), String> {
     let server = |name: &str| {
         let known = (0..servers).find(|at| name == format!("n{}", at + 1));
-        known.ok_or_else(|| wrong(&format!("a server from n1 to n{servers}"), name))
+        known.ok_or_else(|| invalid_value(&format!("a server from n1 to n{servers}"), name))
     };
-    let key = |text| Key::new(word(text)?).map_err(|error| error.to_string());
-    let unknown = || wrong("an action such as 500:kill:n1", text);
+    let key = |text| Key::new(parse_text(text)?).map_err(|error| error.to_string());
+    let unknown = || invalid_value("an action such as 500:kill:n1", text);
     let parts: Vec<&str> = text.split(':').collect();
     let act = match parts[1..] {
-        ["heal"] => Act::Heal,
-        ["cut", from, to] if from != to => Act::Cut(server(from)?, server(to)?),
-        ["mend", from, to] if from != to => Act::Mend(server(from)?, server(to)?),
-        ["set", at, name, value] => Act::Set(server(at)?, key(name)?, word(value)?.to_owned()),
-        ["get", at, name] => Act::Get(server(at)?, key(name)?),
+        ["heal"] => UserAction::Heal,
+        ["cut", from, to] if from != to => UserAction::Cut(server(from)?, server(to)?),
+        ["mend", from, to] if from != to => UserAction::Mend(server(from)?, server(to)?),
+        ["set", at, name, value] => UserAction::Set(server(at)?, key(name)?, parse_text(value)?.to_owned()),
+        ["get", at, name] => UserAction::Get(server(at)?, key(name)?),
         [verb, at] => {
-            let (_, deed) = DEEDS.iter().find(|(name, _)| *name == verb).ok_or_else(unknown)?;
-            Act::On(server(at)?, *deed)
+            let (_, server_action) =
+                SERVER_ACTIONS.iter().find(|(name, _)| *name == verb).ok_or_else(unknown)?;
+            UserAction::On(server(at)?, *server_action)
         }
         _ => return Err(unknown()),
     };
     Ok((time(parts[0])?, act))
 }
 
-fn write_act(at: Time, act: &Act) -> String {
+fn format_action(at: Time, act: &UserAction) -> String {
     let act = match act {
-        Act::On(server, deed) => {
-            let verb = DEEDS.iter().find(|(_, known)| known == deed).map_or("", |(name, _)| name);
+        UserAction::On(server, server_action) => {
+            let verb =
+                SERVER_ACTIONS.iter().find(|(_, known)| known == server_action).map_or("", |(name, _)| name);
             format!("{verb}:n{}", server + 1)
         }
-        Act::Cut(from, to) => format!("cut:n{}:n{}", from + 1, to + 1),
-        Act::Mend(from, to) => format!("mend:n{}:n{}", from + 1, to + 1),
-        Act::Heal => "heal".to_owned(),
-        Act::Set(server, key, value) => format!("set:n{}:{}:{value}", server + 1, key.as_str()),
-        Act::Get(server, key) => format!("get:n{}:{}", server + 1, key.as_str()),
+        UserAction::Cut(from, to) => format!("cut:n{}:n{}", from + 1, to + 1),
+        UserAction::Mend(from, to) => format!("mend:n{}:n{}", from + 1, to + 1),
+        UserAction::Heal => "heal".to_owned(),
+        UserAction::Set(server, key, value) => format!("set:n{}:{}:{value}", server + 1, key.as_str()),
+        UserAction::Get(server, key) => format!("get:n{}:{}", server + 1, key.as_str()),
     };
     format!("{}.{:03}:{act}", at.as_micros() / 1000, at.as_micros() % 1000)
 }
 
-/// The names and values of a link that were not taken yet.
-struct Fields<'a>(Vec<(&'a str, &'a str)>);
+/// The fields of a link that have not been consumed yet.
+struct LinkFields<'a>(Vec<(&'a str, &'a str)>);
 
-impl<'a> Fields<'a> {
-    fn of(link: &'a str) -> Fields<'a> {
+impl<'a> LinkFields<'a> {
+    fn of(link: &'a str) -> LinkFields<'a> {
         let fields = link.split('&').filter(|field| !field.is_empty());
-        Fields(fields.map(|field| field.split_once('=').unwrap_or((field, ""))).collect())
+        LinkFields(fields.map(|field| field.split_once('=').unwrap_or((field, ""))).collect())
     }
 
     fn take(&mut self, name: &str) -> Option<&'a str> {
@@ -219,7 +227,7 @@ impl<'a> Fields<'a> {
 
 fn number(text: &str, least: u64, most: u64) -> Result<u64, String> {
     let number = text.parse().ok().filter(|number| (least..=most).contains(number));
-    number.ok_or_else(|| wrong(&format!("a whole number from {least} to {most}"), text))
+    number.ok_or_else(|| invalid_value(&format!("a whole number from {least} to {most}"), text))
 }
 
 /// Reads milliseconds with up to three decimals.
@@ -227,19 +235,19 @@ fn time(text: &str) -> Result<Time, String> {
     let (whole, decimals) = text.split_once('.').unwrap_or((text, ""));
     let fits = (1..=12).contains(&whole.len()) && decimals.len() <= 3;
     let micros = format!("{whole}{decimals:0<3}").parse().ok().filter(|_| fits);
-    micros.map(Time::from_micros).ok_or_else(|| wrong("a time in milliseconds such as 412.5", text))
+    micros.map(Time::from_micros).ok_or_else(|| invalid_value("a time in milliseconds such as 412.5", text))
 }
 
-fn word(text: &str) -> Result<&str, String> {
+fn parse_text(text: &str) -> Result<&str, String> {
     let is_plain = text.chars().all(|char| char.is_ascii_alphanumeric() || matches!(char, '_' | '-'));
-    if is_plain && (1..=LONGEST_WORD).contains(&text.len()) {
+    if is_plain && (1..=MAX_TEXT_CHARS).contains(&text.len()) {
         return Ok(text);
     }
-    Err(wrong(&format!("a word of 1 to {LONGEST_WORD} letters, digits, _ or -"), text))
+    Err(invalid_value(&format!("a word of 1 to {MAX_TEXT_CHARS} letters, digits, _ or -"), text))
 }
 
-/// Says that a part of a link is not what it should be.
-pub(super) fn wrong(expected: &str, found: &str) -> String {
+/// Returns the error message for an invalid part of a link.
+pub(super) fn invalid_value(expected: &str, found: &str) -> String {
     format!("The link has {} in place of {expected}.", quoted(found))
 }
 

@@ -1,17 +1,17 @@
-//! The playground: turns a link into a film of simulated servers, which its page plays.
+//! The playground: turns a link into a timeline of simulated servers, which its page plays.
 //!
-//! [`answer`] keeps no state. It runs the world of the link from its beginning each time, so a link always
-//! shows the same, and the page steps back by itself. `raft-server playground` calls it natively, and the
-//! static playground as WebAssembly.
+//! [`answer`] is stateless. It simulates the link's run from the start each time, so a link always shows the
+//! same run, and the page can rewind by itself. `raft-server playground` calls it natively, and the static
+//! playground as WebAssembly.
 //!
 //! | link | shows |
 //! | --- | --- |
-//! | `seed=1&servers=3&do=500:kill:n1,900.5:set:n2:x:1` | a calm run, with acts at these milliseconds |
+//! | `seed=1&servers=3&do=500:kill:n1,900.5:set:n2:x:1` | an interactive run, with actions at these ms |
 //! | `tour=figure-8` | a guided tour |
 //! | `run=17&without=net.drop&operations=20` | a seed of `raft-sim`, at the step where a check fails |
-//! | `file` | a node's recording, or a film that `raft-sim` has saved |
+//! | `file` | a node's recording, or a timeline that `raft-sim` has saved |
 //!
-//! `at=412.5` names the millisecond that the film must contain.
+//! `at=412.5` names the millisecond that the timeline must contain.
 
 mod link;
 mod properties;
@@ -27,22 +27,22 @@ use std::rc::Rc;
 use raft_core::types::Time;
 use serde::Serialize;
 
-use crate::film::{Camera, Film};
+use crate::timeline::{SharedTimeline, Timeline};
 use crate::world::World;
-use crate::{Failure, Options, words_of};
+use crate::{Failure, Options, panic_message};
 pub use link::link_of_seed;
-use link::{LONGEST, Play, Subject};
-use tours::Told;
+use link::{InteractiveRun, LinkTarget, MAX_DURATION};
+use tours::Narration;
 
 /// The port on which `raft-server playground` listens by default.
 pub const PORT: u16 = 8081;
 
-/// How a saved film begins.
-const SAVED: &str = "{\"about\":";
+/// How a saved timeline begins.
+const SAVED_PREFIX: &str = "{\"about\":";
 
-/// What the page must know of a film.
+/// The metadata that the page needs for a timeline.
 #[derive(Debug, Default, Serialize)]
-struct About {
+struct RunMetadata {
     /// `play`, `tour`, `run` or `recording`.
     kind: &'static str,
     /// The link without a moment. For a tour, the link of the same run without its texts.
@@ -52,15 +52,15 @@ struct About {
     end: u64,
     /// The microsecond at which the page opens, unless the link names one.
     opens: u64,
-    /// Whether no other part of the run can be had.
+    /// Whether no other part of the run can be requested.
     saved: bool,
-    tour: Option<Told>,
-    broken: Option<Broken>,
+    tour: Option<Narration>,
+    broken: Option<RunFailure>,
 }
 
 /// Why a run has ended early.
 #[derive(Debug, Serialize)]
-struct Broken {
+struct RunFailure {
     property: String,
     /// What the property demands.
     rule: &'static str,
@@ -71,41 +71,44 @@ struct Broken {
 }
 
 #[derive(Serialize)]
-struct Answer<'a> {
-    about: &'a About,
-    film: &'a Film,
+struct PageResponse<'a> {
+    about: &'a RunMetadata,
+    #[serde(rename = "film")]
+    timeline: &'a Timeline,
 }
 
-/// A film that is being made.
-struct Take {
-    about: About,
-    camera: Camera,
+/// A run whose timeline is being captured.
+struct RunInProgress {
+    about: RunMetadata,
+    shared_timeline: SharedTimeline,
 }
 
 thread_local! {
-    /// The film of this thread. It is not on the stack, because WebAssembly does not unwind after a panic.
-    static TAKE: RefCell<Option<Take>> = const { RefCell::new(None) };
+    /// The timeline of this thread. It is not on the stack, because WebAssembly does not unwind after a
+    /// panic.
+    static CURRENT_RUN: RefCell<Option<RunInProgress>> = const { RefCell::new(None) };
 }
 
-/// Returns the film of a link as JSON, or `{"error": "…"}`. `file` is empty unless the user has chosen one.
+/// Returns the timeline of a link as JSON, or `{"error": "…"}`. `file` is empty unless the user has chosen
+/// one.
 #[must_use]
 pub fn answer(link: &str, file: &[u8]) -> String {
     respond(|| {
         let (subject, at) = link::read(link)?;
         match subject {
-            Subject::Play(play) => film_play(&play, at.unwrap_or_default()),
-            Subject::Tour(name) => film_tour(&name)?,
-            Subject::Run { seed, options, bug: None } => film_seed(seed, &options, None, at),
-            Subject::Run { seed, options, bug: Some(bug) } => {
+            LinkTarget::Play(play) => capture_interactive(&play, at.unwrap_or_default()),
+            LinkTarget::Tour(name) => capture_tour(&name)?,
+            LinkTarget::Run { seed, options, bug: None } => capture_seed(seed, &options, None, at),
+            LinkTarget::Run { seed, options, bug: Some(bug) } => {
                 let wanted = link_of_seed(seed, &options, Some(&bug));
                 let is_wanted = |text: &String| text.contains(&format!("\"link\":\"{wanted}\""));
                 return saved(file).filter(is_wanted).map(Some).ok_or_else(|| NO_BUGS.to_owned());
             }
-            Subject::File if file.is_empty() => return Err(NO_FILE.to_owned()),
-            Subject::File if file.starts_with(SAVED.as_bytes()) => {
+            LinkTarget::File if file.is_empty() => return Err(NO_FILE.to_owned()),
+            LinkTarget::File if file.starts_with(SAVED_PREFIX.as_bytes()) => {
                 return saved(file).map(Some).ok_or_else(|| "This saved run is damaged.".to_owned());
             }
-            Subject::File => recording::film(file, at)?,
+            LinkTarget::File => recording::capture(file, at)?,
         }
         Ok(None)
     })
@@ -119,7 +122,7 @@ const NO_BUGS: &str = "This program has no planted bugs. raft-sim has saved the 
 #[must_use]
 pub fn save(seed: u64, options: &Options, bug: &str) -> String {
     respond(|| {
-        film_seed(seed, options, Some(bug), None);
+        capture_seed(seed, options, Some(bug), None);
         Ok(None)
     })
 }
@@ -128,19 +131,19 @@ pub fn save(seed: u64, options: &Options, bug: &str) -> String {
 /// it in the panic hook.
 #[must_use]
 pub fn answer_after_panic(message: &str) -> String {
-    finish(Some(Failure::from_words(message)))
+    finish(Some(Failure::from_message(message)))
 }
 
-/// Calls `make`, and returns the film that it has made, or the text that it returns.
+/// Calls `make`, and returns the timeline that it has made, or the text that it returns.
 fn respond(make: impl FnOnce() -> Result<Option<String>, String>) -> String {
     match catch_unwind(AssertUnwindSafe(make)) {
         Ok(Ok(None)) => finish(None),
         Ok(Ok(Some(text))) => text,
         Ok(Err(why)) => {
-            TAKE.take();
+            CURRENT_RUN.take();
             error(&why)
         }
-        Err(panic) => answer_after_panic(&words_of(panic.as_ref())),
+        Err(panic) => answer_after_panic(&panic_message(panic.as_ref())),
     }
 }
 
@@ -149,61 +152,68 @@ fn error(why: &str) -> String {
 }
 
 fn saved(file: &[u8]) -> Option<String> {
-    let text = std::str::from_utf8(file).ok().filter(|text| text.starts_with(SAVED))?;
+    let text = std::str::from_utf8(file).ok().filter(|text| text.starts_with(SAVED_PREFIX))?;
     serde_json::from_str::<serde::de::IgnoredAny>(text).ok().map(|_| text.to_owned())
 }
 
-/// Begins this thread's film of the time around `target`.
-fn begin(about: About, target: Option<Time>) -> Camera {
-    let camera = Rc::new(RefCell::new(Film::new(target)));
-    TAKE.set(Some(Take { about, camera: camera.clone() }));
-    camera
+/// Starts this thread's timeline around the time `target`.
+fn begin(about: RunMetadata, target: Option<Time>) -> SharedTimeline {
+    let shared_timeline = Rc::new(RefCell::new(Timeline::new(target)));
+    CURRENT_RUN.set(Some(RunInProgress { about, shared_timeline: shared_timeline.clone() }));
+    shared_timeline
 }
 
-fn describe(change: impl FnOnce(&mut About)) {
-    TAKE.with_borrow_mut(|take| take.as_mut().map(|take| change(&mut take.about)));
+fn describe(change: impl FnOnce(&mut RunMetadata)) {
+    CURRENT_RUN.with_borrow_mut(|take| take.as_mut().map(|take| change(&mut take.about)));
 }
 
-/// Ends this thread's film, and returns it as JSON.
+/// Ends this thread's timeline, and returns it as JSON.
 fn finish(failure: Option<Failure>) -> String {
     let cannot = |failure: Option<Failure>| {
         error(&format!("The playground has failed: {}", failure.map(|it| it.message).unwrap_or_default()))
     };
-    let Some(Take { mut about, camera }) = TAKE.take() else { return cannot(failure) };
-    let Ok(mut film) = camera.try_borrow_mut() else { return cannot(failure) };
-    film.finish();
+    let Some(RunInProgress { mut about, shared_timeline }) = CURRENT_RUN.take() else {
+        return cannot(failure);
+    };
+    let Ok(mut timeline) = shared_timeline.try_borrow_mut() else { return cannot(failure) };
+    timeline.finish();
     if about.end == 0 || failure.is_some() {
-        about.end = film.now().as_micros();
+        about.end = timeline.now().as_micros();
     }
     if let Some(Failure { check, message }) = failure {
         about.opens = about.end;
-        film.tell(None, format!("The check “{check}” fails."));
+        timeline.tell(None, format!("The check “{check}” fails."));
         let rule = properties::rule(&check);
-        about.broken = Some(Broken { property: check, rule, message, event: film.latest_event() });
+        about.broken = Some(RunFailure { property: check, rule, message, event: timeline.latest_event() });
     }
-    serde_json::to_string(&Answer { about: &about, film: &film })
+    serde_json::to_string(&PageResponse { about: &about, timeline: &timeline })
         .unwrap_or_else(|why| error(&why.to_string()))
 }
 
-fn film_play(play: &Play, at: Time) {
-    let about = About { kind: "play", link: play.link(), end: LONGEST.as_micros(), ..About::default() };
-    perform(play, &begin(about, Some(at.min(LONGEST))), LONGEST);
+fn capture_interactive(play: &InteractiveRun, at: Time) {
+    let about = RunMetadata {
+        kind: "play",
+        link: play.link(),
+        end: MAX_DURATION.as_micros(),
+        ..RunMetadata::default()
+    };
+    run_actions(play, &begin(about, Some(at.min(MAX_DURATION))), MAX_DURATION);
 }
 
-fn film_tour(name: &str) -> Result<(), String> {
+fn capture_tour(name: &str) -> Result<(), String> {
     let (play, told) = tours::find(name)?;
     let end = told.end();
-    let about = About { kind: "tour", link: play.link(), tour: Some(told), ..About::default() };
-    perform(&play, &begin(about, Some(Time::ZERO)), end);
+    let about = RunMetadata { kind: "tour", link: play.link(), tour: Some(told), ..RunMetadata::default() };
+    run_actions(&play, &begin(about, Some(Time::ZERO)), end);
     Ok(())
 }
 
-/// Runs a calm world until `end`, or until the film is complete.
-fn perform(play: &Play, camera: &Camera, end: Time) -> World {
-    let end = end.min(camera.borrow().until());
+/// Runs an interactive run until `end`, or until the timeline is complete.
+fn run_actions(play: &InteractiveRun, shared_timeline: &SharedTimeline, end: Time) -> World {
+    let end = end.min(shared_timeline.borrow().until());
     let mut world = World::calm(play.seed, play.cluster.servers());
-    world.film_with(camera.clone());
-    world.switch_on(play.cluster.pasts());
+    world.attach_timeline(shared_timeline.clone());
+    world.start_servers(play.cluster.initial_logs());
     for (at, act) in play.acts.iter().take_while(|(at, _)| *at <= end) {
         world.advance_to(*at);
         world.act(act);
@@ -212,9 +222,12 @@ fn perform(play: &Play, camera: &Camera, end: Time) -> World {
     world
 }
 
-fn film_seed(seed: u64, options: &Options, bug: Option<&str>, at: Option<Time>) {
+fn capture_seed(seed: u64, options: &Options, bug: Option<&str>, at: Option<Time>) {
     let link = link_of_seed(seed, options, bug);
     let mut world = World::of_seed(seed, options);
-    world.film_with(begin(About { kind: "run", link, saved: bug.is_some(), ..About::default() }, at));
+    world.attach_timeline(begin(
+        RunMetadata { kind: "run", link, saved: bug.is_some(), ..RunMetadata::default() },
+        at,
+    ));
     world.run();
 }

@@ -1,29 +1,29 @@
 use serde_json::Value;
 
 use super::*;
-use crate::Dice;
+use crate::SeededRng;
 
-fn film(link: &str) -> Value {
-    let film: Value = serde_json::from_str(&answer(link, &[])).unwrap();
-    assert_eq!((&film["error"], &film["about"]["broken"]), (&Value::Null, &Value::Null), "{link}");
-    film
+fn timeline(link: &str) -> Value {
+    let timeline: Value = serde_json::from_str(&answer(link, &[])).unwrap();
+    assert_eq!((&timeline["error"], &timeline["about"]["broken"]), (&Value::Null, &Value::Null), "{link}");
+    timeline
 }
 
 fn list(value: &Value) -> &[Value] {
     value.as_array().unwrap()
 }
 
-/// Returns each request with the first word of its answer, or with the value that was read.
-fn told(film: &Value) -> Vec<String> {
+/// Returns each request with the first word of its response, or with the value that was read.
+fn told(timeline: &Value) -> Vec<String> {
     let line = |request: &Value| {
         let answer = request["answer"]["text"].as_str().unwrap_or("Waiting");
         format!("{}: {}", request["text"].as_str().unwrap(), answer.split(':').next().unwrap())
     };
-    list(&film["film"]["requests"]).iter().map(line).collect()
+    list(&timeline["film"]["requests"]).iter().map(line).collect()
 }
 
-fn lines(film: &Value) -> Vec<&str> {
-    list(&film["film"]["lines"]).iter().map(|line| line["text"].as_str().unwrap()).collect()
+fn lines(timeline: &Value) -> Vec<&str> {
+    list(&timeline["film"]["lines"]).iter().map(|line| line["text"].as_str().unwrap()).collect()
 }
 
 #[test]
@@ -39,19 +39,19 @@ fn tours_tell_clients_what_their_texts_say_and_their_links_repeat_them() {
     ];
     assert!(tours::names().eq(expected.map(|(name, _)| name)));
     for (name, answers) in expected {
-        let tour = film(&format!("tour={name}"));
+        let tour = timeline(&format!("tour={name}"));
         let link = tour["about"]["link"].as_str().unwrap();
         println!("{name}: {link}");
         assert_eq!(told(&tour), answers, "{name}");
         assert_eq!((&tour["film"]["from"], &tour["film"]["until"]), (&0.into(), &tour["about"]["end"]));
-        assert!(lines(&film(link)).starts_with(&lines(&tour)), "{name}");
+        assert!(lines(&timeline(link)).starts_with(&lines(&tour)), "{name}");
     }
 }
 
 #[test]
 fn each_act_has_its_effect() {
     let leader =
-        lines(&film("seed=1")).iter().find(|line| line.contains("leads term 1")).unwrap()[..2].to_owned();
+        lines(&timeline("seed=1")).iter().find(|line| line.contains("leads term 1")).unwrap()[..2].to_owned();
     let other = if leader == "n1" { "n2" } else { "n1" };
     for (acts, expected) in [
         ("500:kill:L", "leads term 2"),
@@ -69,16 +69,16 @@ fn each_act_has_its_effect() {
         ("500:kill:O,600:set:O:x:1", "A client cannot send"),
     ] {
         let named = |text: &str| text.replace('L', &leader).replace('O', other);
-        let film = film(&format!("seed=1&do={}", named(acts)));
+        let timeline = timeline(&format!("seed=1&do={}", named(acts)));
         assert!(
-            lines(&film).iter().any(|line| line.contains(&named(expected))),
+            lines(&timeline).iter().any(|line| line.contains(&named(expected))),
             "{acts}: {:#?}",
-            lines(&film)
+            lines(&timeline)
         );
     }
     let takes = |acts: &str| {
-        let film = film(&format!("seed=1&do={acts},700:set:{leader}:x:1"));
-        film["film"]["requests"][0]["answer"]["at"].as_u64().unwrap() - 700_000
+        let timeline = timeline(&format!("seed=1&do={acts},700:set:{leader}:x:1"));
+        timeline["film"]["requests"][0]["answer"]["at"].as_u64().unwrap() - 700_000
     };
     assert!(takes(&format!("500:delay:{leader}")) > 160_000);
     assert!(takes(&format!("500:delay:{leader},501:heal")) < 15_000);
@@ -86,8 +86,8 @@ fn each_act_has_its_effect() {
 
 #[test]
 fn a_server_that_is_down_refuses_its_clients() {
-    let film = film("seed=1&do=500:kill:n1,600:set:n1:x:1,700:get:n1:x");
-    assert_eq!(told(&film), ["set x=1: Refused", "get x: Refused"]);
+    let timeline = timeline("seed=1&do=500:kill:n1,600:set:n1:x:1,700:get:n1:x");
+    assert_eq!(told(&timeline), ["set x=1: Refused", "get x: Refused"]);
 }
 
 /// Whatever a user does, no check may fail: it would blame Raft for a fault of the playground.
@@ -98,22 +98,22 @@ fn random_acts_break_nothing() {
     let verbs: Vec<&str> = verbs.split(' ').collect();
     let runs = std::env::var("RAFT_PLAYS").map_or(6, |runs| runs.parse().unwrap());
     for seed in 0..runs {
-        let mut dice = Dice::new(seed);
-        let servers = dice.between(3, 5);
+        let mut rng = SeededRng::new(seed);
+        let servers = rng.between(3, 5);
         let mut at = 0;
         let mut act = |number| {
-            at += [0, 1, 5, 40, 300][dice.index(5)];
-            let server = dice.between(1, servers);
-            match dice.below(10) {
+            at += [0, 1, 5, 40, 300][rng.index(5)];
+            let server = rng.between(1, servers);
+            match rng.below(10) {
                 0 => format!("{at}:heal"),
                 1 => format!("{at}:cut:n{server}:n{}", server % servers + 1),
                 2 => format!("{at}:get:n{server}:x"),
                 3 | 4 => format!("{at}:set:n{server}:x:{number}"),
-                _ => format!("{at}:{}:n{server}", verbs[dice.index(verbs.len())]),
+                _ => format!("{at}:{}:n{server}", verbs[rng.index(verbs.len())]),
             }
         };
         let acts: Vec<String> = (0..60).map(&mut act).collect();
-        film(&format!("seed={seed}&servers={servers}&do={}", acts.join(",")));
+        timeline(&format!("seed={seed}&servers={servers}&do={}", acts.join(",")));
     }
 }
 
@@ -121,20 +121,20 @@ fn random_acts_break_nothing() {
 fn filming_does_not_change_a_seed() {
     for seed in 0..3 {
         let options = Options { operations: Some(20), ..Options::default() };
-        let camera = Rc::new(RefCell::new(Film::new(None)));
+        let shared_timeline = Rc::new(RefCell::new(Timeline::new(None)));
         let mut world = World::of_seed(seed, &options);
-        world.film_with(camera.clone());
+        world.attach_timeline(shared_timeline.clone());
         world.run();
         assert_eq!(world.counts().trace, crate::run(seed, &options).counts.trace);
-        assert!(camera.borrow().now() > Time::ZERO);
+        assert!(shared_timeline.borrow().now() > Time::ZERO);
     }
 }
 
 #[test]
 fn a_failed_check_ends_the_film_at_its_step() {
     let text = respond(|| {
-        let play = Play { seed: 1, cluster: link::Cluster::New(3), acts: Vec::new() };
-        perform(&play, &begin(About::default(), None), Time::from_micros(400_000));
+        let play = InteractiveRun { seed: 1, cluster: link::InitialCluster::New(3), acts: Vec::new() };
+        run_actions(&play, &begin(RunMetadata::default(), None), Time::from_micros(400_000));
         panic!("Election Safety: n1 and n2 lead term 1");
     });
     let about = &serde_json::from_str::<Value>(&text).unwrap()["about"];

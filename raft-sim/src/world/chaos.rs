@@ -1,4 +1,4 @@
-//! Causes the faults that strike servers and the network from time to time.
+//! Periodically injects server and network faults.
 
 use std::time::Duration;
 
@@ -7,15 +7,15 @@ use raft_core::replica::{Call, Event, Role, Token};
 use raft_core::types::{Incarnation, LogIndex, Term};
 
 use super::World;
-use super::coming::Coming;
-use crate::disk::Death;
+use super::events::SimEvent;
+use crate::disk::CrashKind;
 use crate::fault::Fault;
 
 /// How long a server may take to stop.
-const STOP: Duration = Duration::from_millis(500);
+const STOP_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl World {
-    /// Lets each fault strike with its own probability.
+    /// Lets each fault fire with its own probability.
     pub(super) fn chaos(&mut self) {
         if self.healed_at.is_some() {
             return;
@@ -23,14 +23,16 @@ impl World {
         for &fault in Fault::ALL {
             if self.is_for_chaos(fault) && self.faults.strikes(fault) {
                 self.trace.tell(self.now, || format!("{}: {}", fault.name(), fault.what()));
-                self.film(|film| film.tell(None, format!("Fault {}: {}.", fault.name(), fault.what())));
-                self.strike(fault);
+                self.capture(|timeline| {
+                    timeline.tell(None, format!("Fault {}: {}.", fault.name(), fault.what()))
+                });
+                self.inject(fault);
             }
         }
         if self.disaster.is_none() {
             self.copy_a_disk();
         }
-        self.queue.put(self.now + Duration::from_micros(self.plan.chaos_every), Coming::Chaos);
+        self.queue.put(self.now + Duration::from_micros(self.plan.chaos_every), SimEvent::Chaos);
     }
 
     fn is_for_chaos(&self, fault: Fault) -> bool {
@@ -56,7 +58,7 @@ impl World {
                 self.plan.spares > 0
             }
             // Otherwise the world has no snapshots and memory may fail. A snapshot could preserve the
-            // damage.
+            // corruption.
             F::TakeSnapshot => self.plan.snapshot_every.is_some(),
             F::StateBit => self.memory_may_fail(),
             F::HungObject | F::HungEverywhere => !self.objects.is_empty(),
@@ -64,7 +66,7 @@ impl World {
         }
     }
 
-    fn strike(&mut self, fault: Fault) {
+    fn inject(&mut self, fault: Fault) {
         use Fault as F;
         let somebody = self.faults.dice(fault).index(self.nodes.len());
         let leader = self.leader().unwrap_or(somebody);
@@ -73,7 +75,9 @@ impl World {
             F::Halves | F::CutOne | F::CutLeader | F::OneWay | F::PairCut | F::Flap => {
                 self.cut(fault, leader)
             }
-            F::StrangersMessage | F::TermBeyondAll | F::StrangersCall => self.intrude(fault, somebody),
+            F::StrangersMessage | F::TermBeyondAll | F::StrangersCall => {
+                self.send_foreign_message(fault, somebody)
+            }
             F::Jump => {
                 let by = Duration::from_millis(self.faults.dice(fault).between(1, 2000));
                 let node = &mut self.nodes[somebody];
@@ -81,15 +85,15 @@ impl World {
                 node.clock.jump(now, by);
                 self.times.jumps(somebody, now, by);
                 if self.nodes[somebody].is_up() {
-                    self.comes_in(somebody, Event::Tick);
+                    self.enqueue_event(somebody, Event::Tick);
                 }
             }
-            F::Crash => self.crash(somebody, Death::Process),
-            F::CrashLeader => self.crash(leader, Death::Process),
-            F::CrashAll => (0..self.nodes.len()).for_each(|at| self.crash(at, Death::Process)),
-            F::Power => self.crash(somebody, Death::Power),
-            F::PowerLeader => self.crash(leader, Death::Power),
-            F::PowerAll => (0..self.nodes.len()).for_each(|at| self.crash(at, Death::Power)),
+            F::Crash => self.crash(somebody, CrashKind::Process),
+            F::CrashLeader => self.crash(leader, CrashKind::Process),
+            F::CrashAll => (0..self.nodes.len()).for_each(|at| self.crash(at, CrashKind::Process)),
+            F::Power => self.crash(somebody, CrashKind::Power),
+            F::PowerLeader => self.crash(leader, CrashKind::Power),
+            F::PowerAll => (0..self.nodes.len()).for_each(|at| self.crash(at, CrashKind::Power)),
             F::Pause => self.pause(fault, somebody),
             F::PauseLeader => self.pause(fault, leader),
             F::PauseMost => {
@@ -99,12 +103,12 @@ impl World {
             }
             F::Stop => self.stop(somebody),
             F::StopLeader => self.stop(leader),
-            F::Transfer => self.order_transfer(somebody),
-            F::TakeSnapshot => self.order_snapshot(somebody),
+            F::Transfer => self.request_transfer(somebody),
+            F::TakeSnapshot => self.request_snapshot(somebody),
             F::AddMember | F::RemoveMember | F::ReplaceMember | F::PromoteMember => {
-                self.order_change(fault, somebody);
+                self.request_change(fault, somebody);
             }
-            F::RemoveCutOff => self.remove_cut_off(fault),
+            F::RemoveCutOff => self.remove_partitioned(fault),
             F::StrandLeader => {
                 self.isolate(fault, leader, 2500);
                 let place = self.nodes[..leader].iter().filter(|node| node.is_in_use).count();
@@ -132,10 +136,10 @@ impl World {
     fn stop(&mut self, at: usize) {
         let node = &self.nodes[at];
         if node.is_up() {
-            let deadline = node.clock.read(self.now) + STOP;
+            let deadline = node.clock.read(self.now) + STOP_TIMEOUT;
             // Allow for a slow clock of the server.
-            self.stops_until = self.now + STOP * 2;
-            self.comes_in(at, Event::Stop { deadline });
+            self.stops_until = self.now + STOP_TIMEOUT * 2;
+            self.enqueue_event(at, Event::Stop { deadline });
         }
     }
 
@@ -144,7 +148,7 @@ impl World {
     pub(super) fn may_wipe(&mut self, at: usize) {
         let is_possible = self.faults.may_strike(Fault::Wipe)
             && self.all_others_have_met(at)
-            && self.all_are_sound()
+            && self.all_are_intact()
             && !self.may_become_needed(&self.nodes[at].id)
             && self.works_without(at);
         if is_possible && self.faults.strikes(Fault::Wipe) {
@@ -157,7 +161,7 @@ impl World {
         self.trace.tell(self.now, || format!("n{} loses its disk", at + 1));
         self.checks.wiped(at);
         let node = &mut self.nodes[at];
-        // As the manual says: the first members alone could found another cluster.
+        // As the manual says: the initial members alone could bootstrap another cluster.
         node.joins |= self.operators.has_changed_members();
         node.disk.wipe();
         node.restored = None;
@@ -167,9 +171,9 @@ impl World {
 
     fn pair(&mut self, fault: Fault) -> (usize, usize) {
         let servers = self.nodes.len();
-        let dice = self.faults.dice(fault);
-        let a = dice.index(servers);
-        (a, (a + 1 + dice.index(servers - 1)) % servers)
+        let rng = self.faults.dice(fault);
+        let a = rng.index(servers);
+        (a, (a + 1 + rng.index(servers - 1)) % servers)
     }
 
     fn reset(&mut self, fault: Fault) {
@@ -184,13 +188,13 @@ impl World {
     fn cut(&mut self, fault: Fault, leader: usize) {
         let servers = self.nodes.len();
         let (a, b) = self.pair(fault);
-        let dice = self.faults.dice(fault);
+        let rng = self.faults.dice(fault);
         let groups: Vec<bool> = match fault {
-            Fault::Halves | Fault::Flap => (0..servers).map(|_| dice.one_in(2)).collect(),
+            Fault::Halves | Fault::Flap => (0..servers).map(|_| rng.one_in(2)).collect(),
             Fault::CutLeader => (0..servers).map(|at| at == leader).collect(),
             _ => (0..servers).map(|at| at == a).collect(),
         };
-        let outward = dice.one_in(2);
+        let outward = rng.one_in(2);
         let mut directions = Vec::new();
         for from in 0..servers {
             for to in 0..servers {
@@ -206,53 +210,53 @@ impl World {
             }
         }
         let (returns, period) = if fault == Fault::Flap {
-            (dice.between(2, 20), dice.between(1, 80))
+            (rng.between(2, 20), rng.between(1, 80))
         } else {
-            (1, dice.between(20, 2500))
+            (1, rng.between(20, 2500))
         };
         let number = self.network.cut(directions, returns, period);
-        self.queue.put(self.now + Duration::from_millis(period), Coming::Cut { number });
+        self.queue.put(self.now + Duration::from_millis(period), SimEvent::Cut { number });
     }
 
-    /// Cuts one server off from all others, for `longest` milliseconds at most. Its connections stay open.
+    /// Partitions one server from all others, for at most `longest` milliseconds. Its connections stay open.
     pub(super) fn isolate(&mut self, fault: Fault, at: usize, longest: u64) {
         let others = (0..self.nodes.len()).filter(|other| *other != at);
         let directions = others.flat_map(|other| [(at, other), (other, at)]).collect();
         let period = self.faults.dice(fault).between(longest / 8, longest);
         let number = self.network.cut(directions, 1, period);
-        self.queue.put(self.now + Duration::from_millis(period), Coming::Cut { number });
+        self.queue.put(self.now + Duration::from_millis(period), SimEvent::Cut { number });
     }
 
     /// Delivers a message from an unknown data directory, or one with a term that no server can have
     /// reached.
-    fn intrude(&mut self, fault: Fault, at: usize) {
+    fn send_foreign_message(&mut self, fault: Fault, at: usize) {
         let peer = &self.nodes[(at + 1) % self.nodes.len()];
         let from = peer.id.clone();
         let incarnation = peer.incarnation;
         let node = &self.nodes[at];
         let Some(replica) = node.replica.as_ref() else { return };
         let ours = replica.consensus().term();
-        let dice = self.faults.dice(fault);
+        let rng = self.faults.dice(fault);
         let term = match fault {
-            Fault::TermBeyondAll => Term(u64::MAX - dice.below(3)),
-            _ => Term(ours.0 + dice.below(3)),
+            Fault::TermBeyondAll => Term(u64::MAX - rng.below(3)),
+            _ => Term(ours.0 + rng.below(3)),
         };
         let request = RequestVote {
             term,
-            last_log_index: LogIndex(dice.below(1000)),
-            last_log_term: Term(dice.below(term.0.min(1000) + 1)),
+            last_log_index: LogIndex(rng.below(1000)),
+            last_log_term: Term(rng.below(term.0.min(1000) + 1)),
             pre_vote: false,
-            transfer: dice.one_in(2),
+            transfer: rng.one_in(2),
         };
         let append = AppendEntries {
             term,
-            prev_log_index: LogIndex(dice.below(50)),
-            prev_log_term: Term(dice.below(5)),
+            prev_log_index: LogIndex(rng.below(50)),
+            prev_log_term: Term(rng.below(5)),
             entries: Vec::new(),
-            leader_commit: LogIndex(dice.below(1000)),
-            round: Round(dice.below(100)),
+            leader_commit: LogIndex(rng.below(1000)),
+            round: Round(rng.below(100)),
         };
-        let votes = dice.one_in(2);
+        let votes = rng.one_in(2);
         let event = if fault == Fault::StrangersCall {
             // Use a term that the server refuses. Otherwise it would believe that the call comes from the
             // peer that it names.
@@ -264,6 +268,6 @@ impl World {
             let incarnation = if fault == Fault::StrangersMessage { stranger } else { incarnation };
             Event::Received { from, incarnation, message }
         };
-        self.comes_in(at, event);
+        self.enqueue_event(at, event);
     }
 }

@@ -1,5 +1,5 @@
-//! The clients of the cluster. Each has one operation under way, repeats it if that is allowed, and records
-//! the answer.
+//! The simulated clients. Each has one operation in flight, retries it if that is allowed, and records the
+//! response.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,17 +11,17 @@ use raft_core::replica::{Consistency, Event, Reply, Token};
 use raft_core::types::Level;
 
 use super::World;
-use super::coming::{Answer, Coming};
+use super::events::{ClientResponse, SimEvent};
 use super::node::Node;
-use crate::dice::Dice;
 use crate::fault::Fault;
-use crate::history::{Kind, Verdict};
-use crate::objects::journal;
-use crate::values::{key_name, value_of};
+use crate::history::{AttemptOutcome, OperationKind};
+use crate::keys_and_values::{key_name, value_of};
+use crate::objects::counting_object;
+use crate::rng::SeededRng;
 
-/// How a client prevents a repeated write from taking effect twice.
+/// How a client prevents a retried write from taking effect twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Protection {
+enum Deduplication {
     /// It does not.
     None,
     /// Each write has its own idempotency key.
@@ -32,12 +32,12 @@ enum Protection {
 
 #[derive(Debug)]
 struct Client {
-    protection: Protection,
+    protection: Deduplication,
     is_open: bool,
     next_number: u64,
-    /// The numbers of writes without an answer.
+    /// The numbers of writes without a response.
     unanswered: BTreeSet<u64>,
-    /// The operation under way.
+    /// The operation in progress.
     current: Option<usize>,
     tries: u64,
     /// The last answered command with an idempotency key, and its operation.
@@ -47,7 +47,7 @@ struct Client {
 
 /// A request to a server.
 #[derive(Clone, Debug)]
-enum Question {
+enum ClientRequest {
     Propose(Command),
     Query(Consistency, Bytes),
 }
@@ -57,9 +57,9 @@ enum Question {
 struct Attempt {
     client: usize,
     operation: usize,
-    question: Question,
+    question: ClientRequest,
     at: usize,
-    life: u64,
+    generation: u64,
     is_over: bool,
 }
 
@@ -70,28 +70,28 @@ pub(crate) struct Clients {
     left: u64,
     /// Whether the clients use transactions.
     has_transactions: bool,
-    pub(super) dice: Dice,
+    pub(super) rng: SeededRng,
 }
 
 impl Clients {
     pub(crate) fn new(seed: u64, clients: usize, operations: u64) -> Clients {
-        let mut dice = Dice::stream(seed, "clients");
+        let mut rng = SeededRng::stream(seed, "clients");
         let client = |_| Client {
-            protection: [Protection::None, Protection::Keys, Protection::Session][dice.index(3)],
+            protection: [Deduplication::None, Deduplication::Keys, Deduplication::Session][rng.index(3)],
             is_open: false,
             next_number: 1,
             unanswered: BTreeSet::new(),
             current: None,
             tries: 0,
             answered: None,
-            prefers: dice.index(100),
+            prefers: rng.index(100),
         };
         Clients {
             clients: (0..clients).map(client).collect(),
             attempts: Vec::new(),
             left: operations,
             has_transactions: false,
-            dice,
+            rng,
         }
     }
 
@@ -100,7 +100,7 @@ impl Clients {
     }
 
     /// Leaves half of the operations to other clients. Returns their number.
-    pub(super) fn give_up_half(&mut self) -> u64 {
+    pub(super) fn split_off_half(&mut self) -> u64 {
         let half = self.left / 2;
         self.left -= half;
         half
@@ -112,7 +112,7 @@ impl Clients {
     }
 
     /// Lets each client request a few more operations, at the end of the run.
-    pub(crate) fn once_more(&mut self) {
+    pub(crate) fn add_final_operations(&mut self) {
         self.left = self.clients.len() as u64 * 2;
     }
 
@@ -132,10 +132,10 @@ impl Clients {
 
 impl World {
     fn micros(&mut self, between: (u64, u64)) -> Duration {
-        Duration::from_micros(self.clients.dice.between(between.0, between.1))
+        Duration::from_micros(self.clients.rng.between(between.0, between.1))
     }
 
-    /// Lets a client request a new operation, unless it waits for an answer.
+    /// Lets a client request a new operation, unless it waits for a response.
     pub(super) fn ask(&mut self, client: usize) {
         if self.clients.left == 0 || self.clients.clients[client].current.is_some() {
             return;
@@ -146,7 +146,7 @@ impl World {
         let question = self.question(client, operation, kind);
         self.clients.clients[client].current = Some(operation);
         self.clients.clients[client].tries = 0;
-        self.now_tell(|| format!("client {client} asks for operation {operation}: {kind:?}"));
+        self.log_story(|| format!("client {client} asks for operation {operation}: {kind:?}"));
         let twice = kind.is_repeatable() && self.faults.strikes(Fault::TwiceAtOnce);
         self.send(client, operation, question.clone());
         if twice {
@@ -154,100 +154,106 @@ impl World {
         }
     }
 
-    fn choose(&mut self, client: usize) -> Kind {
+    fn choose(&mut self, client: usize) -> OperationKind {
         let keys = self.plan.keys as u64;
         let known = &self.clients.clients[client];
-        let protected = known.protection != Protection::None;
+        let protected = known.protection != Deduplication::None;
         let is_open = known.is_open;
-        if known.protection == Protection::Session && !is_open {
-            return Kind::Open;
+        if known.protection == Deduplication::Session && !is_open {
+            return OperationKind::Open;
         }
-        if self.tested.is_some() {
-            return Kind::Own { protected };
+        if self.under_test.is_some() {
+            return OperationKind::Custom { protected };
         }
         if known.answered.is_some() && self.faults.strikes(Fault::KeyReused) {
-            return Kind::Misuse;
+            return OperationKind::ReusedKey;
         }
         if let Some(kind) = self.choose_object(protected) {
             return kind;
         }
-        if self.clients.has_transactions && self.clients.dice.one_in(3) {
-            return Kind::Command { protected };
+        if self.clients.has_transactions && self.clients.rng.one_in(3) {
+            return OperationKind::Command { protected };
         }
-        if self.clients.has_transactions && self.clients.dice.one_in(6) {
-            return if self.clients.dice.one_in(2) { Kind::Watch { client } } else { Kind::Range };
+        if self.clients.has_transactions && self.clients.rng.one_in(6) {
+            return if self.clients.rng.one_in(2) {
+                OperationKind::Watch { client }
+            } else {
+                OperationKind::Range
+            };
         }
-        let key = usize::try_from(self.clients.dice.below(keys)).expect("small");
-        match self.clients.dice.below(20) {
-            0..9 => Kind::Set { key, protected },
-            9..11 => Kind::Delete { key, protected },
-            11..18 => Kind::Get { key },
-            18..19 => Kind::GetStale { key },
-            _ => Kind::List,
+        let key = usize::try_from(self.clients.rng.below(keys)).expect("small");
+        match self.clients.rng.below(20) {
+            0..9 => OperationKind::Set { key, protected },
+            9..11 => OperationKind::Delete { key, protected },
+            11..18 => OperationKind::Get { key },
+            18..19 => OperationKind::GetStale { key },
+            _ => OperationKind::List,
         }
     }
 
-    fn question(&mut self, client: usize, operation: usize, kind: Kind) -> Question {
+    fn question(&mut self, client: usize, operation: usize, kind: OperationKind) -> ClientRequest {
         let large = self.faults.strikes(Fault::LargeValue);
         let padding = if large {
             self.faults.dice(Fault::LargeValue).between(1000, 20_000)
         } else {
-            self.clients.dice.between(0, self.plan.padding)
+            self.clients.rng.between(0, self.plan.padding)
         };
         let value = value_of(operation, usize::try_from(padding).expect("small"));
         let data = match kind {
-            Kind::Get { key } | Kind::GetStale { key } => {
-                let consistency = if matches!(kind, Kind::Get { .. }) {
+            OperationKind::Get { key } | OperationKind::GetStale { key } => {
+                let consistency = if matches!(kind, OperationKind::Get { .. }) {
                     Consistency::Linearizable
                 } else {
                     Consistency::Stale
                 };
-                return Question::Query(consistency, Query::Get { key: key_name(key) }.encode());
+                return ClientRequest::Query(consistency, Query::Get { key: key_name(key) }.encode());
             }
-            Kind::List => {
+            OperationKind::List => {
                 let all = Query::List { prefix: String::new(), after: None, limit: 1000, values: true };
-                return Question::Query(Consistency::Linearizable, all.encode());
+                return ClientRequest::Query(Consistency::Linearizable, all.encode());
             }
-            Kind::Range | Kind::Watch { .. } => {
+            OperationKind::Range | OperationKind::Watch { .. } => {
                 let query = self.draw_query(kind);
-                self.now_tell(|| format!("operation {operation} is {query:?}"));
+                self.log_story(|| format!("operation {operation} is {query:?}"));
                 let is_latest = matches!(query, Query::Range { revision: None, .. });
                 let consistency = if is_latest { Consistency::Linearizable } else { Consistency::Stale };
-                return Question::Query(consistency, self.history.queries(operation, query).encode());
+                return ClientRequest::Query(consistency, self.history.queries(operation, query).encode());
             }
-            Kind::Set { key, .. } => kv::Command::Set { key: key_name(key), value }.encode(),
-            Kind::Delete { key, .. } => kv::Command::Delete { key: key_name(key) }.encode(),
-            Kind::Command { .. } => {
+            OperationKind::Set { key, .. } => kv::Command::Set { key: key_name(key), value }.encode(),
+            OperationKind::Delete { key, .. } => kv::Command::Delete { key: key_name(key) }.encode(),
+            OperationKind::Command { .. } => {
                 let command = self.draw_command(operation);
-                self.now_tell(|| format!("operation {operation} is {command:?}"));
+                self.log_story(|| format!("operation {operation} is {command:?}"));
                 self.history.commands(operation, command.encode())
             }
-            Kind::Own { .. } => self.tested.as_mut().expect("chosen because of it").next_command(),
-            Kind::Tell { object, .. } => {
-                self.objects.all[object].address.command(&journal::command(operation as u64))
+            OperationKind::Custom { .. } => {
+                self.under_test.as_mut().expect("chosen because of it").next_command()
             }
-            Kind::Ask { object } => {
-                return Question::Query(
+            OperationKind::ObjectCommand { object, .. } => {
+                self.objects.all[object].address.command(&counting_object::command(operation as u64))
+            }
+            OperationKind::ObjectQuery { object } => {
+                return ClientRequest::Query(
                     Consistency::Linearizable,
                     self.objects.all[object].address.query(&[]),
                 );
             }
-            Kind::Open => Bytes::new(),
-            Kind::Misuse => {
+            OperationKind::Open => Bytes::new(),
+            OperationKind::ReusedKey => {
                 let (_, used) = self.clients.clients[client].answered.clone().expect("chosen because of it");
                 let data = kv::Command::Set { key: key_name(0), value }.encode();
-                return Question::Propose(Command { session: used.session, data });
+                return ClientRequest::Propose(Command { session: used.session, data });
             }
         };
-        Question::Propose(Command {
+        ClientRequest::Propose(Command {
             session: self.clients.clients[client].step(client, operation, kind),
             data,
         })
     }
 
-    fn send(&mut self, client: usize, operation: usize, question: Question) {
-        // Clients have no address of a machine that was never switched on. After all faults have stopped,
-        // they use only members.
+    fn send(&mut self, client: usize, operation: usize, question: ClientRequest) {
+        // Clients have no address of a host that was never started. After all faults have stopped, they use
+        // only members.
         let members = self.healed_at.and_then(|_| self.configuration_of_leader());
         let is_there = |node: &&Node| node.is_in_use && members.is_none_or(|m| m.contains(&node.id));
         let there: Vec<usize> = self.nodes.iter().filter(is_there).map(|node| node.at).collect();
@@ -257,14 +263,21 @@ impl World {
         }
         known.tries += 1;
         // Sometimes use another server, so that every server gets requests.
-        let other = self.clients.dice.one_in(4);
-        let place = if other { self.clients.dice.index(there.len()) } else { known.prefers % there.len() };
+        let other = self.clients.rng.one_in(4);
+        let place = if other { self.clients.rng.index(there.len()) } else { known.prefers % there.len() };
         let at = there[place];
         self.history.attempted(operation);
-        self.clients.attempts.push(Attempt { client, operation, question, at, life: 0, is_over: false });
+        self.clients.attempts.push(Attempt {
+            client,
+            operation,
+            question,
+            at,
+            generation: 0,
+            is_over: false,
+        });
         let way = self.micros(self.plan.latency);
         let attempt = self.clients.attempts.len() as u64 - 1;
-        self.queue.put(self.now + way, Coming::Request { attempt });
+        self.queue.put(self.now + way, SimEvent::Request { attempt });
     }
 
     /// Delivers a request to a server.
@@ -273,62 +286,64 @@ impl World {
         let node = &self.nodes[attempt.at];
         // A process takes no requests that its release lacks, nor any for an object that it lacks.
         let is_unknown = match self.history.kind(attempt.operation) {
-            Kind::Tell { object, .. } | Kind::Ask { object } => {
+            OperationKind::ObjectCommand { object, .. } | OperationKind::ObjectQuery { object } => {
                 node.copies.iter().all(|copy| copy.object != object)
             }
             kind => kind.needs_transactions() && node.release < Level::TRANSACTIONS,
         };
         if !node.is_up() || is_unknown {
             let back = self.micros(self.plan.latency);
-            return self
-                .queue
-                .put(self.now + back, Coming::Heard { attempt: number, answer: Answer::NoConnection });
+            return self.queue.put(
+                self.now + back,
+                SimEvent::Heard { attempt: number, answer: ClientResponse::NoConnection },
+            );
         }
-        self.clients.attempts[index(number)].life = node.life;
+        self.clients.attempts[index(number)].generation = node.generation;
         let patience = if self.faults.strikes(Fault::ShortDeadline) {
             self.faults.dice(Fault::ShortDeadline).between(1, 30)
         } else {
-            self.clients.dice.between(300, 2000)
+            self.clients.rng.between(300, 2000)
         };
         let deadline = node.clock.read(self.now) + Duration::from_millis(patience);
         let token = Token(number);
         let event = match attempt.question {
-            Question::Propose(command) => Event::Propose { token, deadline, command },
-            Question::Query(consistency, query) => Event::Query { token, deadline, consistency, query },
+            ClientRequest::Propose(command) => Event::Propose { token, deadline, command },
+            ClientRequest::Query(consistency, query) => Event::Query { token, deadline, consistency, query },
         };
-        self.comes_in(attempt.at, event);
+        self.enqueue_event(attempt.at, event);
     }
 
-    /// Sends a server's answer to its client.
+    /// Sends a server's response to its client.
     pub(super) fn answer(&mut self, at: usize, token: Token, reply: Reply) {
         let attempt = &self.clients.attempts[index(token.0)];
-        let is_its = attempt.at == at && attempt.life == self.nodes[at].life;
+        let is_its = attempt.at == at && attempt.generation == self.nodes[at].generation;
         assert!(is_its, "Answers: {} answers what it was not asked", self.nodes[at].id);
         if let Reply::Done(outcome) = &reply {
-            self.checks.acknowledges(outcome.index);
+            self.checks.check_acknowledgement(outcome.index);
         }
-        // A server with damaged memory may answer anything, and Raft makes no promise about that. So drop
-        // its answers.
+        // A server with corrupted memory may answer anything, and Raft makes no promise about that. So drop
+        // its responses.
         let is_lost = self.faults.strikes(Fault::AnswerLost) || self.may_be_wrong(at);
-        let answer = if is_lost { Answer::Lost } else { Answer::Reply(reply) };
+        let answer = if is_lost { ClientResponse::Lost } else { ClientResponse::Reply(reply) };
         let back = self.micros(self.plan.latency);
-        self.queue.put(self.now + back, Coming::Heard { attempt: token.0, answer });
+        self.queue.put(self.now + back, SimEvent::Heard { attempt: token.0, answer });
     }
 
     /// Tells the clients of a process that it has ended.
-    pub(super) fn leave_clients(&mut self, at: usize) {
-        let life = self.nodes[at].life;
-        let open = |attempt: &Attempt| attempt.at == at && attempt.life == life && !attempt.is_over;
+    pub(super) fn disconnect_clients(&mut self, at: usize) {
+        let generation = self.nodes[at].generation;
+        let open =
+            |attempt: &Attempt| attempt.at == at && attempt.generation == generation && !attempt.is_over;
         let left: Vec<u64> =
             (0..).zip(&self.clients.attempts).filter(|(_, known)| open(known)).map(|(at, _)| at).collect();
         for attempt in left {
             let back = self.micros(self.plan.latency);
-            self.queue.put(self.now + back, Coming::Heard { attempt, answer: Answer::Lost });
+            self.queue.put(self.now + back, SimEvent::Heard { attempt, answer: ClientResponse::Lost });
         }
     }
 
     /// Tells a client the result of an attempt. Later results of the same attempt are ignored.
-    pub(super) fn hear(&mut self, number: u64, answer: Answer) {
+    pub(super) fn hear(&mut self, number: u64, answer: ClientResponse) {
         let attempt = self.clients.attempts[index(number)].clone();
         if attempt.is_over {
             return;
@@ -337,14 +352,14 @@ impl World {
         let client = attempt.client;
         let operation = attempt.operation;
         let verdict = match &answer {
-            Answer::Reply(reply) => self.history.hear(operation, reply),
-            Answer::NoConnection => {
+            ClientResponse::Reply(reply) => self.history.hear(operation, reply),
+            ClientResponse::NoConnection => {
                 self.history.not_sent(operation);
-                Verdict::NoEffect
+                AttemptOutcome::NoEffect
             }
-            Answer::Lost => Verdict::Unknown,
+            ClientResponse::Lost => AttemptOutcome::Unknown,
         };
-        self.now_tell(|| format!("client {client} hears of operation {operation}: {verdict:?}"));
+        self.log_story(|| format!("client {client} hears of operation {operation}: {verdict:?}"));
         if self.clients.clients[client].current != Some(operation) {
             return;
         }
@@ -358,20 +373,20 @@ impl World {
         }
         let kind = self.history.kind(operation);
         let may_repeat = match verdict {
-            Verdict::NoEffect => true,
-            // The level does not rise soon.
-            Verdict::LevelTooLow => false,
-            Verdict::Done | Verdict::Unknown => kind.is_repeatable(),
+            AttemptOutcome::NoEffect => true,
+            // The cluster version does not rise soon.
+            AttemptOutcome::LevelTooLow => false,
+            AttemptOutcome::Done | AttemptOutcome::Unknown => kind.is_repeatable(),
         };
         let known = &self.clients.clients[client];
         if may_repeat && known.tries < 12 && !self.faults.strikes(Fault::GivesUp) {
             let pause = self.micros((1000, 40_000));
-            return self.queue.put(self.now + pause, Coming::Repeat { attempt: number });
+            return self.queue.put(self.now + pause, SimEvent::Repeat { attempt: number });
         }
         self.free(client);
     }
 
-    /// Repeats a request.
+    /// Retries a request.
     pub(super) fn repeat(&mut self, number: u64) {
         let Attempt { client, operation, question, .. } = self.clients.attempts[index(number)].clone();
         if self.clients.clients[client].current == Some(operation) {
@@ -379,15 +394,15 @@ impl World {
         }
     }
 
-    /// Ends an operation whose answer has arrived.
+    /// Ends an operation whose response has arrived.
     fn content(&mut self, attempt: &Attempt) {
         let client = attempt.client;
-        if let Question::Propose(command) = &attempt.question {
+        if let ClientRequest::Propose(command) = &attempt.question {
             let known = &mut self.clients.clients[client];
             match command.session.as_ref().map(|step| step.sequence) {
                 Some(Sequence::Open) => known.is_open = true,
                 Some(Sequence::Number { number, .. }) => drop(known.unanswered.remove(&number)),
-                Some(Sequence::Only) if self.history.kind(attempt.operation) != Kind::Misuse => {
+                Some(Sequence::Only) if self.history.kind(attempt.operation) != OperationKind::ReusedKey => {
                     known.answered = Some((attempt.operation, command.clone()));
                     if self.faults.strikes(Fault::AgainAfterAnswer) {
                         self.send(client, attempt.operation, attempt.question.clone());
@@ -402,18 +417,20 @@ impl World {
     fn free(&mut self, client: usize) {
         self.clients.clients[client].current = None;
         let pause = self.micros(self.plan.think);
-        self.queue.put(self.now + pause, Coming::Ask { client });
+        self.queue.put(self.now + pause, SimEvent::Ask { client });
     }
 }
 
 impl Client {
-    /// Returns the session data with which a repeated command takes effect only once.
-    fn step(&mut self, at: usize, operation: usize, kind: Kind) -> Option<Box<SessionStep>> {
+    /// Returns the session data that deduplicates retries of a command.
+    fn step(&mut self, at: usize, operation: usize, kind: OperationKind) -> Option<Box<SessionStep>> {
         let (name, sequence) = match self.protection {
-            Protection::None => return None,
-            Protection::Keys => (format!("key {operation}"), Sequence::Only),
-            Protection::Session if kind == Kind::Open => (format!("session {at}"), Sequence::Open),
-            Protection::Session => {
+            Deduplication::None => return None,
+            Deduplication::Keys => (format!("key {operation}"), Sequence::Only),
+            Deduplication::Session if kind == OperationKind::Open => {
+                (format!("session {at}"), Sequence::Open)
+            }
+            Deduplication::Session => {
                 let number = self.next_number;
                 self.next_number += 1;
                 self.unanswered.insert(number);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raft_core::types::Time;
 
-/// A clock that starts at zero with the process, and never goes back.
+/// A monotonic clock that starts at zero with the process.
 #[derive(Clone, Debug)]
 pub(crate) struct Clock {
     /// A moment of simulated time. `showed` is what the clock showed then.

@@ -1,7 +1,7 @@
 //! Runs in which any disks are rolled back or wiped at any time, several at once.
 //!
 //! No protocol can keep all acknowledged writes then, so the checks of the other runs are off. These hold
-//! instead (`checks/one_history.rs`):
+//! instead (`checks/fork_safety.rs`):
 //!
 //! - No server splices two branches, or replaces its committed writes by a snapshot of another branch.
 //! - No leader counts a follower that is on another branch.
@@ -17,35 +17,35 @@ use raft_core::replica::{Consistency, Event, Replica, Reply, Token};
 use raft_core::types::{Level, LogIndex, Time};
 
 use super::World;
-use super::coming::Coming;
+use super::events::SimEvent;
 use crate::Options;
-use crate::checks::one_history::{OneHistory, WriteList, are_on_one_branch};
-use crate::dice::Dice;
-use crate::disk::{Death, Disk};
+use crate::checks::fork_safety::{HistoryTree, WriteList, are_on_one_branch};
+use crate::disk::{CrashKind, Disk};
 use crate::fault::Fault;
-use crate::plan::{Plan, Releases};
+use crate::plan::{ReleaseMix, SimulationPlan};
+use crate::rng::SeededRng;
 
 /// One in this many seeds with rollbacks or wipes has such a run, unless one of the two is forced.
-const SEEDS: u64 = 4;
+const DISASTER_SEEDS_ONE_IN: u64 = 4;
 
 /// How often disks are replaced in a run, at most.
 const MAX_ROUNDS: u64 = 3;
 
 /// After one in this many writes, the disks are copied.
-const IMAGES: u64 = 6;
+const DISK_COPY_ONE_IN: u64 = 6;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Faults whose checks need the key-value store.
-const OF_THE_STORE: [Fault; 5] =
+const STORE_FAULTS: [Fault; 5] =
     [Fault::StateBit, Fault::EntryBit, Fault::RotSnapshot, Fault::SnapshotCut, Fault::SnapshotGone];
 
 /// The state of such a run.
 pub(super) struct Disaster {
-    dice: Dice,
+    rng: SeededRng,
     /// Earlier copies of each server's disk.
     images: Vec<Vec<Disk>>,
-    history: OneHistory,
+    history: HistoryTree,
     requests: u64,
     /// The servers that have served a linearizable read.
     have_read: BTreeSet<usize>,
@@ -62,22 +62,27 @@ impl Disaster {
 impl World {
     /// Draws the world for the second run of a seed, if it has one.
     pub(crate) fn for_disaster(seed: u64, options: &Options, forced: &[Fault]) -> Option<World> {
-        let plan = Plan { releases: Releases::Latest, answers_late: 0, clients: 0, ..Plan::draw(seed) };
-        let without = [&options.without[..], &OF_THE_STORE].concat();
+        let plan = SimulationPlan {
+            releases: ReleaseMix::Latest,
+            answers_late: 0,
+            clients: 0,
+            ..SimulationPlan::draw(seed)
+        };
+        let without = [&options.without[..], &STORE_FAULTS].concat();
         let options = Options { without, operations: Some(0), ..options.clone() };
         let mut world = World::new(seed, plan, &options, None).forcing(forced);
-        let mut dice = Dice::stream(seed, "disaster");
-        let is_drawn = dice.one_in(SEEDS);
+        let mut rng = SeededRng::stream(seed, "disaster");
+        let is_drawn = rng.one_in(DISASTER_SEEDS_ONE_IN);
         let is_on = |fault| forced.contains(&fault) || (is_drawn && world.faults.may_strike(fault));
         if !is_on(Fault::GoneBack) && !is_on(Fault::Wipe) {
             return None;
         }
         let images = world.nodes.iter().map(|_| Vec::new()).collect();
-        let history = OneHistory::default();
-        world.disaster = Some(Disaster { dice, images, history, requests: 0, have_read: BTreeSet::new() });
-        world.checks.switch_off();
+        let history = HistoryTree::default();
+        world.disaster = Some(Disaster { rng, images, history, requests: 0, have_read: BTreeSet::new() });
+        world.checks.disable();
         world.is_recorded = false;
-        world.settings_dice = super::settings::draw(seed);
+        world.settings_rng = super::settings::draw(seed);
         Some(world)
     }
 
@@ -87,19 +92,19 @@ impl World {
 
     /// Runs the world from beginning to end. Panics if a check fails.
     pub(crate) fn run_disaster(&mut self) {
-        self.now_tell(|| "a second cluster starts, whose disks may be replaced at any time".to_owned());
+        self.log_story(|| "a second cluster starts, whose disks may be replaced at any time".to_owned());
         self.draw_releases();
-        self.acquaint(|_| vec![raft_core::log::Record::Level(Level::LATEST)]);
+        self.bootstrap_disks(|_| vec![raft_core::log::Record::Level(Level::LATEST)]);
         (0..self.plan.servers).for_each(|at| self.start(at));
-        self.queue.put(Time::from_micros(self.plan.chaos_every), Coming::Chaos);
-        for round in 0..self.disaster().dice.between(1, MAX_ROUNDS) {
+        self.queue.put(Time::from_micros(self.plan.chaos_every), SimEvent::Chaos);
+        for round in 0..self.disaster().rng.between(1, MAX_ROUNDS) {
             if round == 0 || self.latest_leader().is_some() {
                 self.write_for_a_while();
                 self.replace_disks();
                 self.write_for_a_while();
             }
         }
-        self.now_tell(|| "everything heals".to_owned());
+        self.log_story(|| "everything heals".to_owned());
         self.heal();
         self.pass(self.now + self.longest_election_timeout() * 3);
         self.pass_until("catches up with its leaders", World::have_all_caught_up);
@@ -112,25 +117,25 @@ impl World {
         let token = Token(self.disaster().requests);
         if self.nodes[at].is_up() {
             let deadline = self.nodes[at].clock.read(self.now) + REQUEST_TIMEOUT;
-            self.comes_in(at, event(token, deadline));
+            self.enqueue_event(at, event(token, deadline));
         }
     }
 
     /// Sends writes for a few election timeouts, and copies the disks now and then.
     fn write_for_a_while(&mut self) {
-        for _ in 0..self.disaster().dice.between(10, 40) {
+        for _ in 0..self.disaster().rng.between(10, 40) {
             self.write_somewhere();
-            let percent = self.disaster().dice.between(1, 40) as u32;
+            let percent = self.disaster().rng.between(1, 40) as u32;
             self.pass(self.now + self.longest_election_timeout() * percent / 100);
-            if self.disaster().dice.one_in(IMAGES) {
-                self.take_images();
+            if self.disaster().rng.one_in(DISK_COPY_ONE_IN) {
+                self.copy_disks();
             }
         }
     }
 
     fn write_somewhere(&mut self) {
         let in_use = self.machines_in_use();
-        let at = self.disaster().dice.pick(&in_use).expect("the first members are in use");
+        let at = self.disaster().rng.pick(&in_use).expect("the first members are in use");
         self.request_of(at, |token, deadline| {
             let command = Command { session: None, data: WriteList::command(token.0) };
             Event::Propose { token, deadline, command }
@@ -141,10 +146,10 @@ impl World {
         self.nodes.iter().filter(|node| node.is_in_use).map(|node| node.at).collect()
     }
 
-    fn take_images(&mut self) {
-        self.now_tell(|| "the disks are copied".to_owned());
+    fn copy_disks(&mut self) {
+        self.log_story(|| "the disks are copied".to_owned());
         for at in self.machines_in_use() {
-            let with_cache = self.disaster().dice.one_in(2);
+            let with_cache = self.disaster().rng.one_in(2);
             let image = self.nodes[at].disk.copy(with_cache);
             self.disaster().images[at].push(image);
         }
@@ -155,36 +160,36 @@ impl World {
     fn replace_disks(&mut self) {
         let mut intact = self.machines_in_use();
         let timeout = self.longest_election_timeout().as_millis() as u64;
-        let dice = &mut self.disaster().dice;
+        let rng = &mut self.disaster().rng;
         // A bare majority with copies of one age is the most likely to fork the history.
-        let count = if dice.one_in(3) { 1 + dice.index(intact.len()) } else { intact.len() / 2 + 1 };
-        let replaced: Vec<usize> = (0..count).map(|_| intact.remove(dice.index(intact.len()))).collect();
-        let common_age = (!dice.one_in(4)).then(|| dice.index(4));
-        let partitioned_for = dice.between(1, timeout * 6);
+        let count = if rng.one_in(3) { 1 + rng.index(intact.len()) } else { intact.len() / 2 + 1 };
+        let replaced: Vec<usize> = (0..count).map(|_| intact.remove(rng.index(intact.len()))).collect();
+        let common_age = (!rng.one_in(4)).then(|| rng.index(4));
+        let partitioned_for = rng.between(1, timeout * 6);
         for &at in &replaced {
-            self.crash(at, Death::Power);
-            let age = common_age.unwrap_or_else(|| self.disaster().dice.index(6));
+            self.crash(at, CrashKind::Power);
+            let age = common_age.unwrap_or_else(|| self.disaster().rng.index(6));
             let images = self.disaster().images[at].len();
             let may_roll_back = images > 0 && self.faults.may_strike(Fault::GoneBack);
-            if (!may_roll_back || self.disaster().dice.one_in(4)) && self.faults.strikes(Fault::Wipe) {
+            if (!may_roll_back || self.disaster().rng.one_in(4)) && self.faults.strikes(Fault::Wipe) {
                 self.wipe(at);
             } else if may_roll_back {
                 self.faults.count(Fault::GoneBack);
-                self.now_tell(|| format!("n{}'s disk is rolled back to the copy of age {age}", at + 1));
+                self.log_story(|| format!("n{}'s disk is rolled back to the copy of age {age}", at + 1));
                 self.nodes[at].disk = self.disaster().images[at][images.saturating_sub(age + 1)].copy(true);
                 self.nodes[at].ever_went_back = true;
             }
         }
         let pairs = replaced.iter().flat_map(|a| intact.iter().flat_map(|b| [(*a, *b), (*b, *a)]));
         let number = self.network.cut(pairs.collect(), 1, partitioned_for);
-        self.queue.put(self.now + Duration::from_millis(partitioned_for), Coming::Cut { number });
+        self.queue.put(self.now + Duration::from_millis(partitioned_for), SimEvent::Cut { number });
     }
 
     /// Follows the advice of a server that has failed because of a fork.
     pub(super) fn wipe_if_forked(&mut self, at: usize) {
         if self.nodes[at].replica.as_ref().is_some_and(|replica| replica.consensus().fork().is_some()) {
             assert!(self.disaster.is_some(), "One History: n{} reports a fork, and nothing was lost", at + 1);
-            self.crash(at, Death::Process);
+            self.crash(at, CrashKind::Process);
             self.wipe(at);
             self.nodes[at].joins = true;
         }
@@ -198,7 +203,7 @@ impl World {
     pub(super) fn check_one_history(&mut self, at: usize) {
         let node = &self.nodes[at];
         let (Some(disaster), Some(replica)) = (&mut self.disaster, &node.replica) else { return };
-        disaster.history.check_writes((at, node.life), replica);
+        disaster.history.check_writes((at, node.generation), replica);
         let Some(leadership) = replica.consensus().leadership() else { return };
         for follower in self.running().filter(|other| follows(other, replica)) {
             let id = follower.consensus().id();

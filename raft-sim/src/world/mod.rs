@@ -1,30 +1,31 @@
-//! A whole cluster in one thread: servers, disks, network and clients, with one queue of future events.
+//! The simulation, called a *world*: a whole cluster in one thread. It has servers, disks, a network and
+//! clients, with one queue of future events.
 
-mod aside;
+mod background_io;
 mod chaos;
 mod clients;
 mod clock;
-mod coming;
 mod disaster;
-mod election;
-mod ending;
-mod etcd;
-mod filming;
-mod leases;
-mod members;
-mod memory;
+mod election_experiment;
+mod etcd_clients;
+mod event_queue;
+mod events;
+mod final_checks;
+mod flight_recorder;
+mod interactive;
+mod lease_expiry;
+mod membership;
+mod memory_corruption;
+mod message_delivery;
+mod mixed_versions;
 mod network;
 mod node;
 mod objects;
 mod operators;
-mod played;
 mod process;
-mod queue;
-mod recording;
-mod releases;
 mod rollback;
 mod settings;
-mod traffic;
+mod timeline_capture;
 mod transactions;
 
 use raft_core::replica::MAX_ANSWER_BYTES;
@@ -32,124 +33,129 @@ use raft_core::types::{NodeId, Time};
 
 use crate::Options;
 use crate::checks::Checks;
-use crate::dice::Dice;
-use crate::disk::Death;
-use crate::fault::{Fault, Faults};
-use crate::film::Camera;
+use crate::disk::CrashKind;
+use crate::fault::{Fault, FaultInjector};
 use crate::history::History;
-use crate::leases::Times;
+use crate::lease_check::EventTimes;
 use crate::objects::Objects;
-use crate::plan::Plan;
-use crate::report::Counts;
-use crate::tested::Tested;
+use crate::plan::SimulationPlan;
+use crate::rng::SeededRng;
+use crate::stats::RunStats;
+use crate::timeline::SharedTimeline;
 use crate::trace::Trace;
+use crate::under_test::MachineUnderTest;
 use clients::Clients;
-use coming::Coming;
 use disaster::Disaster;
-use etcd::EtcdClients;
+use etcd_clients::EtcdClients;
+use event_queue::EventQueue;
+use events::SimEvent;
+pub(crate) use interactive::{InitialLog, ServerAction, UserAction};
 use network::Network;
 use node::Node;
 use operators::Operators;
-pub(crate) use played::{Act, Deed, Past};
-use queue::Queue;
 
 /// A run with more events than this counts as endless.
-const MOST_EVENTS: u64 = 3_000_000;
+const MAX_EVENTS: u64 = 3_000_000;
 
 pub(crate) struct World {
-    plan: Plan,
+    plan: SimulationPlan,
     now: Time,
-    queue: Queue<Coming>,
+    queue: EventQueue<SimEvent>,
     nodes: Vec<Node>,
     network: Network,
     clients: Clients,
     etcd: EtcdClients,
-    /// A user's state machine. `None` if the servers have the key-value store.
-    tested: Option<Tested>,
+    /// A custom state machine. `None` if the servers have the key-value store.
+    under_test: Option<MachineUnderTest>,
     objects: Objects,
     /// The object that hangs everywhere at the end of the run. Clients leave it alone.
-    outrun: Option<usize>,
+    hung_object: Option<usize>,
     operators: Operators,
     history: History,
-    faults: Faults,
+    faults: FaultInjector,
     checks: Checks,
     trace: Trace,
-    counts: Counts,
+    counts: RunStats,
     /// Random numbers for the network.
-    traffic_dice: Dice,
+    traffic_rng: SeededRng,
     /// Random numbers for servers and disks.
-    process_dice: Dice,
+    process_rng: SeededRng,
     /// Random numbers for recordings.
-    recording_dice: Dice,
+    recording_rng: SeededRng,
     /// Random numbers for releases.
-    release_dice: Dice,
+    release_rng: SeededRng,
     /// Random numbers for the settings of processes. `None` if all have the same.
-    settings_dice: Option<Dice>,
+    settings_rng: Option<SeededRng>,
     /// Present if disks may be replaced at any time.
     disaster: Option<Disaster>,
-    /// Whether this world makes recordings. They do not contain the answers of a state machine on another
+    /// Whether this world makes recordings. They do not contain the responses of a state machine on another
     /// thread.
     is_recorded: bool,
-    times: Times,
-    /// When leases may last have begun anew: a server became leader, or a forwarded write arrived, however
-    /// late.
+    times: EventTimes,
+    /// The latest time at which leases may have been renewed: a server became leader, or a forwarded write
+    /// arrived, however late.
     leases_since: Time,
     /// When all faults stopped, if they have.
     healed_at: Option<Time>,
     /// A server may still be stopping until then.
     stops_until: Time,
-    /// Messages of a server with damaged memory may still arrive until then.
-    wrong_until: Time,
+    /// Messages of a server with corrupted memory may still arrive until then.
+    corrupt_messages_until: Time,
     /// Whether a user of the playground takes the place of clients and faults.
-    is_played: bool,
-    camera: Option<Camera>,
+    is_interactive: bool,
+    shared_timeline: Option<SharedTimeline>,
 }
 
 impl World {
-    pub(crate) fn new(seed: u64, plan: Plan, options: &Options, tested: Option<Tested>) -> World {
+    pub(crate) fn new(
+        seed: u64,
+        plan: SimulationPlan,
+        options: &Options,
+        under_test: Option<MachineUnderTest>,
+    ) -> World {
         let id = |at| NodeId::new(&format!("n{}", at + 1)).expect("a valid id");
-        let mut recording_dice = Dice::stream(seed, "recording");
+        let mut recording_rng = SeededRng::stream(seed, "recording");
         let machines = plan.servers + plan.spares;
         let nodes: Vec<Node> = (0..machines).map(|at| Node::new(at, id(at), at < plan.servers)).collect();
         World {
             now: Time::ZERO,
-            queue: Queue::new(),
+            queue: EventQueue::new(),
             network: Network::new(machines),
             clients: Clients::new(seed, plan.clients, options.operations.unwrap_or(plan.operations)),
             etcd: EtcdClients::new(seed),
             objects: Objects::none(),
-            outrun: None,
+            hung_object: None,
             operators: Operators::default(),
             history: History::default(),
-            faults: Faults::draw(seed, &options.without),
+            faults: FaultInjector::draw(seed, &options.without),
             checks: Checks::new(&nodes.iter().map(|node| node.id.clone()).collect::<Vec<NodeId>>()),
             trace: Trace::new(options.wants_story),
-            counts: Counts::default(),
-            traffic_dice: Dice::stream(seed, "traffic"),
-            process_dice: Dice::stream(seed, "processes"),
-            is_recorded: tested.is_none() && recording_dice.one_in(4) && plan.answers_late == 0,
-            recording_dice,
-            release_dice: Dice::stream(seed, "releases"),
-            settings_dice: None,
+            counts: RunStats::default(),
+            traffic_rng: SeededRng::stream(seed, "traffic"),
+            process_rng: SeededRng::stream(seed, "processes"),
+            is_recorded: under_test.is_none() && recording_rng.one_in(4) && plan.answers_late == 0,
+            recording_rng,
+            release_rng: SeededRng::stream(seed, "releases"),
+            settings_rng: None,
             disaster: None,
-            times: Times::default(),
+            times: EventTimes::default(),
             leases_since: Time::ZERO,
             healed_at: None,
             stops_until: Time::ZERO,
-            wrong_until: Time::ZERO,
-            is_played: false,
-            camera: None,
+            corrupt_messages_until: Time::ZERO,
+            is_interactive: false,
+            shared_timeline: None,
             nodes,
             plan,
-            tested,
+            under_test,
         }
     }
 
     /// Draws the world of a seed.
     pub(crate) fn of_seed(seed: u64, options: &Options) -> World {
-        let mut plan = Plan::draw(seed);
+        let mut plan = SimulationPlan::draw(seed);
         let objects = Objects::draw(seed, &mut plan);
-        World { settings_dice: settings::draw(seed), ..World::new(seed, plan, options, None).with(objects) }
+        World { settings_rng: settings::draw(seed), ..World::new(seed, plan, options, None).with(objects) }
     }
 
     pub(crate) fn forcing(mut self, faults: &[Fault]) -> World {
@@ -157,7 +163,7 @@ impl World {
         self
     }
 
-    /// Puts objects beside the store. Recordings do not contain their answers.
+    /// Puts objects alongside the store. Recordings do not contain their responses.
     pub(crate) fn with(mut self, objects: Objects) -> World {
         self.is_recorded &= objects.is_empty();
         self.history.may_forget = objects.answer_bytes < MAX_ANSWER_BYTES;
@@ -169,16 +175,16 @@ impl World {
         self.draw_releases();
         self.clients.use_transactions(self.may_use_transactions());
         if self.plan.acquainted {
-            self.acquaint(|_| Vec::new());
+            self.bootstrap_disks(|_| Vec::new());
         }
         for at in 0..self.plan.servers {
             self.start(at);
         }
         for client in 0..self.clients.count() {
-            self.queue.put(self.now, Coming::Ask { client });
+            self.queue.put(self.now, SimEvent::Ask { client });
         }
-        self.queue.put(Time::from_micros(self.plan.chaos_every), Coming::Chaos);
-        self.film_machines();
+        self.queue.put(Time::from_micros(self.plan.chaos_every), SimEvent::Chaos);
+        self.capture_hosts();
     }
 
     /// Runs the seed from beginning to end. Panics if a check fails.
@@ -189,11 +195,11 @@ impl World {
         while self.queue.next_at().is_some_and(|at| at <= turmoil_ends) && !are_done(self) {
             self.next();
         }
-        if self.tested.is_some() {
+        if self.under_test.is_some() {
             // So every run restores a snapshot at least once.
-            self.crash(self.plan.servers - 1, Death::Process);
+            self.crash(self.plan.servers - 1, CrashKind::Process);
         }
-        self.end_well();
+        self.heal_and_check();
     }
 
     /// Processes the next event.
@@ -202,44 +208,50 @@ impl World {
         assert!(at >= self.now, "Time: it went back");
         self.now = at;
         self.counts.events += 1;
-        assert!(self.counts.events < MOST_EVENTS, "Progress: the run does not come to an end");
+        assert!(self.counts.events < MAX_EVENTS, "Progress: the run does not come to an end");
         match what {
-            Coming::Wake { at, life } => self.wake(at, life),
-            Coming::Arrival { from, to, stream, is_late, packet } => {
+            SimEvent::Wake { at, generation } => self.wake(at, generation),
+            SimEvent::Arrival { from, to, stream, is_late, packet } => {
                 self.arrive(from, to, stream, is_late, &packet);
             }
-            Coming::Dial { from, to, life } => self.dial(from, to, life),
-            Coming::Ended { from, to, life, stream, process_died } => {
-                self.ended(from, to, life, stream, process_died);
+            SimEvent::Dial { from, to, generation } => self.dial(from, to, generation),
+            SimEvent::Ended { from, to, generation, stream, process_died } => {
+                self.ended(from, to, generation, stream, process_died);
             }
-            Coming::DiskDone { at, life, seq } => self.disk_done(at, life, seq),
-            Coming::AsideDone { at, life, seq, op } => self.aside_done(at, life, seq, &op),
-            Coming::DiskHasRoom { at, life } => self.disk_has_room(at, life),
-            Coming::ObjectsAnswer { at, life } => self.objects_answer(at, life),
-            Coming::Start { at, life } if self.nodes[at].life == life && !self.nodes[at].is_up() => {
+            SimEvent::DiskDone { at, generation, seq } => self.disk_done(at, generation, seq),
+            SimEvent::AsideDone { at, generation, seq, op } => {
+                self.finish_background_op(at, generation, seq, &op)
+            }
+            SimEvent::DiskHasRoom { at, generation } => self.free_disk_space(at, generation),
+            SimEvent::ObjectsAnswer { at, generation } => self.resume_objects(at, generation),
+            SimEvent::Start { at, generation }
+                if self.nodes[at].generation == generation && !self.nodes[at].is_up() =>
+            {
                 self.start(at)
             }
-            Coming::Kill { at, life } if self.nodes[at].life == life => self.crash(at, Death::Process),
-            Coming::Start { .. } | Coming::Kill { .. } => {}
-            Coming::Cut { number } => self.switch_cut(number),
-            Coming::Chaos => self.chaos(),
-            Coming::Etcd { client } => self.etcd_turn(client),
-            Coming::Ask { client } => self.ask(client),
-            Coming::Request { attempt } => self.request(attempt),
-            Coming::Repeat { attempt } => self.repeat(attempt),
-            Coming::Heard { attempt, answer } => self.hear(attempt, answer),
+            SimEvent::Kill { at, generation } if self.nodes[at].generation == generation => {
+                self.crash(at, CrashKind::Process)
+            }
+            SimEvent::Start { .. } | SimEvent::Kill { .. } => {}
+            SimEvent::Cut { number } => self.toggle_partition(number),
+            SimEvent::Chaos => self.chaos(),
+            SimEvent::Etcd { client } => self.etcd_turn(client),
+            SimEvent::Ask { client } => self.ask(client),
+            SimEvent::Request { attempt } => self.request(attempt),
+            SimEvent::Repeat { attempt } => self.repeat(attempt),
+            SimEvent::Heard { attempt, answer } => self.hear(attempt, answer),
         }
-        self.film_machines();
+        self.capture_hosts();
     }
 
-    fn now_tell(&mut self, line: impl FnOnce() -> String) {
+    fn log_story(&mut self, line: impl FnOnce() -> String) {
         self.trace.tell(self.now, line);
     }
 
-    /// Returns the numbers of the run so far.
-    pub(crate) fn counts(&self) -> Counts {
+    /// Returns the statistics of the run so far.
+    pub(crate) fn counts(&self) -> RunStats {
         let (operations, answered) = self.history.count();
-        Counts {
+        RunStats {
             seeds: 1,
             micros: self.now.as_micros(),
             operations,

@@ -1,5 +1,5 @@
-//! The connections between servers, and the faults that cut them. As between real nodes, each direction has
-//! its own connection.
+//! The connections between servers, and network partitions. As between real nodes, each direction has its own
+//! connection.
 
 use std::time::Duration;
 
@@ -32,9 +32,9 @@ pub(crate) struct Link {
     pub(crate) is_dead: bool,
     /// The number of the connection, from 1.
     pub(crate) stream: u64,
-    /// The process that it leads to, and the highest level that this process understands.
+    /// The process that it leads to, and the highest cluster version that this process understands.
     pub(crate) leads_to: (u64, Level),
-    /// How many faults cut this direction at present.
+    /// How many partitions currently block this direction.
     pub(crate) cuts: u32,
     /// When the last message sent so far arrives.
     pub(crate) last_arrival: Time,
@@ -44,15 +44,14 @@ pub(crate) struct Link {
 pub(crate) struct Network {
     servers: usize,
     links: Vec<Link>,
-    /// Faults that cut the network. Each has its directions, whether it is active, and how often it may
-    /// still return.
-    cuts: Vec<Cut>,
-    /// For each server, the time that its messages take longer, in both directions.
+    /// The partitions. Each has its directions, whether it is active, and how often it may still recur.
+    cuts: Vec<Partition>,
+    /// For each server, the extra latency of its messages, in both directions.
     delays: Vec<Duration>,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Cut {
+pub(crate) struct Partition {
     directions: Vec<(usize, usize)>,
     pub(crate) is_on: bool,
     pub(crate) returns: u64,
@@ -85,7 +84,7 @@ impl Network {
         self.links[from * self.servers + to].cuts > 0
     }
 
-    /// Whether no fault cuts the network between two servers, in either direction.
+    /// Whether no partition separates two servers, in either direction.
     pub(crate) fn is_whole(&self, a: usize, b: usize) -> bool {
         !self.is_cut(a, b) && !self.is_cut(b, a)
     }
@@ -103,16 +102,16 @@ impl Network {
         self.delays[from].max(self.delays[to])
     }
 
-    /// Cuts these directions until [`Network::switch`] is called. Returns the number of the cut.
+    /// Blocks these directions until [`Network::switch`] is called. Returns the number of the partition.
     pub(crate) fn cut(&mut self, directions: Vec<(usize, usize)>, returns: u64, period: u64) -> u64 {
-        self.cuts.push(Cut { directions, is_on: false, returns, period });
+        self.cuts.push(Partition { directions, is_on: false, returns, period });
         let number = self.cuts.len() as u64 - 1;
         self.switch(number);
         number
     }
 
-    /// Ends a cut, or starts it again.
-    pub(crate) fn switch(&mut self, number: u64) -> Cut {
+    /// Heals a partition, or starts it again.
+    pub(crate) fn switch(&mut self, number: u64) -> Partition {
         let cut = &mut self.cuts[usize::try_from(number).expect("fits")];
         cut.is_on = !cut.is_on;
         if cut.is_on {
@@ -126,7 +125,7 @@ impl Network {
         cut
     }
 
-    /// Ends all cuts for good.
+    /// Heals all partitions permanently.
     pub(crate) fn heal(&mut self) {
         self.links.iter_mut().for_each(|link| link.cuts = 0);
         for cut in &mut self.cuts {

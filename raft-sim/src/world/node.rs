@@ -1,4 +1,4 @@
-//! One server: a machine with a disk and a clock, which runs one process after another.
+//! One server: a host with a disk and a clock, which runs one process after another.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,11 +9,11 @@ use raft_core::replica::{Event, Replica};
 use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Time};
 
 use super::clock::Clock;
-use super::recording::Recording;
-use crate::checks::{Copied, Server};
+use super::flight_recorder::Recording;
+use crate::checks::{DiskCopyState, ServerView};
 use crate::disk::Disk;
-use crate::machine::Memory;
-use crate::objects::journal::Thread;
+use crate::objects::counting_object::SimulatedThread;
+use crate::recorded_store::Memory;
 
 pub(crate) struct Node {
     pub(crate) at: usize,
@@ -25,8 +25,7 @@ pub(crate) struct Node {
     pub(crate) replica: Option<Replica>,
     /// The memory that holds the process's store.
     pub(crate) memory: Memory,
-    /// Whether the machine is switched on. Spare machines are switched on when an operator wants to add
-    /// them.
+    /// Whether the host is running. Spare hosts are started when an operator wants to add them.
     pub(crate) is_in_use: bool,
     /// Whether the server is one of the first members. The others wait until they are added.
     pub(crate) is_original: bool,
@@ -38,7 +37,7 @@ pub(crate) struct Node {
     /// Removed servers that do not know about their removal yet. This server wants to tell them.
     pub(crate) former: BTreeSet<usize>,
     /// The number of the present or last process, from 1. Events for an earlier process are ignored.
-    pub(crate) life: u64,
+    pub(crate) generation: u64,
     /// Events that the process has not handled yet.
     pub(crate) inbox: Vec<Event>,
     /// When the process will next run, if that is scheduled.
@@ -47,49 +46,49 @@ pub(crate) struct Node {
     pub(crate) paused_until: Time,
     /// An earlier copy of the server's disk.
     pub(crate) copy: Option<DiskCopy>,
-    /// Whether the server's disk ever went back in time.
+    /// Whether the server's disk was ever rolled back.
     pub(crate) ever_went_back: bool,
-    /// Present if the disk went back in time, until the server learns of it.
-    pub(crate) restored: Option<Restored>,
-    /// The server's earlier incarnation, if its disk was lost or went back in time. `None` again once the
-    /// cluster has admitted the server.
+    /// Present if the disk was rolled back, until the server learns of it.
+    pub(crate) restored: Option<UndetectedRollback>,
+    /// The server's earlier incarnation, if its disk was lost or rolled back. `None` again once the cluster
+    /// has admitted the server.
     pub(crate) missing: Option<Incarnation>,
-    /// Whether the process has learned that its disk went back in time.
+    /// Whether the process has learned that its disk was rolled back.
     pub(crate) is_told: bool,
-    /// An entry that was damaged on its way to this server.
+    /// An entry that was corrupted in transit to this server.
     pub(crate) spoiled: Option<Entry>,
     /// Whether the others have noticed that this server's state is wrong.
     pub(crate) was_found_out: bool,
     /// When the process sent its disk a batch to flush, by the server's clock. `None` once the process has
-    /// handled the answer.
+    /// handled the response.
     pub(crate) owes_since: Option<Time>,
-    /// The background operation under way.
+    /// The background operation in progress.
     pub(crate) aside: Option<AsideOp>,
-    /// The highest level that the installed release understands.
+    /// The highest cluster version that the installed release understands.
     pub(crate) release: Level,
-    /// The level of the cluster, as far as the process knows.
+    /// The cluster version, as far as the process knows.
     pub(crate) cluster_level: Level,
-    /// The highest level that each connected peer understands.
+    /// The highest cluster version that each connected peer understands.
     pub(crate) told_levels: BTreeMap<usize, Level>,
-    /// Whether the disk has no room.
+    /// Whether the disk is full.
     pub(crate) is_full: bool,
     /// The recording of the process, if one is being made.
     pub(crate) recording: Option<Recording>,
     /// For each object of the world, the highest version that the server supports; 0 if it lacks the object.
     pub(crate) installed: Vec<u32>,
     /// The objects of the present or last process.
-    pub(crate) copies: Vec<ObjectCopy>,
+    pub(crate) copies: Vec<ObjectReplica>,
     /// Whether the process lets its store run ahead of an object only a little, or not at all.
     pub(crate) has_short_lead: bool,
 }
 
 /// An object in a process.
 #[derive(Debug)]
-pub(crate) struct ObjectCopy {
+pub(crate) struct ObjectReplica {
     pub(super) object: usize,
     /// The highest version that it supports.
     pub(super) version: u32,
-    pub(super) thread: Thread,
+    pub(super) thread: SimulatedThread,
 }
 
 /// A copy of a server's disk, with the release that was installed.
@@ -97,14 +96,14 @@ pub(crate) struct ObjectCopy {
 pub(crate) struct DiskCopy {
     pub(super) disk: Disk,
     pub(super) release: Level,
-    pub(super) known: Copied,
+    pub(super) known: DiskCopyState,
     /// The committed configuration at the time. The copy may have it only in a snapshot.
     pub(super) members: Option<Configuration>,
 }
 
-/// A server that does not know yet that its disk went back in time.
+/// A server that does not know yet that its disk was rolled back.
 #[derive(Debug)]
-pub(crate) struct Restored {
+pub(crate) struct UndetectedRollback {
     pub(super) copy: DiskCopy,
     /// How often the server has restarted since then.
     pub(super) restarts: usize,
@@ -125,7 +124,7 @@ impl Node {
             joins: !is_original,
             dialled: (LogIndex::ZERO, 0),
             former: BTreeSet::new(),
-            life: 0,
+            generation: 0,
             inbox: Vec::new(),
             wakes_at: None,
             paused_until: Time::ZERO,
@@ -150,9 +149,9 @@ impl Node {
     }
 
     /// Returns the server as the checks see it, if it runs.
-    pub(crate) fn server(&self) -> Option<Server<'_>> {
+    pub(crate) fn server(&self) -> Option<ServerView<'_>> {
         let replica = self.replica.as_ref()?;
-        Some(Server {
+        Some(ServerView {
             at: self.at,
             id: &self.id,
             replica,

@@ -1,5 +1,5 @@
-//! Objects beside the store. Servers get them, and later versions of them, when they start. Each copy works
-//! at its own pace, and may hang. The store must go on meanwhile.
+//! Simulates objects (additional state machines). Servers get them, and later versions of them, when they
+//! start. Each replica works at its own speed, and may hang. The store must stay available meanwhile.
 
 use std::time::Duration;
 
@@ -11,24 +11,24 @@ use raft_core::replica::{Event, MAX_LEAD_BYTES, Options, Replica, Stored, Task, 
 use raft_core::types::{Level, Time};
 
 use super::World;
-use super::coming::Coming;
-use super::node::{Node, ObjectCopy};
+use super::events::SimEvent;
+use super::node::{Node, ObjectReplica};
 use crate::fault::Fault;
-use crate::history::Kind;
-use crate::machine::RecordedStore;
-use crate::objects::journal::{self, Thread};
-use crate::plan::Releases;
+use crate::history::OperationKind;
+use crate::objects::counting_object::{self, SimulatedThread};
+use crate::plan::ReleaseMix;
+use crate::recorded_store::RecordedStore;
 
-/// The tokens of the commands whose answers nobody waits for.
-pub(super) const UNHEARD: [Token; 2] = [Token(u64::MAX - 1), Token(u64::MAX - 2)];
+/// The tokens of the commands whose responses nobody waits for.
+pub(super) const UNAWAITED_TOKENS: [Token; 2] = [Token(u64::MAX - 1), Token(u64::MAX - 2)];
 
 /// The longest time that a batch of a quick object takes, and of a slow one, in microseconds.
-const QUICK: u64 = 300;
-const SLOW: u64 = 200_000;
+const MAX_FAST_BATCH_MICROS: u64 = 300;
+const MAX_SLOW_BATCH_MICROS: u64 = 200_000;
 
 /// How often clients may try until all their requests are answered while an object hangs. A disk may still
 /// hang from the time of the faults.
-const ROUNDS: usize = 20;
+const MAX_ROUNDS: usize = 20;
 
 impl World {
     /// Creates the replica of a process with the store and the objects that its server has by now.
@@ -41,14 +41,14 @@ impl World {
                 self.objects.all[object].address.is_founding() || options.level >= Level::RIGHTS;
             if version > 0 && is_possible {
                 let thread = self.draw_thread();
-                let seed = self.objects.dice.next();
+                let seed = self.objects.rng.next();
                 parts = parts.with(self.objects.copy(object, version, thread.clone(), seed));
-                copies.push(ObjectCopy { object, version, thread });
+                copies.push(ObjectReplica { object, version, thread });
             }
         }
         let mut replica = Replica::with_parts(stored, parts, options);
         replica.limit_answers(self.objects.answer_bytes);
-        let lead = [0, 3000, MAX_LEAD_BYTES, MAX_LEAD_BYTES, MAX_LEAD_BYTES][self.objects.dice.index(5)];
+        let lead = [0, 3000, MAX_LEAD_BYTES, MAX_LEAD_BYTES, MAX_LEAD_BYTES][self.objects.rng.index(5)];
         replica.limit_lead(lead);
         self.nodes[at].copies = copies;
         self.nodes[at].has_short_lead = lead < MAX_LEAD_BYTES;
@@ -60,7 +60,7 @@ impl World {
         let installed = &mut self.nodes[at].installed;
         installed.resize(self.objects.all.len(), 0);
         for (version, planned) in installed.iter_mut().zip(&self.objects.all) {
-            let next = (*version + u32::from(!self.objects.dice.one_in(3))).max(planned.is_everywhere.into());
+            let next = (*version + u32::from(!self.objects.rng.one_in(3))).max(planned.is_everywhere.into());
             *version = if self.healed_at.is_some() { planned.latest } else { next.min(planned.latest) };
         }
     }
@@ -74,33 +74,43 @@ impl World {
             .any(|(version, planned)| *version < planned.latest)
     }
 
-    fn draw_thread(&mut self) -> Thread {
-        let thread = Thread::default();
-        let longest = [0, QUICK, QUICK, if self.healed_at.is_some() { 0 } else { 20_000 }];
-        let longest = longest[self.objects.dice.index(longest.len())];
-        thread.pace().longest = if self.faults.strikes(Fault::SlowObject) { SLOW } else { longest };
+    fn draw_thread(&mut self) -> SimulatedThread {
+        let thread = SimulatedThread::default();
+        let longest = [
+            0,
+            MAX_FAST_BATCH_MICROS,
+            MAX_FAST_BATCH_MICROS,
+            if self.healed_at.is_some() { 0 } else { 20_000 },
+        ];
+        let longest = longest[self.objects.rng.index(longest.len())];
+        thread.pace().longest =
+            if self.faults.strikes(Fault::SlowObject) { MAX_SLOW_BATCH_MICROS } else { longest };
         thread
     }
 
     /// Returns the event that tells a process which objects a newly connected peer has.
-    pub(super) fn hears_objects(&self, event: &Event) -> Option<Event> {
+    pub(super) fn peer_objects_event(&self, event: &Event) -> Option<Event> {
         let Event::Connected { peer } = event else { return None };
         let copies = &self.nodes.iter().find(|node| node.id == *peer)?.copies;
         let named =
-            |copy: &ObjectCopy| (self.objects.all[copy.object].address.name().to_owned(), copy.version);
+            |copy: &ObjectReplica| (self.objects.all[copy.object].address.name().to_owned(), copy.version);
         (!copies.is_empty())
             .then(|| Event::PeerObjects { peer: peer.clone(), objects: copies.iter().map(named).collect() })
     }
 
     /// Lets a client choose an operation on an object, or none.
-    pub(super) fn choose_object(&mut self, protected: bool) -> Option<Kind> {
-        if self.objects.is_empty() || self.objects.dice.one_in(2) {
+    pub(super) fn choose_object(&mut self, protected: bool) -> Option<OperationKind> {
+        if self.objects.is_empty() || self.objects.rng.one_in(2) {
             return None;
         }
-        let object = self.objects.dice.index(self.objects.all.len());
-        let is_read = self.objects.dice.one_in(3);
-        let kind = if is_read { Kind::Ask { object } } else { Kind::Tell { object, protected } };
-        (self.outrun != Some(object)).then_some(kind)
+        let object = self.objects.rng.index(self.objects.all.len());
+        let is_read = self.objects.rng.one_in(3);
+        let kind = if is_read {
+            OperationKind::ObjectQuery { object }
+        } else {
+            OperationKind::ObjectCommand { object, protected }
+        };
+        (self.hung_object != Some(object)).then_some(kind)
     }
 
     /// When an object of this server next wakes the replica, by the server's clock.
@@ -114,7 +124,7 @@ impl World {
         let until = self.now + Duration::from_millis(self.faults.dice(fault).between(50, 3000));
         for at in servers {
             self.stop_thread(at, object);
-            self.queue.put(until, Coming::ObjectsAnswer { at, life: self.nodes[at].life });
+            self.queue.put(until, SimEvent::ObjectsAnswer { at, generation: self.nodes[at].generation });
         }
     }
 
@@ -122,22 +132,30 @@ impl World {
         let node = &self.nodes[at];
         if let Some(copy) = node.copies.iter().find(|copy| copy.object == object && node.is_up()) {
             copy.thread.pace().hangs = true;
-            self.comes_in(at, Event::MachineHangs);
+            self.enqueue_event(at, Event::MachineHangs);
         }
     }
 
-    /// Lets the objects of a process go on. Once all is well, they are quick.
-    pub(super) fn objects_answer(&mut self, at: usize, life: u64) {
+    /// Resumes the objects of a process. After all faults have healed, they are fast.
+    pub(super) fn resume_objects(&mut self, at: usize, generation: u64) {
         let node = &self.nodes[at];
-        if node.life != life || !node.is_up() || node.copies.is_empty() || self.outrun.is_some() {
+        if node.generation != generation
+            || !node.is_up()
+            || node.copies.is_empty()
+            || self.hung_object.is_some()
+        {
             return;
         }
         for copy in &node.copies {
             let mut pace = copy.thread.pace();
             pace.hangs = false;
-            pace.longest = pace.longest.min(if self.healed_at.is_some() { QUICK } else { SLOW });
+            pace.longest = pace.longest.min(if self.healed_at.is_some() {
+                MAX_FAST_BATCH_MICROS
+            } else {
+                MAX_SLOW_BATCH_MICROS
+            });
         }
-        self.comes_in(at, Event::MachineAnswers);
+        self.enqueue_event(at, Event::MachineAnswers);
     }
 
     /// Checks that the store has applied all that is committed, or is about to, whatever the objects do.
@@ -169,49 +187,49 @@ impl World {
         self.nodes.iter().filter(|node| members.contains(&node.id)).all(is_there)
     }
 
-    /// Checks the objects at the end of a run, when the cluster works and runs at one level.
+    /// Checks the objects at the end of a run, when the cluster works and runs at one cluster version.
     pub(super) fn end_objects(&mut self) {
-        self.pass_until("names its objects", |world| world.runs_all_objects() && world.agrees());
-        if self.plan.releases != Releases::First {
-            self.outrun_an_object();
+        self.pass_until("names its objects", |world| world.runs_all_objects() && world.has_converged());
+        if self.plan.releases != ReleaseMix::First {
+            self.hang_object_everywhere();
         }
-        self.checks.compare_with_strict_order(&self.objects);
+        self.checks.compare_with_sequential_replay(&self.objects);
         for (object, planned) in self.objects.all.iter().enumerate() {
-            self.history.check_object(object, &planned.book.lines());
+            self.history.check_object(object, &planned.command_log.lines());
         }
     }
 
     /// Lets one object hang on all servers. The other parts must serve their clients meanwhile, and leases
-    /// must end, also under a new leader.
-    fn outrun_an_object(&mut self) {
-        let object = self.objects.dice.index(self.objects.all.len());
-        self.now_tell(|| format!("object {object} hangs everywhere"));
-        self.outrun = Some(object);
+    /// must expire, also under a new leader.
+    fn hang_object_everywhere(&mut self) {
+        let object = self.objects.rng.index(self.objects.all.len());
+        self.log_story(|| format!("object {object} hangs everywhere"));
+        self.hung_object = Some(object);
         for at in 0..self.nodes.len() {
             self.nodes[at].replica.iter_mut().for_each(|replica| replica.limit_lead(MAX_LEAD_BYTES));
             self.stop_thread(at, object);
         }
-        self.propose_unheard(
-            UNHEARD[0],
-            self.objects.all[object].address.command(&journal::command(u64::MAX)),
+        self.propose_unawaited(
+            UNAWAITED_TOKENS[0],
+            self.objects.all[object].address.command(&counting_object::command(u64::MAX)),
         );
         if let Some(leader) = self.latest_leader().map(|leader| leader.at) {
             self.order(leader, Task::Transfer { to: None }, 2000);
         }
-        self.pass_until("tells its operators", |world| !world.owes_operators());
+        self.pass_until("tells its operators", |world| !world.has_pending_operator_request());
         self.serve_all_clients();
-        self.propose_unheard(UNHEARD[1], kv::Command::Grant { lease: None, ttl_ms: 50 }.encode());
+        self.propose_unawaited(UNAWAITED_TOKENS[1], kv::Command::Grant { lease: None, ttl_ms: 50 }.encode());
         self.serve_all_clients();
-        self.see_leases_end();
-        self.outrun = None;
-        (0..self.nodes.len()).for_each(|at| self.objects_answer(at, self.nodes[at].life));
-        self.pass_until("agrees after an object hung", World::agrees);
+        self.check_leases_expire();
+        self.hung_object = None;
+        (0..self.nodes.len()).for_each(|at| self.resume_objects(at, self.nodes[at].generation));
+        self.pass_until("agrees after an object hung", World::has_converged);
     }
 
-    fn propose_unheard(&mut self, token: Token, data: Bytes) {
+    fn propose_unawaited(&mut self, token: Token, data: Bytes) {
         let Some(leader) = self.latest_leader() else { return };
         let deadline = leader.clock.read(self.now) + Duration::from_secs(1);
-        self.comes_in(
+        self.enqueue_event(
             leader.at,
             Event::Propose { token, deadline, command: Command { session: None, data } },
         );
@@ -222,9 +240,9 @@ impl World {
             let (asked, answered) = world.history.count();
             asked - answered
         };
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_ROUNDS {
             let before = unanswered(self);
-            self.ask_once_more();
+            self.run_final_operations();
             self.pass_until("serves its clients while an object hangs", |world| world.clients.are_done());
             if unanswered(self) <= before {
                 return;

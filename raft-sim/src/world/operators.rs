@@ -1,4 +1,4 @@
-//! The operators of the cluster. They send requests to a server, and trust its answers.
+//! The operators of the cluster. They send requests to a server, and trust its responses.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::World;
 use crate::fault::Fault;
 
 /// The first token of operators. Clients' tokens begin at zero.
-const FIRST: u64 = 1 << 62;
+const FIRST_TOKEN: u64 = 1 << 62;
 
 /// The operators' requests.
 #[derive(Debug, Default)]
@@ -19,14 +19,14 @@ pub(crate) struct Operators {
     asked: u64,
     /// Whether any of the requests was a membership change.
     has_changed_members: bool,
-    open: BTreeMap<Token, Asked>,
-    /// The requests whose answers left open whether they will still be carried out.
+    open: BTreeMap<Token, PendingRequest>,
+    /// The requests whose responses left open whether they will still be executed.
     in_doubt: Vec<Task>,
 }
 
-/// A request without an answer.
+/// A request without a response.
 #[derive(Debug)]
-struct Asked {
+struct PendingRequest {
     /// The server and the process that received the request.
     of: (usize, u64),
     task: Task,
@@ -38,10 +38,10 @@ struct Asked {
 impl Operators {
     /// Whether a token belongs to an operator.
     pub(super) fn own(token: Token) -> bool {
-        token.0 >= FIRST
+        token.0 >= FIRST_TOKEN
     }
 
-    /// Whether a request may still be carried out.
+    /// Whether a request may still be executed.
     pub(super) fn is_in_doubt(&self) -> bool {
         !self.in_doubt.is_empty() || !self.open.is_empty()
     }
@@ -63,12 +63,12 @@ impl Operators {
 
 impl World {
     /// Lets an operator request a leadership transfer, sometimes to a certain server.
-    pub(super) fn order_transfer(&mut self, at: usize) {
+    pub(super) fn request_transfer(&mut self, at: usize) {
         let servers = self.nodes.len();
-        let dice = self.faults.dice(Fault::Transfer);
-        let names = dice.one_in(2);
-        let to = dice.index(servers);
-        let patience = dice.between(100, 2000);
+        let rng = self.faults.dice(Fault::Transfer);
+        let names = rng.one_in(2);
+        let to = rng.index(servers);
+        let patience = rng.between(100, 2000);
         // As `Node::transfer` does, refuse what would let the server lead alone.
         let is_unconfirmed = self.nodes[at].replica.as_ref().is_some_and(|replica| {
             replica.consensus().is_waiting_for_its_cluster() || !replica.consensus().knows_configuration()
@@ -81,7 +81,7 @@ impl World {
     }
 
     /// Lets an operator request a snapshot.
-    pub(super) fn order_snapshot(&mut self, at: usize) {
+    pub(super) fn request_snapshot(&mut self, at: usize) {
         let patience = self.faults.dice(Fault::TakeSnapshot).between(100, 5000);
         self.order(at, Task::Snapshot, patience);
     }
@@ -93,31 +93,32 @@ impl World {
             return;
         }
         let deadline = node.clock.read(self.now) + Duration::from_millis(patience);
-        let token = Token(FIRST + self.operators.asked);
+        let token = Token(FIRST_TOKEN + self.operators.asked);
         self.operators.asked += 1;
         self.operators.has_changed_members |= matches!(task, Task::Change(_));
         let committed = LogIndex(self.checks.committed().len() as u64);
-        self.now_tell(|| format!("operator asks n{} to {task}", at + 1));
-        let of = (at, self.nodes[at].life);
-        self.operators.open.insert(token, Asked { of, task: task.clone(), committed });
-        self.comes_in(at, Event::Administer { token, deadline, task });
+        self.log_story(|| format!("operator asks n{} to {task}", at + 1));
+        let of = (at, self.nodes[at].generation);
+        self.operators.open.insert(token, PendingRequest { of, task: task.clone(), committed });
+        self.enqueue_event(at, Event::Administer { token, deadline, task });
     }
 
-    /// Whether a running process still owes an operator an answer. It may yet carry out the request.
-    pub(super) fn owes_operators(&self) -> bool {
-        let lives =
-            |Asked { of: (at, life), .. }: &Asked| self.nodes[*at].is_up() && self.nodes[*at].life == *life;
+    /// Whether a running process has an operator's request pending. It may still execute it.
+    pub(super) fn has_pending_operator_request(&self) -> bool {
+        let lives = |PendingRequest { of: (at, generation), .. }: &PendingRequest| {
+            self.nodes[*at].is_up() && self.nodes[*at].generation == *generation
+        };
         self.operators.open.values().any(lives)
     }
 
-    /// Receives a server's answer to an operator, and checks it.
-    pub(super) fn operator_hears(&mut self, at: usize, token: Token, reply: &Reply) {
+    /// Receives a server's response to an operator, and checks it.
+    pub(super) fn on_operator_reply(&mut self, at: usize, token: Token, reply: &Reply) {
         let asked = self.operators.open.remove(&token);
-        let asked = asked.filter(|asked| asked.of == (at, self.nodes[at].life));
-        let Some(Asked { task, committed, .. }) = asked else {
+        let asked = asked.filter(|asked| asked.of == (at, self.nodes[at].generation));
+        let Some(PendingRequest { task, committed, .. }) = asked else {
             panic!("Answers: {} answers an operator who asked nothing", self.nodes[at].id)
         };
-        self.now_tell(|| format!("operator hears of {}: {reply:?}", token.0 - FIRST));
+        self.log_story(|| format!("operator hears of {}: {reply:?}", token.0 - FIRST_TOKEN));
         if *reply == Reply::Refused(Refused::Unknown) {
             self.operators.in_doubt.push(task);
         }

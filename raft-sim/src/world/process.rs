@@ -1,4 +1,4 @@
-//! The processes of the servers. They start from their disk, handle events, carry out the replica's actions,
+//! The processes of the servers. They start from their disk, handle events, execute the replica's actions,
 //! and die.
 
 use std::time::Duration;
@@ -13,27 +13,27 @@ use raft_core::types::{Incarnation, NodeId, Time};
 
 use super::World;
 use super::clock::Clock;
-use super::coming::Coming;
-use super::etcd::EtcdClients;
-use super::objects::UNHEARD;
+use super::etcd_clients::EtcdClients;
+use super::events::SimEvent;
+use super::objects::UNAWAITED_TOKENS;
 use super::operators::Operators;
-use crate::checks::one_history::WriteList;
-use crate::checks::{damage, hung_disk, snapshot_damage, unchanged::Unchanged};
-use crate::disk::Death;
+use crate::checks::fork_safety::WriteList;
+use crate::checks::{hung_disk, ignored_messages::UnchangedState, log_corruption, snapshot_corruption};
+use crate::disk::CrashKind;
 use crate::fault::Fault;
-use crate::leases::FASTEST;
-use crate::machine::{Memory, RecordedStore};
+use crate::lease_check::MAX_CLOCK_GAIN;
+use crate::recorded_store::{Memory, RecordedStore};
 
 /// The bytes of applied entries that every other process keeps in memory. The others keep all.
-const SHORT_LOG: usize = 500;
+const SMALL_LOG_CACHE_BYTES: usize = 500;
 
-/// After this time, a replica asks again for the answers of a state machine on another thread.
-const MACHINE_WORKS: Duration = Duration::from_micros(100);
+/// After this time, a replica asks again for the responses of a state machine on another thread.
+const MACHINE_POLL_INTERVAL: Duration = Duration::from_micros(100);
 
 impl World {
     /// Creates the disks of the first members, as if they had met and were allowed to vote. `past` returns
     /// further records for a server's log.
-    pub(super) fn acquaint(&mut self, past: impl Fn(usize) -> Vec<LogRecord>) {
+    pub(super) fn bootstrap_disks(&mut self, past: impl Fn(usize) -> Vec<LogRecord>) {
         let originals = 0..self.plan.servers;
         let peers: Vec<(NodeId, Incarnation)> =
             self.nodes[originals.clone()].iter().map(|node| (node.id.clone(), node.incarnation)).collect();
@@ -53,14 +53,14 @@ impl World {
     pub(super) fn start(&mut self, at: usize) {
         self.install_release(at);
         let Some(stored) = self.recover(at) else { return };
-        let life = self.nodes[at].life + 1;
+        let generation = self.nodes[at].generation + 1;
         let rate = self.clock_rate();
         let configuration = self.first_configuration(at);
-        let seed = self.process_dice.next();
+        let seed = self.process_rng.next();
         let (timing, snapshot_every) = self.draw_settings();
-        let has_short_log = seed.is_multiple_of(2) && !self.keeps_whole_logs() && !self.is_played;
+        let has_short_log = seed.is_multiple_of(2) && !self.keeps_whole_logs() && !self.is_interactive;
         let node = &mut self.nodes[at];
-        node.life = life;
+        node.generation = generation;
         node.clock = Clock::started(self.now, rate);
         node.inbox.clear();
         node.former.clear();
@@ -80,15 +80,15 @@ impl World {
             now: node.clock.read(self.now),
         };
         let store = Box::new(RecordedStore::new(&node.memory));
-        let mut replica = match &self.tested {
-            Some(tested) => Replica::new(stored, tested.machine(at, life), options),
+        let mut replica = match &self.under_test {
+            Some(under_test) => Replica::new(stored, under_test.machine(at, generation), options),
             None if self.disaster.is_some() => Replica::new(stored, Box::<WriteList>::default(), options),
             None if !self.objects.is_empty() => self.replica_with_objects(at, stored, options),
             None if self.plan.answers_late > 0 => Replica::new(stored, store, options),
             None => Replica::with_parts(stored, Parts::new(store), options),
         };
         if has_short_log {
-            replica.limit_log_memory(SHORT_LOG);
+            replica.limit_log_memory(SMALL_LOG_CACHE_BYTES);
         }
         let node = &mut self.nodes[at];
         if node.joins {
@@ -97,24 +97,24 @@ impl World {
         node.replica = Some(replica);
         let server = node.server().expect("just started");
         self.checks.after_step(&server);
-        self.now_tell(|| format!("n{} starts", at + 1));
+        self.log_story(|| format!("n{} starts", at + 1));
         self.dial_all(at);
         if self.faults.strikes(Fault::SoonAgain) {
             let after = Duration::from_micros(self.faults.dice(Fault::SoonAgain).between(1, 30_000));
-            self.queue.put(self.now + after, Coming::Kill { at, life });
+            self.queue.put(self.now + after, SimEvent::Kill { at, generation });
         }
-        self.may_die_untold(at);
+        self.maybe_crash_unaware(at);
         self.drain(at);
     }
 
-    /// Recovers the log, and carries out the repairs. Returns `None` if the power fails meanwhile.
+    /// Recovers the log, and executes the repairs. Returns `None` if the power fails meanwhile.
     fn recover(&mut self, at: usize) -> Option<Stored> {
         let node = &mut self.nodes[at];
         let seen = node.disk.seen();
-        let found = damage::found(&seen, &node.id, self.plan.log);
+        let found = log_corruption::recover_intact(&seen, &node.id, self.plan.log);
         if let Some(whole) = &found {
-            damage::check(&node.disk, &seen, whole, self.plan.log, &mut self.faults);
-            snapshot_damage::check(&seen, whole, self.plan.log, &self.objects, &mut self.faults);
+            log_corruption::check(&node.disk, &seen, whole, self.plan.log, &mut self.faults);
+            snapshot_corruption::check(&seen, whole, self.plan.log, &self.objects, &mut self.faults);
         }
         let (ops, fresh) = match &found {
             Some(found) => (found.repairs.clone(), None),
@@ -126,15 +126,15 @@ impl World {
         };
         if !ops.is_empty() && self.faults.strikes(Fault::WhileRecovering) {
             node.disk.submit(DiskBatch { seq: WriteSeq(0), ops, sync: true });
-            node.disk.crash(Death::Power, &mut self.faults);
+            node.disk.crash(CrashKind::Power, &mut self.faults);
             self.counts.crashes += 1;
             let at = node.at;
-            let life = node.life;
-            self.queue.put(self.now + Duration::from_millis(5), Coming::Start { at, life });
+            let generation = node.generation;
+            self.queue.put(self.now + Duration::from_millis(5), SimEvent::Start { at, generation });
             return None;
         }
         node.disk.repair(&ops);
-        self.checks.starts(at, found.as_ref());
+        self.checks.on_start(at, found.as_ref());
         if let Some(torn) = found.as_ref().and_then(|found| found.torn.as_ref()) {
             self.counts.torn_tails += 1;
             let line = format!("n{} finds a torn end: {} bytes cut off", at + 1, torn.dropped_bytes);
@@ -145,7 +145,7 @@ impl World {
 
     fn clock_rate(&mut self) -> u64 {
         if self.faults.strikes(Fault::DriftFast) {
-            Clock::TRUE_RATE + self.faults.dice(Fault::DriftFast).between(1000, FASTEST)
+            Clock::TRUE_RATE + self.faults.dice(Fault::DriftFast).between(1000, MAX_CLOCK_GAIN)
         } else if self.faults.strikes(Fault::DriftSlow) {
             Clock::TRUE_RATE - self.faults.dice(Fault::DriftSlow).between(1000, 200_000)
         } else {
@@ -154,10 +154,10 @@ impl World {
     }
 
     /// Adds an event to a server's inbox, and schedules the process to handle it.
-    pub(super) fn comes_in(&mut self, at: usize, event: Event) {
+    pub(super) fn enqueue_event(&mut self, at: usize, event: Event) {
         self.nodes[at].inbox.push(event);
         let (low, high) = self.plan.processor;
-        let mut delay = self.process_dice.between(low, high);
+        let mut delay = self.process_rng.between(low, high);
         if self.faults.strikes(Fault::SlowProcessor) {
             delay += self.faults.dice(Fault::SlowProcessor).between(1000, 30_000);
         }
@@ -169,14 +169,15 @@ impl World {
         let when = when.max(node.paused_until);
         if node.wakes_at.is_none_or(|known| when < known) {
             node.wakes_at = Some(when);
-            self.queue.put(when, Coming::Wake { at, life: node.life });
+            self.queue.put(when, SimEvent::Wake { at, generation: node.generation });
         }
     }
 
     /// Lets a process handle its events, and look at its clock.
-    pub(super) fn wake(&mut self, at: usize, life: u64) {
+    pub(super) fn wake(&mut self, at: usize, generation: u64) {
         let node = &mut self.nodes[at];
-        if node.life != life || !node.is_up() || node.wakes_at.is_none_or(|when| when > self.now) {
+        if node.generation != generation || !node.is_up() || node.wakes_at.is_none_or(|when| when > self.now)
+        {
             return;
         }
         node.wakes_at = None;
@@ -186,43 +187,43 @@ impl World {
         }
         let now = node.clock.read(self.now);
         // Sometimes handle only some of the events.
-        let some = if self.process_dice.one_in(4) {
-            self.process_dice.index(node.inbox.len() + 1)
+        let some = if self.process_rng.one_in(4) {
+            self.process_rng.index(node.inbox.len() + 1)
         } else {
             usize::MAX
         };
         let rest = node.inbox.split_off(some.max(1).min(node.inbox.len()));
         for event in std::mem::replace(&mut node.inbox, rest) {
             self.trace.note_event(self.now, at, &event);
-            let level = self.hears_level(at, &event);
-            let objects = self.hears_objects(&event);
+            let level = self.peer_level_event(at, &event);
+            let objects = self.peer_objects_event(&event);
             for event in [Some(event), level, objects].into_iter().flatten() {
-                self.take_in(at, now, event);
+                self.handle_event(at, now, event);
             }
         }
         let early = self.faults.strikes(Fault::EarlyTick);
         let replica = self.nodes[at].replica.as_ref().expect("it is up");
         let has_answers = self.object_wakes_at(at).is_some_and(|done| done <= now);
         if replica.deadline() <= now || early || has_answers {
-            self.take_in(at, now, Event::Tick);
+            self.handle_event(at, now, Event::Tick);
         }
         self.drain(at);
     }
 
-    fn take_in(&mut self, at: usize, now: Time, event: Event) {
+    fn handle_event(&mut self, at: usize, now: Time, event: Event) {
         if let Some(recording) = &mut self.nodes[at].recording {
             recording.step(now, &event);
         }
         if let Event::Persisted(_) = event {
             self.nodes[at].owes_since = None;
         }
-        self.hears_of_its_disk(at, &event);
-        self.film_server(at, |film, shot| film.before_step(at, shot, &event));
+        self.note_rollback_warning(at, &event);
+        self.capture_server(at, |timeline, sample| timeline.before_step(at, sample, &event));
         let replica = self.nodes[at].replica.as_mut().expect("it is up");
-        let unchanged = Unchanged::of(replica.consensus(), &event);
+        let unchanged = UnchangedState::of(replica.consensus(), &event);
         replica.step(now, event);
         if replica.consensus().role() == Role::Leader {
-            self.film_server(at, |film, shot| film.after_step(at, shot));
+            self.capture_server(at, |timeline, sample| timeline.after_step(at, sample));
             self.checks.leads(&self.nodes[at].server().expect("it is up"));
         }
         let replica = self.nodes[at].replica.as_ref().expect("it is up");
@@ -231,19 +232,19 @@ impl World {
         }
     }
 
-    /// Checks the replica after its step, carries out its actions in order, and schedules the next step.
+    /// Checks the replica after its step, executes its actions in order, and schedules the next step.
     pub(super) fn drain(&mut self, at: usize) {
         let replica = self.nodes[at].replica.as_mut().expect("it is up");
         let actions = replica.drain();
-        self.film_server(at, |film, shot| film.after_drain(at, shot, &actions));
+        self.capture_server(at, |timeline, sample| timeline.after_drain(at, sample, &actions));
         if let Some(level) = self.checks.after_step(&self.nodes[at].server().expect("it is up")) {
             self.check_raise(at, level);
         }
-        self.times.have_run(self.checks.executed().len(), self.now);
+        self.times.record_executed(self.checks.executed().len(), self.now);
         self.check_one_history(at);
-        self.check_told(at);
+        self.check_warned_server(at);
         self.check_progress(at);
-        self.note_return(at);
+        self.note_readmission(at);
         let node = &self.nodes[at];
         hung_disk::check(
             node.replica.as_ref().expect("it is up"),
@@ -256,13 +257,13 @@ impl World {
             if dies { self.faults.dice(Fault::BetweenActions).index(actions.len()) } else { actions.len() };
         for action in actions.into_iter().take(done) {
             if let Action::Stopped = action {
-                self.now_tell(|| format!("n{} has stopped", at + 1));
-                return self.crash(at, Death::Process);
+                self.log_story(|| format!("n{} has stopped", at + 1));
+                return self.crash(at, CrashKind::Process);
             }
             self.carry_out(at, action);
         }
         if dies {
-            return self.crash(at, Death::Process);
+            return self.crash(at, CrashKind::Process);
         }
         self.wipe_if_forked(at);
         self.follow_members(at);
@@ -278,7 +279,7 @@ impl World {
         }
         let machine_works = self.nodes[at].memory.is_working();
         if machine_works {
-            when = when.min(self.now + MACHINE_WORKS);
+            when = when.min(self.now + MACHINE_POLL_INTERVAL);
         }
         if machine_works || deadline < Time::from_micros(u64::MAX) || !self.nodes[at].inbox.is_empty() {
             self.wake_at(at, when);
@@ -297,39 +298,39 @@ impl World {
                 self.transmit(at, &to, &message);
             }
             Action::Disk(batch) => {
-                self.checks.submits(&self.nodes[at].server().expect("it is up"), &batch.ops);
+                self.checks.on_submit(&self.nodes[at].server().expect("it is up"), &batch.ops);
                 self.counts.batches += 1;
                 if batch.sync {
                     self.nodes[at].owes_since = Some(self.nodes[at].clock.read(self.now));
                 }
                 if self.nodes[at].disk.submit(batch) {
-                    self.disk_begins(at);
+                    self.start_disk_batch(at);
                 }
             }
             Action::Answer { reply, .. } if let Some(disaster) = &mut self.disaster => {
                 disaster.note_response(at, &reply);
             }
-            Action::Answer { token, .. } if self.is_played || UNHEARD.contains(&token) => {}
+            Action::Answer { token, .. } if self.is_interactive || UNAWAITED_TOKENS.contains(&token) => {}
             Action::Answer { token, reply } if Operators::own(token) => {
-                self.operator_hears(at, token, &reply);
+                self.on_operator_reply(at, token, &reply);
             }
-            Action::Answer { token, reply } if EtcdClients::own(token) => self.etcd_hears(token, reply),
-            Action::Aside { seq, op } => self.aside_begins(at, seq, op),
+            Action::Answer { token, reply } if EtcdClients::own(token) => self.on_etcd_reply(token, reply),
+            Action::Aside { seq, op } => self.start_background_op(at, seq, op),
             Action::Answer { token, reply } => self.answer(at, token, reply),
             Action::CallReply { reply, .. } => {
-                self.checks.answers_call(&self.nodes[at].server().expect("it is up"), &reply);
+                self.checks.on_rpc_response(&self.nodes[at].server().expect("it is up"), &reply);
             }
             Action::Renewed { incarnation } => {
                 (self.nodes[at].incarnation, self.nodes[at].is_told) = (incarnation, false);
                 self.checks.renewed(&self.nodes[at].server().expect("it is up"));
-                self.dial_again(at);
+                self.redial(at);
             }
-            Action::Notice(notice) => self.take_notice(at, &notice),
+            Action::Notice(notice) => self.handle_notice(at, &notice),
             Action::Stopped => unreachable!("dealt with by the caller"),
         }
     }
 
-    fn take_notice(&mut self, at: usize, notice: &Notice) {
+    fn handle_notice(&mut self, at: usize, notice: &Notice) {
         self.trace.note(self.now, format_args!("{notice:?}"));
         match notice {
             Notice::RoleChanged { role: Role::Leader, .. } => {
@@ -340,13 +341,13 @@ impl World {
                 self.check_failure(at, reason);
                 self.operator_restarts(at);
             }
-            Notice::Diverged(_) => self.found_out(at),
+            Notice::Diverged(_) => self.on_divergence_detected(at),
             Notice::WentBack { .. } => {
                 let went_back = self.nodes[at].ever_went_back;
                 assert!(went_back, "Went Back: n{} is told so of its disk, and that is as it was", at + 1);
             }
             Notice::LevelRaised { level } => self.nodes[at].cluster_level = *level,
-            Notice::FormerMember { peer, .. } => self.bid_farewell(at, peer),
+            Notice::FormerMember { peer, .. } => self.notify_removed(at, peer),
             _ => {}
         }
         let line = || format!("n{} {}", at + 1, describe::notice(notice));
@@ -355,13 +356,13 @@ impl World {
 
     /// Kills a failed process after a while, as an operator would. Another one then starts.
     fn operator_restarts(&mut self, at: usize) {
-        let after = Duration::from_millis(self.process_dice.between(10, 500));
-        self.queue.put(self.now + after, Coming::Kill { at, life: self.nodes[at].life });
+        let after = Duration::from_millis(self.process_rng.between(10, 500));
+        self.queue.put(self.now + after, SimEvent::Kill { at, generation: self.nodes[at].generation });
     }
 
-    fn disk_begins(&mut self, at: usize) {
+    fn start_disk_batch(&mut self, at: usize) {
         let (low, high) = self.plan.flush;
-        let mut takes = self.process_dice.between(low, high);
+        let mut takes = self.process_rng.between(low, high);
         if self.faults.strikes(Fault::SlowDisk) {
             takes += self.faults.dice(Fault::SlowDisk).between(1000, 100_000);
         }
@@ -374,15 +375,17 @@ impl World {
             takes = 1;
         }
         let seq = batch.seq;
-        let life = node.life;
+        let generation = node.generation;
         self.trace.tell(self.now, || format!("n{}'s disk begins batch {}, for {takes} µs", at + 1, seq.0));
-        self.queue.put(self.now + Duration::from_micros(takes), Coming::DiskDone { at, life, seq });
+        self.queue.put(self.now + Duration::from_micros(takes), SimEvent::DiskDone { at, generation, seq });
     }
 
     /// Finishes a disk's current batch, or makes it fail.
-    pub(super) fn disk_done(&mut self, at: usize, life: u64, seq: WriteSeq) {
+    pub(super) fn disk_done(&mut self, at: usize, generation: u64, seq: WriteSeq) {
         let node = &mut self.nodes[at];
-        let Some(batch) = node.disk.current().filter(|batch| node.life == life && batch.seq == seq) else {
+        let Some(batch) =
+            node.disk.current().filter(|batch| node.generation == generation && batch.seq == seq)
+        else {
             return;
         };
         let is_larger = batch.ops.iter().any(|op| matches!(op, DiskOp::Prepare { .. }));
@@ -395,19 +398,19 @@ impl World {
         if fails {
             node.disk.fail(&mut self.faults);
             self.trace.tell(self.now, || format!("n{}'s disk fails", at + 1));
-            return self.comes_in(at, Event::DiskFailed { reason: "a flush failed".to_owned() });
+            return self.enqueue_event(at, Event::DiskFailed { reason: "a flush failed".to_owned() });
         }
         let (batch, has_more) = node.disk.finish();
         self.checks.finished(at, batch.sync);
         if has_more {
-            self.disk_begins(at);
+            self.start_disk_batch(at);
         }
         if batch.sync {
-            self.comes_in(at, Event::Persisted(batch.seq));
+            self.enqueue_event(at, Event::Persisted(batch.seq));
         }
     }
 
-    /// Lets the disk run out of room for the next segment. The batch either waits until there is room, or
+    /// Lets the disk run out of space for the next segment. The batch either waits until there is space, or
     /// finishes at once, because the segment is not needed yet.
     fn disk_is_full(&mut self, at: usize, seq: WriteSeq) {
         self.trace.tell(self.now, || format!("n{}'s disk is full", at + 1));
@@ -415,36 +418,36 @@ impl World {
         let is_needed = self.faults.dice(Fault::FullDisk).one_in(3);
         let node = &mut self.nodes[at];
         node.is_full = true;
-        let life = node.life;
+        let generation = node.generation;
         let done = if is_needed { self.now + after } else { self.now };
-        self.queue.put(done, Coming::DiskDone { at, life, seq });
-        self.queue.put(self.now + after, Coming::DiskHasRoom { at, life });
-        self.comes_in(at, Event::DiskFull { reason: "no room for a segment".to_owned() });
+        self.queue.put(done, SimEvent::DiskDone { at, generation, seq });
+        self.queue.put(self.now + after, SimEvent::DiskHasRoom { at, generation });
+        self.enqueue_event(at, Event::DiskFull { reason: "no room for a segment".to_owned() });
     }
 
-    /// Makes room on a full disk.
-    pub(super) fn disk_has_room(&mut self, at: usize, life: u64) {
-        if self.nodes[at].life == life && self.nodes[at].is_up() {
+    /// Frees space on a full disk.
+    pub(super) fn free_disk_space(&mut self, at: usize, generation: u64) {
+        if self.nodes[at].generation == generation && self.nodes[at].is_up() {
             self.nodes[at].is_full = false;
-            self.comes_in(at, Event::DiskHasRoom);
+            self.enqueue_event(at, Event::DiskHasRoom);
         }
     }
 
-    /// Ends a server's process, or cuts the power of its machine.
-    pub(super) fn crash(&mut self, at: usize, death: Death) {
+    /// Ends a server's process, or cuts the power of its host.
+    pub(super) fn crash(&mut self, at: usize, death: CrashKind) {
         if !self.nodes[at].is_up() {
             return;
         }
-        self.now_tell(|| {
-            format!("n{} {}", at + 1, if death == Death::Power { "loses power" } else { "is killed" })
+        self.log_story(|| {
+            format!("n{} {}", at + 1, if death == CrashKind::Power { "loses power" } else { "is killed" })
         });
         self.counts.crashes += 1;
         self.end_recording(at);
-        self.end_damage(at);
-        self.leave_clients(at);
-        self.leave_etcd_clients(at);
+        self.end_corruption(at);
+        self.disconnect_clients(at);
+        self.disconnect_etcd_clients(at);
         self.end_streams(at, death);
-        self.break_off_aside(at);
+        self.interrupt_background_op(at);
         let node = &mut self.nodes[at];
         node.replica = None;
         node.inbox.clear();
@@ -453,14 +456,14 @@ impl World {
         let pause = if self.faults.strikes(Fault::LongDown) {
             self.faults.dice(Fault::LongDown).between(500, 3000)
         } else {
-            self.process_dice.between(1, 300)
+            self.process_rng.between(1, 300)
         };
-        let life = self.nodes[at].life;
-        self.queue.put(self.now + Duration::from_millis(pause), Coming::Start { at, life });
+        let generation = self.nodes[at].generation;
+        self.queue.put(self.now + Duration::from_millis(pause), SimEvent::Start { at, generation });
         if self.disaster.is_none() {
-            self.restarts_untold(at);
+            self.count_unaware_restart(at);
             self.may_wipe(at);
-            self.may_go_back(at);
+            self.maybe_roll_back(at);
         }
     }
 }

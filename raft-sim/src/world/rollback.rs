@@ -1,10 +1,10 @@
-//! Disks that go back in time. While a server is down, an earlier copy replaces its disk. In reality,
-//! somebody restores an image of the machine, or starts a copy of the data directory. The replaced disk
-//! becomes the next copy, so the original may return later.
+//! Simulates disk rollbacks. While a server is down, an earlier copy replaces its disk. In reality, somebody
+//! restores a VM image, or starts a copy of the data directory. The replaced disk becomes the next copy, so
+//! the original may return later.
 //!
-//! If all servers that knew of the lost writes are gone, nobody can notice the loss. So a disk goes back
-//! only in two cases: nothing is lost on which others rely, or every majority with this server has a member
-//! whose own disk records how far the server's disk had come. `disaster.rs` has all other rollbacks.
+//! If all servers that knew of the lost writes are gone, nobody can detect the loss. So a disk is rolled back
+//! only in two cases: nothing is lost on which others rely, or every quorum with this server has a member
+//! whose own disk records the progress of the server's disk. `disaster.rs` has all other rollbacks.
 
 use std::time::Duration;
 
@@ -16,43 +16,43 @@ use raft_core::run::{DiskRecord, Writers};
 use raft_core::types::{Incarnation, Level, LogIndex, NodeId};
 
 use super::World;
-use super::coming::Coming;
-use super::node::{DiskCopy, Node, Restored};
-use crate::checks::{brought_by, quorum};
-use crate::disk::{Death, Disk};
+use super::events::SimEvent;
+use super::node::{DiskCopy, Node, UndetectedRollback};
+use crate::checks::{configuration_in, quorum};
+use crate::disk::{CrashKind, Disk};
 use crate::fault::Fault;
-use crate::plan::Releases;
+use crate::plan::ReleaseMix;
 
 /// A disk is copied at one in this many opportunities.
-const COPIES: u64 = 4;
+const COPY_ONE_IN: u64 = 4;
 
 /// One in this many copies replaces an earlier copy. The other earlier copies stay, because old copies lack
 /// more.
-const NEWER: u64 = 8;
+const REPLACE_COPY_ONE_IN: u64 = 8;
 
 /// After one in this many copies, the server dies soon, so that the copy lacks only little.
-const USED_SOON: u64 = 2;
+const CRASH_SOON_ONE_IN: u64 = 2;
 
 /// If a copy exists, the server is stopped at one in this many opportunities, so that the copy can replace
 /// its disk.
-const RESTORED: u64 = 3;
+const RESTORE_ONE_IN: u64 = 3;
 
 /// One in this many copies that lack nothing is used.
-const HARMLESS: u64 = 8;
+const HARMLESS_COPY_ONE_IN: u64 = 8;
 
-/// What a server loses when its disk goes back in time.
+/// What a server loses when its disk is rolled back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Loss {
+enum RollbackLoss {
     /// Nothing on which others rely.
     Nothing,
     /// The server does not vote. It will have caught up before it does.
     OfNoVoter,
-    /// Every majority with this server has a member that remembers how far the server's disk had come.
+    /// Every majority with this server has a member that remembers how far the server's disk had progressed.
     Remembered,
 }
 
 /// What recovery finds on the disk of a server.
-struct AtRest {
+struct RecoveredState {
     id: NodeId,
     found: Option<Recovered>,
 }
@@ -60,29 +60,32 @@ struct AtRest {
 impl World {
     /// Copies a server's disk. Or stops a server that has a copy, so that the copy can replace its disk.
     pub(super) fn copy_a_disk(&mut self) {
-        if !self.faults.may_strike(Fault::GoneBack) || !self.faults.dice(Fault::GoneBack).one_in(COPIES) {
+        if !self.faults.may_strike(Fault::GoneBack) || !self.faults.dice(Fault::GoneBack).one_in(COPY_ONE_IN)
+        {
             return;
         }
-        // The only first member matters most: its early copies know of no other voter.
+        // The only initial member matters most: its early copies know of no other voter.
         let is_first = self.plan.servers == 1 && !self.faults.dice(Fault::GoneBack).one_in(4);
         let at = if is_first { 0 } else { self.faults.dice(Fault::GoneBack).index(self.nodes.len()) };
-        if self.nodes[at].copy.is_some() && self.faults.dice(Fault::GoneBack).one_in(RESTORED) {
-            return self.crash(at, Death::Power);
+        if self.nodes[at].copy.is_some() && self.faults.dice(Fault::GoneBack).one_in(RESTORE_ONE_IN) {
+            return self.crash(at, CrashKind::Power);
         }
         let with_cache = self.faults.dice(Fault::GoneBack).one_in(2);
-        let is_wanted = self.nodes[at].copy.is_none() || self.faults.dice(Fault::GoneBack).one_in(NEWER);
+        let is_wanted =
+            self.nodes[at].copy.is_none() || self.faults.dice(Fault::GoneBack).one_in(REPLACE_COPY_ONE_IN);
         if is_wanted && self.nodes[at].is_in_use && !self.is_missing(&self.nodes[at]) {
             self.nodes[at].copy = Some(self.copy_of(at, with_cache));
-            self.now_tell(|| format!("somebody copies n{}'s disk", at + 1));
-            if self.faults.dice(Fault::GoneBack).one_in(USED_SOON) {
+            self.log_story(|| format!("somebody copies n{}'s disk", at + 1));
+            if self.faults.dice(Fault::GoneBack).one_in(CRASH_SOON_ONE_IN) {
                 let after = Duration::from_millis(self.faults.dice(Fault::GoneBack).between(1, 40));
-                self.queue.put(self.now + after, Coming::Kill { at, life: self.nodes[at].life });
+                self.queue
+                    .put(self.now + after, SimEvent::Kill { at, generation: self.nodes[at].generation });
             }
         }
     }
 
-    /// Copies a disk. The image of a machine contains only the durable data. A copy of the files also
-    /// contains the operating system's cache.
+    /// Copies a disk. The image of a host contains only the durable data. A copy of the files also contains
+    /// the operating system's cache.
     fn copy_of(&self, at: usize, with_cache: bool) -> DiskCopy {
         let node = &self.nodes[at];
         DiskCopy {
@@ -95,7 +98,7 @@ impl World {
 
     /// Whether all first members but this one may vote, and count for everybody. Once the members have
     /// changed, only a leader can admit the rest of them, so the cluster may need every other one until then.
-    /// A server that joined later cannot tell a first member without a log from one that has lost its disk.
+    /// A server that joined later cannot tell a initial member without a log from one that has lost its disk.
     pub(super) fn all_others_have_met(&self, at: usize) -> bool {
         let have_joined = self.nodes.iter().any(|node| !node.is_original && node.is_in_use);
         let others = self.nodes.iter().filter(|node| node.is_original && node.at != at);
@@ -110,103 +113,105 @@ impl World {
     }
 
     /// Replaces the disk of a stopped server by an earlier copy, if that is possible.
-    pub(super) fn may_go_back(&mut self, at: usize) {
+    pub(super) fn maybe_roll_back(&mut self, at: usize) {
         let may_strike = self.faults.may_strike(Fault::GoneBack) && self.all_others_have_met(at);
         if !may_strike || self.nodes[at].copy.is_none() {
             return;
         }
         let Some(loss) = self.loss_by_its_copy(at) else { return };
-        let is_dull = loss == Loss::Nothing && !self.faults.dice(Fault::GoneBack).one_in(HARMLESS);
+        let is_dull =
+            loss == RollbackLoss::Nothing && !self.faults.dice(Fault::GoneBack).one_in(HARMLESS_COPY_ONE_IN);
         if is_dull || !self.faults.strikes(Fault::GoneBack) {
             return;
         }
         let replaced = self.copy_of(at, true);
         let copy = self.nodes[at].copy.replace(replaced).expect("it is there");
-        self.now_tell(|| format!("n{}'s disk goes back in time, loss: {loss:?}", at + 1));
-        if loss != Loss::Nothing {
-            self.checks.goes_back(at, &copy.known, loss == Loss::Remembered);
+        self.log_story(|| format!("n{}'s disk is rolled back, loss: {loss:?}", at + 1));
+        if loss != RollbackLoss::Nothing {
+            self.checks.on_rollback(at, &copy.known, loss == RollbackLoss::Remembered);
         }
-        let is_noticed = self.plan.releases != Releases::First || loss == Loss::Remembered;
+        let is_noticed = self.plan.releases != ReleaseMix::First || loss == RollbackLoss::Remembered;
         // A late introduction of an earlier disk can make the cluster name that disk instead of the present
         // one. The present one is then new to the cluster, and admitted again as such.
         let known = self.named_disk(&self.nodes[at].id);
         let node = &mut self.nodes[at];
         node.ever_went_back = true;
-        // As the manual says for the first member of a cluster that has grown.
-        node.joins |= self.plan.servers == 1 && loss != Loss::Nothing;
+        // As the manual says for the initial member of a cluster that has grown.
+        node.joins |= self.plan.servers == 1 && loss != RollbackLoss::Nothing;
         node.missing = Some(known.unwrap_or(node.incarnation)).filter(|_| is_noticed);
         node.disk = copy.disk.copy(true);
-        // Only of the first release does the simulator know what it cannot read.
+        // The simulator knows what a release cannot read only for the first release.
         if copy.release == Level::FIRST || copy.release > node.release {
             node.release = copy.release;
         }
-        node.restored = Some(Restored { copy, restarts: 0 }).filter(|_| loss == Loss::Remembered);
+        node.restored =
+            Some(UndetectedRollback { copy, restarts: 0 }).filter(|_| loss == RollbackLoss::Remembered);
         if self.faults.dice(Fault::GoneBack).one_in(2) {
             // Nobody can tell it of the rollback for a while.
             self.isolate(Fault::GoneBack, at, 2500);
         }
     }
 
-    /// Counts the restarts of a server that does not know yet that its disk went back in time. A log names
-    /// only its last writers, and none at a low level. So after too many restarts nobody could notice the
-    /// loss. The server then starts from the same copy again.
-    pub(super) fn restarts_untold(&mut self, at: usize) {
+    /// Counts the restarts of a server that does not know yet that its disk was rolled back. A log names only
+    /// its last writers, and none at a low cluster version. So after too many restarts nobody could notice
+    /// the loss. The server then starts from the same copy again.
+    pub(super) fn count_unaware_restart(&mut self, at: usize) {
         let Some(restored) = &self.nodes[at].restored else { return };
-        let found = self.at_rest(&self.nodes[at], &restored.copy.disk).found;
+        let found = self.recovered_state(&self.nodes[at], &restored.copy.disk).found;
         let names_writers = found.is_some_and(|found| found.level >= Level::RUNS);
         let most = if names_writers { Writers::KEPT } else { 1 };
         let Some(restored) = &mut self.nodes[at].restored else { return };
         restored.restarts += 1;
         if restored.restarts >= most {
             restored.restarts = 0;
-            self.checks.goes_back(at, &restored.copy.known, true);
+            self.checks.on_rollback(at, &restored.copy.known, true);
             self.nodes[at].disk = restored.copy.disk.copy(true);
         }
     }
 
-    /// Sometimes kills a server that does not know yet that its disk went back in time, soon after it
-    /// starts. It then dies with new writes in its log.
-    pub(super) fn may_die_untold(&mut self, at: usize) {
+    /// Sometimes kills a server that does not know yet that its disk was rolled back, soon after it starts.
+    /// It then dies with new writes in its log.
+    pub(super) fn maybe_crash_unaware(&mut self, at: usize) {
         if self.nodes[at].restored.is_some() && self.faults.dice(Fault::GoneBack).one_in(2) {
             let after = Duration::from_millis(self.faults.dice(Fault::GoneBack).between(1, 200));
-            self.queue.put(self.now + after, Coming::Kill { at, life: self.nodes[at].life });
+            self.queue.put(self.now + after, SimEvent::Kill { at, generation: self.nodes[at].generation });
         }
     }
 
-    /// Returns what a server would lose if the copy replaced its disk. Returns `None` if the disk must not
-    /// go back now: nobody could notice a loss that matters, another server's data is lost or damaged, or
-    /// the others could not work without this server meanwhile.
-    fn loss_by_its_copy(&self, at: usize) -> Option<Loss> {
+    /// Returns what a server would lose if the copy replaced its disk. Returns `None` if the disk must not be
+    /// rolled back now: nobody could notice a loss that matters, another server's data is lost or corrupted,
+    /// or the others could not work without this server meanwhile.
+    fn loss_by_its_copy(&self, at: usize) -> Option<RollbackLoss> {
         let copy = self.nodes[at].copy.as_ref()?;
         let is_damaged = |node: &Node| node.spoiled.is_some() || node.memory.is_damaged();
         if self.nodes.iter().any(|node| self.is_missing(node) || is_damaged(node)) {
             return None;
         }
         let id = &self.nodes[at].id;
-        let at_rest = self.all_at_rest();
+        let at_rest = self.all_recovered_states();
         let mut configurations = self.configurations_with(at, &at_rest);
         // If a member notices the loss, the cluster must work without the server until it has admitted it
         // again.
-        let is_noticed = self.plan.releases != Releases::First;
-        let is_needed = !can_do_without(&configurations, id) || self.may_become_needed(id);
+        let is_noticed = self.plan.releases != ReleaseMix::First;
+        let is_needed = !has_quorum_without(&configurations, id) || self.may_become_needed(id);
         if is_noticed && is_needed {
             return None;
         }
         if self.checks.is_up_to_date(at, &copy.known) {
-            return Some(Loss::Nothing);
+            return Some(RollbackLoss::Nothing);
         }
-        let at_copy = self.at_rest(&self.nodes[at], &copy.disk);
+        let at_copy = self.recovered_state(&self.nodes[at], &copy.disk);
         // The copy's own configurations count too, unless the server has never had another voter: it then
         // waits for the others.
         let never_had_peers = at_copy.found.as_ref().is_some_and(|found| found.peers.is_empty())
             && at_copy.all_configurations().all(|members| members.voters().eq([id]));
         // The last voter of a cluster that has shrunk cannot tell a rollback from a restart, and asks nobody.
         let mut of_copy = at_copy.configurations().chain(&copy.members);
-        if !never_had_peers && of_copy.any(|members| quorum::decides(members, |voter| voter == id)) {
+        if !never_had_peers && of_copy.any(|members| quorum::is_quorum(members, |voter| voter == id)) {
             return None;
         }
         if configurations.is_empty() {
-            return Some(Loss::OfNoVoter);
+            return Some(RollbackLoss::OfNoVoter);
         }
         if !never_had_peers {
             configurations.extend(at_copy.configurations().filter(|members| members.votes(id)).cloned());
@@ -216,17 +221,17 @@ impl World {
         let remembers = |other: &NodeId| {
             other != id && at_rest.iter().any(|disk| disk.id == *other && disk.remembers(id, image, named))
         };
-        let is_noticed = |members: &Configuration| !quorum::decides(members, |other| !remembers(other));
-        (!is_needed && configurations.iter().all(is_noticed)).then_some(Loss::Remembered)
+        let is_noticed = |members: &Configuration| !quorum::is_quorum(members, |other| !remembers(other));
+        (!is_needed && configurations.iter().all(is_noticed)).then_some(RollbackLoss::Remembered)
     }
 
     /// Whether the others are a majority without this server, in every configuration that may be in force.
     pub(super) fn works_without(&self, at: usize) -> bool {
-        can_do_without(&self.configurations_with(at, &self.all_at_rest()), &self.nodes[at].id)
+        has_quorum_without(&self.configurations_with(at, &self.all_recovered_states()), &self.nodes[at].id)
     }
 
     /// The configurations that may be in force and in which this server votes.
-    fn configurations_with(&self, at: usize, at_rest: &[AtRest]) -> Vec<Configuration> {
+    fn configurations_with(&self, at: usize, at_rest: &[RecoveredState]) -> Vec<Configuration> {
         let mut configurations: Vec<Configuration> =
             at_rest.iter().flat_map(|disk| disk.configurations().cloned()).collect();
         configurations.extend(self.checks.latest_configuration().cloned());
@@ -244,15 +249,15 @@ impl World {
         in_log.map(Consensus::configuration)
     }
 
-    /// Whether the cluster may come to need a server before anybody can notice that its disk went back in
-    /// time.
+    /// Whether the cluster may come to need a server before anybody can notice that its disk was rolled back.
     pub(super) fn may_become_needed(&self, id: &NodeId) -> bool {
         let may_leave = |voter: &NodeId| {
             self.operators.changes().any(|change| matches!(change, Change::Remove { id, .. } if id == voter))
         };
         // A server that is down may find a later configuration in its operating system's cache.
         let down = self.nodes.iter().filter(|node| !node.is_up());
-        let at_rest: Vec<AtRest> = down.map(|node| self.at_rest(node, &node.disk.copy(true))).collect();
+        let at_rest: Vec<RecoveredState> =
+            down.map(|node| self.recovered_state(node, &node.disk.copy(true))).collect();
         let stored = at_rest.iter().filter_map(|disk| disk.configurations().last());
         let mut all = self.in_force().chain(stored).chain(self.checks.latest_configuration());
         all.any(|members| may_need(members, id, may_leave))
@@ -263,20 +268,19 @@ impl World {
         self.checks.latest_configuration()?.member(id)?.incarnation
     }
 
-    fn all_at_rest(&self) -> Vec<AtRest> {
-        self.nodes.iter().map(|node| self.at_rest(node, &node.disk)).collect()
+    fn all_recovered_states(&self) -> Vec<RecoveredState> {
+        self.nodes.iter().map(|node| self.recovered_state(node, &node.disk)).collect()
     }
 
-    fn at_rest(&self, node: &Node, disk: &Disk) -> AtRest {
+    fn recovered_state(&self, node: &Node, disk: &Disk) -> RecoveredState {
         let found = match recover(disk.safe(), &node.id, self.plan.log) {
             Ok(Recovery::Found(found)) => Some(*found),
             _ => None,
         };
-        AtRest { id: node.id.clone(), found }
+        RecoveredState { id: node.id.clone(), found }
     }
 
-    /// Whether a server's disk was lost or went back in time, and the cluster has not admitted the server
-    /// again.
+    /// Whether a server's disk was lost or rolled back, and the cluster has not admitted the server again.
     pub(super) fn is_missing(&self, node: &Node) -> bool {
         let Some(before) = node.missing else { return false };
         let is_missed = |members: &Configuration| {
@@ -291,14 +295,14 @@ impl World {
     }
 
     /// Records that the cluster has admitted a server again, first as a learner and then with all its rights.
-    pub(super) fn note_return(&mut self, at: usize) {
+    pub(super) fn note_readmission(&mut self, at: usize) {
         let node = &self.nodes[at];
         let Some(before) = node.missing else { return };
         let member = self.checks.latest_configuration().and_then(|members| members.member(&node.id));
         let named = member.and_then(|member| member.incarnation);
         let is_back = !self.is_missing(node);
         if is_back || (named == Some(node.incarnation) && named != Some(before)) {
-            self.checks.returns(at);
+            self.checks.on_readmission(at);
             self.nodes[at].restored = None;
         }
         if is_back {
@@ -306,8 +310,8 @@ impl World {
         }
     }
 
-    /// Records whether a message tells a server that its disk went back in time.
-    pub(super) fn hears_of_its_disk(&mut self, at: usize, event: &Event) {
+    /// Records whether a message tells a server that its disk was rolled back.
+    pub(super) fn note_rollback_warning(&mut self, at: usize, event: &Event) {
         let Event::Received { message: Message::Disks { disks, .. }, .. } = event else { return };
         let node = &mut self.nodes[at];
         let Some(replica) = node.replica.as_ref().filter(|_| self.disaster.is_none()) else { return };
@@ -316,9 +320,9 @@ impl World {
         node.restored.take_if(|_| node.is_told);
     }
 
-    /// Checks that a server does not take part after it has learned that its disk went back in time. It
-    /// needs a new incarnation, and the cluster must admit it again.
-    pub(super) fn check_told(&self, at: usize) {
+    /// Checks that a server does not participate after it has learned that its disk was rolled back. It needs
+    /// a new incarnation, and the cluster must admit it again.
+    pub(super) fn check_warned_server(&self, at: usize) {
         let node = &self.nodes[at];
         let Some(replica) = node.replica.as_ref().filter(|_| node.is_told) else { return };
         if replica.failed().is_some() {
@@ -332,21 +336,21 @@ impl World {
         );
     }
 
-    /// Whether every member whose disk went back in time has learned of it, if others remember what it lost.
+    /// Whether every member whose disk was rolled back has learned of it, if others remember what it lost.
     pub(super) fn knows_all_losses(&self) -> bool {
         let Some(leader) = self.latest_leader().and_then(|node| node.replica.as_ref()) else { return false };
         let configuration = leader.consensus().configuration();
         self.nodes.iter().all(|node| node.restored.is_none() || !configuration.contains(&node.id))
     }
 
-    /// Whether all members have recorded how far the others' disks have come, and know of none that went
-    /// back in time.
+    /// Whether all members have recorded how far the others' disks have progressed, and know of none that was
+    /// rolled back.
     pub(super) fn know_their_disks(&self) -> bool {
         self.unknown_disks().is_some_and(|unknown| unknown.is_empty())
     }
 
-    /// Returns pairs of members: the first has no record on disk of how far the second one's disk has come.
-    /// Returns `None` without a leader.
+    /// Returns pairs of members: the first has no record on disk of how far the second one's disk has
+    /// progressed. Returns `None` without a leader.
     pub(super) fn unknown_disks(&self) -> Option<Vec<(NodeId, NodeId)>> {
         let consensus = self.latest_leader()?.replica.as_ref()?.consensus();
         if consensus.level() < Level::RUNS {
@@ -357,7 +361,7 @@ impl World {
         let members: Vec<&Node> = self.nodes.iter().filter(is_member).collect();
         let mut unknown = Vec::new();
         for node in &members {
-            let found = self.at_rest(node, &node.disk.copy(true)).found;
+            let found = self.recovered_state(node, &node.disk.copy(true)).found;
             // Two members may know each other by earlier disks. Once one of them leads, the log names its
             // disk.
             let refuses = |other: &Node| {
@@ -376,8 +380,8 @@ impl World {
     }
 }
 
-fn can_do_without(configurations: &[Configuration], id: &NodeId) -> bool {
-    configurations.iter().all(|members| quorum::decides(members, |other| other != id))
+fn has_quorum_without(configurations: &[Configuration], id: &NodeId) -> bool {
+    configurations.iter().all(|members| quorum::is_quorum(members, |other| other != id))
 }
 
 /// Whether a change of these members may leave the other voters without a majority. Until a loss is
@@ -392,18 +396,18 @@ fn may_need(members: &Configuration, id: &NodeId, may_leave: impl Fn(&NodeId) ->
     is_to_vote && members.voters().filter(stays).count() < 2
 }
 
-impl AtRest {
+impl RecoveredState {
     /// The configurations that may be in force: the last one that is known to be committed, and later ones.
     fn configurations(&self) -> impl Iterator<Item = &Configuration> {
         let committed = self.found.iter().flat_map(|found| {
-            found.entries.iter().filter(|entry| entry.index <= found.commit_hint).filter_map(brought_by)
+            found.entries.iter().filter(|entry| entry.index <= found.commit_hint).filter_map(configuration_in)
         });
         self.all_configurations().skip(committed.count().saturating_sub(1))
     }
 
     fn all_configurations(&self) -> impl Iterator<Item = &Configuration> {
         let entries = self.found.iter().flat_map(|found| &found.entries);
-        entries.filter_map(brought_by)
+        entries.filter_map(configuration_in)
     }
 
     /// Whether this server can tell the earlier copy of another server's disk from the disk that it

@@ -6,18 +6,18 @@ use raft_core::consensus::Timing;
 use raft_core::replica::SnapshotEvery;
 
 use super::World;
-use crate::dice::Dice;
+use crate::rng::SeededRng;
 
 /// One in this many worlds has unequal settings.
-const UNEQUAL: u64 = 4;
+const UNEQUAL_SETTINGS_ONE_IN: u64 = 4;
 
 /// A process's election timeouts are up to this many times those of the plan.
 const MAX_FACTOR: u32 = 3;
 
 /// Returns the random numbers for the settings of a seed's processes, if they are unequal.
-pub(super) fn draw(seed: u64) -> Option<Dice> {
-    let mut dice = Dice::stream(seed, "settings");
-    dice.one_in(UNEQUAL).then_some(dice)
+pub(super) fn draw(seed: u64) -> Option<SeededRng> {
+    let mut rng = SeededRng::stream(seed, "settings");
+    rng.one_in(UNEQUAL_SETTINGS_ONE_IN).then_some(rng)
 }
 
 impl World {
@@ -25,18 +25,18 @@ impl World {
     pub(super) fn draw_settings(&mut self) -> (Timing, SnapshotEvery) {
         let mut timing = self.plan.timing;
         let mut entries = self.plan.snapshot_every;
-        if let Some(dice) = &mut self.settings_dice {
-            let factor = 1 + dice.below(MAX_FACTOR.into()) as u32;
+        if let Some(rng) = &mut self.settings_rng {
+            let factor = 1 + rng.below(MAX_FACTOR.into()) as u32;
             timing.election_timeout_min *= factor;
             timing.election_timeout_max *= factor;
-            timing.heartbeat_interval /= 1 + u32::from(dice.one_in(4));
-            entries = entries.map(|entries| dice.between(entries, entries * 4));
+            timing.heartbeat_interval /= 1 + u32::from(rng.one_in(4));
+            entries = entries.map(|entries| rng.between(entries, entries * 4));
         }
         (timing, SnapshotEvery { bytes: u64::MAX, entries: entries.unwrap_or(u64::MAX) })
     }
 
     /// The longest election timeout that a process can have.
     pub(super) fn longest_election_timeout(&self) -> Duration {
-        self.plan.timing.election_timeout_max * if self.settings_dice.is_some() { MAX_FACTOR } else { 1 }
+        self.plan.timing.election_timeout_max * if self.settings_rng.is_some() { MAX_FACTOR } else { 1 }
     }
 }

@@ -24,22 +24,22 @@ write meanwhile, and counts the changes that arrive.
   --connections N      kept-alive connections, one request in flight on each (64)
   --in-flight N        instead: N requests in flight that share the connections of one client. For raft, this
                        is the client of raft-node
-  --rate R             begin R requests a second at fixed times, however long the answers take; latencies
-                       count from these times. Without it, each request begins when an earlier one is answered
+  --rate R             begin R requests a second at fixed times, however long the responses take; latencies
+                       count from these times. Without it, each request begins when an earlier one completes
   --seconds S          how long to measure (10)
   --warmup S           how long to run unmeasured first (1)
   --value-bytes N      size of each value (256)
-  --values same|drawn  one value for all, or a new one each time that no compressor makes much less of (same)
+  --values same|drawn  one value for all, or a new one each time that hardly compresses (same)
   --keys K             how many different keys (1000)
   --route all|leader   spread connections over all endpoints, or send all to the leader (all)
-  --timeout S          how long to wait for an answer (10)
-  --tls-ca FILE        speak TLS, and trust the authority whose certificate this is
+  --timeout S          how long to wait for a response (10)
+  --tls-ca FILE        use TLS, and trust this CA certificate
   --max-ops N          end after so many requests, whatever the time (100000000)
   --watches N          for watch of raft-bench-grpc: instead of all keys, open N watches of one key each
   --first-key K        … in turn on as many keys as --keys says, from this number on (0)
   --leases N           … and keep N leases of 10 s alive (0)
 
-Prints one JSON object. Latencies are in microseconds; `errors` counts every answer but 200 by its status.
+Prints one JSON object. Latencies are in microseconds; `errors` counts every response but 200 by its status.
 `not_begun` counts the requests of --rate that were due but found no free connection.";
 
 /// What `--help` prints after the name of a program that starts the nodes itself.
@@ -54,7 +54,7 @@ Starts three nodes in this process, and puts load on the leader.
 
 /// The API to use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Target {
+pub enum TargetApi {
     /// raft-server.
     Raft,
     /// etcd.
@@ -63,14 +63,14 @@ pub enum Target {
     Python,
 }
 
-impl Target {
-    const ALL: [(&str, Target); 3] =
-        [("raft", Target::Raft), ("etcd", Target::Etcd), ("python", Target::Python)];
+impl TargetApi {
+    const ALL: [(&str, TargetApi); 3] =
+        [("raft", TargetApi::Raft), ("etcd", TargetApi::Etcd), ("python", TargetApi::Python)];
 
     /// Its name on the command line and in the report.
     #[must_use]
     pub fn name(self) -> &'static str {
-        Target::ALL.iter().find(|(_, target)| *target == self).map_or("", |(name, _)| *name)
+        TargetApi::ALL.iter().find(|(_, target)| *target == self).map_or("", |(name, _)| *name)
     }
 }
 
@@ -104,7 +104,7 @@ impl Operation {
 
 /// The values to write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Values {
+pub enum ValueKind {
     /// One for all requests.
     Same,
     /// A random one for each request.
@@ -113,7 +113,7 @@ pub enum Values {
 
 /// The endpoints to use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Route {
+pub enum EndpointChoice {
     /// All that are given.
     All,
     /// The leader.
@@ -125,7 +125,7 @@ pub enum Route {
 #[expect(missing_docs, reason = "the help has it")]
 pub struct Args {
     pub operation: Operation,
-    pub target: Target,
+    pub target: TargetApi,
     pub endpoints: Vec<SocketAddr>,
     pub connections: u32,
     /// How many requests share the connections of one client. `None` if each has a connection of its own.
@@ -135,16 +135,16 @@ pub struct Args {
     pub seconds: Duration,
     pub warmup: Duration,
     pub value_bytes: usize,
-    pub values: Values,
+    pub values: ValueKind,
     pub keys: u64,
-    pub route: Route,
+    pub route: EndpointChoice,
     pub timeout: Duration,
     pub max_ops: u64,
     /// How many watches of a single key to open. `None` if each connection watches all keys.
     pub watches: Option<u64>,
     pub first_key: u64,
     pub leases: u64,
-    /// The file with the authority's certificate. `None` without TLS.
+    /// The file with the CA certificate. `None` without TLS.
     pub authority: Option<PathBuf>,
     /// `None` without TLS.
     pub tls: Option<Arc<ClientConfig>>,
@@ -183,7 +183,7 @@ impl Args {
             return Err("the nodes are in this process: leave out --endpoints and --tls-ca".to_owned());
         }
         args.in_flight = Some(args.calls());
-        args.route = Route::Leader;
+        args.route = EndpointChoice::Leader;
         Ok(Some(args))
     }
 
@@ -196,7 +196,7 @@ impl Args {
         let operation = operation.ok_or_else(|| format!("say put, get, txn or watch first\n\n{HELP}"))?.1;
         let mut args = Args {
             operation,
-            target: Target::Raft,
+            target: TargetApi::Raft,
             endpoints: Vec::new(),
             connections: 64,
             in_flight: None,
@@ -204,9 +204,9 @@ impl Args {
             seconds: Duration::from_secs(10),
             warmup: Duration::from_secs(1),
             value_bytes: 256,
-            values: Values::Same,
+            values: ValueKind::Same,
             keys: 1000,
-            route: Route::All,
+            route: EndpointChoice::All,
             timeout: Duration::from_secs(10),
             max_ops: 100_000_000,
             watches: None,
@@ -224,10 +224,13 @@ impl Args {
 
     fn take(&mut self, name: &str, value: &str) -> Result<(), String> {
         match name {
-            "--target" => self.target = choice(name, value, &Target::ALL)?,
-            "--route" => self.route = choice(name, value, &[("all", Route::All), ("leader", Route::Leader)])?,
+            "--target" => self.target = choice(name, value, &TargetApi::ALL)?,
+            "--route" => {
+                self.route =
+                    choice(name, value, &[("all", EndpointChoice::All), ("leader", EndpointChoice::Leader)])?
+            }
             "--values" => {
-                self.values = choice(name, value, &[("same", Values::Same), ("drawn", Values::Drawn)])?
+                self.values = choice(name, value, &[("same", ValueKind::Same), ("drawn", ValueKind::Drawn)])?
             }
             "--endpoints" => {
                 self.endpoints = value.split(',').map(|one| read(name, one)).collect::<Result<_, _>>()?;
@@ -254,7 +257,7 @@ impl Args {
     }
 }
 
-/// Returns what a client needs that trusts an authority.
+/// Returns what a client needs that trusts a certificate authority.
 #[expect(deprecated, reason = "the other provider takes minutes to compile")]
 fn trust(authority: &str) -> Result<Arc<ClientConfig>, Box<dyn Error>> {
     let mut roots = RootCertStore::empty();
@@ -297,7 +300,7 @@ mod tests {
     fn what_is_given_is_taken() {
         let args =
             parse("get --endpoints 127.0.0.1:1,127.0.0.1:2 --target etcd --seconds 0.5").unwrap().unwrap();
-        assert_eq!((args.operation, args.target, args.endpoints.len()), (Operation::Get, Target::Etcd, 2));
+        assert_eq!((args.operation, args.target, args.endpoints.len()), (Operation::Get, TargetApi::Etcd, 2));
         assert_eq!(args.seconds, Duration::from_millis(500));
     }
 

@@ -14,13 +14,13 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-const MAX_ANSWER: usize = 16 << 20;
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 const MAX_HEADERS: usize = 32;
 
 thread_local! {
     /// Receives the data of all connections. Thousands of buffers would not fit in the processor's caches.
-    static ARRIVED: RefCell<Vec<u8>> = RefCell::new(vec![0; 64 << 10]);
+    static READ_BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; 64 << 10]);
 }
 
 /// A socket, with or without TLS.
@@ -28,14 +28,14 @@ trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 
-/// A connection, and the beginning of an answer whose rest has not arrived.
+/// A connection, and the beginning of a response whose rest has not arrived.
 pub(crate) struct Connection {
     stream: Box<dyn Stream>,
     buffer: Vec<u8>,
 }
 
-/// The answer to a request.
-pub(crate) struct Answer<'a> {
+/// The response to a request.
+pub(crate) struct HttpResponse<'a> {
     pub(crate) status: u16,
     pub(crate) body: &'a [u8],
     pub(crate) closing: bool,
@@ -64,17 +64,18 @@ impl Connection {
         self.stream.flush().await
     }
 
-    /// Waits for the whole answer, and returns what `take` makes of it.
-    pub(crate) async fn answer<T>(&mut self, take: impl Fn(Answer<'_>) -> T) -> io::Result<T> {
+    /// Waits for the whole response, and returns what `take` makes of it.
+    pub(crate) async fn answer<T>(&mut self, take: impl Fn(HttpResponse<'_>) -> T) -> io::Result<T> {
         self.buffer.clear();
-        poll_fn(|context| ARRIVED.with_borrow_mut(|arrived| self.poll_answer(context, arrived, &take))).await
+        poll_fn(|context| READ_BUFFER.with_borrow_mut(|arrived| self.poll_answer(context, arrived, &take)))
+            .await
     }
 
     fn poll_answer<T>(
         &mut self,
         context: &mut Context<'_>,
         arrived: &mut [u8],
-        take: impl Fn(Answer<'_>) -> T,
+        take: impl Fn(HttpResponse<'_>) -> T,
     ) -> Poll<io::Result<T>> {
         loop {
             let mut space = ReadBuf::new(arrived);
@@ -93,13 +94,13 @@ impl Connection {
             if is_first {
                 self.buffer.extend_from_slice(new);
             }
-            if self.buffer.len() > MAX_ANSWER {
+            if self.buffer.len() > MAX_RESPONSE_BYTES {
                 return Poll::Ready(Err(bad("an answer without end")));
             }
         }
     }
 
-    /// Sends a request whose answer never ends, and hands over what arrives. `take` returns how many of the
+    /// Sends a request whose response never ends, and hands over what arrives. `take` returns how many of the
     /// last bytes it wants to see again.
     pub(crate) async fn read_on(&mut self, request: &[u8], take: impl Fn(&[u8]) -> usize) -> io::Result<()> {
         self.send(request).await?;
@@ -116,8 +117,8 @@ fn bad(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what.to_owned())
 }
 
-/// Parses an answer. Returns `None` if it is incomplete.
-fn read_answer(data: &[u8]) -> io::Result<Option<Answer<'_>>> {
+/// Parses a response. Returns `None` if it is incomplete.
+fn read_answer(data: &[u8]) -> io::Result<Option<HttpResponse<'_>>> {
     let mut headers = [EMPTY_HEADER; MAX_HEADERS];
     let mut head = Response::new(&mut headers);
     let Status::Complete(length) = head.parse(data).map_err(|error| bad(&error.to_string()))? else {
@@ -141,7 +142,7 @@ fn read_answer(data: &[u8]) -> io::Result<Option<Answer<'_>>> {
         Body::Sized(size) => rest.get(..size),
         Body::Chunked => rest.ends_with(b"\r\n0\r\n\r\n").then_some(rest),
     };
-    Ok(body.map(|body| Answer { status: head.code.unwrap_or_default(), body, closing }))
+    Ok(body.map(|body| HttpResponse { status: head.code.unwrap_or_default(), body, closing }))
 }
 
 #[cfg(test)]

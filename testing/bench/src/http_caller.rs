@@ -7,45 +7,45 @@ use std::rc::Rc;
 use crate::args::{Args, Operation};
 use crate::http::Connection;
 use crate::load::Caller;
-use crate::requests::Requests;
+use crate::requests::RequestBuilder;
 use crate::values::seed;
 
 /// A connection that is kept. After an error, the next request opens a new one.
 pub struct HttpCaller {
     args: Rc<Args>,
-    writers: Rc<Writers>,
+    writers: Rc<RequestBuilderPool>,
     endpoint: SocketAddr,
     connection: Option<Connection>,
 }
 
-/// What writes the requests of an operation, for all callers. There are as many as write at the same time:
-/// thousands of buffers would not fit in the processor's caches.
-struct Writers {
+/// A pool of request builders, shared by all callers. It has only as many as are in use at the same time:
+/// thousands of buffers would not fit in the CPU caches.
+struct RequestBuilderPool {
     operation: Operation,
-    idle: RefCell<Vec<Requests>>,
+    idle: RefCell<Vec<RequestBuilder>>,
     created: Cell<u64>,
 }
 
-impl Writers {
-    fn new(operation: Operation) -> Rc<Writers> {
-        Rc::new(Writers { operation, idle: RefCell::default(), created: Cell::new(0) })
+impl RequestBuilderPool {
+    fn new(operation: Operation) -> Rc<RequestBuilderPool> {
+        Rc::new(RequestBuilderPool { operation, idle: RefCell::default(), created: Cell::new(0) })
     }
 
-    fn take(&self, args: &Args) -> Requests {
+    fn take(&self, args: &Args) -> RequestBuilder {
         self.idle.borrow_mut().pop().unwrap_or_else(|| {
             let number = self.created.replace(self.created.get() + 1);
-            Requests::new(args.target, self.operation, args.value_bytes)
+            RequestBuilder::new(args.target, self.operation, args.value_bytes)
                 .with_values(args.values, seed(args, self.operation, number))
         })
     }
 }
 
 impl HttpCaller {
-    /// Returns what creates the callers for an operation. They spread over the endpoints by their numbers.
+    /// Returns a factory of callers for an operation. They are spread over the endpoints by their numbers.
     pub fn sharing_writers(args: &Rc<Args>) -> impl Fn(Operation, u64) -> HttpCaller {
         let args = Rc::clone(args);
-        let measured = Writers::new(args.operation);
-        let before = Writers::new(Operation::Put);
+        let measured = RequestBuilderPool::new(args.operation);
+        let before = RequestBuilderPool::new(Operation::Put);
         move |operation, n| HttpCaller {
             writers: Rc::clone(if operation == args.operation { &measured } else { &before }),
             endpoint: args.endpoints[n as usize % args.endpoints.len()],

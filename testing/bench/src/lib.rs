@@ -2,15 +2,15 @@
 //! `raft-bench-grpc` speaks gRPC with either. Both have the same command line, send their requests at the
 //! same moments, and print the same report.
 //!
-//! A load generator must use little processor time, because it shares the machine with the servers. So it has
-//! only one thread that sends and receives.
+//! A load generator must use little CPU time, because it shares the host with the servers. So it has only one
+//! thread that sends and receives.
 #![forbid(unsafe_code)]
 
 pub mod args;
 mod http;
 pub mod http_caller;
 pub mod load;
-mod pace;
+mod pacing;
 mod report;
 pub mod requests;
 pub mod values;
@@ -25,7 +25,7 @@ use serde_json::Value;
 use tokio::runtime::{Builder, LocalOptions};
 
 /// TLS and the client of raft-node allocate several times for each message. The system's allocator needs more
-/// processor time for that, which the servers then lack.
+/// CPU time for that, which the servers then lack.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 

@@ -8,22 +8,23 @@ use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
 use crate::args::{Args, Operation};
-use crate::pace::Pace;
+use crate::pacing::Pacer;
 use crate::report::Report;
 use crate::values::Random;
 
 /// The pause after an error, for example when a server is overloaded or not reachable.
-const BACK_OFF: Duration = Duration::from_millis(10);
+const BACKOFF: Duration = Duration::from_millis(10);
 
-/// How long a key is written again after errors before the reads begin. A node may be down meanwhile.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long a failed write is retried during the preload. A node may be down meanwhile.
+const PRELOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The most keys that are written at the same time before the reads begin.
-const PRELOADERS: u32 = 16;
+/// The maximum number of concurrent writes during the preload.
+const MAX_PRELOADERS: u32 = 16;
 
 /// Sends one request at a time.
 pub trait Caller {
-    /// Sends a request about a key, and waits for the answer. Errors with the same text are counted together.
+    /// Sends a request about a key, and waits for the response. Errors with the same text are counted
+    /// together.
     fn call(&mut self, key: u64) -> impl Future<Output = Result<(), String>>;
 }
 
@@ -47,10 +48,10 @@ pub async fn run<C: Caller + 'static>(
         let report = Rc::clone(&report);
         workers.push(Worker { caller, keys: args.keys, random, timeout: args.timeout, report });
     }
-    let pace = Pace::new(args.rate, args.warmup, u64::MAX);
+    let pace = Pacer::new(args.rate, args.warmup, u64::MAX);
     let workers = together(workers, pace).await?;
     report.take();
-    let pace = Pace::new(args.rate, args.seconds, args.max_ops);
+    let pace = Pacer::new(args.rate, args.seconds, args.max_ops);
     let began = Instant::now();
     together(workers, Rc::clone(&pace)).await?;
     Ok(report.take().finish(args, began.elapsed(), pace.not_begun()))
@@ -61,7 +62,7 @@ async fn preload<C: Caller + 'static>(
     args: &Args,
     caller: &impl Fn(Operation, u64) -> C,
 ) -> Result<(), String> {
-    let callers = u64::from(args.calls().min(PRELOADERS));
+    let callers = u64::from(args.calls().min(MAX_PRELOADERS));
     let tasks = (0..callers).map(|n| {
         let keys = (n..args.keys).step_by(callers as usize);
         tokio::task::spawn_local(write_all(caller(Operation::Put, n), keys, args.timeout))
@@ -72,7 +73,7 @@ async fn preload<C: Caller + 'static>(
     Ok(())
 }
 
-/// Sends a request for each key, and repeats it until it succeeds.
+/// Sends a request for each key, and retries it until it succeeds.
 async fn write_all(
     mut caller: impl Caller,
     keys: impl Iterator<Item = u64>,
@@ -81,10 +82,10 @@ async fn write_all(
     for key in keys {
         let began = Instant::now();
         while let Err(error) = once(&mut caller, key, limit).await {
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > PRELOAD_TIMEOUT {
                 return Err(format!("cannot write the keys to read: {error}"));
             }
-            sleep(BACK_OFF).await;
+            sleep(BACKOFF).await;
         }
     }
     Ok(())
@@ -97,7 +98,7 @@ async fn once(caller: &mut impl Caller, key: u64, limit: Duration) -> Result<(),
 /// Lets all workers send requests at the same time. They keep their connections.
 async fn together<C: Caller + 'static>(
     workers: Vec<Worker<C>>,
-    pace: Rc<Pace>,
+    pace: Rc<Pacer>,
 ) -> Result<Vec<Worker<C>>, String> {
     let tasks = workers.into_iter().map(|mut worker| {
         let pace = Rc::clone(&pace);
@@ -123,7 +124,7 @@ struct Worker<C> {
 
 impl<C: Caller> Worker<C> {
     /// Sends requests for random keys until it is time to stop.
-    async fn run(&mut self, pace: &Pace) {
+    async fn run(&mut self, pace: &Pacer) {
         while let Some(due) = pace.next().await {
             let key = self.random.next() % self.keys;
             let outcome = once(&mut self.caller, key, self.timeout).await;
@@ -131,7 +132,7 @@ impl<C: Caller> Worker<C> {
                 Ok(()) => self.report.borrow_mut().done(due.elapsed()),
                 Err(error) => {
                     self.report.borrow_mut().error(&error);
-                    sleep(BACK_OFF).await;
+                    sleep(BACKOFF).await;
                 }
             }
         }

@@ -6,7 +6,7 @@ mod raft_client;
 use std::process::ExitCode;
 use std::rc::Rc;
 
-use raft_bench::args::{Args, Operation, Route, Target};
+use raft_bench::args::{Args, EndpointChoice, Operation, TargetApi};
 use raft_bench::http_caller::HttpCaller;
 use raft_bench::requests::find_leader;
 use raft_bench::{load, program, watch};
@@ -22,14 +22,14 @@ async fn run(mut args: Args) -> Result<Value, String> {
         return Err("--watches and --leases are for raft-bench-grpc".to_owned());
     }
     if args.in_flight.is_some() {
-        if args.target != Target::Raft || !matches!(args.operation, Operation::Put | Operation::Get) {
+        if args.target != TargetApi::Raft || !matches!(args.operation, Operation::Put | Operation::Get) {
             return Err("--in-flight is for put and get of raft".to_owned());
         }
         // The client finds the leader itself.
         let callers = RaftCaller::sharing_a_client(&args)?;
         return load::run(&args, callers).await;
     }
-    if args.route == Route::Leader {
+    if args.route == EndpointChoice::Leader {
         args.endpoints = vec![find_leader(&args).await?];
     }
     let args = Rc::new(args);

@@ -1,24 +1,24 @@
-//! Sends requests with the client of `raft-node`. Its calls under way share a connection.
+//! Sends requests with the client of `raft-node`. Its calls in flight share a connection.
 
 use std::time::Duration;
 
 use raft_bench::args::{Args, Operation};
 use raft_bench::load::Caller;
-use raft_bench::values::{Source, key};
+use raft_bench::values::{ValueGenerator, key};
 use raft_node::client::{Client, ClientConfig, ClientError, ClientTls, Credentials, Value};
 
 /// One of the callers that share a client.
 pub(crate) struct RaftCaller {
     client: Client,
     operation: Operation,
-    values: Source,
+    values: ValueGenerator,
 }
 
 impl RaftCaller {
-    /// Creates the client, and returns what creates its callers.
+    /// Creates the client, and returns a factory of its callers.
     ///
     /// # Errors
-    /// If the client refuses the endpoints or the authority's certificate.
+    /// If the client refuses the endpoints or the CA certificate.
     pub(crate) fn sharing_a_client(args: &Args) -> Result<impl Fn(Operation, u64) -> RaftCaller, String> {
         let config = ClientConfig {
             endpoints: args.endpoints.iter().map(ToString::to_string).collect(),
@@ -30,7 +30,7 @@ impl RaftCaller {
         let client = client.map_err(|error| error.to_string())?;
         let args = args.clone();
         Ok(move |operation, n| {
-            let values = Source::of_caller(&args, operation, n);
+            let values = ValueGenerator::of_caller(&args, operation, n);
             RaftCaller { client: client.clone(), operation, values }
         })
     }

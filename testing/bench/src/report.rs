@@ -6,10 +6,10 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
-use crate::args::{Args, Route};
+use crate::args::{Args, EndpointChoice};
 
 /// Longer requests count as this long.
-const LONGEST_MICROS: u64 = 3_600_000_000;
+const MAX_LATENCY_MICROS: u64 = 3_600_000_000;
 
 /// The results of all connections.
 pub(crate) struct Report {
@@ -19,7 +19,7 @@ pub(crate) struct Report {
 
 impl Default for Report {
     fn default() -> Report {
-        let latency = Histogram::new_with_bounds(1, LONGEST_MICROS, 3).expect("these bounds are allowed");
+        let latency = Histogram::new_with_bounds(1, MAX_LATENCY_MICROS, 3).expect("these bounds are allowed");
         Report { latency, errors: BTreeMap::new() }
     }
 }
@@ -40,7 +40,7 @@ impl Report {
         json!({
             "target": args.target.name(),
             "operation": args.operation.name(),
-            "route": if args.route == Route::All { "all" } else { "leader" },
+            "route": if args.route == EndpointChoice::All { "all" } else { "leader" },
             "connections": args.in_flight.is_none().then_some(args.connections),
             "in_flight": args.calls(),
             "rate": args.rate,

@@ -7,33 +7,33 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-use crate::args::{Args, Operation, Target, Values};
+use crate::args::{Args, Operation, TargetApi, ValueKind};
 use crate::http::Connection;
-use crate::values::{Source, key, letters};
+use crate::values::{ValueGenerator, key, letters};
 
 /// Creates requests of the same kind, and reuses its buffers.
-pub struct Requests {
-    target: Target,
+pub struct RequestBuilder {
+    target: TargetApi,
     operation: Operation,
-    values: Source,
+    values: ValueGenerator,
     body: Vec<u8>,
     request: Vec<u8>,
 }
 
-impl Requests {
-    /// Creates what asks `target` for an operation. All values are the same.
+impl RequestBuilder {
+    /// Creates a builder of `target`'s requests for an operation. All values are the same.
     #[must_use]
-    pub fn new(target: Target, operation: Operation, value_bytes: usize) -> Requests {
+    pub fn new(target: TargetApi, operation: Operation, value_bytes: usize) -> RequestBuilder {
         let text = letters(value_bytes);
-        let value = if target == Target::Etcd { STANDARD.encode(text) } else { text };
-        let values = Source::new(value, Values::Same, 0);
-        Requests { target, operation, values, body: Vec::new(), request: Vec::new() }
+        let value = if target == TargetApi::Etcd { STANDARD.encode(text) } else { text };
+        let values = ValueGenerator::new(value, ValueKind::Same, 0);
+        RequestBuilder { target, operation, values, body: Vec::new(), request: Vec::new() }
     }
 
     /// Sets whether each request has a new random value.
-    pub(crate) fn with_values(self, values: Values, seed: u64) -> Requests {
+    pub(crate) fn with_values(self, values: ValueKind, seed: u64) -> RequestBuilder {
         let value = self.values.value().to_owned();
-        Requests { values: Source::new(value, values, seed), ..self }
+        RequestBuilder { values: ValueGenerator::new(value, values, seed), ..self }
     }
 
     /// Returns the request for a key. All keys have the same length.
@@ -44,21 +44,21 @@ impl Requests {
         self.request.clear();
         let value = self.values.value();
         let written = match (self.target, self.operation) {
-            (Target::Raft, Operation::Put) => write!(self.body, r#"{{"key":"{key}","value":"{value}"}}"#)
+            (TargetApi::Raft, Operation::Put) => write!(self.body, r#"{{"key":"{key}","value":"{value}"}}"#)
                 .and_then(|()| self.post("/api/set")),
-            (Target::Raft, Operation::Get) => {
+            (TargetApi::Raft, Operation::Get) => {
                 write!(self.request, "GET /api/get/{key} HTTP/1.1\r\nhost: bench\r\n\r\n")
             }
-            (Target::Etcd, Operation::Put) => {
+            (TargetApi::Etcd, Operation::Put) => {
                 let key = STANDARD.encode(key);
                 write!(self.body, r#"{{"key":"{key}","value":"{value}"}}"#)
                     .and_then(|()| self.post("/v3/kv/put"))
             }
-            (Target::Etcd, Operation::Get) => {
+            (TargetApi::Etcd, Operation::Get) => {
                 let key = STANDARD.encode(key);
                 write!(self.body, r#"{{"key":"{key}"}}"#).and_then(|()| self.post("/v3/kv/range"))
             }
-            (Target::Raft, Operation::Txn) => {
+            (TargetApi::Raft, Operation::Txn) => {
                 let set = format!(r#"{{"set":{{"key":"{key}","value":"{value}"}}}}"#);
                 let get = format!(r#"{{"get":{{"key":"{key}"}}}}"#);
                 write!(
@@ -67,7 +67,7 @@ impl Requests {
                 )
                 .and_then(|()| self.post("/api/txn"))
             }
-            (Target::Etcd, Operation::Txn) => {
+            (TargetApi::Etcd, Operation::Txn) => {
                 let key = STANDARD.encode(key);
                 let put = format!(r#"{{"requestPut":{{"key":"{key}","value":"{value}"}}}}"#);
                 let range = format!(r#"{{"requestRange":{{"key":"{key}"}}}}"#);
@@ -76,21 +76,21 @@ impl Requests {
                 write!(self.body, r#"{{"compare":[{compare}],"success":[{put}],"failure":[{range}]}}"#)
                     .and_then(|()| self.post("/v3/kv/txn"))
             }
-            (Target::Raft, Operation::Watch) => {
+            (TargetApi::Raft, Operation::Watch) => {
                 write!(self.request, "GET /api/watch?prefix=key- HTTP/1.1\r\nhost: bench\r\n\r\n")
             }
-            (Target::Etcd, Operation::Watch) => {
+            (TargetApi::Etcd, Operation::Watch) => {
                 let [from, to] = ["key-", "key."].map(|name| STANDARD.encode(name));
                 write!(self.body, r#"{{"create_request":{{"key":"{from}","range_end":"{to}"}}}}"#)
                     .and_then(|()| self.post("/v3/watch"))
             }
-            (Target::Python, Operation::Txn | Operation::Watch) => {
+            (TargetApi::Python, Operation::Txn | Operation::Watch) => {
                 Err(std::io::Error::other("testing/bench/python_store.py only has put and get"))
             }
-            (Target::Python, Operation::Put) => {
+            (TargetApi::Python, Operation::Put) => {
                 write!(self.body, r#"["{key}","{value}"]"#).and_then(|()| self.post("/api/propose"))
             }
-            (Target::Python, Operation::Get) => {
+            (TargetApi::Python, Operation::Get) => {
                 write!(self.body, r#""{key}""#).and_then(|()| self.post("/api/query"))
             }
         };
@@ -109,10 +109,10 @@ impl Requests {
 
     /// What a watcher receives once for each change of a key.
     pub(crate) fn mark_of_a_change(&self) -> &'static [u8] {
-        if self.target == Target::Etcd { br#""mod_revision":"# } else { br#"{"set":{"# }
+        if self.target == TargetApi::Etcd { br#""mod_revision":"# } else { br#"{"set":{"# }
     }
 
-    /// Returns the smallest valid answer in bytes. The answer to a read contains the value.
+    /// Returns the smallest valid response in bytes. The response to a read contains the value.
     pub(crate) fn least_answer(&self) -> usize {
         if self.operation == Operation::Get { self.values.value().len() } else { 0 }
     }
@@ -125,12 +125,12 @@ impl Requests {
 pub async fn find_leader(args: &Args) -> Result<SocketAddr, String> {
     for endpoint in &args.endpoints {
         let leads = match args.target {
-            Target::Raft | Target::Python => {
+            TargetApi::Raft | TargetApi::Python => {
                 ask(args, *endpoint, b"GET /api/status HTTP/1.1\r\nhost: bench\r\n\r\n")
                     .await
                     .is_some_and(|status| status["state"] == "leader")
             }
-            Target::Etcd => {
+            TargetApi::Etcd => {
                 let request =
                     b"POST /v3/maintenance/status HTTP/1.1\r\nhost: bench\r\ncontent-length: 2\r\n\r\n{}";
                 ask(args, *endpoint, request)
@@ -158,21 +158,22 @@ mod tests {
     #[test]
     fn each_api_in_its_own_words() {
         let text = |target, operation| {
-            String::from_utf8(Requests::new(target, operation, 3).about(7).to_vec()).unwrap()
+            String::from_utf8(RequestBuilder::new(target, operation, 3).about(7).to_vec()).unwrap()
         };
         assert!(
-            text(Target::Raft, Operation::Put)
+            text(TargetApi::Raft, Operation::Put)
                 .ends_with("\r\n\r\n{\"key\":\"key-00000007\",\"value\":\"abc\"}")
         );
-        assert!(text(Target::Raft, Operation::Get).starts_with("GET /api/get/key-00000007 "));
-        assert!(text(Target::Etcd, Operation::Put).contains("\"value\":\"YWJj\""));
-        assert!(text(Target::Etcd, Operation::Get).starts_with("POST /v3/kv/range "));
-        assert!(text(Target::Python, Operation::Put).ends_with("\r\n\r\n[\"key-00000007\",\"abc\"]"));
+        assert!(text(TargetApi::Raft, Operation::Get).starts_with("GET /api/get/key-00000007 "));
+        assert!(text(TargetApi::Etcd, Operation::Put).contains("\"value\":\"YWJj\""));
+        assert!(text(TargetApi::Etcd, Operation::Get).starts_with("POST /v3/kv/range "));
+        assert!(text(TargetApi::Python, Operation::Put).ends_with("\r\n\r\n[\"key-00000007\",\"abc\"]"));
     }
 
     #[test]
     fn drawn_values_are_all_different_and_of_one_length() {
-        let mut requests = Requests::new(Target::Raft, Operation::Put, 256).with_values(Values::Drawn, 1);
+        let mut requests =
+            RequestBuilder::new(TargetApi::Raft, Operation::Put, 256).with_values(ValueKind::Drawn, 1);
         let [one, other] = [1, 1].map(|number| requests.about(number).to_vec());
         assert_ne!(one, other);
         assert_eq!(one.len(), other.len());

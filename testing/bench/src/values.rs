@@ -1,6 +1,6 @@
 //! The keys and values that are written.
 
-use crate::args::{Args, Operation, Values};
+use crate::args::{Args, Operation, ValueKind};
 
 /// Characters that need no escapes in JSON and are valid base64.
 const SYMBOLS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
@@ -30,24 +30,24 @@ impl Random {
 
 /// The values of one caller. All have the same length.
 #[derive(Clone, Debug)]
-pub struct Source {
+pub struct ValueGenerator {
     value: String,
-    /// What draws the values, if each is new.
+    /// The generator of the values, if each is new.
     drawn: Option<Random>,
 }
 
-impl Source {
+impl ValueGenerator {
     /// Begins with `value`. Callers with different seeds draw different values.
     #[must_use]
-    pub fn new(value: String, values: Values, seed: u64) -> Source {
-        let drawn = (values == Values::Drawn).then(|| Random::new(seed));
-        Source { value, drawn }
+    pub fn new(value: String, values: ValueKind, seed: u64) -> ValueGenerator {
+        let drawn = (values == ValueKind::Drawn).then(|| Random::new(seed));
+        ValueGenerator { value, drawn }
     }
 
     /// The values of one of the callers that the arguments ask for.
     #[must_use]
-    pub fn of_caller(args: &Args, operation: Operation, caller: u64) -> Source {
-        Source::new(letters(args.value_bytes), args.values, seed(args, operation, caller))
+    pub fn of_caller(args: &Args, operation: Operation, caller: u64) -> ValueGenerator {
+        ValueGenerator::new(letters(args.value_bytes), args.values, seed(args, operation, caller))
     }
 
     /// Draws the next value, if each is new.

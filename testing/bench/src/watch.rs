@@ -8,13 +8,13 @@ use memchr::memmem::Finder;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::args::{Args, Target};
+use crate::args::{Args, TargetApi};
 use crate::http::Connection;
-use crate::requests::Requests;
+use crate::requests::RequestBuilder;
 
 /// Runs all watchers, and returns how many changes they received together.
 pub async fn run(args: &Rc<Args>) -> Result<Value, String> {
-    if args.target == Target::Python {
+    if args.target == TargetApi::Python {
         return Err("the state machine in Python has nothing to watch".to_owned());
     }
     let seen = Rc::new(Cell::new(0_u64));
@@ -46,7 +46,7 @@ pub async fn run(args: &Rc<Args>) -> Result<Value, String> {
 }
 
 async fn follow(mut connection: Connection, args: Rc<Args>, seen: Rc<Cell<u64>>) {
-    let mut requests = Requests::new(args.target, args.operation, args.value_bytes);
+    let mut requests = RequestBuilder::new(args.target, args.operation, args.value_bytes);
     let mark = requests.mark_of_a_change();
     let finder = Finder::new(mark);
     let request = requests.about(0).to_vec();

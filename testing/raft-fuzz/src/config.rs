@@ -33,7 +33,7 @@ pub const FLAG: u8 = 0x40;
 pub const VARIABLE: u8 = 0x80;
 
 #[derive(Default)]
-struct Given {
+struct ConfigSources {
     flags: BTreeMap<&'static str, String>,
     variables: BTreeMap<String, OsString>,
     file: String,
@@ -42,7 +42,7 @@ struct Given {
 /// Runs one input.
 pub fn run(input: &[u8]) {
     let names = fuzzing::names();
-    let mut given = Given::default();
+    let mut given = ConfigSources::default();
     for Chunk { kind, data } in Chunks::of(input) {
         let text = || String::from_utf8_lossy(data).into_owned();
         let setting = &names[usize::from(kind & 0x3f) % names.len()];
@@ -58,10 +58,10 @@ pub fn run(input: &[u8]) {
     settings(&given, &names);
 }
 
-fn settings(given: &Given, names: &[Names]) {
+fn settings(given: &ConfigSources, names: &[Names]) {
     match fuzzing::settings(&given.flags, &given.variables, &given.file) {
         Ok(found) => {
-            sound(&found.config);
+            check_valid(&found.config);
             as_flags(given, &found, names);
         }
         Err(error) => assert!(is_named(&error, given, names), "{error}"),
@@ -69,7 +69,7 @@ fn settings(given: &Given, names: &[Names]) {
 }
 
 /// Whether an error begins with the name of a setting or file that was given.
-fn is_named(error: &str, given: &Given, names: &[Names]) -> bool {
+fn is_named(error: &str, given: &ConfigSources, names: &[Names]) -> bool {
     names.iter().any(|name| {
         (error.starts_with(&format!("--{}: ", name.flag)) && given.flags.contains_key(name.flag))
             || (error.starts_with(&format!("{}: ", name.variable))
@@ -78,7 +78,7 @@ fn is_named(error: &str, given: &Given, names: &[Names]) -> bool {
 }
 
 /// Checks that the settings stay the same if the variables' values are given as flags instead.
-fn as_flags(given: &Given, found: &Settings, names: &[Names]) {
+fn as_flags(given: &ConfigSources, found: &Settings, names: &[Names]) {
     let mut flags = given.flags.clone();
     for name in names.iter().filter(|name| !STORAGE.contains(&name.flag)) {
         let Some(value) = given.variables.get(&name.variable) else { continue };
@@ -108,9 +108,9 @@ fn shown(settings: &Settings) -> String {
 }
 
 /// Checks a configuration that was read, and what `validate` promises if it accepts it.
-fn sound(config: &Config) {
+fn check_valid(config: &Config) {
     if !config.peers.is_empty() {
-        list_comes_back(&config.peers);
+        check_list_round_trip(&config.peers);
     }
     if let Err(error) = config.validate() {
         return assert!(!error.to_string().is_empty());
@@ -129,12 +129,12 @@ fn sound(config: &Config) {
 
 fn peers(text: &str) {
     match parse_peers(text) {
-        Ok(list) => list_comes_back(&list),
+        Ok(list) => check_list_round_trip(&list),
         Err(error) => assert!(!error.to_string().is_empty()),
     }
 }
 
-fn list_comes_back(list: &BTreeMap<NodeId, String>) {
+fn check_list_round_trip(list: &BTreeMap<NodeId, String>) {
     let written: Vec<String> = list.iter().map(|(id, address)| format!("{id}={address}")).collect();
     assert_eq!(parse_peers(&written.join(",")).ok().as_ref(), Some(list), "{written:?}");
     let addresses: BTreeSet<&String> = list.values().collect();

@@ -19,7 +19,7 @@ use raft_node::value::{self, MAX_DEPTH};
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
-use crate::json::{depth, is_refusal, pairs, texts};
+use crate::json::{check_problem_document, depth, pairs, texts};
 use crate::world::member;
 
 /// The limit for values. It is small, so that inputs reach it.
@@ -51,10 +51,10 @@ fn set(body: &Bytes) {
             is_value(&value, &texts[1]);
         }
         Err(refusal) => {
-            is_refusal(&refusal, &[400, 413]);
+            check_problem_document(&refusal, &[400, 413]);
             if let Some(texts) = texts {
                 let key = serde_json::from_str::<String>(texts[0].get()).ok();
-                let is_sound = key.is_some_and(|key| Key::new(&key).is_ok()) && is_sound_value(&texts[1]);
+                let is_sound = key.is_some_and(|key| Key::new(&key).is_ok()) && is_valid_value(&texts[1]);
                 assert!(!is_sound, "a sound body is refused: {body:?}");
             }
         }
@@ -75,10 +75,10 @@ fn is_value(value: &Value, text: &RawValue) {
             );
         }
     }
-    comes_back(value);
+    check_round_trip(value);
 }
 
-fn comes_back(value: &Value) {
+fn check_round_trip(value: &Value) {
     assert_eq!(value::from_json(&fuzzing::json_of(value, true)).as_ref(), Ok(value));
     let shown = fuzzing::json_of(value, false);
     serde_json::from_str::<&RawValue>(&shown).expect("what is shown is JSON");
@@ -86,7 +86,7 @@ fn comes_back(value: &Value) {
 
 /// Whether the server must accept a value. This parser cannot hold some large numbers, so it returns false
 /// for them.
-fn is_sound_value(text: &RawValue) -> bool {
+fn is_valid_value(text: &RawValue) -> bool {
     let json: Option<Json> = serde_json::from_str(text.get()).ok();
     json.is_some_and(|json| depth(&json) <= MAX_DEPTH) && text.get().len() <= MAX_VALUE
 }
@@ -95,7 +95,7 @@ fn delete(body: &Bytes) {
     let said = pairs(body, &["key"]);
     let said = said.as_ref().and_then(|said| said[0].as_str()).filter(|key| Key::new(key).is_ok());
     let read = fuzzing::delete_body(body);
-    read.as_ref().err().into_iter().for_each(|refusal| is_refusal(refusal, &[400, 413]));
+    read.as_ref().err().into_iter().for_each(|refusal| check_problem_document(refusal, &[400, 413]));
     assert_eq!(read.ok().as_ref().map(Key::as_str), said);
 }
 
@@ -105,7 +105,7 @@ fn session(body: &Bytes) {
         |name: &&str| (1..=128).contains(&name.len()) && name.bytes().all(|b| (b' '..=b'~').contains(&b));
     let said = said.as_ref().and_then(|said| said[0].as_str()).filter(fits);
     let read = fuzzing::session_body(body);
-    read.as_ref().err().into_iter().for_each(|refusal| is_refusal(refusal, &[400]));
+    read.as_ref().err().into_iter().for_each(|refusal| check_problem_document(refusal, &[400]));
     assert_eq!(read.ok().as_ref().map(|client| client.as_bytes()), said.map(str::as_bytes));
 }
 
@@ -121,8 +121,8 @@ fn raw(body: &Bytes) {
         }
         Ok(Value::Bytes(_)) => panic!("JSON was taken for bytes"),
         Err(refusal) => {
-            is_refusal(&refusal, &[400, 413]);
-            assert!(!text.is_some_and(is_sound_value), "a sound value is refused: {body:?}");
+            check_problem_document(&refusal, &[400, 413]);
+            assert!(!text.is_some_and(is_valid_value), "a valid value is refused: {body:?}");
         }
     }
 }
@@ -130,7 +130,7 @@ fn raw(body: &Bytes) {
 fn value(input: &[u8]) {
     let Ok(text) = std::str::from_utf8(input) else { return };
     match value::from_json(text) {
-        Ok(value) => comes_back(&value),
+        Ok(value) => check_round_trip(&value),
         Err(error) => assert!(!error.to_string().is_empty()),
     }
 }
@@ -143,7 +143,7 @@ fn query(input: &[u8]) {
             let backwards: Vec<&str> = text.rsplit('&').collect();
             assert_eq!(fuzzing::query(Some(&backwards.join("&"))), Ok(asked), "in another order");
         }
-        Err(refusal) => is_refusal(&refusal, &[400]),
+        Err(refusal) => check_problem_document(&refusal, &[400]),
     }
 }
 
@@ -234,22 +234,22 @@ fn head(input: &[u8]) {
             assert_eq!(decoded, Some(Ok(key.as_str().into())), "the key is what stands in the path");
         }
         Ok((_, None)) => {}
-        Err(refusal) => is_refusal(refusal, &[400, 404, 405, 413]),
+        Err(refusal) => check_problem_document(refusal, &[400, 404, 405, 413]),
     }
     refused(&head.name, &[403]);
     refused(&head.query, &[400]);
     refused(&head.is_json, &[415]);
     match &head.session {
         Ok(step) => is_session(step.as_ref(), &headers),
-        Err(refusal) => is_refusal(refusal, &[400]),
+        Err(refusal) => check_problem_document(refusal, &[400]),
     }
     if target.starts_with('/') {
-        knows(&headers, head.name.is_ok());
+        check_host_header(&headers, head.name.is_ok());
     }
 }
 
 fn refused<T>(result: &Result<T, Refusal>, statuses: &[u16]) {
-    result.as_ref().err().into_iter().for_each(|refusal| is_refusal(refusal, statuses));
+    result.as_ref().err().into_iter().for_each(|refusal| check_problem_document(refusal, statuses));
 }
 
 fn is_session(step: Option<&SessionStep>, headers: &HeaderMap) {
@@ -278,9 +278,9 @@ fn is_session(step: Option<&SessionStep>, headers: &HeaderMap) {
 }
 
 /// Checks that requests with a foreign `Host` are refused. Otherwise a web page could point its own domain at
-/// this node and read the answers (DNS rebinding). The check skips requests whose target names a host,
+/// this node and read the responses (DNS rebinding). The check skips requests whose target names a host,
 /// because that host counts instead, and browsers send no such requests.
-fn knows(headers: &HeaderMap, is_let_in: bool) {
+fn check_host_header(headers: &HeaderMap, is_let_in: bool) {
     let hosts: Vec<_> = headers.get_all("host").iter().collect();
     let [host] = hosts[..] else { return };
     let host = host.to_str().unwrap_or_default();

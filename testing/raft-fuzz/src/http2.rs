@@ -3,7 +3,7 @@
 //! - No frames make the server panic, or keep headers beyond their limit.
 //! - The server sends whole frames of at most 16,384 bytes, and answers only streams that are open.
 //! - It never sends more data than the client's windows allow.
-//! - Once the windows allow it, each answer arrives whole and in order.
+//! - Once the windows allow it, each response arrives whole and in order.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use raft_node::fuzzing::Http2;
 use crate::chunks::{Chunk, Chunks};
 
 /// A chunk of this kind answers a stream. The lower kinds are those of frames.
-pub const ANSWER: u8 = 11;
+pub const RESPONSE: u8 = 11;
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
@@ -25,14 +25,14 @@ const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 
 const HEAD_BYTES: usize = 2000;
-const FIRST_WINDOW: i64 = 65_535;
-/// How much an answer may have.
-const LONGEST: usize = 80_000;
+const INITIAL_WINDOW: i64 = 65_535;
+/// The maximum length of a response.
+const MAX_RESPONSE_BYTES: usize = 80_000;
 
 /// An open stream, as the client sees it.
 struct Stream {
     window: i64,
-    /// The length of the server's answer, once it has begun.
+    /// The length of the server's response, once it has begun.
     answer: Option<usize>,
     has_head: bool,
     received: usize,
@@ -44,36 +44,38 @@ struct Client {
     streams: BTreeMap<u32, Stream>,
     window: i64,
     first_window: i64,
-    /// Whether the headers of a request go on in the next frame.
+    /// Whether the headers of a request continue in the next frame.
     is_within_headers: bool,
 }
 
-/// Runs the target. A chunk has the flags, the stream and the payload of a frame. In that of an answer, the
+/// Runs the target. A chunk has the flags, the stream and the payload of a frame. In that of a response, the
 /// flags choose the length.
 pub fn run(input: &[u8]) {
     let mut client = Client {
         server: Http2::new(HEAD_BYTES),
         streams: BTreeMap::new(),
-        window: FIRST_WINDOW,
-        first_window: FIRST_WINDOW,
+        window: INITIAL_WINDOW,
+        first_window: INITIAL_WINDOW,
         is_within_headers: false,
     };
     for Chunk { kind, data } in Chunks::of(input) {
         let [flags, stream, payload @ ..] = data else { continue };
         let stream = u32::from(*stream);
-        match kind % (ANSWER + 1) {
-            ANSWER => client.ask_for_answer(stream, usize::from(*flags).pow(2) * LONGEST / 255 / 255),
+        match kind % (RESPONSE + 1) {
+            RESPONSE => {
+                client.request_response(stream, usize::from(*flags).pow(2) * MAX_RESPONSE_BYTES / 255 / 255)
+            }
             kind if client.send(kind, *flags, stream, payload).is_err() => return,
             _ => {}
         }
         client.read();
     }
     if !client.is_within_headers {
-        client.read_all_answers();
+        client.read_all_responses();
     }
 }
 
-/// The byte at a position of an answer.
+/// The byte at a position of a response.
 fn byte_at(position: usize) -> u8 {
     (position % 251) as u8
 }
@@ -83,7 +85,7 @@ fn number(bytes: &[u8]) -> u32 {
 }
 
 impl Client {
-    fn ask_for_answer(&mut self, id: u32, length: usize) {
+    fn request_response(&mut self, id: u32, length: usize) {
         if let Some(stream) = self.streams.get_mut(&id).filter(|stream| stream.answer.is_none()) {
             stream.answer = Some(length);
             self.server.answer(id, (0..length).map(byte_at).collect());
@@ -162,10 +164,10 @@ impl Client {
         }
     }
 
-    /// Widens the windows until all answers have arrived.
-    fn read_all_answers(&mut self) {
+    /// Widens the windows until all responses have arrived.
+    fn read_all_responses(&mut self) {
         let widen = |client: &mut Client, id, window: i64| {
-            let by = (LONGEST as i64 - window).min(i32::MAX.into());
+            let by = (MAX_RESPONSE_BYTES as i64 - window).min(i32::MAX.into());
             if by > 0 {
                 client.send(WINDOW_UPDATE, 0, id, &(by as u32).to_be_bytes()).expect("a valid frame");
                 client.read();

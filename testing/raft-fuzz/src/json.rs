@@ -54,7 +54,7 @@ pub(crate) fn depth(value: &Json) -> usize {
 }
 
 /// Checks that a refusal is a problem document with one of these statuses and a description.
-pub(crate) fn is_refusal(refusal: &Refusal, statuses: &[u16]) {
+pub(crate) fn check_problem_document(refusal: &Refusal, statuses: &[u16]) {
     assert!(statuses.contains(&refusal.status), "{refusal:?}");
     let document: Json = serde_json::from_slice(&refusal.document).expect("a problem is JSON");
     assert_eq!(

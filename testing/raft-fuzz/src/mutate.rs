@@ -24,9 +24,9 @@ impl Mutator {
     }
 
     fn byte(&mut self) -> u8 {
-        const TELLING: [u8; 8] = [0, 1, 2, 3, 0x7f, 0x80, 0xfe, 0xff];
+        const BOUNDARY_BYTES: [u8; 8] = [0, 1, 2, 3, 0x7f, 0x80, 0xfe, 0xff];
         match self.below(3) {
-            0 => TELLING[self.below(TELLING.len())],
+            0 => BOUNDARY_BYTES[self.below(BOUNDARY_BYTES.len())],
             _ => self.source.next_u64().to_le_bytes()[0],
         }
     }

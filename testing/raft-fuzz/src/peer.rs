@@ -1,8 +1,8 @@
 //! The target `peer`: a live replica receives whatever a peer may send.
 //!
-//! The first byte selects the replica's initial state. The chunks that follow are of the kinds in [`Kind`]:
-//! raw bytes of the connection, payloads in frames with a valid length and checksum, messages with numbers
-//! close to the replica's, headers of connection requests, and other events.
+//! The first byte selects the replica's initial state. The chunks that follow are of the kinds in
+//! [`ChunkKind`]: raw bytes of the connection, payloads in frames with a valid length and checksum, messages
+//! with numbers close to the replica's, headers of connection requests, and other events.
 //!
 //! - Nothing panics, including the replica's own assertions.
 //! - A frame returns the message that was put into it, however the bytes are split.
@@ -20,13 +20,13 @@ use raft_node::config::parse_peers;
 use raft_node::fuzzing::{self, HeaderMap, header};
 
 use crate::chunks::{Chunk, Chunks};
-use crate::message;
-use crate::world::{Beginning, World, incarnation, member};
+use crate::message_generator;
+use crate::world::{InitialState, World, incarnation, member};
 
 /// The kinds of chunk. The low bits of a chunk's first byte select the kind, and the highest bit selects one
 /// of two peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum ChunkKind {
     /// Raw bytes from the peer.
     Stream,
     /// An encoded message, which the target puts into a frame.
@@ -37,7 +37,7 @@ pub enum Kind {
     Handshake,
     /// Lets time pass. The byte says how much.
     Wait,
-    /// Lets the disk carry out this many batches.
+    /// Lets the disk execute this many batches.
     Persist,
     /// Opens or closes a connection.
     Link,
@@ -47,17 +47,17 @@ pub enum Kind {
     End,
 }
 
-impl Kind {
-    const ALL: [Kind; 9] = [
-        Kind::Stream,
-        Kind::Payload,
-        Kind::Near,
-        Kind::Handshake,
-        Kind::Wait,
-        Kind::Persist,
-        Kind::Link,
-        Kind::Client,
-        Kind::End,
+impl ChunkKind {
+    const ALL: [ChunkKind; 9] = [
+        ChunkKind::Stream,
+        ChunkKind::Payload,
+        ChunkKind::Near,
+        ChunkKind::Handshake,
+        ChunkKind::Wait,
+        ChunkKind::Persist,
+        ChunkKind::Link,
+        ChunkKind::Client,
+        ChunkKind::End,
     ];
 
     /// The first byte of a chunk of this kind for peer 1 or 2.
@@ -83,7 +83,7 @@ impl Stream {
 /// Runs one input.
 pub fn run(input: &[u8]) {
     let Some((&beginning, input)) = input.split_first() else { return };
-    let mut world = World::new(beginning_of(beginning));
+    let mut world = World::new(initial_state_of(beginning));
     let mut streams = [1, 2].map(Stream::of);
     for chunk in Chunks::of(input) {
         let peer = 1 + (chunk.kind >> 7);
@@ -92,57 +92,59 @@ pub fn run(input: &[u8]) {
     world.restart();
 }
 
-pub(crate) fn beginning_of(byte: u8) -> Beginning {
+pub(crate) fn initial_state_of(byte: u8) -> InitialState {
     match byte % 4 {
-        0 => Beginning::New,
-        1 => Beginning::Leader,
-        _ => Beginning::Member,
+        0 => InitialState::New,
+        1 => InitialState::Leader,
+        _ => InitialState::Member,
     }
 }
 
 fn take(world: &mut World, stream: &mut Stream, peer: u8, chunk: Chunk<'_>) {
     let Chunk { kind, data } = chunk;
-    let kind = Kind::ALL[usize::from(kind & 0x7f) % Kind::ALL.len()];
+    let kind = ChunkKind::ALL[usize::from(kind & 0x7f) % ChunkKind::ALL.len()];
     match kind {
-        Kind::Stream => {
+        ChunkKind::Stream => {
             stream.received.extend_from_slice(data);
             read_all(world, stream, peer);
         }
-        Kind::Payload => {
+        ChunkKind::Payload => {
             if let Ok(message) = postcard::from_bytes::<Message>(data) {
                 deliver(world, stream, &message);
             }
             assert_unreadable_is_refused(data);
         }
-        Kind::Near => {
+        ChunkKind::Near => {
             let mut from = Unstructured::new(data);
-            while let Ok(message) = message::read(&mut from, world.replica()) {
+            while let Ok(message) = message_generator::read(&mut from, world.replica()) {
                 deliver(world, stream, &message);
                 if from.is_empty() {
                     break;
                 }
             }
         }
-        Kind::Handshake => handshake(stream, data),
-        Kind::End if data.first().is_some_and(|byte| byte % 2 == 0) => world.stop(),
-        Kind::End if data.first() == Some(&0xff) => world.administer(data.get(1).copied()),
-        Kind::End => world.fail_disk(),
-        Kind::Wait | Kind::Persist | Kind::Link | Kind::Client => around(world, kind, peer, data),
+        ChunkKind::Handshake => handshake(stream, data),
+        ChunkKind::End if data.first().is_some_and(|byte| byte % 2 == 0) => world.stop(),
+        ChunkKind::End if data.first() == Some(&0xff) => world.administer(data.get(1).copied()),
+        ChunkKind::End => world.fail_disk(),
+        ChunkKind::Wait | ChunkKind::Persist | ChunkKind::Link | ChunkKind::Client => {
+            apply_local_event(world, kind, peer, data)
+        }
     }
 }
 
 /// Applies an event that does not come from a peer.
-pub(crate) fn around(world: &mut World, kind: Kind, peer: u8, data: &[u8]) {
+pub(crate) fn apply_local_event(world: &mut World, kind: ChunkKind, peer: u8, data: &[u8]) {
     let byte = data.first().copied().unwrap_or_default();
     match kind {
-        Kind::Wait if byte == 0 => world.wait_for_deadline(),
-        Kind::Wait => world.wait(u64::from(byte) * 2),
-        Kind::Persist if byte == 0 => world.settle(),
-        Kind::Persist => (0..byte % 4).for_each(|_| world.persist()),
-        Kind::Link if byte % 2 == 0 => world.connect(member(peer)),
-        Kind::Link => world.disconnect(member(peer), byte & 2 != 0),
-        Kind::Client if byte % 4 == 0 => world.query(byte, byte & 4 != 0),
-        Kind::Client => world.propose(byte, data.get(1).copied()),
+        ChunkKind::Wait if byte == 0 => world.wait_for_deadline(),
+        ChunkKind::Wait => world.wait(u64::from(byte) * 2),
+        ChunkKind::Persist if byte == 0 => world.settle(),
+        ChunkKind::Persist => (0..byte % 4).for_each(|_| world.persist()),
+        ChunkKind::Link if byte % 2 == 0 => world.connect(member(peer)),
+        ChunkKind::Link => world.disconnect(member(peer), byte & 2 != 0),
+        ChunkKind::Client if byte % 4 == 0 => world.query(byte, byte & 4 != 0),
+        ChunkKind::Client => world.propose(byte, data.get(1).copied()),
         _ => {}
     }
 }

@@ -6,7 +6,7 @@
 //! - The replica receives exactly the request in the body, or the body is refused with a problem document
 //!   that gives the reason.
 //! - The properties of the target `peer` hold, too: nothing panics, committed entries do not change, and the
-//!   state behind each answer is on disk.
+//!   state behind each response is on disk.
 
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::Bytes;
@@ -18,42 +18,42 @@ use raft_node::fuzzing;
 use serde_json::Value as Json;
 
 use crate::chunks::{Chunk, Chunks};
-use crate::json::{is_refusal, pairs};
-use crate::message::Near;
-use crate::peer::{Kind, around, beginning_of};
+use crate::json::{check_problem_document, pairs};
+use crate::message_generator::RelativeNumber;
+use crate::peer::{ChunkKind, apply_local_event, initial_state_of};
 use crate::world::World;
 
 /// The limit for values. It is small, so that inputs reach it.
 const MAX_VALUE: usize = 64;
 
 /// The largest index or term that a body may contain.
-const MOST: u64 = 1 << 62;
+const MAX_INDEX_OR_TERM: u64 = 1 << 62;
 
 /// The numbers of a request, relative to the replica's.
 #[derive(Arbitrary, Debug)]
-struct Draft {
+struct RequestSpec {
     from: u8,
-    term: Near,
-    index: Near,
-    index_term: Option<Near>,
-    commit: Near,
+    term: RelativeNumber,
+    index: RelativeNumber,
+    index_term: Option<RelativeNumber>,
+    commit: RelativeNumber,
     entries: Vec<(bool, u8)>,
 }
 
 /// Runs one input.
 pub fn run(input: &[u8]) {
     let Some((&beginning, input)) = input.split_first() else { return };
-    let mut world = World::new(beginning_of(beginning));
+    let mut world = World::new(initial_state_of(beginning));
     for Chunk { kind, data } in Chunks::of(input) {
         let peer = 1 + (kind >> 7);
         match kind & 7 {
             0 => vote(&mut world, data),
             1 => append(&mut world, data),
             2 | 3 => near(&mut world, kind & 7 == 2, data),
-            4 => around(&mut world, Kind::Wait, peer, data),
-            5 => around(&mut world, Kind::Persist, peer, data),
-            6 => around(&mut world, Kind::Link, peer, data),
-            _ => around(&mut world, Kind::Client, peer, data),
+            4 => apply_local_event(&mut world, ChunkKind::Wait, peer, data),
+            5 => apply_local_event(&mut world, ChunkKind::Persist, peer, data),
+            6 => apply_local_event(&mut world, ChunkKind::Link, peer, data),
+            _ => apply_local_event(&mut world, ChunkKind::Client, peer, data),
         }
     }
     world.restart();
@@ -69,13 +69,18 @@ fn vote(world: &mut World, body: &[u8]) {
             let term = request.last_log_term.0;
             assert_eq!([number(0), number(2), number(3)], [Some(request.term.0), Some(index), Some(term)]);
             assert_eq!(fields.expect("an object")[1], from.as_str());
-            assert!(index <= MOST && term <= MOST && !request.pre_vote && !request.transfer);
+            assert!(
+                index <= MAX_INDEX_OR_TERM
+                    && term <= MAX_INDEX_OR_TERM
+                    && !request.pre_vote
+                    && !request.transfer
+            );
             world.call(from, Call::RequestVote(request));
         }
         Err(refusal) => {
-            is_refusal(&refusal, &[400]);
+            check_problem_document(&refusal, &[400]);
             let id = fields.as_ref().and_then(|fields| fields[1].as_str()).is_some_and(is_node_id);
-            let numbers = [number(2), number(3)].iter().all(|n| n.is_some_and(|n| n <= MOST));
+            let numbers = [number(2), number(3)].iter().all(|n| n.is_some_and(|n| n <= MAX_INDEX_OR_TERM));
             assert!(!(id && numbers && number(0).is_some()), "a sound vote is refused: {body:?}");
         }
     }
@@ -97,7 +102,7 @@ fn append(world: &mut World, body: &[u8]) {
             }
             world.call(from, Call::AppendEntries(request));
         }
-        Err(refusal) => is_refusal(&refusal, &[400, 413]),
+        Err(refusal) => check_problem_document(&refusal, &[400, 413]),
     }
 }
 
@@ -132,7 +137,7 @@ fn same_entries(request: &AppendEntries, said: &[Json]) {
 /// Sends a valid body.
 fn near(world: &mut World, is_vote: bool, data: &[u8]) {
     let mut from = Unstructured::new(data);
-    let Ok(draft) = Draft::arbitrary(&mut from) else { return };
+    let Ok(draft) = RequestSpec::arbitrary(&mut from) else { return };
     let consensus = world.replica().consensus();
     let term = consensus.term().0;
     let last = consensus.log().last_index();

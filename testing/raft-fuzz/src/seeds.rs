@@ -8,7 +8,7 @@ use raft_core::log::Record;
 use raft_core::types::{ClusterId, HardState, LogIndex, NodeId, Term};
 
 use crate::chunks::push;
-use crate::peer::Kind;
+use crate::peer::ChunkKind;
 use crate::world::{incarnation, member};
 use crate::{config, http2, log, snapshot};
 
@@ -102,15 +102,15 @@ fn peers() -> Vec<Vec<u8>> {
             let mut input = vec![beginning];
             for turn in 0..8 {
                 let peer = 1 + u8::from(turn % 3 == 2);
-                push(&mut input, Kind::Near.byte(peer), &noise(seed * 100 + turn * 7, 24));
-                push(&mut input, Kind::Persist.byte(1), &[0]);
+                push(&mut input, ChunkKind::Near.byte(peer), &noise(seed * 100 + turn * 7, 24));
+                push(&mut input, ChunkKind::Persist.byte(1), &[0]);
             }
             seeds.push(input);
         }
     }
     let head = b"upgrade: raft\nraft-version: 3\nraft-node: node_1\nraft-to: node_0\nraft-incarnation: 2\n";
     let mut input = vec![2];
-    push(&mut input, Kind::Handshake.byte(1), head);
+    push(&mut input, ChunkKind::Handshake.byte(1), head);
     seeds.push(input);
     seeds
 }
@@ -185,7 +185,7 @@ fn https() -> Vec<Vec<u8>> {
     texts.iter().map(|(kind, text)| [&[*kind], text.as_bytes()].concat()).collect()
 }
 
-/// Two calls, the second with its headers in two frames. Their answers wait for windows.
+/// Two calls, the second with its headers in two frames. Their responses wait for windows.
 fn frames() -> Vec<u8> {
     let mut input = Vec::new();
     for (kind, frame) in [
@@ -194,8 +194,8 @@ fn frames() -> Vec<u8> {
         (0, b"\x01\x01request"),
         (1, b"\0\x03\x83"),
         (9, b"\x04\x03\xbe"),
-        (http2::ANSWER, b"\xff\x01"),
-        (http2::ANSWER, b"\x80\x03"),
+        (http2::RESPONSE, b"\xff\x01"),
+        (http2::RESPONSE, b"\x80\x03"),
         (8, b"\0\x01\0\x01\0\0"),
         (3, b"\0\x03\0\0\0\x08"),
     ] {

@@ -1,11 +1,11 @@
 //! The target `snapshot`: any bytes as a snapshot's file, and any pieces for the store.
 //!
-//! The first byte selects how the file is created: from raw bytes; from a real store, with damage; or from
-//! any pieces, with valid checksums.
+//! The first byte selects how the file is created: from raw bytes; from a real store, with corruption; or
+//! from any pieces, with valid checksums.
 //!
 //! - Reading never panics. It gives the same result however the bytes are split.
 //! - An accepted snapshot can be written and read again, with the same pieces.
-//! - Damage without a matching checksum is noticed.
+//! - Corruption without a matching checksum is noticed.
 //! - The pieces of a frozen store show its state at the freeze, although the store changes in the meantime.
 //! - The store accepts or refuses any pieces. If it refuses them, it is unchanged. If it accepts them, its
 //!   digest matches the one in the pieces, and its own snapshot restores the same store.
@@ -21,14 +21,14 @@ use raft_core::types::{ClusterId, Level, LogIndex, NodeId, StateHash, Term};
 use crate::chunks::{Chunk, Chunks, push};
 
 /// The result of reading a file.
-type Found = Result<(Header, Vec<Piece>), SnapshotError>;
+type ReadResult = Result<(Header, Vec<Piece>), SnapshotError>;
 
 /// Runs one input.
 pub fn run(input: &[u8]) {
     let Some((&mode, input)) = input.split_first() else { return };
     match mode % 3 {
         0 => raw(input),
-        1 => damaged(input),
+        1 => run_corrupted(input),
         _ => sealed(input),
     }
 }
@@ -74,7 +74,7 @@ fn lay_out(header: &Header, pieces: &[Piece]) -> Vec<u8> {
     writer.take().to_vec()
 }
 
-fn read(file: &[u8], at_a_time: usize) -> Found {
+fn read(file: &[u8], at_a_time: usize) -> ReadResult {
     let mut reader = Reader::new(SnapshotFile::Whole(LogIndex(300)).file_name());
     let mut pieces = Vec::new();
     for part in file.chunks(at_a_time) {
@@ -98,18 +98,18 @@ fn raw(input: &[u8]) {
             let anew = lay_out(&header, &pieces);
             assert_eq!(read(&anew, usize::MAX), Ok((header, pieces)), "laid out anew");
         }
-        Err(error) => says_what_is_wrong(&error),
+        Err(error) => check_error_message(&error),
     }
 }
 
 /// Checks that an error names the file and has only one line.
-fn says_what_is_wrong(error: &SnapshotError) {
+fn check_error_message(error: &SnapshotError) {
     let text = error.to_string();
     assert!(text.starts_with("snapshot-") && !text.contains('\n'), "{text}");
 }
 
 /// Changes some bytes of a snapshot, or cuts off its end.
-fn damaged(input: &[u8]) {
+fn run_corrupted(input: &[u8]) {
     let Some((&[edits, cut, ..], rest)) = input.split_at_checked(2) else { return };
     let Some((edits, draft)) = rest.split_at_checked(3 * usize::from(edits % 4)) else { return };
     let sound = written(&pieces(draft));
@@ -121,12 +121,12 @@ fn damaged(input: &[u8]) {
     file.truncate(sound.len() - usize::from(cut) % 8);
     match read(&file, 1 + usize::from(cut)) {
         Ok(found) => {
-            assert_eq!(file, sound, "damage went unnoticed");
+            assert_eq!(file, sound, "corruption went undetected");
             assert_eq!(found, (header(), pieces(draft)));
         }
         Err(error) => {
             assert_ne!(file, sound, "what is sound is refused: {error}");
-            says_what_is_wrong(&error);
+            check_error_message(&error);
         }
     }
 }
@@ -142,11 +142,11 @@ fn sealed(input: &[u8]) {
     let mut store = store_of([Chunk { kind: 0, data: b"before" }].into_iter());
     let before = store.digest();
     if restore(&mut store, &pieces) {
-        let again = tell(&mut store, |_| {});
+        let again = take_pieces(&mut store, |_| {});
         let mut other = Store::new();
         assert!(restore(&mut other, &again), "its own snapshot is refused");
         assert_eq!(other.digest(), store.digest());
-        assert_eq!(tell(&mut other, |_| {}), again, "equal stores, other pieces");
+        assert_eq!(take_pieces(&mut other, |_| {}), again, "equal stores, other pieces");
     } else {
         store.abandon_restore();
         assert_eq!(store.digest(), before, "a refused snapshot changed the store");
@@ -184,7 +184,7 @@ fn store_of<'a>(chunks: impl Iterator<Item = Chunk<'a>>) -> Store {
 }
 
 /// Takes all pieces of a store, and calls `between` before each one.
-fn tell(store: &mut Store, mut between: impl FnMut(&mut Store)) -> Vec<Piece> {
+fn take_pieces(store: &mut Store, mut between: impl FnMut(&mut Store)) -> Vec<Piece> {
     store.freeze();
     let mut pieces = Vec::new();
     between(store);
@@ -208,7 +208,7 @@ pub fn pieces(draft: &[u8]) -> Vec<Piece> {
     let expected = store_of(before.iter().copied());
     let mut store = store_of(before.iter().copied());
     let mut next = (before.len() as u64 + 1..).zip(after);
-    let pieces = tell(&mut store, |store| {
+    let pieces = take_pieces(&mut store, |store| {
         if let Some((index, chunk)) = next.next() {
             apply(store, index, *chunk);
         }

@@ -1,7 +1,7 @@
 //! Drives a replica with its disk, and checks it after every step.
 
 mod checks;
-mod start;
+mod initial_state;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,12 +15,12 @@ use raft_core::replica::{Action, Call, CallReply, Consistency, Event, Replica, T
 use raft_core::types::{Incarnation, NodeId, Time};
 
 use crate::log::Directory;
-use crate::machine::{RecordedStore, Records};
+use crate::recorded_store::{ExecutedCommands, RecordedStore};
 use checks::Checks;
-pub use start::Beginning;
+pub use initial_state::InitialState;
 
-/// How long clients and operators wait for an answer.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// How long clients and operators wait for a response.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The members' names. The replica is number 0.
 #[must_use]
@@ -30,7 +30,7 @@ pub fn member(number: u8) -> NodeId {
 
 /// A server that is not a member.
 #[must_use]
-pub fn stranger() -> NodeId {
+pub fn non_member() -> NodeId {
     NodeId::new("stranger").expect("a valid name")
 }
 
@@ -41,7 +41,7 @@ pub(crate) fn task(what: Option<u8>) -> Task {
     match what.map(|what| (what % 5, what)) {
         None => Task::Transfer { to: None },
         Some((4, _)) => Task::Snapshot,
-        Some((3, _)) => Task::Transfer { to: Some(stranger()) },
+        Some((3, _)) => Task::Transfer { to: Some(non_member()) },
         Some((_, what)) => Task::Transfer { to: Some(member(what)) },
     }
 }
@@ -56,14 +56,14 @@ pub fn incarnation(number: u8) -> Incarnation {
 pub struct World {
     replica: Replica,
     disk: Directory,
-    /// Batches that the disk has received but not carried out.
+    /// Batches that the disk has received but not executed.
     waiting: VecDeque<DiskBatch>,
-    /// Background operations that the disk has received but not carried out.
+    /// Background operations that the disk has received but not executed.
     aside: VecDeque<(AsideSeq, AsideOp)>,
     now: Time,
     next_token: u64,
     checks: Checks,
-    records: Records,
+    records: ExecutedCommands,
 }
 
 impl World {
@@ -119,7 +119,7 @@ impl World {
             Box::new(SessionStep { client, sequence })
         });
         let token = self.token();
-        let deadline = self.now + PATIENCE;
+        let deadline = self.now + REQUEST_TIMEOUT;
         self.step(Event::Propose { token, deadline, command: Command { session, data } });
     }
 
@@ -129,24 +129,24 @@ impl World {
         let query = kv::Query::Get { key }.encode();
         let consistency = if stale { Consistency::Stale } else { Consistency::Linearizable };
         let token = self.token();
-        let deadline = self.now + PATIENCE;
+        let deadline = self.now + REQUEST_TIMEOUT;
         self.step(Event::Query { token, deadline, consistency, query });
     }
 
     /// An operator gives the replica a task.
     pub fn administer(&mut self, what: Option<u8>) {
         let token = self.token();
-        let deadline = self.now + PATIENCE;
+        let deadline = self.now + REQUEST_TIMEOUT;
         self.step(Event::Administer { token, deadline, task: task(what) });
     }
 
     /// Asks the node to stop.
     pub fn stop(&mut self) {
-        let deadline = self.now + PATIENCE;
+        let deadline = self.now + REQUEST_TIMEOUT;
         self.step(Event::Stop { deadline });
     }
 
-    /// Lets the disk carry out the next batch.
+    /// Lets the disk execute the next batch.
     pub fn persist(&mut self) {
         if let Some(batch) = self.waiting.pop_front() {
             batch.ops.iter().for_each(|op| op.carry_out(&mut self.disk));
@@ -155,9 +155,9 @@ impl World {
         }
     }
 
-    /// Lets the disk carry out all batches, including those that follow from its answers.
+    /// Lets the disk execute all batches, including those that follow from its responses.
     pub fn settle(&mut self) {
-        // Each answer may cause another batch. The limit finds a replica that never stops writing.
+        // Each response may cause another batch. The limit finds a replica that never stops writing.
         for _ in 0..1000 {
             if self.waiting.is_empty() {
                 return;
@@ -215,8 +215,8 @@ impl World {
             self.replica.consensus().hard_state().clone(),
             self.replica.consensus().admission().is_admitted(),
         );
-        let records = Records::default();
-        let mut again = start::replica(&self.disk, RecordedStore::new(&records), self.now);
+        let records = ExecutedCommands::default();
+        let mut again = initial_state::replica(&self.disk, RecordedStore::new(&records), self.now);
         assert_eq!(again.consensus().hard_state(), &before.0, "term and vote outlive a restart");
         assert_eq!(again.consensus().admission().is_admitted(), before.1, "admission outlives a restart");
         self.checks.kept_by(&again);

@@ -8,39 +8,39 @@ use raft_core::message::{AppendResult, Message};
 use raft_core::replica::Role;
 use raft_core::task::Task;
 
-use crate::names::Place;
 use crate::packet::Packet;
-use crate::view::View;
+use crate::server_view::ServerView;
+use crate::symmetry::ServerIndex;
 
 /// A step of the cluster.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Action {
     /// The server that takes the step.
-    pub server: Place,
+    pub server: ServerIndex,
     /// The kind of step.
-    pub kind: Kind,
-    /// Whether the server's disk is slow, so that the writes of this step stay unanswered.
+    pub kind: ActionKind,
+    /// Whether the server's disk is slow, so that the writes of this step stay unconfirmed.
     pub slow: bool,
 }
 
 /// The kinds of step.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Kind {
+pub enum ActionKind {
     /// A server hears from no leader for an election timeout. A leader hears from no majority.
     Timeout,
     /// A leader's heartbeat is due.
     Heartbeat,
     /// A message arrives. Earlier messages on the same link are lost, unless this one overtakes them.
-    Deliver(Arc<Packet>, Way),
+    Deliver(Arc<Packet>, DeliveryOrder),
     /// A client proposes the command with this number.
     Propose(u8),
     /// A client sends the read with this number.
     Read(u8),
-    /// The disk answers.
+    /// The disk completes its pending writes.
     Persist,
     /// The process dies, and a new one starts from the disk.
     Crash {
-        /// Whether the writes survive that the disk has not answered.
+        /// Whether the writes that the disk has not confirmed survive.
         kept: bool,
     },
     /// A heartbeat interval passes on all servers. This and the following steps exist only in scenarios.
@@ -66,7 +66,7 @@ pub enum Kind {
 
 /// The order in which a message arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum DeliveryOrder {
     /// Before all messages that were sent later.
     InOrder,
     /// Before some messages that were sent earlier.
@@ -75,13 +75,13 @@ pub enum Way {
     Twice,
 }
 
-impl Kind {
+impl ActionKind {
     /// Whether this step is a fault that counts towards `Bounds::faults`, if this server takes it.
-    pub(crate) fn is_fault(&self, server: &View) -> bool {
+    pub(crate) fn is_fault(&self, server: &ServerView) -> bool {
         match self {
-            Kind::Timeout => server.role == Role::Leader,
-            Kind::Deliver(_, way) => *way != Way::InOrder,
-            Kind::Crash { .. } | Kind::Partition => true,
+            ActionKind::Timeout => server.role == Role::Leader,
+            ActionKind::Deliver(_, way) => *way != DeliveryOrder::InOrder,
+            ActionKind::Crash { .. } | ActionKind::Partition => true,
             _ => false,
         }
     }
@@ -91,29 +91,33 @@ impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let server = self.server;
         match &self.kind {
-            Kind::Timeout => write!(f, "{server} hears nobody for an election timeout")?,
-            Kind::Heartbeat => write!(f, "{server} sends heartbeats")?,
-            Kind::Deliver(packet, way) => {
-                write!(f, "{server} receives from {}: {}", packet.from, Description(&packet.plain()))?;
+            ActionKind::Timeout => write!(f, "{server} hears nobody for an election timeout")?,
+            ActionKind::Heartbeat => write!(f, "{server} sends heartbeats")?,
+            ActionKind::Deliver(packet, way) => {
+                write!(f, "{server} receives from {}: {}", packet.from, MessageDescription(&packet.plain()))?;
                 match way {
-                    Way::InOrder => {}
-                    Way::Overtaking => write!(f, " (out of order)")?,
-                    Way::Twice => write!(f, " (it will come again)")?,
+                    DeliveryOrder::InOrder => {}
+                    DeliveryOrder::Overtaking => write!(f, " (out of order)")?,
+                    DeliveryOrder::Twice => write!(f, " (it will come again)")?,
                 }
             }
-            Kind::Propose(number) => write!(f, "a client proposes command {number} to {server}")?,
-            Kind::Read(number) => write!(f, "a client asks {server} its question {number}")?,
-            Kind::Tick => write!(f, "a heartbeat interval passes")?,
-            Kind::Lose(packet) => write!(f, "the next message from {} to {server} is lost", packet.from)?,
-            Kind::Delay(packet) => write!(f, "messages from {} to {server} are delayed", packet.from)?,
-            Kind::Partition => write!(f, "{server} is partitioned from the others")?,
-            Kind::Heal => write!(f, "the network heals")?,
-            Kind::Wipe => write!(f, "{server} restarts with an empty disk")?,
-            Kind::Rollback { image } => write!(f, "{server} restarts from image {image} of its disk")?,
-            Kind::Administer(task) => write!(f, "an operator asks {server}: {task}")?,
-            Kind::Persist => write!(f, "the disk of {server} answers")?,
-            Kind::Crash { kept: false } => write!(f, "{server} crashes and restarts from what is durable")?,
-            Kind::Crash { kept: true } => {
+            ActionKind::Propose(number) => write!(f, "a client proposes command {number} to {server}")?,
+            ActionKind::Read(number) => write!(f, "a client asks {server} its question {number}")?,
+            ActionKind::Tick => write!(f, "a heartbeat interval passes")?,
+            ActionKind::Lose(packet) => {
+                write!(f, "the next message from {} to {server} is lost", packet.from)?
+            }
+            ActionKind::Delay(packet) => write!(f, "messages from {} to {server} are delayed", packet.from)?,
+            ActionKind::Partition => write!(f, "{server} is partitioned from the others")?,
+            ActionKind::Heal => write!(f, "the network heals")?,
+            ActionKind::Wipe => write!(f, "{server} restarts with an empty disk")?,
+            ActionKind::Rollback { image } => write!(f, "{server} restarts from image {image} of its disk")?,
+            ActionKind::Administer(task) => write!(f, "an operator asks {server}: {task}")?,
+            ActionKind::Persist => write!(f, "the disk of {server} answers")?,
+            ActionKind::Crash { kept: false } => {
+                write!(f, "{server} crashes and restarts from what is durable")?
+            }
+            ActionKind::Crash { kept: true } => {
                 write!(f, "{server} crashes and restarts, with what it wrote and did not flush")?;
             }
         }
@@ -122,9 +126,9 @@ impl fmt::Display for Action {
 }
 
 /// Describes a message in the paper's terms.
-struct Description<'a>(&'a Message);
+struct MessageDescription<'a>(&'a Message);
 
-impl fmt::Display for Description<'_> {
+impl fmt::Display for MessageDescription<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Message::RequestVote(r) => {

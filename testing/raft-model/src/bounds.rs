@@ -1,6 +1,7 @@
 //! The limits of the search.
 
-/// A configuration at the latest level. All but `Admission` begin with a leader and one committed command.
+/// A configuration at the latest cluster version. All but `Admission` begin with a leader and one committed
+/// command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Scenario {
     /// New servers admit each other, elect a leader and raise the level. One may be wiped meanwhile.
@@ -21,7 +22,8 @@ pub enum Scenario {
 /// may be delivered at any later time, or never.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::Args)]
 pub struct Bounds {
-    /// Check this configuration at the latest level. Without one, try all orders at the first level.
+    /// Check this configuration at the latest cluster version. Without one, try all orders at the first
+    /// cluster version.
     #[arg(long)]
     pub scenario: Option<Scenario>,
     /// In a scenario: steps that deviate from the default order of messages, such as a loss or a delay.

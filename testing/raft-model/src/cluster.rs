@@ -8,23 +8,23 @@ use raft_core::message::Message;
 use raft_core::replica::Role;
 use raft_core::types::{LogIndex, Term};
 
-use crate::action::{Action, Kind, Way};
+use crate::action::{Action, ActionKind, DeliveryOrder};
 use crate::bounds::Bounds;
+use crate::disk_loss::DiskLoss;
 use crate::fingerprint::mix;
-use crate::loss::Loss;
-use crate::names::{Place, Renaming};
+use crate::history_variables::HistoryVariables;
 use crate::packet::Packet;
-use crate::past::Past;
 use crate::properties;
-use crate::rules::{Broken, Rule};
+use crate::rules::{Rule, Violation};
 use crate::schedule::Schedule;
-use crate::server::{Input, Output, Server, Step, first_step};
-use crate::steps::Steps;
-use crate::view::View;
+use crate::server::{Input, Output, Server, StepResult, first_step};
+use crate::server_view::ServerView;
+use crate::step_cache::StepCache;
+use crate::symmetry::{Permutation, ServerIndex};
 
 /// How often each kind of step may still happen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Remaining {
+pub(crate) struct RemainingSteps {
     pub(crate) faults: u8,
     pub(crate) entries: u8,
     pub(crate) heartbeats: u8,
@@ -37,11 +37,11 @@ pub(crate) struct Remaining {
     pub(crate) reads: u8,
 }
 
-impl Remaining {
-    fn of(bounds: &Bounds) -> Remaining {
+impl RemainingSteps {
+    fn of(bounds: &Bounds) -> RemainingSteps {
         let Bounds { faults, entries, heartbeats, overtakes, duplicates, .. } = *bounds;
         let Bounds { crashes, slow_disks, step_downs, partitions, reads, .. } = *bounds;
-        let remaining = Remaining {
+        let remaining = RemainingSteps {
             faults,
             entries,
             heartbeats,
@@ -53,17 +53,21 @@ impl Remaining {
             partitions,
             reads,
         };
-        if faults > 0 { remaining } else { Remaining { entries, heartbeats, reads, ..Remaining::default() } }
+        if faults > 0 {
+            remaining
+        } else {
+            RemainingSteps { entries, heartbeats, reads, ..RemainingSteps::default() }
+        }
     }
 }
 
-impl Remaining {
+impl RemainingSteps {
     /// Counts a fault. After the last one, no fault of any kind may happen.
     fn count_fault(&mut self) {
         self.faults = self.faults.saturating_sub(1);
         if self.faults == 0 {
-            let Remaining { entries, heartbeats, reads, .. } = *self;
-            *self = Remaining { entries, heartbeats, reads, ..Remaining::default() };
+            let RemainingSteps { entries, heartbeats, reads, .. } = *self;
+            *self = RemainingSteps { entries, heartbeats, reads, ..RemainingSteps::default() };
         }
     }
 }
@@ -73,17 +77,17 @@ impl Remaining {
 pub struct Cluster {
     pub(crate) servers: Vec<Arc<Server>>,
     pub(crate) packets: Vec<Arc<Packet>>,
-    pub(crate) remaining: Remaining,
+    pub(crate) remaining: RemainingSteps,
     pub(crate) schedule: Schedule,
     /// Earlier states of all servers, to which a disk can be rolled back. The same in all states of a search.
     pub(crate) images: Arc<[Vec<Arc<Server>>]>,
-    pub(crate) loss: Option<Loss>,
-    past: Arc<Past>,
-    /// The fingerprints of `past` after each renaming of the servers.
+    pub(crate) loss: Option<DiskLoss>,
+    past: Arc<HistoryVariables>,
+    /// The fingerprints of `past` after each permutation of the servers.
     past_fingerprints: Arc<[u64]>,
     /// The rule that the last step broke, if any.
-    pub(crate) broken: Option<Broken>,
-    /// The state's fingerprint, which is the same after any renaming of the servers.
+    pub(crate) broken: Option<Violation>,
+    /// The state's fingerprint, which is the same after any permutation of the servers.
     fingerprint: u64,
 }
 
@@ -109,10 +113,11 @@ impl fmt::Debug for Cluster {
 
 impl Cluster {
     /// Servers with empty logs that have just opened their connections.
-    pub(crate) fn connecting(steps: &Steps) -> Cluster {
+    pub(crate) fn connecting(steps: &StepCache) -> Cluster {
         let bounds = steps.bounds();
-        let started: Vec<Step> =
-            Place::all(bounds.servers).map(|place| first_step(place, *bounds, steps.renamings())).collect();
+        let started: Vec<StepResult> = ServerIndex::all(bounds.servers)
+            .map(|place| first_step(place, *bounds, steps.renamings()))
+            .collect();
         let packets = started.iter().flat_map(|step| &step.outputs).filter_map(|output| match output {
             Output::Send(packet) => Some(Arc::clone(packet)),
             Output::Done { .. } | Output::Found { .. } => None,
@@ -120,7 +125,7 @@ impl Cluster {
         let mut cluster = Cluster {
             servers: started.iter().map(|step| Arc::clone(&step.server)).collect(),
             packets: packets.collect(),
-            remaining: Remaining::of(bounds),
+            remaining: RemainingSteps::of(bounds),
             schedule: Schedule::new(bounds),
             images: Arc::from([]),
             loss: None,
@@ -129,20 +134,20 @@ impl Cluster {
             broken: None,
             fingerprint: 0,
         };
-        cluster.note_past(steps.renamings());
+        cluster.record_history(steps.renamings());
         cluster.reset_bounds(steps);
         cluster
     }
 
     /// Makes this the initial state: earlier steps do not count towards the bounds.
-    pub(crate) fn reset_bounds(&mut self, steps: &Steps) {
-        self.remaining = Remaining::of(steps.bounds());
+    pub(crate) fn reset_bounds(&mut self, steps: &StepCache) {
+        self.remaining = RemainingSteps::of(steps.bounds());
         self.schedule = Schedule::new(steps.bounds());
         self.fingerprint = self.smallest_fingerprint(steps.renamings());
     }
 
-    pub(crate) fn places(&self) -> impl Iterator<Item = Place> + use<> {
-        Place::all(u8::try_from(self.servers.len()).expect("a handful"))
+    pub(crate) fn places(&self) -> impl Iterator<Item = ServerIndex> + use<> {
+        ServerIndex::all(u8::try_from(self.servers.len()).expect("a handful"))
     }
 
     /// The message that arrives next in a scenario's default order.
@@ -154,7 +159,7 @@ impl Cluster {
     /// The delivery of that message.
     pub(crate) fn default_action(&self) -> Option<Action> {
         let packet = self.due_packet()?;
-        let kind = Kind::Deliver(Arc::clone(packet), Way::InOrder);
+        let kind = ActionKind::Deliver(Arc::clone(packet), DeliveryOrder::InOrder);
         Some(Action { server: packet.to, kind, slow: self.server(packet.to).waits_for_disk() })
     }
 
@@ -162,19 +167,19 @@ impl Cluster {
         self.fingerprint
     }
 
-    pub(crate) fn server(&self, place: Place) -> &Arc<Server> {
+    pub(crate) fn server(&self, place: ServerIndex) -> &Arc<Server> {
         &self.servers[place.at()]
     }
 
     /// The observable state of a server.
     #[must_use]
-    pub fn view(&self, place: Place) -> &View {
+    pub fn view(&self, place: ServerIndex) -> &ServerView {
         &self.servers[place.at()].view
     }
 
     /// The observable state of all servers.
-    pub fn views(&self) -> impl Iterator<Item = (Place, &View)> {
-        (0..).map(Place).zip(self.servers.iter().map(|server| &server.view))
+    pub fn views(&self) -> impl Iterator<Item = (ServerIndex, &ServerView)> {
+        (0..).map(ServerIndex).zip(self.servers.iter().map(|server| &server.view))
     }
 
     /// The number of messages in flight.
@@ -183,23 +188,23 @@ impl Cluster {
         self.packets.len()
     }
 
-    pub(crate) fn past(&self) -> &Past {
+    pub(crate) fn past(&self) -> &HistoryVariables {
         &self.past
     }
 
-    pub(crate) fn past_mut(&mut self) -> &mut Past {
+    pub(crate) fn past_mut(&mut self) -> &mut HistoryVariables {
         Arc::make_mut(&mut self.past)
     }
 
-    fn note_past(&mut self, renamings: &[Renaming]) {
+    fn record_history(&mut self, renamings: &[Permutation]) {
         self.past_fingerprints = renamings.iter().map(|renaming| self.past.fingerprint(renaming)).collect();
     }
 
     /// Forgets votes that are durable, or whose term is over on the voter's disk. The server itself remembers
     /// those.
     fn forget_what_is_durable(&mut self) {
-        let is_durable = |voter: Place, term: Term, candidate: Place| {
-            let View { durable_term, durable_vote, .. } = self.view(voter);
+        let is_durable = |voter: ServerIndex, term: Term, candidate: ServerIndex| {
+            let ServerView { durable_term, durable_vote, .. } = self.view(voter);
             *durable_term > term || (*durable_term == term && *durable_vote == Some(candidate))
         };
         let votes = &self.past.votes;
@@ -211,16 +216,16 @@ impl Cluster {
         }
     }
 
-    /// Returns the smallest of the state's fingerprints after all renamings. The order of messages counts
+    /// Returns the smallest of the state's fingerprints after all permutations. The order of messages counts
     /// only within a link.
-    fn smallest_fingerprint(&self, renamings: &[Renaming]) -> u64 {
+    fn smallest_fingerprint(&self, renamings: &[Permutation]) -> u64 {
         let remaining = {
             let mut hasher = std::hash::DefaultHasher::new();
             (self.remaining, self.schedule, self.loss, self.broken.as_ref().map(|broken| broken.rule))
                 .hash(&mut hasher);
             hasher.finish()
         };
-        let fingerprint = |(nth, renaming): (usize, &Renaming)| {
+        let fingerprint = |(nth, renaming): (usize, &Permutation)| {
             let servers = self.servers.iter().map(|server| mix(server.fingerprints[nth]));
             let packets = self.packets.iter().enumerate().map(|(at, packet)| {
                 let ahead = self.packets[..at].iter().filter(|other| other.same_link(packet)).count();
@@ -233,8 +238,8 @@ impl Cluster {
     }
 
     /// Returns the state after an action. Returns `None` if the action changes nothing, if another action has
-    /// the same effect, or if it breaks a rule that [`Loss::excuses`].
-    pub(crate) fn next(&self, steps: &Steps, action: &Action) -> Option<Cluster> {
+    /// the same effect, or if it breaks a rule that [`DiskLoss::excuses`].
+    pub(crate) fn next(&self, steps: &StepCache, action: &Action) -> Option<Cluster> {
         let is_scenario = steps.bounds().scenario.is_some();
         let before = self.server(action.server);
         let taken =
@@ -256,9 +261,9 @@ impl Cluster {
         }
         let mut verdict = next.change_network(steps, &action.kind);
         if let Some((step, input)) = &taken {
-            verdict = next.absorb(steps, action.server, step, before, input);
+            verdict = next.apply_step_result(steps, action.server, step, before, input);
             if input.restarts() {
-                verdict = verdict.and_then(|()| next.tell_peers(steps, action.server));
+                verdict = verdict.and_then(|()| next.reconnect_peers(steps, action.server));
             }
         }
         next.broken = next.broken.or(verdict.err());
@@ -270,7 +275,7 @@ impl Cluster {
             next.forget_what_is_durable();
         }
         if *next.past != *self.past {
-            next.note_past(steps.renamings());
+            next.record_history(steps.renamings());
         }
         next.fingerprint = next.smallest_fingerprint(steps.renamings());
         Some(next)
@@ -279,27 +284,35 @@ impl Cluster {
     /// The input of the server that takes a step; `None` for a step of the whole network.
     fn input(&self, bounds: &Bounds, action: &Action) -> Option<Input> {
         Some(match &action.kind {
-            Kind::Timeout => Input::Timeout { pre_votes: bounds.pre_votes || bounds.scenario.is_some() },
-            Kind::Heartbeat => Input::Heartbeat { silent: None },
-            Kind::Deliver(packet, _) => Input::Receive(Arc::clone(packet)),
-            Kind::Propose(number) => Input::Propose(u64::from(*number)),
-            Kind::Read(number) => Input::Read(u64::from(*number)),
-            Kind::Persist => Input::Persist,
-            Kind::Crash { kept } => Input::Restart { kept: *kept },
-            Kind::Wipe => Input::Wipe,
-            Kind::Rollback { image } => Input::Rollback(Arc::clone(&self.images[*image][action.server.at()])),
-            Kind::Administer(task) => Input::Administer(task.clone()),
-            Kind::Tick | Kind::Lose(_) | Kind::Delay(_) | Kind::Partition | Kind::Heal => return None,
+            ActionKind::Timeout => {
+                Input::Timeout { pre_votes: bounds.pre_votes || bounds.scenario.is_some() }
+            }
+            ActionKind::Heartbeat => Input::Heartbeat { silent: None },
+            ActionKind::Deliver(packet, _) => Input::Receive(Arc::clone(packet)),
+            ActionKind::Propose(number) => Input::Propose(u64::from(*number)),
+            ActionKind::Read(number) => Input::Read(u64::from(*number)),
+            ActionKind::Persist => Input::Persist,
+            ActionKind::Crash { kept } => Input::Restart { kept: *kept },
+            ActionKind::Wipe => Input::Wipe,
+            ActionKind::Rollback { image } => {
+                Input::Rollback(Arc::clone(&self.images[*image][action.server.at()]))
+            }
+            ActionKind::Administer(task) => Input::Administer(task.clone()),
+            ActionKind::Tick
+            | ActionKind::Lose(_)
+            | ActionKind::Delay(_)
+            | ActionKind::Partition
+            | ActionKind::Heal => return None,
         })
     }
 
-    /// Carries out the part of a step that concerns no single server.
-    fn change_network(&mut self, steps: &Steps, kind: &Kind) -> Result<(), Broken> {
+    /// Executes the part of a step that concerns no single server.
+    fn change_network(&mut self, steps: &StepCache, kind: &ActionKind) -> Result<(), Violation> {
         match kind {
-            Kind::Deliver(packet, way) => self.take(packet, *way),
-            Kind::Lose(packet) => self.take(packet, Way::InOrder),
-            Kind::Partition => self.packets.retain(|packet| !self.schedule.drops(packet)),
-            Kind::Tick => {
+            ActionKind::Deliver(packet, way) => self.take(packet, *way),
+            ActionKind::Lose(packet) => self.take(packet, DeliveryOrder::InOrder),
+            ActionKind::Partition => self.packets.retain(|packet| !self.schedule.drops(packet)),
+            ActionKind::Tick => {
                 // A leader readmits a server only after its old incarnation has fallen silent.
                 let silent = self.loss.map(|loss| loss.server).filter(|lost| !self.view(*lost).is_admitted);
                 self.places().try_for_each(|place| self.run(steps, place, &Input::Heartbeat { silent }))?;
@@ -310,10 +323,10 @@ impl Cluster {
     }
 
     /// Lets a server take a step, with its disk as fast or slow as it is.
-    fn run(&mut self, steps: &Steps, server: Place, input: &Input) -> Result<(), Broken> {
+    fn run(&mut self, steps: &StepCache, server: ServerIndex, input: &Input) -> Result<(), Violation> {
         let before = Arc::clone(self.server(server));
         let step = steps.run(&before, input, !before.waits_for_disk());
-        self.absorb(steps, server, &step, &before, input)
+        self.apply_step_result(steps, server, &step, &before, input)
     }
 
     /// Subtracts an action from the bounds.
@@ -321,11 +334,11 @@ impl Cluster {
         let remaining = &mut self.remaining;
         let slow = action.slow && !before.waits_for_disk();
         let count = match &action.kind {
-            Kind::Timeout if before.view.role == Role::Leader => Some(&mut remaining.step_downs),
-            Kind::Deliver(_, Way::Twice) => Some(&mut remaining.duplicates),
-            Kind::Deliver(_, Way::Overtaking) => Some(&mut remaining.overtakes),
-            Kind::Crash { .. } => Some(&mut remaining.crashes),
-            Kind::Partition => Some(&mut remaining.partitions),
+            ActionKind::Timeout if before.view.role == Role::Leader => Some(&mut remaining.step_downs),
+            ActionKind::Deliver(_, DeliveryOrder::Twice) => Some(&mut remaining.duplicates),
+            ActionKind::Deliver(_, DeliveryOrder::Overtaking) => Some(&mut remaining.overtakes),
+            ActionKind::Crash { .. } => Some(&mut remaining.crashes),
+            ActionKind::Partition => Some(&mut remaining.partitions),
             _ => None,
         };
         let mut faults = u8::from(slow) + u8::from(count.is_some());
@@ -334,9 +347,9 @@ impl Cluster {
             *count = count.saturating_sub(1);
         }
         match &action.kind {
-            Kind::Heartbeat => remaining.heartbeats -= 1,
-            Kind::Propose(_) => remaining.entries = remaining.entries.saturating_sub(1),
-            Kind::Read(_) => {
+            ActionKind::Heartbeat => remaining.heartbeats -= 1,
+            ActionKind::Propose(_) => remaining.entries = remaining.entries.saturating_sub(1),
+            ActionKind::Read(_) => {
                 remaining.reads -= 1;
                 let acknowledged = self.past.acknowledged;
                 self.past_mut().reads.push(acknowledged);
@@ -350,23 +363,23 @@ impl Cluster {
     }
 
     /// Removes a message from its link. If it will arrive twice, it goes to the end of the link.
-    fn take(&mut self, packet: &Arc<Packet>, way: Way) {
+    fn take(&mut self, packet: &Arc<Packet>, way: DeliveryOrder) {
         let at = self.packets.iter().position(|other| other.is_like(packet)).expect("it is in flight");
         let mut position = 0;
         self.packets.retain(|other| {
             let earlier = position < at && other.same_link(packet);
             let this = position == at;
             position += 1;
-            !this && (!earlier || way == Way::Overtaking)
+            !this && (!earlier || way == DeliveryOrder::Overtaking)
         });
-        if way == Way::Twice {
+        if way == DeliveryOrder::Twice {
             self.packets.push(Arc::clone(packet));
         }
     }
 
     /// Closes and reopens the connections to a crashed server. Clients' forwarded requests are lost with
     /// them.
-    fn tell_peers(&mut self, steps: &Steps, crashed: Place) -> Result<(), Broken> {
+    fn reconnect_peers(&mut self, steps: &StepCache, crashed: ServerIndex) -> Result<(), Violation> {
         let ended =
             |packet: &Packet| packet.is_client_traffic() && (packet.from == crashed || packet.to == crashed);
         self.packets.retain(|packet| !ended(packet));
@@ -375,22 +388,22 @@ impl Cluster {
     }
 
     /// Applies the result of a server's step to the cluster, and checks the rules.
-    fn absorb(
+    fn apply_step_result(
         &mut self,
-        steps: &Steps,
-        server: Place,
-        step: &Step,
+        steps: &StepCache,
+        server: ServerIndex,
+        step: &StepResult,
         before: &Server,
         input: &Input,
-    ) -> Result<(), Broken> {
-        let broken = |rule, how: &str| Broken { rule, how: how.to_owned() };
+    ) -> Result<(), Violation> {
+        let broken = |rule, how: &str| Violation { rule, how: how.to_owned() };
         if let Some(failed) = &step.failed {
             return Err(broken(Rule::Assertions, &format!("{server}: {failed}")));
         }
         self.servers[server.at()] = Arc::clone(&step.server);
         let view = &step.server.view;
         if matches!(input, Input::Wipe | Input::Rollback(_)) {
-            self.loss = Some(Loss::new(server, before, &step.server));
+            self.loss = Some(DiskLoss::new(server, before, &step.server));
         }
         if let Some(loss) = self.loss.as_mut().filter(|loss| loss.server == server) {
             loss.check(input, step)?;
@@ -406,7 +419,8 @@ impl Cluster {
         let servers = &self.servers;
         self.packets.retain(|packet| {
             let ends = packet.from == server || packet.to == server;
-            !ends || !packet.is_dead(&servers[packet.from.at()].view, &servers[packet.to.at()].view, bounds)
+            !ends
+                || !packet.is_obsolete(&servers[packet.from.at()].view, &servers[packet.to.at()].view, bounds)
         });
         let mut answers = Ok(());
         for output in &step.outputs {
@@ -422,25 +436,26 @@ impl Cluster {
         }
         harmless_pre_vote(server, &before.view, view, input)?;
         properties::step(server, &before.view, view, input.restarts())?;
-        let views: Vec<&View> = self.servers.iter().map(|server| &server.view).collect();
+        let views: Vec<&ServerView> = self.servers.iter().map(|server| &server.view).collect();
         properties::cluster(&views, &mut self.past, server)?;
         answers
     }
 
-    fn send(&mut self, packet: &Arc<Packet>, before: &Server, bounds: &Bounds) -> Result<(), Broken> {
+    fn send(&mut self, packet: &Arc<Packet>, before: &Server, bounds: &Bounds) -> Result<(), Violation> {
         if let Some((term, candidate)) = packet.vote() {
             let voter = packet.from;
             let durable = before.view.durable_vote.filter(|_| before.view.durable_term == term);
             let first = self.past.votes.get(&(voter, term)).copied().or(durable);
             if let Some(first) = first.filter(|first| *first != candidate) {
                 let how = format!("{voter} voted for {first} and for {candidate} in term {term}");
-                return Err(Broken { rule: Rule::OneVote, how });
+                return Err(Violation { rule: Rule::OneVote, how });
             }
             if first.is_none() {
                 self.past_mut().votes.insert((voter, term), candidate);
             }
         }
-        if self.schedule.drops(packet) || packet.is_dead(self.view(packet.from), self.view(packet.to), bounds)
+        if self.schedule.drops(packet)
+            || packet.is_obsolete(self.view(packet.from), self.view(packet.to), bounds)
         {
             return Ok(());
         }
@@ -461,51 +476,61 @@ impl Cluster {
 
     /// Records that a server has acknowledged a client's command. It may have changed its configuration in
     /// the same step.
-    fn acknowledge(&mut self, index: LogIndex, before: &View, after: &View) -> Result<(), Broken> {
+    fn acknowledge(
+        &mut self,
+        index: LogIndex,
+        before: &ServerView,
+        after: &ServerView,
+    ) -> Result<(), Violation> {
         let committed = self.past.committed.get(properties::at(index)).map(|(entry, _)| entry);
         let entry = committed
             .or_else(|| after.log.iter().find(|entry| entry.index == index && index <= after.commit_index));
         // An acknowledgement may be older than the loss of its sender's disk.
-        let was_lost = |place: Place| self.loss.is_some_and(|loss| loss.server == place);
-        let holds = |place: &Place| {
+        let was_lost = |place: ServerIndex| self.loss.is_some_and(|loss| loss.server == place);
+        let holds = |place: &ServerIndex| {
             was_lost(*place) || entry.is_some_and(|entry| self.server(*place).has_durable(entry))
         };
-        let is_majority = |voters: Vec<Place>| {
+        let is_majority = |voters: Vec<ServerIndex>| {
             voters.is_empty() || 2 * voters.iter().copied().filter(holds).count() > voters.len()
         };
-        let has_quorum = |View { configuration, .. }: &View| {
-            is_majority(configuration.voters().map(Place::of).collect())
-                && is_majority(configuration.outgoing().map(Place::of).collect())
+        let has_quorum = |ServerView { configuration, .. }: &ServerView| {
+            is_majority(configuration.voters().map(ServerIndex::of).collect())
+                && is_majority(configuration.outgoing().map(ServerIndex::of).collect())
         };
         if !has_quorum(before) && !has_quorum(after) {
             let copies = self.places().filter(holds).count();
             let how = format!("entry {index} was acknowledged with {copies} durable copies");
-            return Err(Broken { rule: Rule::MajorityFirst, how });
+            return Err(Violation { rule: Rule::MajorityFirst, how });
         }
         let past = self.past_mut();
         past.acknowledged = past.acknowledged.max(index);
         Ok(())
     }
 
-    /// Records the answer to a read. The model allows only one read at a time.
-    fn answer_read(&mut self, seen: LogIndex) -> Result<(), Broken> {
+    /// Records the response to a read. The model allows only one read at a time.
+    fn answer_read(&mut self, seen: LogIndex) -> Result<(), Violation> {
         let past = self.past_mut();
         let due = past.reads.pop().unwrap_or_default();
         past.answered = true;
         if seen < due {
             let how = format!("a read saw the store as of {seen}, after {due} was acknowledged");
-            return Err(Broken { rule: Rule::FreshRead, how });
+            return Err(Violation { rule: Rule::FreshRead, how });
         }
         Ok(())
     }
 }
 
-fn harmless_pre_vote(server: Place, before: &View, after: &View, input: &Input) -> Result<(), Broken> {
+fn harmless_pre_vote(
+    server: ServerIndex,
+    before: &ServerView,
+    after: &ServerView,
+    input: &Input,
+) -> Result<(), Violation> {
     let Input::Receive(packet) = input else { return Ok(()) };
     let asked = matches!(&*packet.plain(), Message::RequestVote(request) if request.pre_vote);
     if asked && (before.term, before.voted_for) != (after.term, after.voted_for) {
         let how = format!("a pre-vote took {server} from term {} to {}", before.term, after.term);
-        return Err(Broken { rule: Rule::HarmlessPreVote, how });
+        return Err(Violation { rule: Rule::HarmlessPreVote, how });
     }
     Ok(())
 }

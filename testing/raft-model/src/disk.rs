@@ -1,4 +1,4 @@
-//! A disk that answers only when the model says so, with the state that recovery finds on it.
+//! A disk that completes writes only when the model says so, with the state that recovery finds on it.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -9,29 +9,29 @@ use raft_core::log::{LogOptions, Recovered, Recovery, recover};
 use raft_core::replica::model::project_entry;
 use raft_core::types::NodeId;
 
-use crate::fingerprint::Transcript;
+use crate::fingerprint::HashInput;
 
 /// Segments are small, because each state of the model has its own files.
 pub(crate) const LOG: LogOptions = LogOptions { segment_size: 4096 };
 
 /// The files of a disk, and the state that recovery finds in them.
-pub(crate) struct Image {
+pub(crate) struct DiskImage {
     files: BTreeMap<FileName, Vec<u8>>,
     pub(crate) found: Recovered,
     digest: OnceLock<u64>,
 }
 
-impl Image {
-    fn new(files: BTreeMap<FileName, Vec<u8>>, id: &NodeId) -> Image {
+impl DiskImage {
+    fn new(files: BTreeMap<FileName, Vec<u8>>, id: &NodeId) -> DiskImage {
         match recover(&files, id, LOG) {
-            Ok(Recovery::Found(found)) => Image { files, found: *found, digest: OnceLock::new() },
+            Ok(Recovery::Found(found)) => DiskImage { files, found: *found, digest: OnceLock::new() },
             Ok(Recovery::Empty) => panic!("{id} finds its disk empty"),
             Err(error) => panic!("{id} refuses its disk: {error}"),
         }
     }
 
     fn digest(&self) -> u64 {
-        *self.digest.get_or_init(|| Transcript::of(&self.files).finish())
+        *self.digest.get_or_init(|| HashInput::of(&self.files).finish())
     }
 
     /// Hashes what a later restart depends on: the recovered state, but not its position in the files.
@@ -45,9 +45,9 @@ impl Image {
 }
 
 #[derive(Clone)]
-struct Waiting {
+struct PendingBatch {
     /// The files after all waiting batches.
-    image: Arc<Image>,
+    image: Arc<DiskImage>,
     last: WriteSeq,
     sync: bool,
 }
@@ -56,8 +56,8 @@ struct Waiting {
 #[derive(Clone)]
 pub(crate) struct Disk {
     id: NodeId,
-    durable: Arc<Image>,
-    waiting: Option<Waiting>,
+    durable: Arc<DiskImage>,
+    waiting: Option<PendingBatch>,
 }
 
 impl Disk {
@@ -65,7 +65,7 @@ impl Disk {
     pub(crate) fn holding(id: &NodeId, ops: &[DiskOp]) -> Disk {
         let mut files = BTreeMap::new();
         ops.iter().for_each(|op| op.carry_out(&mut files));
-        Disk { id: id.clone(), durable: Arc::new(Image::new(files, id)), waiting: None }
+        Disk { id: id.clone(), durable: Arc::new(DiskImage::new(files, id)), waiting: None }
     }
 
     pub(crate) fn durable(&self) -> &Recovered {
@@ -76,34 +76,34 @@ impl Disk {
         let before = self.waiting.as_ref().map_or(&self.durable, |waiting| &waiting.image);
         let image = self.with(before, &batch.ops);
         let sync = batch.sync || self.is_busy();
-        self.waiting = Some(Waiting { image, last: batch.seq, sync });
+        self.waiting = Some(PendingBatch { image, last: batch.seq, sync });
     }
 
-    fn with(&self, image: &Image, ops: &[DiskOp]) -> Arc<Image> {
+    fn with(&self, image: &DiskImage, ops: &[DiskOp]) -> Arc<DiskImage> {
         let mut files = image.files.clone();
         ops.iter().for_each(|op| op.carry_out(&mut files));
-        Arc::new(Image::new(files, &self.id))
+        Arc::new(DiskImage::new(files, &self.id))
     }
 
-    /// Carries out a background operation. Its result is durable at once.
+    /// Executes a background operation. Its result is durable at once.
     pub(crate) fn carry_out_aside(&mut self, op: &AsideOp) -> AsideOutcome {
         let mut outcome = None;
         let waiting = self.waiting.as_mut().map(|waiting| &mut waiting.image);
         for image in waiting.into_iter().chain([&mut self.durable]) {
             let mut files = image.files.clone();
             outcome = Some(op.carry_out(&mut files));
-            *image = Arc::new(Image::new(files, &self.id));
+            *image = Arc::new(DiskImage::new(files, &self.id));
         }
         outcome.expect("there is a durable image")
     }
 
-    /// Whether a batch waits whose answer the replica needs.
+    /// Whether a batch waits whose response the replica needs.
     pub(crate) fn is_busy(&self) -> bool {
         self.waiting.as_ref().is_some_and(|waiting| waiting.sync)
     }
 
     /// Whether a power failure would lose any writes.
-    pub(crate) fn holds_back(&self) -> bool {
+    pub(crate) fn has_unflushed_writes(&self) -> bool {
         self.waiting.is_some()
     }
 

@@ -4,9 +4,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// Records the bytes that are hashed, so that they can be hashed more than once.
 #[derive(Default)]
-pub(crate) struct Transcript(Vec<u8>);
+pub(crate) struct HashInput(Vec<u8>);
 
-impl Hasher for Transcript {
+impl Hasher for HashInput {
     fn finish(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         hasher.write(&self.0);
@@ -18,9 +18,9 @@ impl Hasher for Transcript {
     }
 }
 
-impl Transcript {
-    pub(crate) fn of(thing: impl Hash) -> Transcript {
-        let mut transcript = Transcript::default();
+impl HashInput {
+    pub(crate) fn of(thing: impl Hash) -> HashInput {
+        let mut transcript = HashInput::default();
         thing.hash(&mut transcript);
         transcript
     }

@@ -36,7 +36,7 @@ impl History {
     }
 }
 
-/// The answer to each query is the log index of the last command applied. A snapshot has one piece for each
+/// The response to each query is the log index of the last command applied. A snapshot has one piece for each
 /// command.
 impl StateMachine for History {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
@@ -87,7 +87,7 @@ impl StateMachine for History {
     }
 }
 
-/// Decodes the answer to a query.
+/// Decodes the response to a query.
 pub(crate) fn last_seen(answer: &Bytes) -> LogIndex {
     LogIndex(u64::from_le_bytes(answer.as_ref().try_into().expect("eight bytes")))
 }

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use raft_model::{Bounds, Effort, run};
+use raft_model::{Bounds, ResourceUsage, run};
 
 /// Checks the real replica exhaustively within small bounds. Exits with 1 if a rule is broken, if the search
 /// is incomplete, or if something that should be possible never happened.
@@ -31,7 +31,7 @@ struct Arguments {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     #[allow(unused_mut)]
-    let mut effort = Effort {
+    let mut effort = ResourceUsage {
         threads: arguments.threads,
         max_states: arguments.max_states,
         timeout: Duration::from_secs(arguments.seconds.into()),

@@ -7,27 +7,27 @@ use dashmap::DashMap;
 use raft_core::replica::Role;
 use stateright::{Model, Property};
 
-use crate::action::{Action, Kind, Way};
+use crate::action::{Action, ActionKind, DeliveryOrder};
 use crate::bounds::{Bounds, Scenario};
 use crate::cluster::Cluster;
-use crate::names::Place;
 use crate::rules::Rule;
-use crate::steps::Steps;
+use crate::step_cache::StepCache;
+use crate::symmetry::ServerIndex;
 
 /// A cluster within bounds.
-pub struct Checked {
-    steps: Steps,
+pub struct ClusterModel {
+    steps: StepCache,
     /// The checker's own timeout does not stop a single thread.
     deadline: Instant,
     /// The first state that broke each rule. The checker alone would report the last one.
     first: DashMap<Rule, u64>,
 }
 
-impl Checked {
+impl ClusterModel {
     /// Creates the model in its initial state. After the deadline, the checker visits no further states.
     #[must_use]
-    pub fn new(bounds: Bounds, deadline: Instant) -> Checked {
-        Checked { steps: Steps::new(bounds), deadline, first: DashMap::new() }
+    pub fn new(bounds: Bounds, deadline: Instant) -> ClusterModel {
+        ClusterModel { steps: StepCache::new(bounds), deadline, first: DashMap::new() }
     }
 
     /// The limits of the search.
@@ -48,7 +48,7 @@ impl Checked {
     }
 
     /// Lists the steps that a server can take.
-    fn kinds(&self, cluster: &Cluster, place: Place) -> Vec<Kind> {
+    fn kinds(&self, cluster: &Cluster, place: ServerIndex) -> Vec<ActionKind> {
         let remaining = &cluster.remaining;
         let server = cluster.server(place);
         let view = &server.view;
@@ -61,32 +61,32 @@ impl Checked {
             Some(_) => !leads && view.is_admitted && cluster.schedule.elections > 0,
         };
         if (leads && remaining.step_downs > 0) || stands {
-            kinds.push(Kind::Timeout);
+            kinds.push(ActionKind::Timeout);
         }
         if leads && remaining.heartbeats > 0 {
-            kinds.push(Kind::Heartbeat);
+            kinds.push(ActionKind::Heartbeat);
         }
         if leads && remaining.entries > 0 {
-            kinds.push(Kind::Propose(self.bounds().entries - remaining.entries + 1));
+            kinds.push(ActionKind::Propose(self.bounds().entries - remaining.entries + 1));
         }
         if leads && remaining.reads > 0 && cluster.past().reads.is_empty() {
-            kinds.push(Kind::Read(self.bounds().reads - remaining.reads + 1));
+            kinds.push(ActionKind::Read(self.bounds().reads - remaining.reads + 1));
         }
         if let Some(scenario) = self.bounds().scenario {
             kinds.extend(kinds_of_scenario(scenario, cluster, place));
             return kinds;
         }
         for (at, packet) in cluster.packets.iter().enumerate().filter(|(_, packet)| packet.to == place) {
-            let mut deliver = |way| kinds.push(Kind::Deliver(Arc::clone(packet), way));
-            deliver(Way::InOrder);
+            let mut deliver = |way| kinds.push(ActionKind::Deliver(Arc::clone(packet), way));
+            deliver(DeliveryOrder::InOrder);
             if packet.is_client_traffic() {
                 continue;
             }
             if remaining.duplicates > 0 {
-                deliver(Way::Twice);
+                deliver(DeliveryOrder::Twice);
             }
             if remaining.overtakes > 0 && cluster.packets[..at].iter().any(|other| other.same_link(packet)) {
-                deliver(Way::Overtaking);
+                deliver(DeliveryOrder::Overtaking);
             }
         }
         kinds
@@ -94,17 +94,17 @@ impl Checked {
 }
 
 /// Lists a server's deliveries and events in a scenario.
-fn kinds_of_scenario(scenario: Scenario, cluster: &Cluster, place: Place) -> Vec<Kind> {
+fn kinds_of_scenario(scenario: Scenario, cluster: &Cluster, place: ServerIndex) -> Vec<ActionKind> {
     let mut kinds = if cluster.schedule.has_event { scenario.events(cluster, place) } else { Vec::new() };
     let Some(due) = cluster.due_packet().filter(|due| due.to == place) else { return kinds };
-    kinds.push(Kind::Deliver(Arc::clone(due), Way::InOrder));
+    kinds.push(ActionKind::Deliver(Arc::clone(due), DeliveryOrder::InOrder));
     if cluster.remaining.duplicates > 0 && !due.is_client_traffic() {
-        kinds.push(Kind::Deliver(Arc::clone(due), Way::Twice));
+        kinds.push(ActionKind::Deliver(Arc::clone(due), DeliveryOrder::Twice));
     }
     if cluster.remaining.overtakes > 0 {
         let later =
             cluster.packets.iter().filter(|it| it.same_link(due) && *it != due && !it.is_client_traffic());
-        kinds.extend(later.map(|packet| Kind::Deliver(Arc::clone(packet), Way::Overtaking)));
+        kinds.extend(later.map(|packet| ActionKind::Deliver(Arc::clone(packet), DeliveryOrder::Overtaking)));
     }
     kinds
 }
@@ -113,22 +113,22 @@ fn kinds_of_scenario(scenario: Scenario, cluster: &Cluster, place: Place) -> Vec
 fn network_actions(cluster: &Cluster, actions: &mut Vec<Action>) {
     let mut add = |server, kind| actions.push(Action { server, kind, slow: false });
     if let Some(due) = cluster.due_packet() {
-        add(due.to, Kind::Lose(Arc::clone(due)));
-        add(due.to, Kind::Delay(Arc::clone(due)));
+        add(due.to, ActionKind::Lose(Arc::clone(due)));
+        add(due.to, ActionKind::Delay(Arc::clone(due)));
     }
     if cluster.remaining.partitions > 0 {
-        cluster.places().for_each(|place| add(place, Kind::Partition));
+        cluster.places().for_each(|place| add(place, ActionKind::Partition));
     }
     if !cluster.schedule.is_healthy() {
-        add(Place(0), Kind::Heal);
+        add(ServerIndex(0), ActionKind::Heal);
     }
     // Ticks have no bound, so the messages that they cause must not pile up behind a disk or a delay.
     if cluster.in_flight() == 0 && !cluster.servers.iter().any(|server| server.waits_for_disk()) {
-        add(Place(0), Kind::Tick);
+        add(ServerIndex(0), ActionKind::Tick);
     }
 }
 
-impl Model for Checked {
+impl Model for ClusterModel {
     type State = Cluster;
     type Action = Action;
 
@@ -149,15 +149,15 @@ impl Model for Checked {
             }
             network_actions(cluster, actions);
         }
-        for place in Place::all(self.bounds().servers) {
+        for place in ServerIndex::all(self.bounds().servers) {
             let server = cluster.server(place);
             let waits = server.waits_for_disk();
             for kind in self.kinds(cluster, place) {
-                if matches!(kind, Kind::Wipe | Kind::Rollback { .. }) {
+                if matches!(kind, ActionKind::Wipe | ActionKind::Rollback { .. }) {
                     actions.push(Action { server: place, kind, slow: false });
                     continue;
                 }
-                // A server that waits for its disk continues with `Kind::Persist`.
+                // A server that waits for its disk continues with `ActionKind::Persist`.
                 if !waits {
                     actions.push(Action { server: place, kind: kind.clone(), slow: false });
                 }
@@ -168,10 +168,10 @@ impl Model for Checked {
                 }
             }
             if waits {
-                actions.push(Action { server: place, kind: Kind::Persist, slow: false });
+                actions.push(Action { server: place, kind: ActionKind::Persist, slow: false });
             }
             if cluster.remaining.crashes > 0 {
-                let crash = |kept| Action { server: place, kind: Kind::Crash { kept }, slow: false };
+                let crash = |kept| Action { server: place, kind: ActionKind::Crash { kept }, slow: false };
                 actions.push(crash(false));
                 if server.has_unflushed() {
                     actions.push(crash(true));
@@ -188,23 +188,23 @@ impl Model for Checked {
         Instant::now() < self.deadline
     }
 
-    fn properties(&self) -> Vec<Property<Checked>> {
+    fn properties(&self) -> Vec<Property<ClusterModel>> {
         let mut properties = rules();
         if self.bounds().reads > 0 {
             properties.push(Property::sometimes("a read is answered", |_, c: &Cluster| c.past().answered));
         }
         if let Some(scenario) = self.bounds().scenario {
-            properties.push(Property::sometimes(scenario.goal(), |model: &Checked, c: &Cluster| {
+            properties.push(Property::sometimes(scenario.goal(), |model: &ClusterModel, c: &Cluster| {
                 model.bounds().scenario.is_some_and(|scenario| scenario.is_goal(c))
             }));
             return properties;
         }
         properties.extend([
             Property::sometimes("a leader is elected", |_, c: &Cluster| !c.past().leaders.is_empty()),
-            Property::sometimes("every term has a leader", |model: &Checked, c: &Cluster| {
+            Property::sometimes("every term has a leader", |model: &ClusterModel, c: &Cluster| {
                 c.past().leaders.len() as u64 == model.bounds().terms
             }),
-            Property::sometimes("every command is committed", |model: &Checked, c: &Cluster| {
+            Property::sometimes("every command is committed", |model: &ClusterModel, c: &Cluster| {
                 c.past().executed.len() >= usize::from(model.bounds().entries)
             }),
             Property::sometimes("all servers have applied a command", |_, c: &Cluster| {
@@ -217,10 +217,10 @@ impl Model for Checked {
 }
 
 /// Creates one property for each rule. The checker takes plain functions, which cannot hold the rule as data.
-fn rules() -> Vec<Property<Checked>> {
+fn rules() -> Vec<Property<ClusterModel>> {
     macro_rules! never_broken {
         ($($rule:ident),+) => {
-            vec![$(Property::always(Rule::$rule.name(), |model: &Checked, cluster: &Cluster| {
+            vec![$(Property::always(Rule::$rule.name(), |model: &ClusterModel, cluster: &Cluster| {
                 !model.is_first_broken(Rule::$rule, cluster)
             })),+]
         };

@@ -9,17 +9,17 @@ use raft_core::replica::model::project_message;
 use raft_core::types::{Incarnation, Term};
 
 use crate::bounds::Bounds;
-use crate::fingerprint::{Transcript, mix};
-use crate::names::{Place, Renaming};
-use crate::view::View;
+use crate::fingerprint::{HashInput, mix};
+use crate::server_view::ServerView;
+use crate::symmetry::{Permutation, ServerIndex};
 
 /// A message in flight.
 #[derive(Debug)]
 pub struct Packet {
     /// The sender.
-    pub from: Place,
+    pub from: ServerIndex,
     /// The receiver.
-    pub to: Place,
+    pub to: ServerIndex,
     /// The message.
     pub message: Message,
     /// The sender's incarnation when it sent the message.
@@ -36,12 +36,12 @@ impl PartialEq for Packet {
 
 impl Packet {
     pub(crate) fn new(
-        (from, incarnation): (Place, Incarnation),
-        to: Place,
+        (from, incarnation): (ServerIndex, Incarnation),
+        to: ServerIndex,
         message: Message,
         bounds: &Bounds,
     ) -> Packet {
-        let mut transcript = Transcript::default();
+        let mut transcript = HashInput::default();
         match bounds.scenario {
             Some(_) => (incarnation, &message).hash(&mut transcript),
             None => project_message(&message, &mut transcript),
@@ -59,7 +59,7 @@ impl Packet {
     }
 
     /// The term and the candidate, if the sender votes with this message.
-    pub(crate) fn vote(&self) -> Option<(Term, Place)> {
+    pub(crate) fn vote(&self) -> Option<(Term, ServerIndex)> {
         match &*self.plain() {
             Message::RequestVote(r) if !r.pre_vote => Some((r.term, self.from)),
             Message::VoteReply(r) if !r.pre_vote && r.refusal.is_none() => Some((r.term, self.to)),
@@ -79,8 +79,8 @@ impl Packet {
         self.content
     }
 
-    /// The fingerprint after a renaming of the servers.
-    pub(crate) fn fingerprint(&self, renaming: &Renaming) -> u64 {
+    /// The fingerprint after a permutation of the servers.
+    pub(crate) fn fingerprint(&self, renaming: &Permutation) -> u64 {
         let ends = u64::from(renaming.of(self.from)) << 8 | u64::from(renaming.of(self.to));
         mix(self.content ^ mix(ends + 1))
     }
@@ -113,7 +113,7 @@ impl Packet {
     /// that brings no later term, and a request whose only answer is such a refusal. This relies on two
     /// facts: terms never decrease, except that a crash may undo one that was not durable, and a server
     /// stands or leads in a term only once. Dropping such messages merges states that have the same future.
-    pub(crate) fn is_dead(&self, sender: &View, receiver: &View, bounds: &Bounds) -> bool {
+    pub(crate) fn is_obsolete(&self, sender: &ServerView, receiver: &ServerView, bounds: &Bounds) -> bool {
         // Within the bounds, the sender cannot learn of a later term.
         let knows_last_term = sender.durable_term.0 >= bounds.terms;
         match &self.message {

@@ -1,4 +1,4 @@
-//! Whether the rules hold after a step.
+//! Checks the invariants after a step.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -7,19 +7,25 @@ use raft_core::entry::Entry;
 use raft_core::replica::Role;
 use raft_core::types::{LogIndex, Term};
 
-use crate::names::Place;
-use crate::past::Past;
-use crate::rules::{Broken, Rule};
-use crate::view::View;
+use crate::history_variables::HistoryVariables;
+use crate::rules::{Rule, Violation};
+use crate::server_view::ServerView;
+use crate::symmetry::ServerIndex;
 
-type Verdict = Result<(), Broken>;
+type CheckResult = Result<(), Violation>;
 
-fn ensure(holds: bool, rule: Rule, how: impl FnOnce() -> String) -> Verdict {
-    if holds { Ok(()) } else { Err(Broken { rule, how: how() }) }
+fn ensure(holds: bool, rule: Rule, how: impl FnOnce() -> String) -> CheckResult {
+    if holds { Ok(()) } else { Err(Violation { rule, how: how() }) }
 }
 
-/// Checks a server's step from one state to the next. After a restart, the commit index may begin anew.
-pub(crate) fn step(server: Place, before: &View, after: &View, restarted: bool) -> Verdict {
+/// Checks a server's step from one state to the next. After a restart, the commit index may restart from
+/// zero.
+pub(crate) fn step(
+    server: ServerIndex,
+    before: &ServerView,
+    after: &ServerView,
+    restarted: bool,
+) -> CheckResult {
     let was = before.commit_index;
     let is = after.commit_index;
     ensure(restarted || was <= is, Rule::CommitGrows, || {
@@ -33,7 +39,12 @@ pub(crate) fn step(server: Place, before: &View, after: &View, restarted: bool) 
 
 /// Checks that a server's snapshot ends with a committed entry. A leader may commit entries and compact them
 /// in one step.
-pub(crate) fn compaction(server: Place, before: &View, after: &View, past: &mut Arc<Past>) -> Verdict {
+pub(crate) fn compaction(
+    server: ServerIndex,
+    before: &ServerView,
+    after: &ServerView,
+    past: &mut Arc<HistoryVariables>,
+) -> CheckResult {
     let base = after.base;
     if base.index <= before.base.index {
         return Ok(());
@@ -50,19 +61,23 @@ pub(crate) fn compaction(server: Place, before: &View, after: &View, past: &mut 
 }
 
 /// The view with a log from index 1 on: the committed entries stand for those that a snapshot has replaced.
-fn uncompacted<'a>(view: &'a View, past: &Past) -> Cow<'a, View> {
+fn uncompacted<'a>(view: &'a ServerView, past: &HistoryVariables) -> Cow<'a, ServerView> {
     if view.base.index == LogIndex::ZERO {
         return Cow::Borrowed(view);
     }
     let replaced = past.committed[..=at(view.base.index)].iter().map(|(entry, _)| entry);
-    Cow::Owned(View { log: replaced.chain(&view.log).cloned().collect(), ..view.clone() })
+    Cow::Owned(ServerView { log: replaced.chain(&view.log).cloned().collect(), ..view.clone() })
 }
 
-/// Checks all servers after the step of one, and records its news in the history. The history is copied only
-/// if there are any.
-pub(crate) fn cluster(views: &[&View], past: &mut Arc<Past>, server: Place) -> Verdict {
-    let whole: Vec<Cow<'_, View>> = views.iter().map(|view| uncompacted(view, past)).collect();
-    let views: &[&View] = &whole.iter().map(Cow::as_ref).collect::<Vec<_>>();
+/// Checks all servers after the step of one, and updates the history variables. They are copied only if they
+/// change.
+pub(crate) fn cluster(
+    views: &[&ServerView],
+    past: &mut Arc<HistoryVariables>,
+    server: ServerIndex,
+) -> CheckResult {
+    let whole: Vec<Cow<'_, ServerView>> = views.iter().map(|view| uncompacted(view, past)).collect();
+    let views: &[&ServerView] = &whole.iter().map(Cow::as_ref).collect::<Vec<_>>();
     election_safety(views, past, server)?;
     log_matching(views, server)?;
     note_committed(views, past, server)?;
@@ -70,11 +85,15 @@ pub(crate) fn cluster(views: &[&View], past: &mut Arc<Past>, server: Place) -> V
     state_machine_safety(views, past, server)
 }
 
-fn placed<'a>(views: &'a [&View]) -> impl Iterator<Item = (Place, &'a View)> {
-    (0..).map(Place).zip(views.iter().copied())
+fn placed<'a>(views: &'a [&ServerView]) -> impl Iterator<Item = (ServerIndex, &'a ServerView)> {
+    (0..).map(ServerIndex).zip(views.iter().copied())
 }
 
-fn election_safety(views: &[&View], past: &mut Arc<Past>, server: Place) -> Verdict {
+fn election_safety(
+    views: &[&ServerView],
+    past: &mut Arc<HistoryVariables>,
+    server: ServerIndex,
+) -> CheckResult {
     let view = views[server.at()];
     if view.role != Role::Leader {
         return Ok(());
@@ -91,7 +110,7 @@ fn election_safety(views: &[&View], past: &mut Arc<Past>, server: Place) -> Verd
     }
 }
 
-fn log_matching(views: &[&View], server: Place) -> Verdict {
+fn log_matching(views: &[&ServerView], server: ServerIndex) -> CheckResult {
     let log = &views[server.at()].log;
     for (other, view) in placed(views).filter(|(other, _)| *other != server) {
         let agree = |(a, b): &(&Entry, &Entry)| a.term == b.term;
@@ -104,7 +123,11 @@ fn log_matching(views: &[&View], server: Place) -> Verdict {
     Ok(())
 }
 
-fn note_committed(views: &[&View], past: &mut Arc<Past>, server: Place) -> Verdict {
+fn note_committed(
+    views: &[&ServerView],
+    past: &mut Arc<HistoryVariables>,
+    server: ServerIndex,
+) -> CheckResult {
     let view = views[server.at()];
     let term = view.term;
     let count = usize::try_from(view.commit_index.0).expect("fits");
@@ -134,7 +157,7 @@ fn note_committed(views: &[&View], past: &mut Arc<Past>, server: Place) -> Verdi
     Ok(())
 }
 
-fn leader_completeness(views: &[&View], past: &Past) -> Verdict {
+fn leader_completeness(views: &[&ServerView], past: &HistoryVariables) -> CheckResult {
     let committed = &past.committed;
     for (server, view) in placed(views).filter(|(_, view)| view.role == Role::Leader) {
         let lacks = |(entry, since): &&(Entry, Term)| {
@@ -155,7 +178,11 @@ pub(crate) fn at(index: LogIndex) -> usize {
     usize::try_from(index.0).expect("fits") - 1
 }
 
-fn state_machine_safety(views: &[&View], past: &mut Arc<Past>, server: Place) -> Verdict {
+fn state_machine_safety(
+    views: &[&ServerView],
+    past: &mut Arc<HistoryVariables>,
+    server: ServerIndex,
+) -> CheckResult {
     let applied = &views[server.at()].applied;
     let executed = &past.executed;
     ensure(applied.is_sorted_by(|a, b| a.index < b.index), Rule::StateMachineSafety, || {

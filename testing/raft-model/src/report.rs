@@ -8,7 +8,7 @@ use stateright::{Checker, HasDiscoveries, Model, Path};
 use crate::action::{Action, entries};
 use crate::bounds::Bounds;
 use crate::cluster::Cluster;
-use crate::model::Checked;
+use crate::model::ClusterModel;
 use crate::rules::Rule;
 
 /// The result of a run.
@@ -17,7 +17,7 @@ pub struct Report {
     pub bounds: Bounds,
     /// The number of states generated, including repeated ones.
     pub generated: usize,
-    /// The number of different states. States that differ only by a renaming of the servers count once.
+    /// The number of different states. States that differ only by a permutation of the servers count once.
     pub unique: usize,
     /// The number of states on the longest path.
     pub depth: usize,
@@ -45,7 +45,7 @@ pub struct Counterexample {
 
 /// The resources of a run.
 #[derive(Clone, Copy, Debug)]
-pub struct Effort {
+pub struct ResourceUsage {
     /// The number of threads.
     pub threads: usize,
     /// The maximum number of states to generate. If the run reaches it, the report says that the search is
@@ -59,9 +59,9 @@ pub struct Effort {
 
 /// Explores everything within the bounds.
 #[must_use]
-pub fn run(bounds: Bounds, effort: Effort) -> Report {
+pub fn run(bounds: Bounds, effort: ResourceUsage) -> Report {
     let began = Instant::now();
-    let mut builder = Checked::new(bounds, began + effort.timeout)
+    let mut builder = ClusterModel::new(bounds, began + effort.timeout)
         .checker()
         .threads(effort.threads)
         .target_state_count(effort.max_states);

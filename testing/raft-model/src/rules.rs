@@ -1,4 +1,4 @@
-//! The rules of Raft that the checker knows.
+//! The Raft invariants that the model checker verifies.
 
 /// A rule that must never be broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -25,7 +25,7 @@ pub enum Rule {
     FreshRead,
     /// A request for a pre-vote changes neither the receiver's term nor its vote (dissertation §9.6).
     HarmlessPreVote,
-    /// A server that was told of its rollback never takes part with that incarnation again.
+    /// A server that was told of its rollback never participates with that incarnation again.
     RollbackRemembered,
     /// The replica's own assertions hold.
     Assertions,
@@ -72,7 +72,7 @@ impl Rule {
 
 /// A broken rule, with an explanation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Broken {
+pub struct Violation {
     /// The rule.
     pub rule: Rule,
     /// The explanation.

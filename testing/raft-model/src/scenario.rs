@@ -1,34 +1,36 @@
-//! The configurations that run at the latest level: where each begins, and what it must be able to reach.
+//! The configurations that run at the latest cluster version: where each begins, and what it must be able to
+//! reach.
 
 use raft_core::consensus::Change;
 use raft_core::replica::Role;
 use raft_core::task::Task;
 use raft_core::types::Level;
 
-use crate::action::{Action, Kind};
+use crate::action::{Action, ActionKind};
 use crate::bounds::Scenario;
 use crate::cluster::Cluster;
-use crate::names::Place;
-use crate::steps::Steps;
+use crate::step_cache::StepCache;
+use crate::symmetry::ServerIndex;
 
 /// The setup fails if one of its steps causes more messages than this.
 const MAX_SETUP_MESSAGES: usize = 1000;
 
 impl Scenario {
     /// Runs new servers without faults, up to the state at which the search begins.
-    pub(crate) fn initial_state(self, steps: &Steps) -> Cluster {
+    pub(crate) fn initial_state(self, steps: &StepCache) -> Cluster {
         let mut cluster = Cluster::connecting(steps);
         if self != Scenario::Admission {
             cluster = deliver_all(cluster, steps);
             let mut images = vec![cluster.servers.clone()];
             // The restarts make these the images of stopped servers. The next are of running ones.
-            let restarts = cluster.places().map(|server| (server, Kind::Crash { kept: true }));
-            let work = [Kind::Timeout, Kind::Tick, Kind::Propose(0), Kind::Tick].map(|kind| (Place(0), kind));
+            let restarts = cluster.places().map(|server| (server, ActionKind::Crash { kept: true }));
+            let work = [ActionKind::Timeout, ActionKind::Tick, ActionKind::Propose(0), ActionKind::Tick]
+                .map(|kind| (ServerIndex(0), kind));
             for (server, kind) in restarts.chain(work) {
                 let action = Action { server, kind, slow: false };
                 cluster = deliver_all(cluster.next(steps, &action).unwrap_or(cluster), steps);
             }
-            assert_eq!(cluster.view(Place(0)).level, Level::LATEST, "the setup failed: {cluster:?}");
+            assert_eq!(cluster.view(ServerIndex(0)).level, Level::LATEST, "the setup failed: {cluster:?}");
             images.push(cluster.servers.clone());
             cluster.images = images.into();
         }
@@ -37,12 +39,14 @@ impl Scenario {
     }
 
     /// The ways in which this scenario's event can happen at a server. It happens once on each path.
-    pub(crate) fn events(self, cluster: &Cluster, place: Place) -> Vec<Kind> {
+    pub(crate) fn events(self, cluster: &Cluster, place: ServerIndex) -> Vec<ActionKind> {
         let view = cluster.view(place);
         match self {
-            Scenario::Admission | Scenario::Wipe => vec![Kind::Wipe],
-            Scenario::Rollback => (0..cluster.images.len()).map(|image| Kind::Rollback { image }).collect(),
-            Scenario::Snapshot if view.role == Role::Leader => vec![Kind::Administer(Task::Snapshot)],
+            Scenario::Admission | Scenario::Wipe => vec![ActionKind::Wipe],
+            Scenario::Rollback => {
+                (0..cluster.images.len()).map(|image| ActionKind::Rollback { image }).collect()
+            }
+            Scenario::Snapshot if view.role == Role::Leader => vec![ActionKind::Administer(Task::Snapshot)],
             Scenario::Membership if view.role == Role::Leader => {
                 let new = cluster.places().last().expect("there are servers").id();
                 let address = format!("{new}:1");
@@ -52,7 +56,7 @@ impl Scenario {
                     changes.push(Change::Replace { old, new: new.clone(), address: address.clone() });
                 }
                 changes.push(Change::Add { id: new, address, learner_only: false, priority: 0 });
-                changes.into_iter().map(|change| Kind::Administer(Task::Change(change))).collect()
+                changes.into_iter().map(|change| ActionKind::Administer(Task::Change(change))).collect()
             }
             Scenario::Replication | Scenario::Snapshot | Scenario::Membership => Vec::new(),
         }
@@ -90,7 +94,7 @@ impl Scenario {
     }
 }
 
-fn deliver_all(mut cluster: Cluster, steps: &Steps) -> Cluster {
+fn deliver_all(mut cluster: Cluster, steps: &StepCache) -> Cluster {
     for _ in 0..MAX_SETUP_MESSAGES {
         let action = cluster.default_action().filter(|_| cluster.broken.is_none());
         let Some(action) = action else { return cluster };

@@ -5,10 +5,10 @@
 //! timeout, request or fault. `Bounds::deviations` limits their number on a path. While no message is due,
 //! any step may happen.
 
-use crate::action::Kind;
+use crate::action::ActionKind;
 use crate::bounds::Bounds;
-use crate::names::Place;
 use crate::packet::Packet;
+use crate::symmetry::ServerIndex;
 
 /// The state of the network, and how often the steps that only scenarios have may still happen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -18,7 +18,7 @@ pub(crate) struct Schedule {
     /// Whether the scenario's event may still happen.
     pub(crate) has_event: bool,
     /// The server whose messages are lost in both directions.
-    pub(crate) partitioned: Option<Place>,
+    pub(crate) partitioned: Option<ServerIndex>,
     /// One bit for each link whose messages wait until the network heals.
     delayed: u64,
 }
@@ -42,13 +42,15 @@ impl Schedule {
     }
 
     /// Records a step of a server.
-    pub(crate) fn note(&mut self, server: Place, kind: &Kind, leads: bool) {
+    pub(crate) fn note(&mut self, server: ServerIndex, kind: &ActionKind, leads: bool) {
         match kind {
-            Kind::Timeout if !leads => self.elections = self.elections.saturating_sub(1),
-            Kind::Wipe | Kind::Rollback { .. } | Kind::Administer(_) => self.has_event = false,
-            Kind::Delay(packet) => self.delayed |= link(packet),
-            Kind::Partition => self.partitioned = Some(server),
-            Kind::Heal => (self.partitioned, self.delayed) = (None, 0),
+            ActionKind::Timeout if !leads => self.elections = self.elections.saturating_sub(1),
+            ActionKind::Wipe | ActionKind::Rollback { .. } | ActionKind::Administer(_) => {
+                self.has_event = false
+            }
+            ActionKind::Delay(packet) => self.delayed |= link(packet),
+            ActionKind::Partition => self.partitioned = Some(server),
+            ActionKind::Heal => (self.partitioned, self.delayed) = (None, 0),
             _ => {}
         }
     }

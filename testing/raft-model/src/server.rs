@@ -18,24 +18,24 @@ use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Time};
 
 use crate::bounds::{Bounds, Scenario};
 use crate::disk::{Disk, LOG};
-use crate::durable;
-use crate::fingerprint::Transcript;
+use crate::fingerprint::HashInput;
 use crate::machine::{History, last_seen};
-use crate::names::{Place, Renaming};
 use crate::packet::Packet;
-use crate::view::View;
+use crate::persist_before_send;
+use crate::server_view::ServerView;
+use crate::symmetry::{Permutation, ServerIndex};
 
 /// The time at which every step begins. See `Replica::forget_time`.
 const NOW: Time = Time::from_micros(3_600_000_000);
 
 /// The tokens of reads begin here, those of writes at 1.
-pub(crate) const READS: u64 = 1000;
+pub(crate) const FIRST_READ_TOKEN: u64 = 1000;
 
 /// The token of an operator's task.
-const TASK: Token = Token(2000);
+const TASK_TOKEN: Token = Token(2000);
 
 /// The incarnation of a disk after a wipe.
-const WIPED: Incarnation = Incarnation(100);
+const WIPED_INCARNATION: Incarnation = Incarnation(100);
 
 /// How many turns without any action a step gives a replica that has work left, such as a snapshot.
 const IDLE_TURNS: u32 = 4;
@@ -52,20 +52,20 @@ pub(crate) enum Input {
     /// A heartbeat is due.
     Heartbeat {
         /// A peer that has not responded for an election timeout.
-        silent: Option<Place>,
+        silent: Option<ServerIndex>,
     },
     Receive(Arc<Packet>),
     Propose(u64),
     Read(u64),
-    /// The disk answers.
+    /// The disk completes its pending writes.
     Persist,
-    /// The process dies and another starts. `kept` says whether the writes survive that the disk has not
-    /// answered.
+    /// The process dies and another starts. `kept` says whether the writes that the disk has not confirmed
+    /// survive.
     Restart {
         kept: bool,
     },
     /// A peer's process died, and a new one has introduced itself.
-    Restarted(Place),
+    Restarted(ServerIndex),
     /// The process dies, and another starts with an empty disk.
     Wipe,
     /// The process dies, and another starts with the disk of this earlier state.
@@ -89,22 +89,22 @@ pub(crate) enum Output {
 
 /// A server in one state. It never changes: a step creates a new one.
 pub(crate) struct Server {
-    place: Place,
+    place: ServerIndex,
     bounds: Bounds,
     /// Gives each process of a scenario another run id.
     seed: u64,
     history: History,
     replica: Mutex<Replica>,
     disk: Disk,
-    pub(crate) view: View,
+    pub(crate) view: ServerView,
     /// A hash of everything that the server's future depends on.
     pub(crate) key: u128,
-    /// The server's fingerprint after each renaming of the servers.
+    /// The server's fingerprint after each permutation of the servers.
     pub(crate) fingerprints: Vec<u64>,
 }
 
 /// The result of a server's step.
-pub(crate) struct Step {
+pub(crate) struct StepResult {
     pub(crate) server: Arc<Server>,
     pub(crate) outputs: Vec<Output>,
     /// The message that the server sent before the state on which it depends was durable, if any.
@@ -114,23 +114,23 @@ pub(crate) struct Step {
 }
 
 /// Starts a server with an empty log. Without a scenario, it knows the others and may vote.
-pub(crate) fn first_step(place: Place, bounds: Bounds, renamings: &[Renaming]) -> Step {
+pub(crate) fn first_step(place: ServerIndex, bounds: Bounds, renamings: &[Permutation]) -> StepResult {
     let (mut writer, mut ops) = create(&Identity::new(place.id(), incarnation(place)), LOG);
     if bounds.scenario.is_none() {
-        let others = Place::all(bounds.servers).filter(|other| *other != place);
-        let met = |other: Place| Record::Peer { node_id: other.id(), incarnation: incarnation(other) };
+        let others = ServerIndex::all(bounds.servers).filter(|other| *other != place);
+        let met = |other: ServerIndex| Record::Peer { node_id: other.id(), incarnation: incarnation(other) };
         let records: Vec<Record> = others.map(met).chain([Record::Admitted]).collect();
         ops.extend(writer.append(&records).1);
     }
-    Work::start(place, bounds, 0, Disk::holding(&place.id(), &ops)).complete(true, renamings)
+    StepInProgress::start(place, bounds, 0, Disk::holding(&place.id(), &ops)).complete(true, renamings)
 }
 
-fn incarnation(place: Place) -> Incarnation {
+fn incarnation(place: ServerIndex) -> Incarnation {
     Incarnation(u64::from(place.0) + 1)
 }
 
 fn members(servers: u8) -> Vec<NodeId> {
-    Place::all(servers).map(Place::id).collect()
+    ServerIndex::all(servers).map(ServerIndex::id).collect()
 }
 
 impl Server {
@@ -141,16 +141,16 @@ impl Server {
 
     /// Whether a power failure would lose writes that survive if only the process dies.
     pub(crate) fn has_unflushed(&self) -> bool {
-        self.disk.holds_back()
+        self.disk.has_unflushed_writes()
     }
 
     /// Whether this server has the entry on disk.
     pub(crate) fn has_durable(&self, entry: &Entry) -> bool {
-        durable::has(self.disk.durable(), entry)
+        persist_before_send::has(self.disk.durable(), entry)
     }
 
     /// Takes one step. If `disk_answers`, all writes of the step are durable at its end.
-    pub(crate) fn step(&self, input: &Input, disk_answers: bool, renamings: &[Renaming]) -> Step {
+    pub(crate) fn step(&self, input: &Input, disk_answers: bool, renamings: &[Permutation]) -> StepResult {
         let run = || {
             let mut work = self.work();
             work.input(input);
@@ -160,7 +160,7 @@ impl Server {
             let said = panic.downcast_ref::<String>().map(String::as_str);
             let said = said.or(panic.downcast_ref::<&str>().copied()).unwrap_or("an assertion failed");
             let work = self.work();
-            Step {
+            StepResult {
                 server: Arc::new(work.finish(renamings)),
                 outputs: Vec::new(),
                 spoke_too_soon: None,
@@ -169,10 +169,10 @@ impl Server {
         })
     }
 
-    fn work(&self) -> Work {
+    fn work(&self) -> StepInProgress {
         let history = self.history.fork();
         let replica = self.replica.lock().unwrap_or_else(PoisonError::into_inner);
-        Work {
+        StepInProgress {
             place: self.place,
             bounds: self.bounds,
             seed: self.seed,
@@ -188,8 +188,8 @@ impl Server {
 }
 
 /// A server during a step.
-struct Work {
-    place: Place,
+struct StepInProgress {
+    place: ServerIndex,
     bounds: Bounds,
     seed: u64,
     /// The incarnation that the open connections show.
@@ -203,8 +203,8 @@ struct Work {
     asks_pre_votes: bool,
 }
 
-impl Work {
-    fn start(place: Place, bounds: Bounds, seed: u64, mut disk: Disk) -> Work {
+impl StepInProgress {
+    fn start(place: ServerIndex, bounds: Bounds, seed: u64, mut disk: Disk) -> StepInProgress {
         let history = History::default();
         let stored = Stored::from(disk.restart());
         let voters = bounds.servers - u8::from(bounds.scenario == Some(Scenario::Membership));
@@ -223,7 +223,7 @@ impl Work {
         };
         let replica = Replica::new(stored, Box::new(history.clone()), options);
         let outputs = Vec::new();
-        let mut work = Work {
+        let mut work = StepInProgress {
             place,
             bounds,
             seed,
@@ -241,22 +241,22 @@ impl Work {
 
     fn restart(&mut self, disk: Disk) {
         let seed = self.seed + u64::from(self.bounds.scenario.is_some());
-        *self = Work::start(self.place, self.bounds, seed, disk);
+        *self = StepInProgress::start(self.place, self.bounds, seed, disk);
     }
 
-    fn complete(mut self, disk_answers: bool, renamings: &[Renaming]) -> Step {
+    fn complete(mut self, disk_answers: bool, renamings: &[Permutation]) -> StepResult {
         self.drain(disk_answers);
         let outputs = std::mem::take(&mut self.outputs);
         let spoke_too_soon = self.spoke_too_soon.take();
         let failed = self.replica.failed().map(str::to_owned);
-        Step { server: Arc::new(self.finish(renamings)), outputs, spoke_too_soon, failed }
+        StepResult { server: Arc::new(self.finish(renamings)), outputs, spoke_too_soon, failed }
     }
 
-    fn finish(mut self, renamings: &[Renaming]) -> Server {
+    fn finish(mut self, renamings: &[Permutation]) -> Server {
         self.replica.forget_time(NOW);
-        let transcript = |renaming: &Renaming| {
-            let names = |id: &NodeId| renaming.of(Place::of(id));
-            let mut transcript = Transcript::of(renaming.of(self.place));
+        let transcript = |renaming: &Permutation| {
+            let names = |id: &NodeId| renaming.of(ServerIndex::of(id));
+            let mut transcript = HashInput::of(renaming.of(self.place));
             if self.bounds.scenario.is_some() {
                 self.replica.hash_state(&mut transcript);
                 self.disk.hash_state(&mut transcript);
@@ -267,15 +267,15 @@ impl Work {
             (self.seed, &*self.history.state()).hash(&mut transcript);
             transcript
         };
-        let transcripts: Vec<Transcript> = renamings.iter().map(transcript).collect();
+        let transcripts: Vec<HashInput> = renamings.iter().map(transcript).collect();
         let consensus = self.replica.consensus();
         let log = consensus.log();
-        let view = View {
+        let view = ServerView {
             role: consensus.role(),
             term: consensus.term(),
-            voted_for: consensus.hard_state().voted_for.as_ref().map(Place::of),
+            voted_for: consensus.hard_state().voted_for.as_ref().map(ServerIndex::of),
             durable_term: self.disk.durable().hard_state.term,
-            durable_vote: self.disk.durable().hard_state.voted_for.as_ref().map(Place::of),
+            durable_vote: self.disk.durable().hard_state.voted_for.as_ref().map(ServerIndex::of),
             log: log.range(log.first_index()..=log.last_index()).cloned().collect(),
             commit_index: consensus.commit_index(),
             last_applied: self.replica.last_applied(),
@@ -323,11 +323,11 @@ impl Work {
             Input::Propose(number) => {
                 let data = Bytes::copy_from_slice(&number.to_le_bytes()[..1]);
                 let command = Command { session: None, data };
-                self.at_once(Event::Propose { token: Token(*number), deadline: patience(), command });
+                self.at_once(Event::Propose { token: Token(*number), deadline: client_timeout(), command });
             }
             Input::Read(number) => self.at_once(Event::Query {
-                token: Token(READS + number),
-                deadline: patience(),
+                token: Token(FIRST_READ_TOKEN + number),
+                deadline: client_timeout(),
                 consistency: Consistency::Linearizable,
                 query: Bytes::new(),
             }),
@@ -337,12 +337,16 @@ impl Work {
                 self.restart(self.disk.clone());
             }
             Input::Wipe => {
-                let (_, ops) = create(&Identity::new(self.place.id(), WIPED), LOG);
+                let (_, ops) = create(&Identity::new(self.place.id(), WIPED_INCARNATION), LOG);
                 self.restart(Disk::holding(&self.place.id(), &ops));
             }
             Input::Rollback(earlier) => self.restart(earlier.disk.clone()),
             Input::Administer(task) => {
-                self.at_once(Event::Administer { token: TASK, deadline: patience(), task: task.clone() });
+                self.at_once(Event::Administer {
+                    token: TASK_TOKEN,
+                    deadline: client_timeout(),
+                    task: task.clone(),
+                });
             }
             Input::Restarted(peer) => {
                 self.at_once(Event::Disconnected { peer: peer.id(), process_died: true });
@@ -355,7 +359,7 @@ impl Work {
         self.replica.step(NOW, event);
     }
 
-    fn receive(&mut self, from: Place, message: Message) {
+    fn receive(&mut self, from: ServerIndex, message: Message) {
         self.at_once(Event::Received { from: from.id(), incarnation: incarnation(from), message });
     }
 
@@ -371,13 +375,13 @@ impl Work {
         }
     }
 
-    fn peers(&self) -> impl Iterator<Item = Place> + use<> {
+    fn peers(&self) -> impl Iterator<Item = ServerIndex> + use<> {
         let place = self.place;
-        Place::all(self.bounds.servers).filter(move |peer| *peer != place)
+        ServerIndex::all(self.bounds.servers).filter(move |peer| *peer != place)
     }
 
     /// Opens a connection. Without a scenario, both servers introduce themselves at once.
-    fn meet(&mut self, peer: Place) {
+    fn meet(&mut self, peer: ServerIndex) {
         self.at_once(Event::Connected { peer: peer.id() });
         if self.bounds.scenario.is_some() {
             return self.at_once(Event::PeerLevel { peer: peer.id(), level: Level::LATEST });
@@ -395,7 +399,7 @@ impl Work {
         }
     }
 
-    /// Carries out the replica's actions.
+    /// Executes the replica's actions.
     fn drain(&mut self, disk_answers: bool) {
         let is_scenario = self.bounds.scenario.is_some();
         let mut idle_turns = 0..IDLE_TURNS;
@@ -423,10 +427,15 @@ impl Work {
             Action::Send { message: Message::RequestVote(request), .. }
                 if request.pre_vote && !self.asks_pre_votes => {}
             Action::Send { to, message } => {
-                let to = Place::of(&to);
+                let to = ServerIndex::of(&to);
                 let packet = Packet::new((self.place, self.incarnation), to, message, &self.bounds);
-                let too_soon =
-                    durable::said_too_soon(self.place, to, &packet.plain(), &self.replica, &self.disk);
+                let too_soon = persist_before_send::premature_claim(
+                    self.place,
+                    to,
+                    &packet.plain(),
+                    &self.replica,
+                    &self.disk,
+                );
                 self.spoke_too_soon = self.spoke_too_soon.take().or(too_soon);
                 self.outputs.push(Output::Send(Arc::new(packet)));
             }
@@ -454,7 +463,7 @@ impl Work {
 }
 
 /// Clients wait longer than the model's time ever advances.
-fn patience() -> Time {
+fn client_timeout() -> Time {
     NOW + Duration::from_secs(1800)
 }
 
@@ -467,17 +476,17 @@ impl Input {
     /// Hashes the input. Inputs with the same hash have the same effect on a server.
     pub(crate) fn fingerprint(&self) -> u64 {
         let transcript = match self {
-            Input::Timeout { pre_votes } => Transcript::of((0u8, pre_votes)),
-            Input::Heartbeat { silent } => Transcript::of((1u8, silent)),
-            Input::Receive(packet) => Transcript::of((2u8, packet.from, packet.content())),
-            Input::Propose(number) => Transcript::of((3u8, number)),
-            Input::Read(number) => Transcript::of((4u8, number)),
-            Input::Persist => Transcript::of(5u8),
-            Input::Restart { kept } => Transcript::of((6u8, kept)),
-            Input::Restarted(peer) => Transcript::of((7u8, peer)),
-            Input::Wipe => Transcript::of(8u8),
-            Input::Rollback(earlier) => Transcript::of((9u8, earlier.key)),
-            Input::Administer(task) => Transcript::of((10u8, task)),
+            Input::Timeout { pre_votes } => HashInput::of((0u8, pre_votes)),
+            Input::Heartbeat { silent } => HashInput::of((1u8, silent)),
+            Input::Receive(packet) => HashInput::of((2u8, packet.from, packet.content())),
+            Input::Propose(number) => HashInput::of((3u8, number)),
+            Input::Read(number) => HashInput::of((4u8, number)),
+            Input::Persist => HashInput::of(5u8),
+            Input::Restart { kept } => HashInput::of((6u8, kept)),
+            Input::Restarted(peer) => HashInput::of((7u8, peer)),
+            Input::Wipe => HashInput::of(8u8),
+            Input::Rollback(earlier) => HashInput::of((9u8, earlier.key)),
+            Input::Administer(task) => HashInput::of((10u8, task)),
         };
         std::hash::Hasher::finish(&transcript)
     }

@@ -2,12 +2,17 @@
 
 use std::time::Duration;
 
-use raft_model::{Bounds, Effort, Report, Scenario, run};
+use raft_model::{Bounds, Report, ResourceUsage, Scenario, run};
 
 fn explore(bounds: Bounds) -> Report {
     let report = run(
         bounds,
-        Effort { threads: 2, max_states: 20_000_000, timeout: Duration::from_secs(900), until_broken: true },
+        ResourceUsage {
+            threads: 2,
+            max_states: 20_000_000,
+            timeout: Duration::from_secs(900),
+            until_broken: true,
+        },
     );
     println!("{report}");
     report
@@ -124,8 +129,12 @@ fn scenarios_with_larger_bounds() {
 #[test]
 fn a_search_that_times_out_is_incomplete() {
     let bounds = Bounds { entries: 9, deviations: 9, ..Bounds::of(Scenario::Wipe) };
-    let effort =
-        Effort { threads: 1, max_states: 2_000_000, timeout: Duration::from_millis(100), until_broken: true };
+    let effort = ResourceUsage {
+        threads: 1,
+        max_states: 2_000_000,
+        timeout: Duration::from_millis(100),
+        until_broken: true,
+    };
     let report = run(bounds, effort);
     assert!(!report.complete && report.generated < effort.max_states, "{report}");
 }

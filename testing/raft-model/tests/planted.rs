@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use planted::{Bug, plant};
-use raft_model::{Bounds, Counterexample, Effort, Report, Rule, Scenario, run};
+use raft_model::{Bounds, Counterexample, Report, ResourceUsage, Rule, Scenario, run};
 
 /// All tests of a process share the planted bug, so only one may run at a time.
 static PLANTED: Mutex<()> = Mutex::new(());
@@ -18,7 +18,12 @@ fn explore(bug: Bug, bounds: Bounds) -> Report {
     // A single thread finds a shortest counterexample first.
     let report = run(
         bounds,
-        Effort { threads: 1, max_states: 6_000_000, timeout: Duration::from_secs(900), until_broken: true },
+        ResourceUsage {
+            threads: 1,
+            max_states: 6_000_000,
+            timeout: Duration::from_secs(900),
+            until_broken: true,
+        },
     );
     plant(None);
     println!("{}\n{report}", bug.name());

@@ -5,27 +5,27 @@
 //!
 //! - [`text`]: files of at most 600 lines, lines of at most 110 characters, no trailing blanks, no unfinished
 //!   work, no banner comments;
-//! - [`functions`]: functions of at most 70 lines;
+//! - [`function_length`]: functions of at most 70 lines;
 //! - [`purity`]: no clock, file, socket, thread or ambient randomness in raft-core;
-//! - [`roots`]: `forbid(unsafe_code)` in every crate, `no_std` in raft-core;
-//! - [`reach`]: no Rust file that no crate compiles;
-//! - [`circles`]: no modules of a crate that import each other in a circle.
+//! - [`crate_attributes`]: `forbid(unsafe_code)` in every crate, `no_std` in raft-core;
+//! - [`unused_files`]: no Rust file that no crate compiles;
+//! - [`import_cycles`]: no modules of a crate that import each other in a cycle.
 //!
 //! Each rule has a test that shows that it finds violations.
 #![forbid(unsafe_code)]
 
-pub mod circles;
-pub mod functions;
+pub mod crate_attributes;
+pub mod function_length;
+pub mod import_cycles;
 pub mod purity;
-pub mod reach;
-pub mod roots;
+mod source_tree;
 pub mod text;
 mod tokens;
-mod tree;
+pub mod unused_files;
 
 use std::fmt;
 
-pub use tree::{Tree, TreeError};
+pub use source_tree::{SourceTree, SourceTreeError};
 
 /// The crate that must be pure.
 pub const PURE_CRATE: &str = "raft-core";
@@ -55,16 +55,16 @@ impl fmt::Display for Finding {
 
 /// Returns the findings of all rules, ordered by file and line.
 #[must_use]
-pub fn check(tree: &Tree) -> Vec<Finding> {
+pub fn check(tree: &SourceTree) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (path, text) in tree.rust_files() {
         findings.extend(text::check(path, text));
-        findings.extend(functions::check(path, text));
+        findings.extend(function_length::check(path, text));
     }
-    findings.extend(roots::check(tree));
-    let reached = reach::reached(tree);
-    findings.extend(reach::check(tree, &reached));
-    findings.extend(circles::check(tree, &reached));
+    findings.extend(crate_attributes::check(tree));
+    let reached = unused_files::reached(tree);
+    findings.extend(unused_files::check(tree, &reached));
+    findings.extend(import_cycles::check(tree, &reached));
     findings.extend(purity::check(tree, &reached));
     findings.sort();
     findings

@@ -1,11 +1,11 @@
 //! Forbids clocks, files, sockets, threads and random numbers in raft-core. It gets everything from outside
 //! through events.
 //!
-//! `#![no_std]` already excludes the standard library, and [`roots`](crate::roots) checks for it. This rule
-//! also says what to use instead, and covers what dependencies could provide.
+//! `#![no_std]` already excludes the standard library, and [`crate::crate_attributes`] checks for it. This
+//! rule also says what to use instead, and covers what dependencies could provide.
 
-use crate::reach::{Reach, Reached};
-use crate::{Finding, PURE_CRATE, Tree, tokens};
+use crate::unused_files::{CompiledFiles, CompiledFor};
+use crate::{Finding, PURE_CRATE, SourceTree, tokens};
 
 /// Forbidden names, and what to do instead. Only the first match in a line is reported.
 const BANNED: &[(&str, &str)] = &[
@@ -43,9 +43,9 @@ const BANNED: &[(&str, &str)] = &[
 
 /// Checks all files of the pure crate except its tests.
 #[must_use]
-pub fn check(tree: &Tree, reached: &Reached) -> Vec<Finding> {
+pub fn check(tree: &SourceTree, reached: &CompiledFiles) -> Vec<Finding> {
     let below = format!("{PURE_CRATE}/src/");
-    let ships = |path: &str| path.starts_with(&below) && reached.get(path) != Some(&Reach::Tests);
+    let ships = |path: &str| path.starts_with(&below) && reached.get(path) != Some(&CompiledFor::Tests);
     tree.rust_files()
         .filter(|(path, _)| ships(path))
         .flat_map(|(path, text)| check_file(path, text))
@@ -71,10 +71,10 @@ fn check_file(path: &str, text: &str) -> Vec<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::reach::reached;
+    use crate::unused_files::reached;
 
     fn found(module: &str) -> Vec<String> {
-        let mut tree = Tree::default();
+        let mut tree = SourceTree::default();
         tree.add("raft-core/Cargo.toml", "[package]\n");
         tree.add("raft-core/src/lib.rs", "mod a;\n#[cfg(test)]\nmod testing;\n");
         tree.add("raft-core/src/a.rs", module);

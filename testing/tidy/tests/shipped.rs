@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::process::Command;
 
-const SHIPS: [&[&str]; 4] =
+const SHIPPED_BUILDS: [&[&str]; 4] =
     [&["-p", "raft-server"], &["-p", "raft-ffi"], &["-p", "raft-py"], &["--workspace"]];
 
 /// Returns a line for each crate of this repository that cargo would build, with its features.
@@ -33,7 +33,7 @@ fn features_of(package: &str, arguments: &[&str]) -> Vec<String> {
 
 #[test]
 fn nothing_that_ships_can_be_given_a_bug() {
-    for build in SHIPS {
+    for build in SHIPPED_BUILDS {
         for line in features(build) {
             let on = line.split_once("features: ").expect("as asked for").1;
             assert!(!on.contains("planted-bugs") && !on.contains("model"), "{build:?} builds {line}");
@@ -43,7 +43,7 @@ fn nothing_that_ships_can_be_given_a_bug() {
 
 #[test]
 fn nothing_that_ships_can_be_fuzzed_from_within() {
-    for build in SHIPS {
+    for build in SHIPPED_BUILDS {
         let lines = features(build);
         assert!(lines.iter().any(|line| line.starts_with("raft-node v")), "{build:?} builds {lines:?}");
         assert!(!lines.iter().any(|line| line.contains("fuzzing")), "{build:?} builds {lines:?}");

@@ -1,4 +1,4 @@
-// Looks up what a film shows at a moment. All times are microseconds. raft-sim/src/film has the form of a film.
+// Looks up what a film shows at a moment. All times are microseconds. raft-sim/src/timeline has the form of a film.
 
 /** How long a message that never got under way is shown. */
 const LOST_FOR = 3600;

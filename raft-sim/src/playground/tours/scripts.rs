@@ -4,8 +4,8 @@
 use raft_core::message::VoteRefusal;
 use raft_core::replica::Role;
 
-use super::director::Director;
-use crate::world::{Act, Deed};
+use super::script_runner::ScriptRunner;
+use crate::world::{ServerAction, UserAction};
 
 const N1: usize = 0;
 const N2: usize = 1;
@@ -15,43 +15,43 @@ const N5: usize = 4;
 const N6: usize = 5;
 const N7: usize = 6;
 
-/// Half of the time that a message travels, in milliseconds.
-const HALF_WAY: f64 = 1.8;
+/// Half of the message latency, in milliseconds.
+const HALF_LATENCY_MS: f64 = 1.8;
 
 /// Lets this server become the first leader, and commit the two entries that set the cluster up.
-fn found(tour: &mut Director, leader: usize) -> Option<()> {
+fn bootstrap(tour: &mut ScriptRunner, leader: usize) -> Option<()> {
     tour.elect(leader, 1)?;
     tour.settle(2)?;
     tour.wait(10.0);
     Some(())
 }
 
-fn is_behind(tour: &Director, candidate: usize, voter: usize) -> bool {
+fn is_behind(tour: &ScriptRunner, candidate: usize, voter: usize) -> bool {
     let refusal = tour.server(candidate).vote_refusals().get(tour.id(voter));
     matches!(refusal, Some(VoteRefusal::LogBehind { .. }))
 }
 
-pub(super) fn election(tour: &mut Director) -> Option<()> {
+pub(super) fn election(tour: &mut ScriptRunner) -> Option<()> {
     tour.wait(60.0);
     assert!(tour.running().all(|at| tour.role(at) == Role::Follower && tour.log(at).is_empty()));
     tour.stop("servers");
     tour.until(|tour| tour.role(N1) == Role::PreCandidate)?;
-    tour.wait(HALF_WAY);
+    tour.wait(HALF_LATENCY_MS);
     (tour.role(N2) == Role::Follower && tour.role(N3) == Role::Follower && tour.term(N1) == 0)
         .then_some(())?;
     tour.stop("timeout");
     tour.until(|tour| tour.role(N1) == Role::Candidate)?;
-    tour.wait(2.0 * HALF_WAY);
+    tour.wait(2.0 * HALF_LATENCY_MS);
     assert_eq!((tour.term(N1), tour.server(N1).hard_state().voted_for.as_ref()), (1, Some(tour.id(N1))));
     tour.stop("candidate");
-    found(tour, N1)?;
-    // The second heartbeat from now is half of its way then.
+    bootstrap(tour, N1)?;
+    // The second heartbeat from now is halfway to its receiver then.
     tour.wait(86.5);
     assert!(tour.running().all(|at| tour.log(at) == [1, 1] && tour.term(at) == 1));
     tour.stop("leader");
     tour.wait(13.5);
     tour.set(N1, "x", "1");
-    tour.wait(HALF_WAY);
+    tour.wait(HALF_LATENCY_MS);
     assert_eq!((tour.log(N1).len(), tour.log(N2).len(), tour.commit(N1)), (3, 2, 2));
     tour.stop("append");
     tour.until(|tour| tour.commit(N1) == 3)?;
@@ -62,12 +62,13 @@ pub(super) fn election(tour: &mut Director) -> Option<()> {
     Some(())
 }
 
-pub(super) fn split_vote(tour: &mut Director) -> Option<()> {
-    found(tour, N3)?;
-    tour.each(Deed::Unplug, &[N3]);
+pub(super) fn split_vote(tour: &mut ScriptRunner) -> Option<()> {
+    bootstrap(tour, N3)?;
+    tour.each(ServerAction::Unplug, &[N3]);
     tour.wait(100.0);
     tour.stop("silence");
-    let both_stand = |tour: &Director| tour.role(N1) == Role::Candidate && tour.role(N2) == Role::Candidate;
+    let both_stand =
+        |tour: &ScriptRunner| tour.role(N1) == Role::Candidate && tour.role(N2) == Role::Candidate;
     tour.until(|tour| both_stand(tour) || tour.latest_leader().is_some())?;
     both_stand(tour).then_some(())?;
     assert_eq!((tour.term(N1), tour.term(N2)), (2, 2));
@@ -84,15 +85,15 @@ pub(super) fn split_vote(tour: &mut Director) -> Option<()> {
     Some(())
 }
 
-pub(super) fn cut_off(tour: &mut Director) -> Option<()> {
-    found(tour, N1)?;
+pub(super) fn cut_off(tour: &mut ScriptRunner) -> Option<()> {
+    bootstrap(tour, N1)?;
     tour.set(N1, "x", "1");
     tour.settle(3)?;
     tour.wait(10.0);
     tour.stop("start");
-    tour.each(Deed::Isolate, &[N1]);
+    tour.each(ServerAction::Isolate, &[N1]);
     tour.set(N1, "x", "9");
-    tour.wait(HALF_WAY + 1.0);
+    tour.wait(HALF_LATENCY_MS + 1.0);
     assert_eq!((tour.log(N1), tour.log(N2), tour.commit(N1)), (vec![1; 4], vec![1; 3], 3));
     tour.stop("alone");
     tour.elect(N2, 2)?;
@@ -104,7 +105,7 @@ pub(super) fn cut_off(tour: &mut Director) -> Option<()> {
     tour.wait(900.0);
     assert!(tour.role(N1) != Role::Leader && tour.log(N1) == [1; 4] && tour.commit(N1) == 3);
     tour.stop("unknown");
-    tour.each(Deed::Reconnect, &[N1]);
+    tour.each(ServerAction::Reconnect, &[N1]);
     tour.settle(5)?;
     assert!(tour.running().all(|at| tour.log(at) == [1, 1, 1, 2, 2]));
     tour.get(N1, "x");
@@ -112,19 +113,19 @@ pub(super) fn cut_off(tour: &mut Director) -> Option<()> {
     Some(())
 }
 
-pub(super) fn figure_7(tour: &mut Director) -> Option<()> {
+pub(super) fn figure_7(tour: &mut ScriptRunner) -> Option<()> {
     tour.wait(60.0);
     tour.stop("logs");
     tour.until(|tour| tour.running().any(|at| tour.role(at) != Role::Follower))?;
     tour.until(|tour| tour.role(N1) == Role::Candidate || tour.latest_leader().is_some())?;
     tour.elect(N1, 8)?;
-    tour.wait(HALF_WAY);
+    tour.wait(HALF_LATENCY_MS);
     let voted = |at| tour.server(at).hard_state().voted_for.as_ref() == Some(tour.id(N1));
     [N2, N3, N6, N7].into_iter().all(voted).then_some(())?;
     assert!(!voted(N4) && !voted(N5));
     tour.stop("vote");
     let repaired = [1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 8];
-    tour.wait(2.0 * HALF_WAY);
+    tour.wait(2.0 * HALF_LATENCY_MS);
     assert!([N4, N5].iter().all(|at| tour.log(*at).starts_with(&repaired)));
     assert!([N2, N3, N6, N7].iter().all(|at| !tour.log(*at).contains(&8)));
     tour.stop("check");
@@ -135,38 +136,38 @@ pub(super) fn figure_7(tour: &mut Director) -> Option<()> {
 }
 
 /// Figure 8 (a) to (c): n1 leads again, and knows that a majority has an entry of its earlier term.
-fn old_entry_on_a_majority(tour: &mut Director) -> Option<()> {
-    found(tour, N1)?;
+fn old_entry_on_a_majority(tour: &mut ScriptRunner) -> Option<()> {
+    bootstrap(tour, N1)?;
     tour.stop("start");
     tour.cut(N1, &[N3, N4, N5]);
     tour.set(N1, "x", "1");
     tour.until(|tour| tour.matched(N1, N2) == 3)?;
     assert_eq!((tour.commit(N1), tour.log(N3).len()), (2, 2));
     tour.stop("two-copies");
-    tour.each(Deed::Unplug, &[N1, N2]);
-    tour.act(Act::Heal);
+    tour.each(ServerAction::Unplug, &[N1, N2]);
+    tour.act(UserAction::Heal);
     tour.elect(N5, 2)?;
     tour.cut(N5, &[N3, N4]);
-    tour.wait(3.0 * HALF_WAY);
+    tour.wait(3.0 * HALF_LATENCY_MS);
     assert_eq!((tour.log(N5), tour.log(N3), tour.log(N4)), (vec![1, 1, 2], vec![1, 1], vec![1, 1]));
     tour.stop("rival");
-    tour.each(Deed::Unplug, &[N5]);
-    tour.act(Act::Heal);
-    tour.each(Deed::Start, &[N1]);
+    tour.each(ServerAction::Unplug, &[N5]);
+    tour.act(UserAction::Heal);
+    tour.each(ServerAction::Start, &[N1]);
     tour.elect(N1, 3)?;
     tour.cut(N1, &[N4]);
     tour.until(|tour| tour.matched(N1, N3) == 4)?;
     assert_eq!((tour.log(N3), tour.log(N4)), (vec![1, 1, 1, 3], vec![1, 1]));
     tour.stop("back");
-    // n2 gets a heartbeat, and answers it. The entries before and after the heartbeat get lost.
-    tour.each(Deed::Start, &[N2]);
+    // n2 gets a heartbeat, and responds to it. The entries before and after the heartbeat get lost.
+    tour.each(ServerAction::Start, &[N2]);
     tour.until(|tour| tour.server(N1).connected().contains(tour.id(N2)))?;
     tour.cut(N1, &[N2]);
-    tour.wait(3.0 * HALF_WAY);
-    tour.act(Act::Mend(N1, N2));
+    tour.wait(3.0 * HALF_LATENCY_MS);
+    tour.act(UserAction::Mend(N1, N2));
     tour.until(|tour| tour.matched(N1, N2) >= 3)?;
     tour.cut(N1, &[N2]);
-    tour.wait(8.0 * HALF_WAY);
+    tour.wait(8.0 * HALF_LATENCY_MS);
     (tour.log(N2) == [1, 1, 1] && tour.role(N1) == Role::Leader).then_some(())?;
     assert_eq!((tour.matched(N1, N2), tour.matched(N1, N3)), (3, 4), "n1 knows of three copies");
     assert_eq!(tour.commit(N1), 2, "n1 does not commit them");
@@ -174,16 +175,16 @@ fn old_entry_on_a_majority(tour: &mut Director) -> Option<()> {
     Some(())
 }
 
-pub(super) fn figure_8(tour: &mut Director) -> Option<()> {
+pub(super) fn figure_8(tour: &mut ScriptRunner) -> Option<()> {
     old_entry_on_a_majority(tour)?;
-    tour.each(Deed::Unplug, &[N1, N3]);
-    tour.act(Act::Heal);
-    tour.each(Deed::Start, &[N5]);
+    tour.each(ServerAction::Unplug, &[N1, N3]);
+    tour.act(UserAction::Heal);
+    tour.each(ServerAction::Start, &[N5]);
     tour.elect(N5, 4)?;
     assert_eq!(tour.server(N2).hard_state().voted_for.as_ref(), Some(tour.id(N5)));
     assert_eq!((tour.log(N2), tour.log(N5)), (vec![1, 1, 1], vec![1, 1, 2, 4]));
     tour.stop("rival-wins");
-    tour.each(Deed::Start, &[N1, N3]);
+    tour.each(ServerAction::Start, &[N1, N3]);
     tour.settle(4)?;
     assert!(tour.running().all(|at| tour.log(at) == [1, 1, 2, 4]));
     tour.get(N5, "x");
@@ -191,27 +192,27 @@ pub(super) fn figure_8(tour: &mut Director) -> Option<()> {
     Some(())
 }
 
-pub(super) fn figure_8_safe(tour: &mut Director) -> Option<()> {
+pub(super) fn figure_8_safe(tour: &mut ScriptRunner) -> Option<()> {
     old_entry_on_a_majority(tour)?;
     tour.forget_stops();
     tour.stop("majority");
-    tour.act(Act::Mend(N1, N2));
+    tour.act(UserAction::Mend(N1, N2));
     tour.until(|tour| tour.commit(N1) > 2)?;
     assert_eq!((tour.commit(N1), tour.matched(N1, N2)), (4, 4), "both entries are committed at once");
     tour.until(|tour| tour.commit(N2) == 4 && tour.commit(N3) == 4)?;
     tour.stop("committed");
-    tour.each(Deed::Unplug, &[N1, N3]);
-    tour.act(Act::Heal);
+    tour.each(ServerAction::Unplug, &[N1, N3]);
+    tour.act(UserAction::Heal);
     // Otherwise n2 would win before n5 has tried.
     tour.cut(N2, &[N4]);
-    tour.each(Deed::Start, &[N5]);
+    tour.each(ServerAction::Start, &[N5]);
     tour.until(|tour| is_behind(tour, N5, N2))?;
-    tour.wait(HALF_WAY);
+    tour.wait(HALF_LATENCY_MS);
     assert!(tour.latest_leader().is_none() && tour.server(N5).has_vote_of(tour.id(N4)));
     tour.stop("rival-loses");
-    tour.act(Act::Heal);
+    tour.act(UserAction::Heal);
     tour.elect(N2, 4)?;
-    tour.each(Deed::Start, &[N1, N3]);
+    tour.each(ServerAction::Start, &[N1, N3]);
     tour.settle(5)?;
     assert!(tour.running().all(|at| tour.log(at) == [1, 1, 1, 3, 4]));
     tour.get(N2, "x");
@@ -219,17 +220,17 @@ pub(super) fn figure_8_safe(tour: &mut Director) -> Option<()> {
     Some(())
 }
 
-pub(super) fn lost_disk(tour: &mut Director) -> Option<()> {
-    found(tour, N1)?;
-    tour.each(Deed::Isolate, &[N2]);
+pub(super) fn lost_disk(tour: &mut ScriptRunner) -> Option<()> {
+    bootstrap(tour, N1)?;
+    tour.each(ServerAction::Isolate, &[N2]);
     tour.set(N1, "x", "1");
     tour.until(|tour| tour.commit(N3) == 3)?;
     assert_eq!(tour.log(N2).len(), 2);
     tour.stop("two-copies");
-    tour.each(Deed::Wipe, &[N3]);
-    tour.each(Deed::Unplug, &[N1]);
-    tour.each(Deed::Reconnect, &[N2]);
-    tour.each(Deed::Start, &[N3]);
+    tour.each(ServerAction::Wipe, &[N3]);
+    tour.each(ServerAction::Unplug, &[N1]);
+    tour.each(ServerAction::Reconnect, &[N2]);
+    tour.each(ServerAction::Start, &[N3]);
     tour.wait(40.0);
     assert!(tour.log(N3).is_empty());
     tour.stop("lost");
@@ -237,7 +238,7 @@ pub(super) fn lost_disk(tour: &mut Director) -> Option<()> {
     assert!(tour.latest_leader().is_none() && tour.term(N2) == 1);
     assert!(tour.role(N2) == Role::PreCandidate && !tour.server(N3).admission().is_admitted());
     tour.stop("no-vote");
-    tour.each(Deed::Start, &[N1]);
+    tour.each(ServerAction::Start, &[N1]);
     tour.elect(N1, 2)?;
     tour.until(|tour| tour.log(N3).len() >= 3)?;
     assert!(tour.log(N2).len() > 3 && !tour.server(N3).configuration().is_voter(tour.id(N3)));

@@ -3,9 +3,9 @@
 //! The caller is the network and the disk. Messages arrive at once, and a write is durable at once.
 #![forbid(unsafe_code)]
 
-pub mod ours;
 #[cfg(feature = "raft-rs")]
 pub mod raft_rs;
+pub mod replicas;
 pub mod store;
 
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Measures how many entries three replicas handle in a second of processor time, next to another library.
+//! Measures how many entries three replicas handle in a second of CPU time, next to another library.
 //!
 //! ```text
 //! raft-core-bench                      measures everything
@@ -9,8 +9,8 @@
 use bytes::Bytes;
 use cpu_time::ProcessTime;
 use mimalloc::MiMalloc;
-use raft_core_bench::ours::Ours;
-use raft_core_bench::raft_rs::{Proposals, RaftRs};
+use raft_core_bench::raft_rs::{ProposalMode, RaftRs};
+use raft_core_bench::replicas::ReplicaCluster;
 use raft_core_bench::store::StoreAlone;
 use raft_core_bench::{Cluster, KEYS, commands, sets};
 
@@ -36,13 +36,13 @@ fn main() {
     }
 }
 
-/// Runs a case once. Returns the entries in a second of processor time. So other programs disturb it little.
+/// Runs a case once. Returns the entries in a second of CPU time. So other programs disturb it little.
 fn run(case: &str, batch: usize, entries: usize) -> f64 {
     let (mut cluster, commands): (Box<dyn Cluster>, Vec<Bytes>) = match case {
-        "core" => (Box::new(Ours::idle()), commands(entries)),
-        "raft-rs-single" => (Box::new(RaftRs::new(Proposals::Single)), commands(entries)),
-        "raft-rs-together" => (Box::new(RaftRs::new(Proposals::Together)), commands(entries)),
-        "core-store" => (Box::new(Ours::with_store()), sets(entries, KEYS)),
+        "core" => (Box::new(ReplicaCluster::idle()), commands(entries)),
+        "raft-rs-single" => (Box::new(RaftRs::new(ProposalMode::Single)), commands(entries)),
+        "raft-rs-together" => (Box::new(RaftRs::new(ProposalMode::Together)), commands(entries)),
+        "core-store" => (Box::new(ReplicaCluster::with_store()), sets(entries, KEYS)),
         "store" => (Box::new(StoreAlone::default()), sets(entries, KEYS)),
         _ => panic!("no case is called {case}: {}", CASES.join(", ")),
     };

@@ -10,7 +10,7 @@ use crate::Cluster;
 
 /// How commands are passed to the leader.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Proposals {
+pub enum ProposalMode {
     /// One call for each, as the library's examples do it.
     Single,
     /// One message with all that have arrived.
@@ -21,7 +21,7 @@ pub enum Proposals {
 pub struct RaftRs {
     nodes: Vec<RawNode<MemStorage>>,
     messages: [Vec<Message>; 3],
-    proposals: Proposals,
+    proposals: ProposalMode,
     /// The commands that the leader has applied.
     applied: usize,
 }
@@ -29,7 +29,7 @@ pub struct RaftRs {
 impl RaftRs {
     /// A cluster led by its first node.
     #[must_use]
-    pub fn new(proposals: Proposals) -> RaftRs {
+    pub fn new(proposals: ProposalMode) -> RaftRs {
         let node = |id: u64| {
             let storage = MemStorage::new_with_conf_state(ConfState::from((vec![1, 2, 3], vec![])));
             let config = Config {
@@ -104,7 +104,7 @@ impl RaftRs {
     }
 
     fn propose(&mut self, commands: &[Bytes]) {
-        if self.proposals == Proposals::Single {
+        if self.proposals == ProposalMode::Single {
             for data in commands {
                 self.nodes[0].propose(Vec::new(), data.to_vec()).expect("it leads");
             }

@@ -16,7 +16,7 @@ use crate::storage::{Log, Map, Types};
 /// If a node refuses to start, or none leads in time.
 pub(crate) async fn start() -> Result<(Raft<Types>, Map), String> {
     let config = Config {
-        // On a busy machine too, the leader remains.
+        // On a busy host too, the leader remains.
         election_timeout_min: 3000,
         election_timeout_max: 4000,
         // A call may take as long.
@@ -46,7 +46,7 @@ pub(crate) async fn start() -> Result<(Raft<Types>, Map), String> {
         nodes.push(node);
     }
     let leader = nodes.swap_remove(0);
-    // The node that founds the cluster stands for election at once.
+    // The node that bootstraps the cluster stands for election at once.
     leader.initialize(BTreeSet::from([0, 1, 2])).await.map_err(|error| error.to_string())?;
     let elections = leader.wait(Some(Duration::from_secs(10)));
     elections.current_leader(0, "the first node leads").await.map_err(|error| error.to_string())?;

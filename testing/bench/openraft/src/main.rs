@@ -12,7 +12,7 @@ use openraft::Raft;
 use raft_bench::args::{Args, Operation};
 use raft_bench::load::{self, Caller};
 use raft_bench::program_with_nodes;
-use raft_bench::values::{Source, key};
+use raft_bench::values::{ValueGenerator, key};
 use serde_json::Value;
 use storage::{Map, Types, Write};
 use tokio::runtime::Builder;
@@ -30,7 +30,7 @@ async fn run(args: Args) -> Result<Value, String> {
         leader: leader.clone(),
         map: map.clone(),
         operation,
-        values: Source::of_caller(&args, operation, n),
+        values: ValueGenerator::of_caller(&args, operation, n),
     });
     let report = report.await;
     runtime.shutdown_background();
@@ -42,7 +42,7 @@ struct OpenraftCaller {
     leader: Raft<Types>,
     map: Map,
     operation: Operation,
-    values: Source,
+    values: ValueGenerator,
 }
 
 impl Caller for OpenraftCaller {

@@ -91,7 +91,7 @@ impl RaftNetworkFactory<Types> for Network {
 #[derive(Clone)]
 pub(crate) struct Peer {
     address: SocketAddr,
-    /// Connections without a call under way. openraft asks for a new client for each linearizable read. To
+    /// Connections without a call in progress. openraft asks for a new client for each linearizable read. To
     /// connect for each would take most of the time.
     idle: Arc<Mutex<Vec<TcpStream>>>,
 }
@@ -111,7 +111,7 @@ impl Peer {
         stream.set_nodelay(true)?;
         send(&mut stream, call).await?;
         let reply = receive(&mut stream).await?;
-        // Not if openraft gave up the call: the next one would get its answer.
+        // Not if openraft gave up the call: the next one would get its response.
         lock(&self.idle).push(stream);
         Ok(reply)
     }

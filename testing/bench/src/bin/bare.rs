@@ -1,9 +1,9 @@
-//! The least that a replicated write costs on this machine: only TCP, `fdatasync` and a majority. There are
+//! A baseline for the cost of a replicated write on this host: only TCP, `fdatasync` and a quorum. There are
 //! no elections, no checksums and no store.
 //!
 //! `raft-bench-bare node` is one of the nodes: one thread with blocking calls. Otherwise, the program is a
 //! load generator with the command line of `raft-bench`. Each message is its length in four bytes, then the
-//! bytes of the same put that raft-server gets. The answer is one byte.
+//! bytes of the same put that raft-server gets. The response is one byte.
 #![forbid(unsafe_code)]
 
 use std::cell::Cell;
@@ -17,7 +17,7 @@ use std::process::ExitCode;
 use raft_bench::args::{Args, Operation};
 use raft_bench::load::{self, Caller};
 use raft_bench::program;
-use raft_bench::requests::Requests;
+use raft_bench::requests::RequestBuilder;
 use rustix::event::{PollFd, PollFlags, poll};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -28,7 +28,7 @@ const USAGE: &str = "raft-bench-bare node ADDRESS:PORT LOG [FOLLOWER:PORT…]";
 const LOG_SIZE: usize = 16 << 20;
 
 /// Longer messages end the connection.
-const LONGEST: usize = 2 << 20;
+const MAX_MESSAGE_BYTES: usize = 2 << 20;
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -58,7 +58,7 @@ fn run(args: &[String]) -> io::Result<Infallible> {
 /// Answers each message once a majority has it on disk. A follower is a node without followers.
 ///
 /// This thread also waits for its own log, so this node is always part of the majority. Another thread for
-/// the log would not make the answers earlier.
+/// the log would not make the responses earlier.
 fn serve(client: TcpStream, log: &mut Log, mut followers: Vec<Follower>) -> io::Result<Infallible> {
     client.set_nodelay(true)?;
     let mut client = BufReader::new(client);
@@ -84,7 +84,7 @@ fn receive(stream: &mut BufReader<TcpStream>, message: &mut Vec<u8>) -> io::Resu
     let mut length = [0; 4];
     stream.read_exact(&mut length)?;
     let end = 4 + u32::from_le_bytes(length) as usize;
-    if end > LONGEST {
+    if end > MAX_MESSAGE_BYTES {
         return Err(io::ErrorKind::InvalidData.into());
     }
     message.resize(end, 0);
@@ -154,7 +154,7 @@ async fn ask(args: Args) -> Result<Value, String> {
         stream.set_nodelay(true).map(|()| stream)
     };
     let stream = connecting.await.map_err(|error| format!("connect: {error}"))?;
-    let requests = Requests::new(args.target, args.operation, args.value_bytes);
+    let requests = RequestBuilder::new(args.target, args.operation, args.value_bytes);
     let only = Cell::new(Some(BareCaller { stream, requests, message: Vec::new() }));
     load::run(&args, |_, _| only.take().expect("there is one call")).await
 }
@@ -162,7 +162,7 @@ async fn ask(args: Args) -> Result<Value, String> {
 /// Sends puts without HTTP.
 struct BareCaller {
     stream: tokio::net::TcpStream,
-    requests: Requests,
+    requests: RequestBuilder,
     message: Vec<u8>,
 }
 

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use raft_bench::args::{Args, Operation};
 use raft_bench::load::{self, Caller};
 use raft_bench::program_with_nodes;
-use raft_bench::values::{Source, key};
+use raft_bench::values::{ValueGenerator, key};
 use raft_node::Node;
 use raft_node::node::{Key, ReadOptions, Value, WriteOptions};
 
@@ -23,7 +23,7 @@ async fn run(args: Args) -> Result<serde_json::Value, String> {
     load::run(&args, |operation, n| NodeCaller {
         leader: leader.clone(),
         operation,
-        values: Source::of_caller(&args, operation, n),
+        values: ValueGenerator::of_caller(&args, operation, n),
     })
     .await
 }
@@ -32,7 +32,7 @@ async fn run(args: Args) -> Result<serde_json::Value, String> {
 struct NodeCaller {
     leader: Node,
     operation: Operation,
-    values: Source,
+    values: ValueGenerator,
 }
 
 impl Caller for NodeCaller {

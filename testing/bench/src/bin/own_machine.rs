@@ -1,6 +1,5 @@
-//! Compares state machines of your own with the key-value store: the same writes, 256 in flight, on
-//! clusters of three nodes in this process. Prints processor time and time for each write, and their
-//! ratios to the store.
+//! Compares state machines of your own with the key-value store: the same writes, 256 in flight, on clusters
+//! of three nodes in this process. Prints CPU time and time for each write, and their ratios to the store.
 
 #![forbid(unsafe_code)]
 #![expect(clippy::unwrap_used, reason = "in a measurement a panic is the message")]
@@ -21,9 +20,9 @@ const KEYS: usize = 1000;
 
 /// A map of bytes. A command is a key of 8 bytes and its value.
 #[derive(Default)]
-struct Plain(BTreeMap<Bytes, Bytes>);
+struct BytesMap(BTreeMap<Bytes, Bytes>);
 
-impl StateMachine for Plain {
+impl StateMachine for BytesMap {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         let insert = |one: &Committed<'_>| {
             self.0.insert(one.command.slice(..8), one.command.slice(8..));
@@ -47,9 +46,9 @@ impl StateMachine for Plain {
 
 /// A map of text, with commands in JSON.
 #[derive(Default, Serialize, Deserialize)]
-struct Typed(BTreeMap<String, String>);
+struct JsonMap(BTreeMap<String, String>);
 
-impl App for Typed {
+impl App for JsonMap {
     const NAME: &'static str = "typed";
     type Command = (String, String);
     type Answer = ();
@@ -66,41 +65,44 @@ impl App for Typed {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Kind {
+enum MachineKind {
     Store,
     Plain,
     Typed,
 }
 
-const KINDS: [(Kind, &str); 3] =
-    [(Kind::Store, "key-value store"), (Kind::Plain, "StateMachine"), (Kind::Typed, "App, in JSON")];
+const KINDS: [(MachineKind, &str); 3] = [
+    (MachineKind::Store, "key-value store"),
+    (MachineKind::Plain, "StateMachine"),
+    (MachineKind::Typed, "App, in JSON"),
+];
 
-fn start(kind: Kind, config: Config) -> Result<Node, StartError> {
+fn start(kind: MachineKind, config: Config) -> Result<Node, StartError> {
     match kind {
-        Kind::Store => Node::start(config),
-        Kind::Plain => Node::start_with(config, Machine::new("plain", Plain::default())),
-        Kind::Typed => Node::start_with(config, Typed::default()),
+        MachineKind::Store => Node::start(config),
+        MachineKind::Plain => Node::start_with(config, Machine::new("plain", BytesMap::default())),
+        MachineKind::Typed => Node::start_with(config, JsonMap::default()),
     }
 }
 
-async fn write(kind: Kind, node: &Node, number: usize) {
+async fn write(kind: MachineKind, node: &Node, number: usize) {
     let key = format!("{:08}", number % KEYS);
     let value = "v".repeat(256);
     let options = WriteOptions::default();
     match kind {
-        Kind::Store => {
+        MachineKind::Store => {
             node.set(Key::new(&key).unwrap(), Value::Bytes(value.into()), options).await.unwrap();
         }
-        Kind::Plain => {
+        MachineKind::Plain => {
             node.propose((key + &value).into(), options).await.unwrap();
         }
-        Kind::Typed => {
+        MachineKind::Typed => {
             node.propose(serde_json::to_vec(&(key, value)).unwrap().into(), options).await.unwrap();
         }
     }
 }
 
-/// Returns the processor time of this process.
+/// Returns the CPU time of this process.
 fn processor_time() -> Duration {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap().split_whitespace().collect();
@@ -108,8 +110,8 @@ fn processor_time() -> Duration {
     Duration::from_millis(10 * (ticks(11) + ticks(12)))
 }
 
-/// Returns the processor time and the time for each write, in microseconds.
-async fn measure(kind: Kind, nodes: &[Node]) -> [f64; 2] {
+/// Returns the CPU time and the time for each write, in microseconds.
+async fn measure(kind: MachineKind, nodes: &[Node]) -> [f64; 2] {
     let leader = nodes::leader(nodes).await;
     let processor = processor_time();
     let clock = Instant::now();
@@ -154,9 +156,7 @@ async fn main() {
             }
         }
     }
-    println!(
-        "medians of {rounds} rounds: µs of processor time and µs for each write, and ratios to the store"
-    );
+    println!("medians of {rounds} rounds: µs of CPU time and µs for each write, and ratios to the store");
     for ((_, name), (_, figures)) in KINDS.iter().zip(&clusters) {
         let of = |which: usize| median(figures.iter().map(|figures| figures[which]).collect());
         let ratio = |which: usize| {

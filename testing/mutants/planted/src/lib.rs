@@ -1,10 +1,10 @@
 //! Protocol bugs planted on purpose, to prove that the simulator, the model checker and the fuzzers would
 //! find them.
 //!
-//! Each [`Bug`] breaks one rule. The shipped sources know nothing of it: `hooks.txt` has the wrong code, and
-//! `testing/mutants/plant.py` weaves that into a copy of the repository. There, the rule asks [`is`] whether
-//! its bug is planted, so a test can choose the bug at run time. Compiling one program for each bug would
-//! take hours.
+//! Each [`Bug`] breaks one rule. The production sources do not contain it: `hooks.txt` has the wrong code,
+//! and `testing/mutants/plant.py` patches that into a copy of the repository. There, the rule calls [`is`] to
+//! find out whether its bug is planted, so a test can choose the bug at run time. Compiling one program for
+//! each bug would take hours.
 //!
 //! [`plant`] acts on all replicas of the process, so a program plants one bug at a time.
 #![no_std]
@@ -47,38 +47,39 @@ bugs! {
     TermNotPersisted,
     /// Term and vote are never written (PySyncObj #84; paper Figure 2, "persistent state").
     HardStateNeverWritten,
-    /// A pre-vote raises the term of the server that is asked, so a server that was cut off deposes a working
+    /// A pre-vote raises the term of the server that is asked, so a partitioned server deposes a working
     /// leader (dissertation §9.6).
     PreVoteBumpsTerm,
     /// A candidate counts votes of other terms (paper §5.2).
     StaleVoteCounted,
     /// Half of an even number of voters counts as a majority (paper §5.1).
     HalfIsMajority,
-    /// A member that lost its disk takes part under its old name at once (paper §5.2: it may have forgotten a
-    /// vote or an entry).
+    /// A member that lost its disk participates under its old name at once (paper §5.2: it may have forgotten
+    /// a vote or an entry).
     WipedMemberVotes,
-    /// A member that was added later vouches for the new disk of a first member (paper §5.2: it has not seen
-    /// the earlier disk, which may have voted).
+    /// A member that was added later vouches for the new disk of a initial member (paper §5.2: it has not
+    /// seen the earlier disk, which may have voted).
     LaterMemberWitnesses,
-    /// The only first member of a cluster loses its disk, and founds another cluster at once although others
-    /// have joined the first (paper §5.2).
+    /// The only initial member of a cluster loses its disk, and bootstraps another cluster at once although
+    /// others have joined the first (paper §5.2).
     SecondClusterFounded,
-    /// A member whose disk went back in time takes part as before (paper §5.2: it has forgotten a vote or an
+    /// A member whose disk was rolled back participates as before (paper §5.2: it has forgotten a vote or an
     /// entry).
     DiskWentBackUnnoticed,
-    /// A server keeps voting after another member told it that its disk went back in time.
+    /// A server keeps voting after another member told it that its disk was rolled back.
     ToldAndVotes,
-    /// A restarted server reports the level that it has applied, not the stored one. A peer that was rolled
-    /// back to the first level then cannot store a new incarnation, and forgets its rollback at a restart.
+    /// A restarted server reports the cluster version that it has applied, not the stored one. A peer that
+    /// was rolled back to the first version then cannot store a new incarnation, and forgets its rollback at
+    /// a restart.
     AppliedLevelReported,
     /// A server uses a new incarnation before it has stored it.
     RenewedBeforeStored,
-    /// Servers do not store how far the members' disks have come, and forget it when they restart.
+    /// Servers do not store how far the members' disks have progressed, and forget it when they restart.
     DisksNotStored,
-    /// The log does not name the processes that wrote it. So after a disk went back in time, new frames count
+    /// The log does not name the processes that wrote it. So after a disk was rolled back, new frames count
     /// as the lost ones.
     RunNotStored,
-    /// A leader does not tell the others how far the members' disks have come.
+    /// A leader does not tell the others how far the members' disks have progressed.
     DisksNotPassedOn,
     /// A server follows a leader without comparing their histories.
     HistoriesNotCompared,
@@ -88,31 +89,31 @@ bugs! {
     RestoredFirstMemberLeads,
 
     // Access.
-    /// A server that has not heard of it yet lets in the owner of a revoked token.
+    /// A server that has not yet learned of a token's revocation accepts the token.
     RevokedTokenWorks,
 
     // Releases.
-    /// The level rises before every member understands it.
+    /// The cluster version rises before every member understands it.
     LevelRaisedEarly,
     /// A leader sends entries to a member whose release cannot read them.
     UnreadableSent,
-    /// A server writes what the first release cannot read before the level has risen.
+    /// A server writes what the first release cannot read before the cluster version has risen.
     UnreadableStored,
 
     // Replication.
     /// A leader commits entries of earlier terms by counting them (paper §5.4.2, Figure 8).
     CommitOldTerm,
-    /// A follower reports entries that its disk has not answered for (paper Figure 2).
+    /// A follower acknowledges entries that its disk has not confirmed (paper Figure 2).
     AckBeforeSync,
     /// A follower reports its whole log as equal to the leader's, not only what it has compared (paper §5.3).
     AckBeyondMatch,
-    /// A leader counts its own copy before its disk has answered (dissertation §10.2.1).
+    /// A leader counts its own copy before its disk has confirmed it (dissertation §10.2.1).
     LeaderCountsUnsynced,
     /// `LeaderCountsUnsynced`, but only in a cluster of one: a write is applied and acknowledged before the
     /// log is synced (etcd #14370).
     AppliedBeforeSynced,
-    /// A follower cuts its log at every entry that it is sent, not only on conflict (paper §5.3), so a late
-    /// message removes acknowledged entries.
+    /// A follower truncates its log at every entry that it is sent, not only on conflict (paper §5.3), so a
+    /// late message removes acknowledged entries.
     TruncateCommitted,
     /// A follower does not check the term of the entry before the new ones (paper §5.3).
     NoMatchCheck,
@@ -121,7 +122,7 @@ bugs! {
     CommitBeyondMatch,
     /// A follower keeps its entry if the leader's differs (paper §5.3).
     ConflictIgnored,
-    /// A leader accepts an answer from another term as one of its own.
+    /// A leader accepts a response from another term as one of its own.
     EpochMixup,
     /// A follower still obeys a leader whose term is over (paper §5.1).
     DeposedLeaderHeard,
@@ -157,7 +158,7 @@ bugs! {
     RemovedHeard,
     /// A removed server keeps standing for election (paper §6).
     RemovedStands,
-    /// A configuration stays in force after its log entry is cut off (paper §6).
+    /// A configuration stays in force after its log entry is truncated (paper §6).
     ConfigurationOutlivesTruncation,
 
     // Applying, sessions, clients.
@@ -183,7 +184,7 @@ bugs! {
     ConditionsIgnored,
     /// A transaction that cannot run completely still runs the operations that can.
     RefusedHalfDone,
-    /// A lease ends although it was kept after the leader had found that its time was over.
+    /// A lease expires although it was renewed after the leader had found that its TTL had elapsed.
     KeptLeaseExpires,
     /// A new lease gets the first free id from its log index on, which an ended lease may have had.
     LeaseIdReused,
@@ -197,9 +198,9 @@ bugs! {
     ConditionsCheckedLate,
     /// A leader appends a transaction before the cluster has reached the level for it.
     LevelNotAwaited,
-    /// A repeated transaction runs again (dissertation §6.3).
+    /// A retried transaction runs again (dissertation §6.3).
     TransactionTwice,
-    /// A lease ends after half its time.
+    /// A lease expires after half its TTL.
     LeaseEndsEarly,
     /// A restored snapshot does not say which keys a lease has, so they stay when it ends.
     SnapshotLosesLeaseKeys,
@@ -224,7 +225,7 @@ bugs! {
     /// A server accepts a snapshot whose checksums do not match.
     SnapshotChecksumsIgnored,
 
-    // Objects beside the store.
+    // Objects alongside the store.
     /// A read of an object is answered before the object has applied what was acknowledged.
     ObjectReadBeforeApplied,
     /// An object that is behind gives its digest before it has reached the index.
@@ -233,13 +234,13 @@ bugs! {
     ObjectFrozenEarly,
     /// An object that is behind runs earlier commands at a later version.
     VersionRaisedEarly,
-    /// A session does not get an object's answer that comes late.
+    /// A session does not get an object's response that comes late.
     SessionLacksAnswer,
-    /// The sessions that are frozen for a snapshot do not get an object's answer that comes late.
+    /// The sessions that are frozen for a snapshot do not get an object's response that comes late.
     FrozenSessionLacksAnswer,
-    /// A repeated command is answered before the object has answered the first one.
+    /// A retried command is answered before the object has answered the first one.
     RepetitionBeforeAnswer,
-    /// Sessions forget answers by their size, although some have not come yet.
+    /// Sessions evict results by their size, although some are still pending.
     SessionsForgetByPace,
     /// A leader names an object, or raises its version, without asking the other members.
     ObjectNamedEarly,
@@ -251,7 +252,7 @@ bugs! {
     InstalledWhileObjectWorks,
     /// The store waits for an object that is behind.
     StoreWaitsForObject,
-    /// A new leader ends no lease while an object is behind.
+    /// A new leader expires no lease while an object is behind.
     LeasesWaitForObject,
 
     // The store's requests.
@@ -299,7 +300,7 @@ bugs! {
     CommitIndexAheadOfLog,
     /// A failed write counts as done (d-engine #404: it was only logged).
     DiskFailureIgnored,
-    /// Recovery also cuts off the last complete frame before the torn ones.
+    /// Recovery also truncates the last complete frame before the torn ones.
     TailCutTooFar,
     /// Recovery accepts a frame whose checksum does not match.
     ChecksumIgnored,
@@ -339,7 +340,7 @@ impl Bug {
         Bug::SnapshotKeepsConflict,
     ];
 
-    /// Bugs that show when a disk goes back in time. The scenarios of `raft-core` catch them too.
+    /// Bugs that show when a disk is rolled back. The scenarios of `raft-core` catch them too.
     pub const OF_DISKS: &[Bug] =
         &[Bug::DiskWentBackUnnoticed, Bug::ToldAndVotes, Bug::DisksNotPassedOn, Bug::RunNotStored];
 
@@ -372,7 +373,7 @@ fn number(bug: Bug) -> u32 {
 /// Plants a bug in every replica of this process, and removes the previous one. `None` only removes it.
 ///
 /// # Panics
-/// Outside the woven copy, where the bug would have no effect.
+/// Outside the patched copy, where the bug would have no effect.
 pub fn plant(bug: Option<Bug>) {
     if !cfg!(feature = "woven") {
         panic!("this build has no hooks for bugs: use `testing/mutants/plant.py` in place of `cargo`");

@@ -6,7 +6,7 @@ use raft_core::disk::FileName;
 use raft_core::log::{IDENTITY_FILE, Identity, SegmentNumber};
 use raft_core::types::Incarnation;
 
-use super::format::{self, Numbers, Place, SEGMENT_HEADER};
+use super::format::{self, FramePosition, HeaderFields, SEGMENT_HEADER};
 use super::node;
 use crate::chunks::{self, Chunks};
 
@@ -72,8 +72,8 @@ pub(super) fn forged(input: &[u8]) -> Directory {
             _ => u64::from(chunk.kind >> 5),
         };
         let shown = if chunk.kind & 8 != 0 { seq + u64::from(chunk.kind >> 4 & 1) } else { seq };
-        let place = Place { incarnation: INCARNATION, segment: number, offset: segment.len() as u64 };
-        let (frame, crc) = format::frame(place, Numbers { previous, seq: shown, synced }, chunk.data);
+        let place = FramePosition { incarnation: INCARNATION, segment: number, offset: segment.len() as u64 };
+        let (frame, crc) = format::frame(place, HeaderFields { previous, seq: shown, synced }, chunk.data);
         previous = crc;
         segment.extend_from_slice(&frame);
     }
@@ -82,7 +82,7 @@ pub(super) fn forged(input: &[u8]) -> Directory {
 }
 
 fn put(directory: &mut Directory, number: u64, mut segment: Vec<u8>) {
-    // Leave some room, so that the log can continue in this segment.
+    // Leave some space, so that the log can continue in this segment.
     segment.resize(segment.len() + 64, 0);
     let size = segment.len() as u64;
     segment[..SEGMENT_HEADER].copy_from_slice(&format::segment_header(number, INCARNATION, size));

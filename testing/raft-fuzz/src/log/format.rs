@@ -10,7 +10,7 @@ const ALIGNMENT: usize = 8;
 
 /// The position of a frame.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place {
+pub(super) struct FramePosition {
     pub(super) incarnation: u64,
     pub(super) segment: u64,
     pub(super) offset: u64,
@@ -18,7 +18,7 @@ pub(super) struct Place {
 
 /// The numbers in a frame's header, except checksums and length.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Numbers {
+pub(super) struct HeaderFields {
     pub(super) previous: u32,
     pub(super) seq: u64,
     pub(super) synced: u64,
@@ -43,7 +43,7 @@ pub(super) fn seal_segment(raw: &mut [u8; SEGMENT_HEADER]) {
 }
 
 /// Encodes a whole frame with its padding. Also returns the checksum of its header.
-pub(super) fn frame(place: Place, numbers: Numbers, payload: &[u8]) -> (Vec<u8>, u32) {
+pub(super) fn frame(place: FramePosition, numbers: HeaderFields, payload: &[u8]) -> (Vec<u8>, u32) {
     let mut raw = vec![0; (FRAME_HEADER + payload.len()).next_multiple_of(ALIGNMENT)];
     raw[..4].copy_from_slice(b"RFrm");
     raw[8..16].copy_from_slice(&(payload.len() as u64).to_le_bytes());
@@ -56,7 +56,7 @@ pub(super) fn frame(place: Place, numbers: Numbers, payload: &[u8]) -> (Vec<u8>,
 }
 
 /// Corrects both checksums of the frame at the start of `raw`, even if the frame is cut short.
-fn seal_frame(place: Place, raw: &mut [u8]) -> u32 {
+fn seal_frame(place: FramePosition, raw: &mut [u8]) -> u32 {
     let length = u64_at(raw, 8);
     let payload = usize::try_from(length)
         .ok()
@@ -80,7 +80,7 @@ pub(super) fn seal(segment: &mut [u8], number: u64, incarnation: u64, previous: 
     while let Some(raw) = segment.get_mut(offset..).filter(|rest| rest.len() >= FRAME_HEADER) {
         if raw.starts_with(b"RFrm") {
             raw[20..24].copy_from_slice(&previous.to_le_bytes());
-            let place = Place { incarnation, segment: number, offset: offset as u64 };
+            let place = FramePosition { incarnation, segment: number, offset: offset as u64 };
             *previous = seal_frame(place, raw);
         }
         offset += ALIGNMENT;

@@ -1,18 +1,19 @@
 //! The target `log`: recovery reads any data directory.
 //!
-//! The first byte selects how the directory is created: from raw bytes; from a real log, with damage; from a
-//! real log with damage and then corrected checksums; or from frames with valid checksums and any payloads.
+//! The first byte selects how the directory is created: from raw bytes; from a real log, with corruption;
+//! from a real log with corruption and then corrected checksums; or from frames with valid checksums and any
+//! payloads.
 //!
 //! - Recovery never panics.
 //! - Its result is stable. A crash during any of its repairs leads to the same log, and so do the complete
 //!   repairs. After them, nothing is left to repair.
 //! - The log can continue: recovery finds the old records and those appended later.
 //! - A replica can start from the log.
-//! - Damage without a matching checksum adds nothing: an accepted log is in a state that it once had.
+//! - Corruption without a matching checksum adds nothing: an accepted log is in a state that it once had.
 
 mod directory;
-mod draft;
 mod format;
+mod generator;
 
 use raft_core::consensus::{Configuration, Timing};
 use raft_core::disk::DiskOp;
@@ -36,10 +37,10 @@ pub(crate) fn node() -> NodeId {
 pub fn run(input: &[u8]) {
     let Some((&mode, input)) = input.split_first() else { return };
     match mode % 4 {
-        0 => drop(judge(&directory::raw(input))),
-        1 => draft::damaged(input),
-        2 => drop(judge(&draft::resealed(input))),
-        _ => drop(judge(&directory::forged(input))),
+        0 => drop(check_recovery(&directory::raw(input))),
+        1 => generator::run_corrupted(input),
+        2 => drop(check_recovery(&generator::run_resealed(input))),
+        _ => drop(check_recovery(&directory::forged(input))),
     }
 }
 
@@ -54,7 +55,7 @@ pub fn input_of(directory: &Directory) -> Vec<u8> {
 /// Creates a directory with the writer. `draft` selects its content.
 #[must_use]
 pub fn written(draft: &[u8]) -> Directory {
-    draft::directory(draft)
+    generator::directory(draft)
 }
 
 /// The input for frames with these payloads and valid checksums.
@@ -75,7 +76,7 @@ fn found(directory: &Directory) -> Result<Option<Recovered>, RecoveryError> {
 }
 
 /// Recovers a directory, and checks the result.
-pub(crate) fn judge(directory: &Directory) -> Option<Recovered> {
+pub(crate) fn check_recovery(directory: &Directory) -> Option<Recovered> {
     let first = match found(directory) {
         Ok(first) => first?,
         Err(error) => {
@@ -88,21 +89,21 @@ pub(crate) fn judge(directory: &Directory) -> Option<Recovered> {
     for op in &first.repairs {
         let mut half = repaired.clone();
         apply_half(&mut half, op);
-        same(&first, &again(&half));
+        same(&first, &recover_again(&half));
         op.carry_out(&mut repaired);
-        same(&first, &again(&repaired));
+        same(&first, &recover_again(&repaired));
     }
-    let second = again(&repaired);
+    let second = recover_again(&repaired);
     assert_eq!(second.torn, None, "the torn tail is gone");
     let mut still = repaired.clone();
     second.repairs.iter().for_each(|op| op.carry_out(&mut still));
     assert_eq!(still, repaired, "a repaired directory needs no repair");
-    goes_on(repaired, second);
-    starts(first.clone());
+    check_appending(repaired, second);
+    check_replica_starts(first.clone());
     Some(first)
 }
 
-fn again(directory: &Directory) -> Recovered {
+fn recover_again(directory: &Directory) -> Recovered {
     match found(directory) {
         Ok(Some(found)) => found,
         Ok(None) => panic!("what was repaired is taken for empty"),
@@ -130,7 +131,7 @@ fn apply_half(directory: &mut Directory, op: &DiskOp) {
 }
 
 /// Appends records in several frames, so that the log reaches another segment, and recovers them.
-fn goes_on(mut directory: Directory, found: Recovered) {
+fn check_appending(mut directory: Directory, found: Recovered) {
     let mut writer = found.writer;
     let base = found.base.index.0;
     let mut entries = found.entries;
@@ -145,7 +146,7 @@ fn goes_on(mut directory: Directory, found: Recovered) {
         ops.iter().for_each(|op| op.carry_out(&mut directory));
         writer.note_durable(frame);
     }
-    let last = again(&directory);
+    let last = recover_again(&directory);
     assert_eq!(last.entries, entries);
     assert_eq!(last.hard_state, vote);
     assert_eq!((last.torn, last.commit_hint), (None, LogIndex(base + entries.len() as u64)));
@@ -153,7 +154,7 @@ fn goes_on(mut directory: Directory, found: Recovered) {
 }
 
 /// Starts a replica from the log, which applies the committed entries and stands for election.
-fn starts(found: Recovered) {
+fn check_replica_starts(found: Recovered) {
     let entries = found.entries.clone();
     let committed = found.commit_hint;
     let term = found.hard_state.term;

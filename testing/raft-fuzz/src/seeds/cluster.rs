@@ -13,7 +13,7 @@ use raft_core::types::{NodeId, Time};
 
 use crate::chunks::push;
 use crate::log::OPTIONS;
-use crate::peer::Kind;
+use crate::peer::ChunkKind;
 use crate::world::{incarnation, member};
 
 /// Three replicas whose disks answer at once, with the input that each of them receives.
@@ -58,7 +58,7 @@ impl Cluster {
             match action {
                 Action::Send { to, message } => self.wires.push_back((at, number(&to), message)),
                 Action::Disk(batch) => {
-                    push(&mut self.heard[at], Kind::Persist.byte(1), &[0]);
+                    push(&mut self.heard[at], ChunkKind::Persist.byte(1), &[0]);
                     self.step(at, Event::Persisted(batch.seq));
                 }
                 _ => {}
@@ -70,7 +70,7 @@ impl Cluster {
         for _ in 0..500 {
             let Some((from, to, message)) = self.wires.pop_front() else { return };
             let payload = postcard::to_allocvec(&message).expect("a message can always be encoded");
-            push(&mut self.heard[to], Kind::Payload.byte(seen_as(from, to)), &payload);
+            push(&mut self.heard[to], ChunkKind::Payload.byte(seen_as(from, to)), &payload);
             let from = u8::try_from(from).expect("small");
             self.step(to, Event::Received { from: member(from), incarnation: incarnation(from), message });
         }
@@ -79,7 +79,7 @@ impl Cluster {
     fn wait(&mut self, milliseconds: u8) {
         self.now = self.now + Duration::from_millis(u64::from(milliseconds) * 2);
         for at in 0..3 {
-            push(&mut self.heard[at], Kind::Wait.byte(1), &[milliseconds]);
+            push(&mut self.heard[at], ChunkKind::Wait.byte(1), &[milliseconds]);
             self.step(at, Event::Tick);
         }
         self.deliver_all();
@@ -91,7 +91,7 @@ pub(super) fn conversations() -> Vec<Vec<u8>> {
     let mut cluster = Cluster::new();
     for at in 0..3 {
         for peer in (0..3).filter(|peer| *peer != at) {
-            push(&mut cluster.heard[at], Kind::Link.byte(seen_as(peer, at)), &[0]);
+            push(&mut cluster.heard[at], ChunkKind::Link.byte(seen_as(peer, at)), &[0]);
             let peer = member(u8::try_from(peer).expect("small"));
             cluster.step(at, Event::Connected { peer });
         }

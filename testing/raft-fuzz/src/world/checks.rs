@@ -123,7 +123,7 @@ impl Checks {
         assert!(stored.admitted || !takes_part, "takes part before it may: {message:?}");
     }
 
-    /// Checks that the state behind the answer to an HTTP RPC is on disk.
+    /// Checks that the state behind the response to an HTTP RPC is on disk.
     pub(super) fn answered(&mut self, disk: &Directory, replica: &Replica, reply: &CallReply) {
         let stored = self.stored(disk);
         let hard_state = &stored.hard_state;

@@ -3,8 +3,8 @@
 
 use std::alloc::System;
 
-use raft_core_bench::ours::Ours;
-use raft_core_bench::raft_rs::{Proposals, RaftRs};
+use raft_core_bench::raft_rs::{ProposalMode, RaftRs};
+use raft_core_bench::replicas::ReplicaCluster;
 use raft_core_bench::{Cluster, commands, sets};
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
@@ -19,10 +19,10 @@ type Case = (&'static str, fn() -> Box<dyn Cluster>);
 fn main() {
     println!("allocations an entry in batches of {:>6} {:>6} {:>6}", 1, 64, 1024);
     let cases: [Case; 4] = [
-        ("core", || Box::new(Ours::idle())),
-        ("core-store", || Box::new(Ours::with_store())),
-        ("raft-rs-single", || Box::new(RaftRs::new(Proposals::Single))),
-        ("raft-rs-together", || Box::new(RaftRs::new(Proposals::Together))),
+        ("core", || Box::new(ReplicaCluster::idle())),
+        ("core-store", || Box::new(ReplicaCluster::with_store())),
+        ("raft-rs-single", || Box::new(RaftRs::new(ProposalMode::Single))),
+        ("raft-rs-together", || Box::new(RaftRs::new(ProposalMode::Together))),
     ];
     for (name, cluster) in cases {
         let counts = [1, 64, 1024].map(|batch| {

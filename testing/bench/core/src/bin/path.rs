@@ -2,7 +2,7 @@
 #![forbid(unsafe_code)]
 
 use mimalloc::MiMalloc;
-use raft_core_bench::ours::Ours;
+use raft_core_bench::replicas::ReplicaCluster;
 use raft_core_bench::store::StoreAlone;
 use raft_core_bench::{Cluster, KEYS, commands, sets};
 
@@ -16,8 +16,8 @@ fn main() {
     let batch = batch.parse().expect("a number");
     let entries = entries.parse().expect("a number");
     match &name[..] {
-        "replicas" => Ours::idle().commit(&commands(entries), batch),
-        "replicated-store" => Ours::with_store().commit(&sets(entries, KEYS), batch),
+        "replicas" => ReplicaCluster::idle().commit(&commands(entries), batch),
+        "replicated-store" => ReplicaCluster::with_store().commit(&sets(entries, KEYS), batch),
         "store" => StoreAlone::default().commit(&sets(entries, KEYS), batch),
         _ => panic!("no path is called {name}: replicas, replicated-store, store"),
     }

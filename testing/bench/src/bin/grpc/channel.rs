@@ -1,7 +1,7 @@
-//! A client of gRPC that does as little as it can. A general one needs more processor time for a read than
-//! raft-server does, so the benchmark would measure the client.
+//! A minimal gRPC client. A general-purpose one needs more CPU time for a read than raft-server does, so the
+//! benchmark would measure the client.
 //!
-//! It does not decode the headers of answers. A call has succeeded if it ends after a message.
+//! It does not decode the headers of responses. A call has succeeded if it ends after a message.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -26,8 +26,8 @@ const WINDOW_UPDATE: u8 = 8;
 const END: u8 = 1;
 const END_HEADERS: u8 = 4;
 
-const LONGEST_FRAME: usize = 16_384;
-const FIRST_WINDOW: i64 = 65_535;
+const MAX_FRAME_BYTES: usize = 16_384;
+const INITIAL_WINDOW: i64 = 65_535;
 /// This client's windows. It takes every message at once.
 const WINDOW: u32 = 1 << 30;
 
@@ -78,8 +78,8 @@ impl Channel {
         let mut shared = Shared {
             authority: address.to_string(),
             out: b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
-            window: FIRST_WINDOW,
-            first_window: FIRST_WINDOW,
+            window: INITIAL_WINDOW,
+            first_window: INITIAL_WINDOW,
             ..Shared::default()
         };
         shared.push(SETTINGS, 0, 0, &[&[0, 4], &WINDOW.to_be_bytes()]);
@@ -121,8 +121,8 @@ impl Channel {
                 rest = after;
             }
             let taken = read.drain(..read.len() - rest.len()).len();
-            if taken > LONGEST_FRAME * 4 {
-                // The calls read a flood while it is still in the processor's cache.
+            if taken > MAX_FRAME_BYTES * 4 {
+                // Let the calls read a burst while it is still in the CPU cache.
                 yield_now().await;
             }
         }
@@ -252,7 +252,7 @@ impl Stream {
             while !rest.is_empty() && !shared.is_closed {
                 let stream = shared.streams.entry(self.id).or_default();
                 let window = shared.window.min(shared.first_window + stream.credit);
-                let length = rest.len().min(LONGEST_FRAME).min(window.max(0) as usize);
+                let length = rest.len().min(MAX_FRAME_BYTES).min(window.max(0) as usize);
                 if length == 0 {
                     shared.senders.push(cx.waker().clone());
                     return Poll::Pending;

@@ -10,11 +10,11 @@ mod streams;
 use std::process::ExitCode;
 
 use channel::Channel;
-use raft_bench::args::{Args, Operation, Route, Target};
+use raft_bench::args::{Args, EndpointChoice, Operation, TargetApi};
 use raft_bench::load::{self, Caller};
 use raft_bench::program;
 use raft_bench::requests::find_leader;
-use raft_bench::values::{Source, key};
+use raft_bench::values::{ValueGenerator, key};
 use serde_json::Value;
 
 fn main() -> ExitCode {
@@ -25,8 +25,8 @@ async fn run(mut args: Args) -> Result<Value, String> {
     if args.operation == Operation::Txn || args.tls.is_some() {
         return Err("only put, get and watch, without TLS".to_owned());
     }
-    args.target = Target::Etcd;
-    if args.route == Route::Leader {
+    args.target = TargetApi::Etcd;
+    if args.route == EndpointChoice::Leader {
         // gRPC and JSON have the same port.
         args.endpoints = vec![find_leader(&args).await?];
     }
@@ -41,7 +41,7 @@ async fn run(mut args: Args) -> Result<Value, String> {
     load::run(&args, |operation, n| GrpcCaller {
         channel: channels[n as usize % count].clone(),
         operation,
-        values: Source::of_caller(&args, operation, n),
+        values: ValueGenerator::of_caller(&args, operation, n),
         request: Vec::new(),
     })
     .await
@@ -50,7 +50,7 @@ async fn run(mut args: Args) -> Result<Value, String> {
 struct GrpcCaller {
     channel: Channel,
     operation: Operation,
-    values: Source,
+    values: ValueGenerator,
     request: Vec<u8>,
 }
 

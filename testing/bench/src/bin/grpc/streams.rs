@@ -13,13 +13,13 @@ use tokio::time::{interval, sleep};
 use crate::channel::{Channel, Stream};
 use crate::proto;
 
-/// The time of each lease, in seconds.
+/// The TTL of each lease, in seconds.
 const TTL: u64 = 10;
-/// As etcd's Go client does, this one keeps a lease after a third of its time, and looks twice a second.
-const KEPT_EVERY: Duration = Duration::from_millis(TTL * 1000 / 3);
-const LOOKS: u32 = 7;
+/// Like etcd's Go client, this one renews a lease after a third of its TTL, and checks twice a second.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(TTL * 1000 / 3);
+const KEEP_ALIVE_SLOTS: u32 = 7;
 /// How long the watches may take to open.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WATCH_OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Default)]
 struct Counts {
@@ -30,12 +30,12 @@ struct Counts {
     ended: u64,
 }
 
-type Shared = Rc<RefCell<Counts>>;
+type SharedCounts = Rc<RefCell<Counts>>;
 type Leases = Rc<RefCell<Vec<u64>>>;
 
 /// Spreads the watches and leases over the connections. Says `ready` on stderr once all of them exist.
 pub(crate) async fn run(args: &Args, channels: &[Channel]) -> Result<Value, String> {
-    let counts = Shared::default();
+    let counts = SharedCounts::default();
     let mut granting = JoinSet::new();
     for (n, channel) in channels.iter().enumerate() {
         let share = |total: u64| (n as u64..total).step_by(channels.len());
@@ -49,7 +49,7 @@ pub(crate) async fn run(args: &Args, channels: &[Channel]) -> Result<Value, Stri
     let held = granting.join_all().await.into_iter().collect::<Result<Vec<_>, String>>()?;
     let began = Instant::now();
     while counts.borrow().created < args.watches.unwrap_or(channels.len() as u64) {
-        if began.elapsed() > PATIENCE {
+        if began.elapsed() > WATCH_OPEN_TIMEOUT {
             return Err("the watches do not open".to_owned());
         }
         sleep(Duration::from_millis(10)).await;
@@ -79,7 +79,7 @@ pub(crate) async fn run(args: &Args, channels: &[Channel]) -> Result<Value, Stri
 }
 
 /// Watches these keys or ranges on one stream.
-async fn watch(channel: Channel, ranges: Vec<(String, &str)>, counts: Shared) {
+async fn watch(channel: Channel, ranges: Vec<(String, &str)>, counts: SharedCounts) {
     let stream = channel.begin("/etcdserverpb.Watch/Watch");
     for (key, end) in ranges {
         let mut create = Vec::new();
@@ -103,13 +103,17 @@ async fn watch(channel: Channel, ranges: Vec<(String, &str)>, counts: Shared) {
 }
 
 /// Counts the responses of a stream, and its end.
-async fn follow(stream: &Stream, counts: &Shared, count: impl Fn(&mut Counts, &[u8])) {
+async fn follow(stream: &Stream, counts: &SharedCounts, count: impl Fn(&mut Counts, &[u8])) {
     while stream.receive(|response| count(&mut counts.borrow_mut(), response)).await {}
     counts.borrow_mut().ended += 1;
 }
 
-/// Creates leases with a key each, and keeps them in the background. Returns once all exist.
-async fn hold_leases(channel: Channel, count: usize, counts: Shared) -> Result<(Channel, Leases), String> {
+/// Creates leases with a key each, and renews them in the background. Returns once all exist.
+async fn hold_leases(
+    channel: Channel,
+    count: usize,
+    counts: SharedCounts,
+) -> Result<(Channel, Leases), String> {
     let leases = Leases::default();
     if count == 0 {
         return Ok((channel, leases));
@@ -147,12 +151,13 @@ async fn revoke(channel: Channel, leases: Vec<u64>) -> Result<(), String> {
     Ok(())
 }
 
-/// Keeps a part of the leases at each look.
+/// Renews a share of the leases at each tick.
 async fn keep(stream: Rc<Stream>, leases: Leases) {
-    let mut looks = interval(KEPT_EVERY / LOOKS);
-    for part in (0..LOOKS as usize).cycle() {
+    let mut looks = interval(KEEP_ALIVE_INTERVAL / KEEP_ALIVE_SLOTS);
+    for part in (0..KEEP_ALIVE_SLOTS as usize).cycle() {
         looks.tick().await;
-        let due: Vec<u64> = leases.borrow().iter().skip(part).step_by(LOOKS as usize).copied().collect();
+        let due: Vec<u64> =
+            leases.borrow().iter().skip(part).step_by(KEEP_ALIVE_SLOTS as usize).copied().collect();
         for lease in due {
             let mut request = Vec::new();
             proto::push_number(&mut request, 1, lease);

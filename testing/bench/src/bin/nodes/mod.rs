@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 pub(crate) async fn start(
     start: impl Fn(Config) -> Result<Node, StartError>,
 ) -> Result<Vec<Node>, StartError> {
-    // On a busy machine too, the leader remains.
+    // On a busy host too, the leader remains.
     let timing = Timing {
         election_timeout_min: Duration::from_secs(3),
         election_timeout_max: Duration::from_secs(4),

@@ -1,0 +1,131 @@
+//! Executes an etcd call step by step. The call's future yields each request to the store here, and is
+//! resumed with the response.
+
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use raft_core::kv::{self, Answer, Changes, Command, Keys, Request};
+use raft_core::replica::Consistency;
+use raft_core::types::{Level, LogIndex};
+use raft_etcd::{Backend, Error, Origin};
+
+use super::call::{Call, Response};
+
+/// What a call needs from its server.
+#[derive(Clone, Debug)]
+pub(crate) enum StoreRequest {
+    Propose(Bytes),
+    Query(Bytes, Consistency),
+    NextChange(Keys, LogIndex),
+}
+
+/// The server's response to a [`StoreRequest`].
+#[derive(Debug)]
+pub(crate) enum StoreResponse {
+    Done(Bytes, LogIndex),
+    Found(Bytes),
+    Changed(Changes),
+}
+
+/// A call in progress.
+pub(crate) struct RunningCall {
+    future: Pin<Box<dyn Future<Output = Result<Response, Error>> + Send>>,
+    port: SimulatedBackend,
+}
+
+/// How far a call has come.
+pub(crate) enum CallProgress {
+    Asks(StoreRequest),
+    Ends(Result<Response, Error>),
+}
+
+#[derive(Clone)]
+struct SimulatedBackend {
+    /// The cluster version when the call began.
+    level: Level,
+    random: u64,
+    slots: Arc<Mutex<RequestSlots>>,
+}
+
+#[derive(Default)]
+struct RequestSlots {
+    question: Option<StoreRequest>,
+    answer: Option<Result<StoreResponse, Error>>,
+}
+
+impl RunningCall {
+    pub(crate) fn new(call: Call, level: Level, random: u64) -> RunningCall {
+        let port = SimulatedBackend { level, random, slots: Arc::default() };
+        RunningCall { future: Box::pin(call.run(port.clone())), port }
+    }
+
+    /// Passes the call the response to its last request, and runs it until the next request.
+    pub(crate) fn resume(&mut self, answer: Option<Result<StoreResponse, Error>>) -> CallProgress {
+        self.port.slots().answer = answer;
+        match self.future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(result) => CallProgress::Ends(result),
+            Poll::Pending => {
+                CallProgress::Asks(self.port.slots().question.take().expect("a call waits for this"))
+            }
+        }
+    }
+}
+
+impl SimulatedBackend {
+    fn slots(&self) -> MutexGuard<'_, RequestSlots> {
+        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn ask(&self, question: StoreRequest) -> Result<StoreResponse, Error> {
+        self.slots().question = Some(question);
+        std::future::poll_fn(|_| self.slots().answer.take().map_or(Poll::Pending, Poll::Ready)).await
+    }
+}
+
+impl Backend for SimulatedBackend {
+    /// Small, so that even a few keys take several pages.
+    const PART: u32 = 3;
+
+    fn origin(&self) -> Origin {
+        Origin::default()
+    }
+
+    fn level(&self) -> Level {
+        self.level
+    }
+
+    fn random(&self) -> u64 {
+        self.random
+    }
+
+    async fn commit(&self, command: Command) -> Result<(Answer, LogIndex), Error> {
+        match self.ask(StoreRequest::Propose(command.encode())).await? {
+            StoreResponse::Done(answer, index) => Ok((Answer::decode(&answer), index)),
+            other => panic!("Answers: {command:?} was answered {other:?}"),
+        }
+    }
+
+    async fn execute(&self, request: Request, consistency: Consistency) -> Result<kv::Response, Error> {
+        let data = request.encode();
+        let question = if request.is_read() {
+            StoreRequest::Query(data, consistency)
+        } else {
+            StoreRequest::Propose(data)
+        };
+        let told = self.ask(question).await?;
+        let response = match &told {
+            StoreResponse::Done(answer, _) | StoreResponse::Found(answer) => kv::Response::decode(answer),
+            StoreResponse::Changed(_) => None,
+        };
+        Ok(response.unwrap_or_else(|| panic!("Answers: {request:?} was answered {told:?}")))
+    }
+
+    async fn next_change(&self, keys: Keys, after: LogIndex) -> Result<Changes, Error> {
+        match self.ask(StoreRequest::NextChange(keys, after)).await? {
+            StoreResponse::Changed(changes) => Ok(changes),
+            other => panic!("Answers: a watch was answered {other:?}"),
+        }
+    }
+}

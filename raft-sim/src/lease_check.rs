@@ -1,0 +1,69 @@
+//! Checks that no lease expires before its TTL.
+
+use std::time::Duration;
+
+use raft_core::kv::{Answer, Attach, Command, LeaseId, Operation, OperationResult, Set};
+use raft_core::types::Time;
+
+/// A server's clock gains at most this many microseconds in a second.
+pub(crate) const MAX_CLOCK_GAIN: u64 = 200_000;
+
+/// When things happened, in simulated time.
+#[derive(Debug, Default)]
+pub(crate) struct EventTimes {
+    /// When the first server executed each command.
+    ran: Vec<Time>,
+    /// Which server's clock jumped, when, and how far.
+    jumps: Vec<(usize, Time, Duration)>,
+}
+
+impl EventTimes {
+    /// Records that so many commands have been executed by now.
+    pub(crate) fn record_executed(&mut self, commands: usize, now: Time) {
+        self.ran.resize(commands, now);
+    }
+
+    pub(crate) fn jumps(&mut self, at: usize, now: Time, by: Duration) {
+        self.jumps.push((at, now, by));
+    }
+
+    /// The maximum time that can have elapsed on any server's clock between two moments.
+    fn max_elapsed(&self, from: Time, to: Time) -> Duration {
+        let jumps = |server: usize| -> Duration {
+            let is_its = |jump: &&(usize, Time, Duration)| jump.0 == server && (from..=to).contains(&jump.1);
+            self.jumps.iter().filter(is_its).map(|(_, _, by)| *by).sum()
+        };
+        let jumped = self.jumps.iter().map(|(at, ..)| jumps(*at)).max().unwrap_or_default();
+        let passed = to.since(from);
+        passed + passed * u32::try_from(MAX_CLOCK_GAIN).expect("small") / 1_000_000 + jumped
+    }
+
+    /// Checks that a lease did not expire early. `command` is the position of the command that expired it,
+    /// and `sent` is when a client sent the request that granted or renewed it.
+    pub(crate) fn check(&self, lease: LeaseId, ttl_ms: u64, sent: Time, command: usize) {
+        let ended = self.ran[command];
+        let lasted = self.max_elapsed(sent, ended) + Duration::from_millis(1);
+        assert!(
+            lasted >= Duration::from_millis(ttl_ms),
+            "Leases: {lease} was to last {ttl_ms} ms from {sent:?} on, and ended at {ended:?}"
+        );
+    }
+}
+
+/// The leases that this command grants or renews, with their TTL in milliseconds.
+pub(crate) fn started_leases(command: &Command, answer: &Answer) -> Vec<(LeaseId, u64)> {
+    match (command, answer) {
+        (_, Answer::Leased { lease, ttl_ms }) => vec![(*lease, *ttl_ms)],
+        (Command::Transact(transaction), Answer::Transacted(answer)) if answer.succeeded => {
+            let begun = |(operation, result): (&Operation, &OperationResult)| match (operation, result) {
+                (
+                    Operation::Set(Set { lease: Attach::New { ttl_ms }, .. }),
+                    OperationResult::Set { written, .. },
+                ) => written.lease.map(|lease| (lease, *ttl_ms)),
+                _ => None,
+            };
+            transaction.blocks[0].then.iter().zip(&answer.results).filter_map(begun).collect()
+        }
+        _ => Vec::new(),
+    }
+}

@@ -1,0 +1,223 @@
+//! The object (additional state machine) used in simulations. It counts and hashes its commands, immediately
+//! or after a delay.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft_core::replica::DIGEST_EVERY;
+use raft_core::state_machine::{Committed, RestoreError, StateMachine};
+use raft_core::types::{LogIndex, Time};
+
+use crate::rng::SeededRng;
+
+/// The first bytes of the two pieces of a snapshot. The replica's own pieces begin with the same.
+const PIECE_TAGS: [u8; 2] = [0xff, 0xfd];
+
+/// The state of an object. It is the response to each query, and begins the response to each command.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ObjectState {
+    pub(crate) count: u64,
+    /// Depends on all commands, their order, and the version at which each ran.
+    hash: u64,
+}
+
+impl ObjectState {
+    fn encode(self, padding: usize) -> Bytes {
+        [&self.count.to_le_bytes()[..], &self.hash.to_le_bytes(), &vec![0; padding]].concat().into()
+    }
+
+    pub(crate) fn decode(answer: &[u8]) -> Option<ObjectState> {
+        Some(ObjectState { count: word(answer, 0)?, hash: word(answer, 8)? })
+    }
+}
+
+fn word(bytes: &[u8], at: usize) -> Option<u64> {
+    bytes.get(at..)?.first_chunk().map(|word| u64::from_le_bytes(*word))
+}
+
+/// Encodes the command of an operation.
+pub(crate) fn command(operation: u64) -> [u8; 8] {
+    operation.to_le_bytes()
+}
+
+/// A command that an object has executed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ExecutedCommand {
+    pub(crate) index: LogIndex,
+    pub(crate) operation: u64,
+    pub(crate) after: ObjectState,
+}
+
+/// The commands that the replicas of one object have executed, on any server.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct CommandLog(Arc<Mutex<Vec<ExecutedCommand>>>);
+
+impl CommandLog {
+    pub(crate) fn lines(&self) -> MutexGuard<'_, Vec<ExecutedCommand>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn note(&self, line: ExecutedCommand) {
+        let mut lines = self.lines();
+        match lines.get(line.after.count as usize - 1) {
+            Some(known) => assert_eq!(*known, line, "State Machine Safety: two copies of an object differ"),
+            None => lines.push(line),
+        }
+    }
+}
+
+/// The thread of an object in one process. Times are those of the server's clock.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SimulatedThread(Arc<Mutex<ThreadTiming>>);
+
+#[derive(Debug, Default)]
+pub(crate) struct ThreadTiming {
+    /// The longest time that a batch takes, in microseconds. With 0, the object answers at once.
+    pub(crate) longest: u64,
+    /// Whether the object does not finish its next batch.
+    pub(crate) hangs: bool,
+    /// When the batch in progress is finished, unless the object hangs.
+    done_at: Option<Time>,
+}
+
+impl SimulatedThread {
+    pub(crate) fn pace(&self) -> MutexGuard<'_, ThreadTiming> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// When the thread wakes the replica.
+    pub(crate) fn wakes_at(&self) -> Option<Time> {
+        let pace = self.pace();
+        pace.done_at.filter(|_| !pace.hangs)
+    }
+}
+
+/// One replica of an object.
+pub(crate) struct CountingObject {
+    command_log: CommandLog,
+    thread: SimulatedThread,
+    rng: SeededRng,
+    now: Time,
+    state: ObjectState,
+    version: u32,
+    submitted: Vec<(LogIndex, Bytes)>,
+    /// The pieces of the frozen state that are left, last first.
+    frozen: Vec<Bytes>,
+    restoring: Vec<u64>,
+}
+
+impl CountingObject {
+    pub(crate) fn new(command_log: CommandLog, thread: SimulatedThread, seed: u64) -> CountingObject {
+        CountingObject {
+            command_log,
+            thread,
+            rng: SeededRng::new(seed),
+            now: Time::ZERO,
+            state: ObjectState::default(),
+            version: 1,
+            submitted: Vec::new(),
+            frozen: Vec::new(),
+            restoring: Vec::new(),
+        }
+    }
+
+    fn execute(&mut self, index: LogIndex, command: &[u8]) -> Bytes {
+        let operation = word(command, 0).expect("a client sent it");
+        let hash = SeededRng::new(self.state.hash ^ operation ^ u64::from(self.version) << 48).next();
+        self.state = ObjectState { count: self.state.count + 1, hash };
+        self.command_log.note(ExecutedCommand { index, operation, after: self.state });
+        // The size of a pending result is unknown.
+        self.state.encode((hash % 200) as usize)
+    }
+}
+
+impl StateMachine for CountingObject {
+    fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
+        batch.iter().map(|committed| self.execute(committed.index, committed.command)).collect()
+    }
+
+    fn submit(&mut self, batch: &[Committed<'_>]) -> Option<Vec<Bytes>> {
+        assert!(self.submitted.is_empty(), "Object: it gets a batch while it works on one");
+        let span = |committed: &Committed<'_>| committed.index.0.div_ceil(DIGEST_EVERY);
+        assert_eq!(batch.first().map(span), batch.last().map(span), "Object: a batch extends past a digest");
+        let mut pace = self.thread.pace();
+        if pace.longest == 0 && !pace.hangs {
+            drop(pace);
+            return Some(self.apply(batch));
+        }
+        pace.done_at = Some(self.now + Duration::from_micros(self.rng.between(1, pace.longest)));
+        self.submitted = batch.iter().map(|committed| (committed.index, committed.command.clone())).collect();
+        None
+    }
+
+    fn answers(&mut self) -> Option<Vec<Bytes>> {
+        self.thread.wakes_at().filter(|at| *at <= self.now)?;
+        self.thread.pace().done_at = None;
+        let submitted = std::mem::take(&mut self.submitted);
+        Some(submitted.iter().map(|(index, command)| self.execute(*index, command)).collect())
+    }
+
+    fn query(&self, _: &Bytes) -> Bytes {
+        self.state.encode(0)
+    }
+
+    fn version_raised(&mut self, version: u32) {
+        self.version = version;
+    }
+
+    fn time_is(&mut self, now: Time) {
+        self.now = now;
+    }
+
+    fn digest(&self) -> u64 {
+        SeededRng::new(self.state.hash).next()
+    }
+
+    fn takes_snapshots(&self) -> bool {
+        true
+    }
+
+    fn freeze(&mut self) {
+        let piece = |(first, word): (u8, u64)| [&[first], &word.to_le_bytes()[..]].concat().into();
+        self.frozen =
+            PIECE_TAGS.into_iter().zip([self.state.count, self.state.hash]).rev().map(piece).collect();
+    }
+
+    fn next_piece(&mut self) -> Option<Bytes> {
+        if self.is_busy() { Some(Bytes::new()) } else { self.frozen.pop() }
+    }
+
+    fn is_busy(&self) -> bool {
+        !self.submitted.is_empty()
+    }
+
+    fn thaw(&mut self) {
+        self.frozen.clear();
+    }
+
+    fn restore_piece(&mut self, piece: &Bytes) -> Result<(), RestoreError> {
+        assert_eq!(
+            piece.first(),
+            PIECE_TAGS.get(self.restoring.len()),
+            "Object: it gets another part's piece"
+        );
+        self.restoring.extend(word(piece, 1));
+        Ok(())
+    }
+
+    fn restored(&mut self) -> Result<(), RestoreError> {
+        // A real node would block until the thread has finished its batch.
+        assert!(self.submitted.is_empty(), "Object: a snapshot replaces its state while it works");
+        let [count, hash] = std::mem::take(&mut self.restoring)[..] else {
+            return Err(RestoreError::new("pieces are missing"));
+        };
+        self.state = ObjectState { count, hash };
+        self.frozen.clear();
+        Ok(())
+    }
+
+    fn abandon_restore(&mut self) {
+        self.restoring.clear();
+    }
+}

@@ -1,0 +1,147 @@
+//! Mixed-version clusters: servers may run different releases, and be upgraded or downgraded whenever they
+//! start.
+
+use std::time::Duration;
+
+use raft_core::replica::Event;
+use raft_core::types::{Level, NodeId};
+
+use super::World;
+use super::events::SimEvent;
+use super::node::Node;
+use crate::checks::backward_compatibility;
+use crate::plan::ReleaseMix;
+use crate::store_model::UpgradeIndexes;
+
+/// How long a refused process waits before it connects again.
+const RECONNECT_DELAY: Duration = Duration::from_millis(400);
+
+/// A server of the older release is upgraded at one in this many starts.
+const UPGRADE_ONE_IN: u64 = 3;
+
+/// A server of the latest release is downgraded to the first one at one in this many starts, if that is
+/// possible.
+const DOWNGRADE_ONE_IN: u64 = 8;
+
+impl World {
+    /// Draws the release that each server runs at first.
+    pub(super) fn draw_releases(&mut self) {
+        let old =
+            if self.plan.releases == ReleaseMix::Mixed { self.objects.old_release } else { Level::FIRST };
+        for node in &mut self.nodes {
+            let is_latest = match self.plan.releases {
+                ReleaseMix::First => false,
+                ReleaseMix::Latest => true,
+                ReleaseMix::Mixed => self.release_rng.one_in(2),
+            };
+            node.release = if is_latest { Level::LATEST } else { old };
+        }
+    }
+
+    /// Sometimes installs another release before a server starts.
+    pub(super) fn install_release(&mut self, at: usize) {
+        let is_well = self.healed_at.is_some();
+        // Each server starts with the release that was drawn for it, unless all faults have healed by then.
+        let is_first_start = self.nodes[at].generation == 0 && !is_well;
+        if self.plan.releases != ReleaseMix::Mixed || is_first_start {
+            return;
+        }
+        let before = self.nodes[at].release;
+        let release = if before < Level::LATEST {
+            if is_well || self.release_rng.one_in(UPGRADE_ONE_IN) { Level::LATEST } else { before }
+        } else {
+            let is_unwanted = !is_well && self.release_rng.one_in(DOWNGRADE_ONE_IN);
+            if is_unwanted && self.can_downgrade(at) { Level::FIRST } else { before }
+        };
+        if release != before {
+            self.nodes[at].release = release;
+            self.log_story(|| format!("n{} gets a release that understands level {release}", at + 1));
+        }
+    }
+
+    /// Whether a server can be downgraded to the first release. The cluster must still be at the first
+    /// version, and the release must be able to read the server's log.
+    fn can_downgrade(&self, at: usize) -> bool {
+        let is_beyond = |node: &Node| {
+            node.replica.as_ref().is_some_and(|replica| replica.consensus().level() > Level::FIRST)
+        };
+        self.objects.old_release == Level::FIRST
+            && !self.nodes.iter().any(is_beyond)
+            && backward_compatibility::can_read_disk(&self.nodes[at].disk.seen())
+    }
+
+    /// Whether a server must be upgraded because all faults have stopped.
+    pub(super) fn needs_upgrade(&self, at: usize) -> bool {
+        self.plan.releases == ReleaseMix::Mixed && self.nodes[at].release < Level::LATEST
+    }
+
+    /// Refuses a connection if one of the two servers could not read the log of the other's cluster. Returns
+    /// whether it did.
+    pub(super) fn refuses_release(&mut self, from: usize, to: usize, generation: u64) -> bool {
+        let a = &self.nodes[from];
+        let b = &self.nodes[to];
+        let is_refused = a.release < b.cluster_level || b.release < a.cluster_level;
+        if is_refused {
+            self.queue.put(self.now + RECONNECT_DELAY, SimEvent::Dial { from, to, generation });
+        }
+        is_refused
+    }
+
+    /// Returns the event that tells a process which cluster version a newly connected peer understands. The
+    /// first release neither sends nor receives this.
+    pub(super) fn peer_level_event(&mut self, at: usize, event: &Event) -> Option<Event> {
+        match event {
+            Event::Connected { peer } => {
+                let to =
+                    self.nodes.iter().position(|node| node.id == *peer).expect("a server of the cluster");
+                let level = self.network.link(at, to).leads_to.1;
+                self.nodes[at].told_levels.insert(to, level);
+                let is_said = level.min(self.nodes[at].release) > Level::FIRST;
+                is_said.then(|| Event::PeerLevel { peer: peer.clone(), level })
+            }
+            Event::Disconnected { peer, .. } => {
+                let to = self.nodes.iter().position(|node| node.id == *peer);
+                self.nodes[at].told_levels.retain(|known, _| Some(*known) != to);
+                None
+            }
+            _ => None,
+        }
+    }
+
+    /// Checks that a leader raises the cluster version only after all members have said that they understand
+    /// it.
+    pub(super) fn check_raise(&self, at: usize, level: Level) {
+        let leader = &self.nodes[at];
+        let members = leader.replica.as_ref().expect("it leads").consensus().configuration();
+        let others = self.nodes.iter().filter(|node| node.at != at && members.contains(&node.id));
+        let unasked: Vec<&NodeId> = others
+            .filter(|node| leader.told_levels.get(&node.at).is_none_or(|told| *told < level))
+            .map(|node| &node.id)
+            .collect();
+        assert!(
+            unasked.is_empty(),
+            "Level: {} raises the level to {level}, and {unasked:?} have not said that they understand it",
+            leader.id
+        );
+    }
+
+    /// Where in the log the store's rules changed.
+    pub(super) fn upgrades(&self) -> UpgradeIndexes {
+        UpgradeIndexes {
+            transactions: self.checks.raised_to(Level::TRANSACTIONS),
+            unique_ids: self.checks.raised_to(Level::UNIQUE_IDS),
+        }
+    }
+
+    /// Whether all members have reached the highest cluster version that the servers of this world
+    /// understand.
+    pub(super) fn is_at_one_level(&self) -> bool {
+        let highest = if self.plan.releases == ReleaseMix::First { Level::FIRST } else { Level::LATEST };
+        let Some(members) = self.configuration_of_leader() else { return false };
+        let is_there =
+            |node: &Node| node.replica.as_ref().is_some_and(|replica| replica.consensus().level() == highest);
+        let stays_out = |node: &Node| node.spoiled.is_some() && node.was_found_out;
+        let is_member = |node: &&Node| members.contains(&node.id) && !stays_out(node);
+        self.nodes.iter().filter(is_member).all(is_there)
+    }
+}
