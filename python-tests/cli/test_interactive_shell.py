@@ -1,4 +1,4 @@
-"""`raft-server client` without a command: the shell, on a terminal and from a pipe."""
+"""`raft-server client` without a command: the REPL, on a terminal and from a pipe."""
 
 import os
 import signal

@@ -12,7 +12,7 @@ import pytest
 import raft_py
 from raft_harness import eventually
 from raft_harness.procfs import open_descriptors, thread_names
-from raft_harness.python_binding import lonely, solo
+from raft_harness.python_binding import leaderless, solo
 from raft_py import AsyncRaftClient, Key, RaftNode
 
 
@@ -94,7 +94,7 @@ def test_the_loop_continues_while_a_call_waits() -> None:
             with pytest.raises(raft_py.NoLeaderError):
                 await client.get("k", timeout=3)
 
-    with lonely() as lone:
+    with leaderless() as lone:
         asyncio.run(main())
 
 
@@ -107,7 +107,7 @@ def test_closing_ends_the_calls_under_way() -> None:
         with pytest.raises(raft_py.NotRunningError):
             await asyncio.wait_for(waiting, 10)
 
-    with lonely() as lone:
+    with leaderless() as lone:
         asyncio.run(main())
 
 

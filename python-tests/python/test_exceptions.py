@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import raft_py
 from raft_harness.ports import free_ports
-from raft_harness.python_binding import lonely, solo
+from raft_harness.python_binding import leaderless, solo
 from raft_py import RaftClient, RaftError, RaftNode, _errors, _native, _requests
 
 MISSING = "every failure that raft-node knows has a class of its own"
@@ -140,7 +140,7 @@ def test_a_corrupt_log(tmp_path: Path) -> None:
 
 
 def test_without_a_leader() -> None:
-    with lonely() as node:
+    with leaderless() as node:
         for call in (lambda: node.set("k", 1, timeout=0.2), lambda: node.get("k", timeout=0.2)):
             with pytest.raises(raft_py.NoLeaderError) as refused:
                 call()

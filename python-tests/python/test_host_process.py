@@ -15,7 +15,7 @@ import raft_py
 from raft_harness import eventually
 from raft_harness.http import Http
 from raft_harness.ports import free_ports
-from raft_harness.python_binding import lonely, run, running, solo
+from raft_harness.python_binding import leaderless, run, running, solo
 
 
 def test_a_directory_that_was_given_relative_stays_where_it_was(tmp_path: Path) -> None:
@@ -133,7 +133,7 @@ HANDLED = {
 def test_a_signal_handler_stops_the_nodes(call: str, endless_log: str) -> None:
     """Whatever the main thread waits for meanwhile."""
     done = run(f"""
-        node, reading = lonely().start(), solo(data_dir={endless_log!r})
+        node, reading = leaderless().start(), solo(data_dir={endless_log!r})
         def stop(*_):
             node.stop()
             reading.stop()
@@ -271,7 +271,7 @@ def test_closing_from_another_loop_ends_the_calls_under_way() -> None:
         with pytest.raises(raft_py.NotRunningError):
             await asyncio.wait_for(client.get("k"), 10)
 
-    with lonely() as lone:
+    with leaderless() as lone:
         asyncio.run(main())
 
 

@@ -66,9 +66,9 @@ NON_BLOCKING = {"RaftNode.status", "RaftNode.explain", "RaftNode.members"}
 
 PROGRAM = """
     import asyncio, json, socket
-    lone, stopping = lonely().start(), lonely().start()
+    lone, stopping = leaderless().start(), leaderless().start()
     Counter = type("Counter", (), {{"apply": lambda *_: 0, "query": lambda *_: 0}})
-    counting = lonely(state_machine=Counter()).start()
+    counting = leaderless(state_machine=Counter()).start()
     reading = iter([solo(data_dir=directory) for directory in {directories!r}])
     client = RaftClient([lone.address])
     silent = socket.create_server(("127.0.0.1", 0))

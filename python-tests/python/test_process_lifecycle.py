@@ -62,7 +62,7 @@ def test_a_signal_handler_runs_during_a_call_and_its_error_ends_it() -> None:
         signal.signal(signal.SIGUSR1, handler)
         for delay in (0.2, 0.5):
             threading.Timer(delay, os.kill, (os.getpid(), signal.SIGUSR1)).start()
-        with lonely() as node:
+        with leaderless() as node:
             try:
                 node.get("k", timeout=60)
             except Enough:
@@ -75,7 +75,7 @@ def test_a_signal_handler_runs_during_a_call_and_its_error_ends_it() -> None:
 def test_ctrl_c_with_calls_in_other_threads() -> None:
     """Only the main thread is interrupted. A call in another thread runs to completion."""
     program = """
-        with lonely() as node:
+        with leaderless() as node:
             def wait():
                 try:
                     node.get("k", timeout=1)
@@ -139,7 +139,7 @@ def test_an_interpreter_with_live_nodes_exits(way: str) -> None:
     """Five concurrent runs of each way to exit. None hangs or exits differently."""
     program, code = EXITS[way]
     whole = f"""
-        node, lone = solo().start(), lonely().start()
+        node, lone = solo().start(), leaderless().start()
         node.set("k", 1)
         print("alive", flush=True)
         {program}
@@ -188,7 +188,7 @@ def test_a_node_stops_cleanly_at_exit() -> None:
 
 def test_without_logging_nothing_is_printed() -> None:
     done = run("""
-        with lonely() as node:
+        with leaderless() as node:
             time.sleep(0.5)
     """)
     assert (done.returncode, done.stdout, done.stderr) == (0, "", "")

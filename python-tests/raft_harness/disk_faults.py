@@ -21,9 +21,9 @@ class FaultyDiskNode(Node):
     def command(self) -> list[str | Path]:
         return self._control.wrap(super().command())
 
-    def set_disk_fault(self, sickness: str) -> None:
+    def set_disk_fault(self, mode: str) -> None:
         """Sets the fault mode. `disk_faults.c` lists the modes."""
-        self._control.write(sickness)
+        self._control.write(mode)
 
     def clear_disk_fault(self) -> None:
         self._control.clear()

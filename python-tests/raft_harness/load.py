@@ -70,7 +70,7 @@ class WriteStats:
 
 
 class Worker(threading.Thread):
-    """A thread of a `WorkerGroup`. It works until `_stop_asked` is set."""
+    """A thread of a `WorkerGroup`. It works until `_stop_requested` is set."""
 
     def __init__(self, label: str) -> None:
         super().__init__(daemon=True)

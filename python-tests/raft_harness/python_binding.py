@@ -21,7 +21,7 @@ def solo(**settings: object) -> RaftNode:
     return RaftNode("solo", port, peers={"solo": f"127.0.0.1:{port}"}, **settings)  # type: ignore[arg-type]
 
 
-def lonely(**settings: Any) -> RaftNode:
+def leaderless(**settings: Any) -> RaftNode:
     """One node of three whose peers do not exist, so that it never has a leader. It is not started."""
     ports = free_ports(3)
     peers = {f"n{n}": f"127.0.0.1:{port}" for n, port in enumerate(ports)}
@@ -32,7 +32,7 @@ PRELUDE = """
 import os, signal, sys, threading, time
 import raft_py
 from raft_py import *
-from raft_harness.python_binding import lonely, solo
+from raft_harness.python_binding import leaderless, solo
 """
 
 

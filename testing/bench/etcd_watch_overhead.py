@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures what 10,000 watches and 10,000 leases of etcd's clients cost the writers.
 
-Each lease lasts 10 s, has a key, and is kept after a third of its time. Watches and leases are spread over 30
+Each lease lasts 10 s, has a key, and is renewed after a third of that. Watches and leases are spread over 30
 connections to all nodes. The writers use as many keys as there are watches. Each round measures these, in
 changing order:
 

@@ -2,7 +2,7 @@
 """Measures how many keys one Python program sets a second if it makes many calls at the same time: from
 threads that share a client, and with `asyncio.gather`. Needs the package raft_py.
 
-Three nodes and the program share the machine. The output has the medians of the rounds, and the processor
+Three nodes and the program share the machine. The output has the medians of the rounds, and the CPU
 time of the nodes and of the program for one call.
 """
 

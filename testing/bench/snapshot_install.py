@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Adds an empty fourth node to three nodes with a large store, while writes go on.
+"""Adds an empty fourth node to three nodes with a large store, during writes.
 
-Measures how long it takes to create and install the snapshot, how long the turns of the replicas are, how
+Measures how long it takes to create and install the snapshot, how long event-loop iterations take, how
 much memory is needed, and how long writers wait.
 
 Each key is written once, then random keys are written. The size of the data is that of the stored keys and

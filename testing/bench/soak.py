@@ -2,10 +2,10 @@
 """Checks that memory, file descriptors and disk use of the nodes stay flat under full load with faults.
 
 Each of three nodes has a network namespace of its own, so this needs root, iproute2 and iptables. Writes and
-reads go through all nodes. Meanwhile nodes are killed with `kill -9`, paused and cut off from each other, at
+reads go through all nodes. Meanwhile nodes are killed with `kill -9`, paused and partitioned, at
 random. node_0 is never killed, so that a slow leak can show.
 
-The first third of the time is not judged, because the buffers of a node fill then. After that, the peaks of
+The first third of the time is ignored, because the buffers of a node fill then. After that, the peaks of
 the last third may be at most a tenth above those of the second. It exits with 1 if they are higher, or if a
 node failed.
 """

@@ -2,7 +2,7 @@
 """Lets schemathesis test a cluster against its /openapi.json.
 
 Starts three nodes that need an access token. Sends valid and invalid requests to the leader and to a
-follower, to each with the token and without, and checks every answer. Prints what is wrong, with curl
+follower, to each with the token and without, and checks every response. Prints what is wrong, with curl
 commands that repeat it.
 
 Needs schemathesis 4: `pip install schemathesis`.
