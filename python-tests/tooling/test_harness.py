@@ -93,10 +93,10 @@ def test_a_command_has_the_environment_that_python_sees(
 def test_skipped_tests_are_listed_with_what_to_install(tmp_path: Path) -> None:
     """Runs pytest in a subprocess that finds no browser and no compiler."""
     (tmp_path / "test_x.py").write_text(
-        "from raft_harness.c_toolchain import need\n"
-        "def test_page(): need('no-browser')\n"
-        "def test_header(): need('c++', 'no-browser')\n"
-        "def test_more(): need('sh')\n"
+        "from raft_harness.c_toolchain import require_tools\n"
+        "def test_page(): require_tools('no-browser')\n"
+        "def test_header(): require_tools('c++', 'no-browser')\n"
+        "def test_more(): require_tools('sh')\n"
     )
     env = {name: value for name, value in os.environ.items() if name != "CI"}
     env |= {"PYTHONPATH": str(REPOSITORY / "python-tests"), "PATH": "/nowhere"}
