@@ -9,7 +9,8 @@
 //! - [`purity`]: no clock, file, socket, thread or ambient randomness in raft-core;
 //! - [`crate_attributes`]: `forbid(unsafe_code)` in every crate, `no_std` in raft-core;
 //! - [`unused_files`]: no Rust file that no crate compiles;
-//! - [`import_cycles`]: no modules of a crate that import each other in a cycle.
+//! - [`import_cycles`]: no modules of a crate that import each other in a cycle;
+//! - [`log_targets`]: every released log target is still in use.
 //!
 //! Each rule has a test that shows that it finds violations.
 #![forbid(unsafe_code)]
@@ -17,6 +18,7 @@
 pub mod crate_attributes;
 pub mod function_length;
 pub mod import_cycles;
+pub mod log_targets;
 pub mod purity;
 mod source_tree;
 pub mod text;
@@ -66,6 +68,7 @@ pub fn check(tree: &SourceTree) -> Vec<Finding> {
     findings.extend(unused_files::check(tree, &reached));
     findings.extend(import_cycles::check(tree, &reached));
     findings.extend(purity::check(tree, &reached));
+    findings.extend(log_targets::check(tree, &reached, log_targets::RELEASED));
     findings.sort();
     findings
 }

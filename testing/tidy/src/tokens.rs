@@ -12,8 +12,17 @@ use syn::visit::{self, Visit};
 /// A token and its line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Token {
+    /// `""` for every literal, so that no pattern matches its content.
     pub(crate) text: String,
+    /// The source text between the quotes, if the token is a string literal.
+    pub(crate) string: Option<String>,
     pub(crate) line: usize,
+}
+
+impl Token {
+    fn new(text: String, line: usize) -> Token {
+        Token { text, string: None, line }
+    }
 }
 
 /// Parses a file. If that is impossible, returns none: the compiler will report the reason.
@@ -49,13 +58,17 @@ fn flatten(stream: TokenStream, to: &mut Vec<Token>) {
                     Delimiter::Bracket => ("[", "]"),
                     Delimiter::None => ("", ""),
                 };
-                to.push(Token { text: open.to_owned(), line });
+                to.push(Token::new(open.to_owned(), line));
                 flatten(group.stream(), to);
-                to.push(Token { text: close.to_owned(), line: group.span_close().end().line });
+                to.push(Token::new(close.to_owned(), group.span_close().end().line));
             }
-            TokenTree::Ident(ident) => to.push(Token { text: ident.to_string(), line }),
-            TokenTree::Punct(punct) => to.push(Token { text: punct.as_char().to_string(), line }),
-            TokenTree::Literal(_) => to.push(Token { text: "\"\"".to_owned(), line }),
+            TokenTree::Ident(ident) => to.push(Token::new(ident.to_string(), line)),
+            TokenTree::Punct(punct) => to.push(Token::new(punct.as_char().to_string(), line)),
+            TokenTree::Literal(literal) => {
+                let source = literal.to_string();
+                let string = source.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+                to.push(Token { text: "\"\"".to_owned(), string: string.map(str::to_owned), line });
+            }
         }
     }
 }
