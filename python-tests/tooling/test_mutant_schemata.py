@@ -62,7 +62,7 @@ def test_every_function_comes_in_as_many_versions_as_it_has_mutants() -> None:
 
 
 def test_only_the_listed_mutants_are_explained() -> None:
-    file = "raft-core/src/replica/clients.rs:91:36"
+    file = "raft-core/src/replica/pending_requests.rs:91:36"
     assert is_explained(f"{file}: replace < with <= in Replica::expire_clients")
     assert not is_explained(f"{file}: replace < with > in Replica::expire_clients")
     assert is_explained("raft-core/src/log/recovery.rs:320:35: replace * with +")

@@ -7,7 +7,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 
 use crate::disk::AsideOp;
-use crate::message::{AppendResult, ForwardOutcome, Message, Unwelcome};
+use crate::message::{AppendResult, ForwardOutcome, HelloRejection, Message};
 use crate::replica::{Action, Call, Event, Notice, Reply};
 use crate::types::EntryId;
 pub use entry::{command, data, entry, is_command, object_command};
@@ -65,7 +65,7 @@ pub fn message(message: &Message) -> String {
         Message::ReadIndexReply { index, .. } => format!("ReadIndexReply {index:?}"),
         Message::TimeoutNow { term } => format!("TimeoutNow term={term}"),
         Message::Diverged { term, at } => format!("Diverged term={term} at={}", at.index),
-        Message::Unwelcome(Unwelcome::INTRODUCE_AGAIN) => "Unwelcome: introduce yourself again".into(),
+        Message::Unwelcome(HelloRejection::INTRODUCE_AGAIN) => "Unwelcome: introduce yourself again".into(),
         Message::Unwelcome(reason) => format!("Unwelcome: {reason}"),
         Message::Backed { message: backed, .. } => self::message(&backed.clone().into()),
         Message::Disks { .. } => "Disks".to_owned(),

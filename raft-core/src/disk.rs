@@ -4,7 +4,7 @@
 //! loses and tears unflushed writes. A [`DiskOp`] writes the log and other small files, in order. An
 //! [`AsideOp`] reads or writes a snapshot file in the background.
 
-mod aside;
+mod background_io;
 mod health;
 mod snapshot_file;
 
@@ -15,9 +15,12 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub use aside::{AsideError, AsideErrorKind, AsideOp, AsideOutcome, AsideSeq};
+pub use background_io::{AsideError, AsideErrorKind, AsideOp, AsideOutcome, AsideSeq};
 pub use health::DiskHealth;
-pub use snapshot_file::{SnapshotFile, Unrecorded};
+pub use snapshot_file::{SnapshotFile, UnrecordedSnapshot};
+
+/// The former name, kept for compatibility.
+pub use self::UnrecordedSnapshot as Unrecorded;
 
 /// The name of a file in the data directory, without its path: `identity`, `log-00000000000000000001`.
 pub type FileName = String;

@@ -12,7 +12,7 @@ use serde::Serialize;
 /// If the value has a sequence of unknown length. No type that servers store or send has one.
 #[must_use]
 pub fn append<T: Serialize + ?Sized>(value: &T, to: Vec<u8>) -> Vec<u8> {
-    postcard::serialize_with_flavor(value, End(to)).expect("every sequence has a known length")
+    postcard::serialize_with_flavor(value, BufferAppender(to)).expect("every sequence has a known length")
 }
 
 /// Appends a number as postcard does: seven bits in each byte, the lowest first.
@@ -25,9 +25,9 @@ pub(crate) fn push_number(mut number: u64, to: &mut Vec<u8>) {
     to.push(number as u8);
 }
 
-struct End(Vec<u8>);
+struct BufferAppender(Vec<u8>);
 
-impl Flavor for End {
+impl Flavor for BufferAppender {
     type Output = Vec<u8>;
 
     #[inline]

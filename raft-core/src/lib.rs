@@ -90,14 +90,14 @@
 //! | [`members`] | the members of a cluster, and how they may change |
 //! | [`log`], [`snapshot`] | the files on disk: formats, checksums, recovery after a crash |
 //! | [`disk`] | the operations on these files, as plain data |
-//! | [`run`] | how the others notice that a disk went back in time |
+//! | [`rollback_detection`] | how the others notice that a disk went back in time |
 //! | [`state_machine`] | the interface to the replicated state |
 //! | [`kv`] | the key-value store: keys, values, commands, transactions, leases |
 //! | [`parts`] | the store and named objects in one replica |
 //! | [`access`] | access tokens |
 //! | [`outcome`], [`task`], [`notice`] | results of commands; operators' tasks; events that operators see |
-//! | [`record`] | recordings of a replica's events, and their replay |
-//! | [`chronicle`] | what a server remembers for its operator: elections, rare events, rates |
+//! | [`recording`] | recordings of a replica's events, and their replay |
+//! | [`event_history`] | what a server remembers for its operator: elections, rare events, rates |
 //! | [`describe`] | messages, events, actions and log entries in words |
 //! | [`cache`] | loading many commands into the processor's cache at once |
 #![no_std]
@@ -108,12 +108,12 @@ extern crate alloc;
 pub mod access;
 pub mod cache;
 mod checksum;
-pub mod chronicle;
 pub mod consensus;
 pub mod describe;
 pub mod disk;
 pub mod encoding;
 pub mod entry;
+pub mod event_history;
 mod hash;
 pub mod kv;
 mod lineage;
@@ -123,9 +123,9 @@ pub mod message;
 pub mod notice;
 pub mod outcome;
 pub mod parts;
-pub mod record;
+pub mod recording;
 pub mod replica;
-pub mod run;
+pub mod rollback_detection;
 pub mod snapshot;
 pub mod state_machine;
 pub mod task;
@@ -134,3 +134,6 @@ pub mod types;
 // Another name of the same module, for programs that use it.
 #[doc(hidden)]
 pub use describe as story;
+
+/// Former names, kept for compatibility.
+pub use self::{event_history as chronicle, recording as record, rollback_detection as run};

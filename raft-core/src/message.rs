@@ -10,9 +10,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::entry::{Command, Entry};
 use crate::outcome::Outcome;
-use crate::run::{DiskRecords, Run};
-use crate::task::{Administered, Task, TaskRefused};
+use crate::rollback_detection::{DiskRecords, Run};
+use crate::task::{Task, TaskRefused, TaskResult};
 use crate::types::{Applied, ClusterId, EntryId, Incarnation, Level, LogIndex, NodeId, Term};
+
+/// Former names, kept for compatibility.
+pub use self::{DurableMessage as BackedMessage, HelloRejection as Unwelcome};
 
 /// A message to another server. The connection identifies the sender.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -28,7 +31,7 @@ pub enum Message {
         by: KnownBy,
     },
     /// Rejects the receiver's introduction.
-    Unwelcome(Unwelcome),
+    Unwelcome(HelloRejection),
     /// Asks for a vote (paper §5.2), or for a pre-vote (dissertation §9.6).
     RequestVote(RequestVote),
     /// The answer to `RequestVote`.
@@ -102,7 +105,7 @@ pub enum Message {
         /// The sender's process and its last durable frame.
         run: Run,
         /// The message itself.
-        message: BackedMessage,
+        message: DurableMessage,
     },
     /// Reports how far each member's disk has come, as far as the sender knows.
     Disks {
@@ -115,7 +118,7 @@ pub enum Message {
 
 /// A message that other servers rely on even after its sender has crashed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum BackedMessage {
+pub enum DurableMessage {
     /// A candidate has stored its vote for itself.
     RequestVote(RequestVote),
     /// A voter has answered, and has not given its vote.
@@ -132,12 +135,14 @@ pub enum BackedMessage {
     },
 }
 
-impl From<BackedMessage> for Message {
-    fn from(backed: BackedMessage) -> Message {
+impl From<DurableMessage> for Message {
+    fn from(backed: DurableMessage) -> Message {
         match backed {
-            BackedMessage::RequestVote(request) => Message::RequestVote(request),
-            BackedMessage::VoteReply(reply) | BackedMessage::Vote { reply, .. } => Message::VoteReply(reply),
-            BackedMessage::AppendReply(reply) => Message::AppendReply(reply),
+            DurableMessage::RequestVote(request) => Message::RequestVote(request),
+            DurableMessage::VoteReply(reply) | DurableMessage::Vote { reply, .. } => {
+                Message::VoteReply(reply)
+            }
+            DurableMessage::AppendReply(reply) => Message::AppendReply(reply),
         }
     }
 }
@@ -148,9 +153,9 @@ impl Message {
     #[inline]
     pub fn backed_by(self, run: Run) -> Message {
         let message = match self {
-            Message::RequestVote(request) => BackedMessage::RequestVote(request),
-            Message::VoteReply(reply) => BackedMessage::VoteReply(reply),
-            Message::AppendReply(reply) => BackedMessage::AppendReply(reply),
+            Message::RequestVote(request) => DurableMessage::RequestVote(request),
+            Message::VoteReply(reply) => DurableMessage::VoteReply(reply),
+            Message::AppendReply(reply) => DurableMessage::AppendReply(reply),
             other => return other,
         };
         Message::Backed { run, message }
@@ -164,7 +169,7 @@ impl Message {
 
     /// Whether the sender gives its vote, or acknowledges entries.
     #[must_use]
-    pub(crate) fn consents(&self) -> bool {
+    pub(crate) fn is_acknowledgement(&self) -> bool {
         match self {
             Message::VoteReply(reply) => reply.refusal.is_none(),
             Message::AppendReply(reply) => matches!(reply.result, AppendResult::Matched { .. }),
@@ -184,9 +189,9 @@ impl Message {
             Message::InstallReply(reply) => Some(reply.term),
             Message::TimeoutNow { term } | Message::Diverged { term, .. } => Some(*term),
             Message::Backed { message, .. } => Some(match message {
-                BackedMessage::RequestVote(request) => request.term,
-                BackedMessage::VoteReply(reply) | BackedMessage::Vote { reply, .. } => reply.term,
-                BackedMessage::AppendReply(reply) => reply.term,
+                DurableMessage::RequestVote(request) => request.term,
+                DurableMessage::VoteReply(reply) | DurableMessage::Vote { reply, .. } => reply.term,
+                DurableMessage::AppendReply(reply) => reply.term,
             }),
             _ => None,
         }
@@ -228,7 +233,7 @@ pub struct Hello {
 
 /// Why a server rejects an introduction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
-pub enum Unwelcome {
+pub enum HelloRejection {
     /// The sender knows the receiver with another incarnation: the receiver's data directory was lost or
     /// replaced.
     #[error(
@@ -264,10 +269,10 @@ pub enum Unwelcome {
     },
 }
 
-impl Unwelcome {
+impl HelloRejection {
     /// Asks a member to introduce itself again. Every release answers so to a removal that is no later than
     /// its own configuration.
-    pub(crate) const INTRODUCE_AGAIN: Unwelcome = Unwelcome::Removed { index: LogIndex::ZERO };
+    pub(crate) const INTRODUCE_AGAIN: HelloRejection = HelloRejection::Removed { index: LogIndex::ZERO };
 }
 
 /// Asks for a vote, or with `pre_vote` whether the receiver would vote for the sender.
@@ -486,7 +491,7 @@ pub struct LevelTooLow {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum TaskOutcome {
     /// The task is done.
-    Done(Administered),
+    Done(TaskResult),
     /// The leader did not carry out the task.
     Refused(TaskRefused),
     /// The task was not begun, because the receiver is not the leader.

@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::members::{Change, ChangeRefused};
 use crate::types::{LogIndex, NodeId, Term};
 
+/// The former name, kept for compatibility.
+pub use self::TaskResult as Administered;
+
 /// A task for the cluster's leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Task {
@@ -48,7 +51,7 @@ impl fmt::Display for Task {
 
 /// The result of a completed task.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Administered {
+pub enum TaskResult {
     /// Another server leads, as requested.
     Transferred {
         /// The new leader.
@@ -72,12 +75,12 @@ pub enum Administered {
     },
 }
 
-impl fmt::Display for Administered {
+impl fmt::Display for TaskResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Administered::Transferred { leader, term } => write!(f, "{leader} leads term {term}"),
-            Administered::Changed { index } => write!(f, "the members are changed, at log index {index}"),
-            Administered::SnapshotTaken { index, bytes, took } => {
+            TaskResult::Transferred { leader, term } => write!(f, "{leader} leads term {term}"),
+            TaskResult::Changed { index } => write!(f, "the members are changed, at log index {index}"),
+            TaskResult::SnapshotTaken { index, bytes, took } => {
                 let ms = took.as_millis();
                 write!(f, "a snapshot of log index {index} was taken: {bytes} bytes, in {ms} ms")
             }

@@ -80,10 +80,10 @@ impl fmt::Display for EntryId {
 /// A server's name: `[A-Za-z0-9_.-]{1,64}`. A server keeps its id when its address changes.
 #[derive(Clone, Deserialize)]
 #[serde(try_from = "String")]
-pub struct NodeId(Arc<Name>);
+pub struct NodeId(Arc<NodeName>);
 
 /// Each message causes several searches by node id. Most comparisons need only `head`.
-struct Name {
+struct NodeName {
     /// The first eight bytes as a big-endian number. Zeros fill it up; no name contains one.
     head: u64,
     text: Box<str>,
@@ -110,7 +110,7 @@ impl NodeId {
             return Err(InvalidNodeId { given });
         }
         let head = core::array::from_fn(|at| name.as_bytes().get(at).copied().unwrap_or(0));
-        Ok(NodeId(Arc::new(Name { head: u64::from_be_bytes(head), text: name.into() })))
+        Ok(NodeId(Arc::new(NodeName { head: u64::from_be_bytes(head), text: name.into() })))
     }
 
     /// The name as text.
@@ -131,10 +131,10 @@ impl Ord for NodeId {
     }
 }
 
-impl Name {
+impl NodeName {
     #[cold]
     #[inline(never)]
-    fn cmp_long(&self, other: &Name) -> Ordering {
+    fn cmp_long(&self, other: &NodeName) -> Ordering {
         self.text.cmp(&other.text)
     }
 }
@@ -243,7 +243,7 @@ impl fmt::Display for FrameSeq {
 
 /// The version of the protocol: it determines which messages, log entries, records and snapshot contents a
 /// cluster uses. All servers of a cluster run at the same level. The level rises once every member
-/// understands a higher one (`consensus/level.rs`), so a cluster can be upgraded one server at a time.
+/// understands a higher one (`consensus/cluster_version.rs`), so a cluster can be upgraded one server at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Level(pub u32);
@@ -252,7 +252,7 @@ impl Level {
     /// The level of the first release, and of every new cluster.
     pub const FIRST: Level = Level(1);
 
-    /// Adds the records of how far each member's disk has come (`consensus/rollback.rs`).
+    /// Adds the records of how far each member's disk has come (`consensus/disk_rollback.rs`).
     pub const RUNS: Level = Level(2);
 
     /// Adds transactions and leases to the store, with the properties of each key that they need. Adds access

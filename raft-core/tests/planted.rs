@@ -12,7 +12,7 @@ use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use planted::Bug;
-use raft_core::access::{Caller, Guard, TokenId, is_refusal};
+use raft_core::access::{AccessGuard, Caller, TokenId, is_refusal};
 use raft_core::kv::{Attach, Command, Keys, Operation, Query, QueryAnswer, Set, Store, Transaction, Value};
 use raft_core::state_machine::{Committed, StateMachine};
 use raft_core::types::{Level, LogIndex};
@@ -98,7 +98,7 @@ fn a_revision_that_comes_in_parts_is_noticed() {
 fn a_revoked_token_that_works_is_noticed() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let is_refused = || {
-        let mut guard = Guard::new(Box::new(Store::new()));
+        let mut guard = AccessGuard::new(Box::new(Store::new()));
         let command = Caller::Token(TokenId(LogIndex(1))).call(&Bytes::from_static(b"any"));
         is_refusal(&guard.apply(&[Committed { index: LogIndex(2), command: &command }])[0])
     };

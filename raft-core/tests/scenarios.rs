@@ -7,8 +7,8 @@ mod scenario;
 
 use std::path::{Path, PathBuf};
 
-use scenario::paper::PAPER;
-use scenario::random::World;
+use scenario::paper_coverage::PAPER;
+use scenario::random::RandomRun;
 use scenario::script;
 
 fn files() -> Vec<PathBuf> {
@@ -78,7 +78,7 @@ fn whatever_happens() {
     let steps = std::env::var("STEPS").map_or(2000, |steps| number(&steps));
     let telling = std::env::var_os("TELL").is_some();
     for seed in number(first)..number(end) {
-        let run = || World::run(seed, usize::try_from(steps).expect("fits"), telling);
+        let run = || RandomRun::run(seed, usize::try_from(steps).expect("fits"), telling);
         if let Err(panic) = std::panic::catch_unwind(run) {
             eprintln!("seed {seed}, {steps} steps");
             std::panic::resume_unwind(panic);

@@ -5,7 +5,7 @@ use raft_core::replica::Consistency;
 use raft_core::types::{Level, LogIndex};
 
 use crate::error::Error;
-use crate::header::Origin;
+use crate::header::MemberIdentity;
 
 /// One member of a cluster, used in the name of one caller. It checks the caller's rights and the sizes.
 ///
@@ -15,7 +15,7 @@ pub trait Backend: Sync {
     const PART: u32 = 1024;
 
     /// Returns the member's ids and its term.
-    fn origin(&self) -> Origin;
+    fn origin(&self) -> MemberIdentity;
 
     /// Returns the cluster's level. It may be out of date.
     fn level(&self) -> Level;

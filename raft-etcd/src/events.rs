@@ -18,12 +18,12 @@ const TAG: u8 = 11 << 3 | 2;
 pub struct Events {
     pub(crate) data: Bytes,
     /// One for each event.
-    pub(crate) spans: Vec<Span>,
+    pub(crate) spans: Vec<EventSpan>,
 }
 
 /// Describes a part of [`Events::data`].
 #[derive(Debug)]
-pub(crate) struct Span {
+pub(crate) struct EventSpan {
     /// The last revision in the part.
     pub(crate) revision: LogIndex,
     pub(crate) is_delete: bool,
@@ -40,7 +40,7 @@ impl Events {
             let (start, is_delete) = (data.len(), changed.deleted);
             data.push(TAG);
             event(changed, revision).encode_length_delimited(&mut data).expect("a vector grows");
-            Span { revision, is_delete, bytes: start..data.len() }
+            EventSpan { revision, is_delete, bytes: start..data.len() }
         };
         Events { spans: changes.iter().cloned().map(encode).collect(), data: data.into() }
     }

@@ -23,7 +23,7 @@ pub fn cluster_id(cluster: ClusterId) -> u64 {
 
 /// The member that answers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Origin {
+pub struct MemberIdentity {
     /// See [`cluster_id`].
     pub cluster_id: u64,
     /// See [`member_id`].
@@ -32,11 +32,11 @@ pub struct Origin {
     pub term: u64,
 }
 
-impl Origin {
+impl MemberIdentity {
     /// Returns the header of a response, as its field holds it.
     #[must_use]
     pub fn header(self, revision: LogIndex) -> Option<ResponseHeader> {
-        let Origin { cluster_id, member_id, term } = self;
+        let MemberIdentity { cluster_id, member_id, term } = self;
         let revision = revision.max(FIRST).0.cast_signed();
         Some(ResponseHeader { cluster_id, member_id, revision, raft_term: term })
     }

@@ -98,7 +98,7 @@ fn read_object(message: &mut dyn Json, value: &Value) -> Result<(), String> {
 }
 
 /// Appends a field to an object, unless the field is empty.
-pub(crate) fn write_field(out: &mut Vec<u8>, name: &str, field: &dyn Field, names: Names) {
+pub(crate) fn write_field(out: &mut Vec<u8>, name: &str, field: &dyn Field, names: EnumNames) {
     if field.is_left_out() {
         return;
     }
@@ -120,13 +120,13 @@ pub(crate) fn is_named(sent: &str, field: &str) -> bool {
 }
 
 /// The names of an enumeration's values. Empty for other fields.
-type Names = &'static [&'static str];
+type EnumNames = &'static [&'static str];
 
 /// The value of a field.
 pub(crate) trait Field {
     fn is_left_out(&self) -> bool;
-    fn write(&self, out: &mut Vec<u8>, names: Names);
-    fn read(&mut self, value: &Value, names: Names) -> Result<(), String>;
+    fn write(&self, out: &mut Vec<u8>, names: EnumNames);
+    fn read(&mut self, value: &Value, names: EnumNames) -> Result<(), String>;
 }
 
 fn append(out: &mut Vec<u8>, text: impl Display) {
@@ -150,11 +150,11 @@ macro_rules! numbers {
                 *self == 0
             }
 
-            fn write(&self, out: &mut Vec<u8>, _: Names) {
+            fn write(&self, out: &mut Vec<u8>, _: EnumNames) {
                 append(out, format_args!($form, self));
             }
 
-            fn read(&mut self, value: &Value, _: Names) -> Result<(), String> {
+            fn read(&mut self, value: &Value, _: EnumNames) -> Result<(), String> {
                 read_number(value).map(|number| *self = number)
             }
         }
@@ -169,14 +169,14 @@ impl Field for i32 {
         *self == 0
     }
 
-    fn write(&self, out: &mut Vec<u8>, names: Names) {
+    fn write(&self, out: &mut Vec<u8>, names: EnumNames) {
         match usize::try_from(*self).ok().and_then(|number| names.get(number)) {
             Some(name) => append(out, format_args!("\"{name}\"")),
             None => append(out, self),
         }
     }
 
-    fn read(&mut self, value: &Value, names: Names) -> Result<(), String> {
+    fn read(&mut self, value: &Value, names: EnumNames) -> Result<(), String> {
         *self = match (0..).zip(names).find(|(_, name)| value.as_str() == Some(name)) {
             Some((number, _)) => number,
             None => read_number(value).map_err(|_| format!("expected one of {}", names.join(", ")))?,
@@ -190,11 +190,11 @@ impl Field for bool {
         !self
     }
 
-    fn write(&self, out: &mut Vec<u8>, _: Names) {
+    fn write(&self, out: &mut Vec<u8>, _: EnumNames) {
         append(out, self);
     }
 
-    fn read(&mut self, value: &Value, _: Names) -> Result<(), String> {
+    fn read(&mut self, value: &Value, _: EnumNames) -> Result<(), String> {
         *self = value.as_bool().ok_or("expected true or false")?;
         Ok(())
     }
@@ -205,11 +205,11 @@ impl Field for String {
         self.is_empty()
     }
 
-    fn write(&self, out: &mut Vec<u8>, _: Names) {
+    fn write(&self, out: &mut Vec<u8>, _: EnumNames) {
         append(out, Value::from(self.as_str()));
     }
 
-    fn read(&mut self, value: &Value, _: Names) -> Result<(), String> {
+    fn read(&mut self, value: &Value, _: EnumNames) -> Result<(), String> {
         *self = value.as_str().ok_or("expected a string")?.to_owned();
         Ok(())
     }
@@ -220,7 +220,7 @@ impl Field for Bytes {
         self.is_empty()
     }
 
-    fn write(&self, out: &mut Vec<u8>, _: Names) {
+    fn write(&self, out: &mut Vec<u8>, _: EnumNames) {
         out.push(b'"');
         let start = out.len();
         out.resize(start + self.len().div_ceil(3) * 4, 0);
@@ -229,7 +229,7 @@ impl Field for Bytes {
         out.push(b'"');
     }
 
-    fn read(&mut self, value: &Value, _: Names) -> Result<(), String> {
+    fn read(&mut self, value: &Value, _: EnumNames) -> Result<(), String> {
         // The command `base64` breaks long lines, and etcd accepts that.
         let text = value.as_str().ok_or("expected a string in base64")?.replace(['\r', '\n'], "");
         let text = text.trim_end_matches('=');
@@ -244,11 +244,11 @@ impl<T: Json> Field for T {
         false
     }
 
-    fn write(&self, out: &mut Vec<u8>, _: Names) {
+    fn write(&self, out: &mut Vec<u8>, _: EnumNames) {
         write_object(self, out);
     }
 
-    fn read(&mut self, value: &Value, _: Names) -> Result<(), String> {
+    fn read(&mut self, value: &Value, _: EnumNames) -> Result<(), String> {
         read_object(self, value)
     }
 }
@@ -258,13 +258,13 @@ impl<T: Json + Default> Field for Option<T> {
         self.is_none()
     }
 
-    fn write(&self, out: &mut Vec<u8>, _: Names) {
+    fn write(&self, out: &mut Vec<u8>, _: EnumNames) {
         if let Some(message) = self {
             write_object(message, out);
         }
     }
 
-    fn read(&mut self, value: &Value, _: Names) -> Result<(), String> {
+    fn read(&mut self, value: &Value, _: EnumNames) -> Result<(), String> {
         read_object(self.insert(T::default()), value)
     }
 }
@@ -274,7 +274,7 @@ impl<T: Field + Default> Field for Vec<T> {
         self.is_empty()
     }
 
-    fn write(&self, out: &mut Vec<u8>, names: Names) {
+    fn write(&self, out: &mut Vec<u8>, names: EnumNames) {
         out.push(b'[');
         for (position, element) in self.iter().enumerate() {
             if position > 0 {
@@ -285,7 +285,7 @@ impl<T: Field + Default> Field for Vec<T> {
         out.push(b']');
     }
 
-    fn read(&mut self, value: &Value, names: Names) -> Result<(), String> {
+    fn read(&mut self, value: &Value, names: EnumNames) -> Result<(), String> {
         for value in value.as_array().ok_or("expected a list")? {
             let mut element = T::default();
             element.read(value, names)?;

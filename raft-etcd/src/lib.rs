@@ -29,8 +29,11 @@ pub mod watch;
 pub use backend::Backend;
 pub use error::{Code, Error};
 pub use events::Events;
-pub use header::{Origin, cluster_id, member_id};
+pub use header::{MemberIdentity, cluster_id, member_id};
 pub use prost::Message;
+
+/// The former name, kept for compatibility.
+pub use self::MemberIdentity as Origin;
 
 /// The release of etcd whose behaviour this crate has. Clients choose their features by it.
 pub const VERSION: &str = "3.5.16";

@@ -13,9 +13,12 @@ use raft_core::types::LogIndex;
 
 use crate::convert;
 use crate::error::Error;
-use crate::events::{Events, Span};
-use crate::header::{FIRST, Origin};
+use crate::events::{EventSpan, Events};
+use crate::header::{FIRST, MemberIdentity};
 use crate::messages::{FilterType, WatchCreateRequest, WatchResponse};
+
+/// The former name, kept for compatibility.
+pub use self::PendingWatch as Opening;
 
 /// The usual size of a full response. gRPC clients accept 4 MiB unless they are told otherwise.
 pub const MESSAGE_BYTES: usize = 1 << 20;
@@ -32,7 +35,7 @@ pub struct Stream {
     watches: BTreeMap<i64, Watch>,
     /// The search for a free id begins here.
     next_id: i64,
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<QueuedResponse>,
     /// The size of all waiting events.
     bytes: usize,
     message_bytes: usize,
@@ -42,7 +45,7 @@ pub struct Stream {
 
 /// A watch that needs its source of changes.
 #[derive(Debug)]
-pub struct Opening {
+pub struct PendingWatch {
     /// The id of the watch.
     pub id: i64,
     /// The keys to watch.
@@ -79,7 +82,7 @@ pub struct Response {
 
 /// A response without its header.
 #[derive(Debug)]
-struct Waiting {
+struct QueuedResponse {
     response: Response,
     revision: LogIndex,
     bytes: usize,
@@ -96,7 +99,7 @@ impl Stream {
 
     /// Handles a request for a new watch. `current` is the store's revision. Returns `None` if the request is
     /// refused. Otherwise call [`Stream::opened`] or [`Stream::refuse`] before the next request.
-    pub fn create(&mut self, request: WatchCreateRequest, current: LogIndex) -> Option<Opening> {
+    pub fn create(&mut self, request: WatchCreateRequest, current: LogIndex) -> Option<PendingWatch> {
         // The copies let go of the buffer that the request came in.
         let key = Bytes::copy_from_slice(if request.key.is_empty() { &[0] } else { &request.key });
         let keys = convert::keys(&key, &Bytes::copy_from_slice(&request.range_end));
@@ -126,7 +129,7 @@ impl Stream {
             is_quiet: true,
         };
         let id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
-        Some(Opening { id, keys, since: after.min(current), previous: request.prev_kv, current, watch })
+        Some(PendingWatch { id, keys, since: after.min(current), previous: request.prev_kv, current, watch })
     }
 
     fn free_id(&mut self) -> i64 {
@@ -138,7 +141,7 @@ impl Stream {
     }
 
     /// Begins a watch whose source is open.
-    pub fn opened(&mut self, opening: Opening) {
+    pub fn opened(&mut self, opening: PendingWatch) {
         self.watches.insert(opening.id, opening.watch);
         let created = WatchResponse { watch_id: opening.id, created: true, ..WatchResponse::default() };
         self.push(created, opening.current);
@@ -182,36 +185,41 @@ impl Stream {
     /// Adds the next revisions from a watch's source.
     pub fn add(&mut self, id: i64, events: &Events) {
         let Some(watch) = self.watches.get_mut(&id) else { return };
-        let is_new = |&Span { revision, .. }: &Span| revision > watch.after;
+        let is_new = |&EventSpan { revision, .. }: &EventSpan| revision > watch.after;
         let new = &events.spans[events.spans.partition_point(|span| !is_new(span))..];
         let (Some(first), Some(last)) = (new.first(), new.last()) else { return };
         watch.after = watch.after.max(last.revision);
         let Watch { wants_puts, wants_deletes, .. } = *watch;
-        let all = Span { bytes: first.bytes.start..last.bytes.end, ..*last };
+        let all = EventSpan { bytes: first.bytes.start..last.bytes.end, ..*last };
         if wants_puts && wants_deletes && all.bytes.len() <= self.message_bytes {
             // The usual case costs the same for any number of events.
             return self.push_together(id, &events.data, [&all].into_iter());
         }
         for revision in new.chunk_by(|one, next| one.revision == next.revision) {
-            let is_wanted = |span: &&Span| if span.is_delete { wants_deletes } else { wants_puts };
+            let is_wanted = |span: &&EventSpan| if span.is_delete { wants_deletes } else { wants_puts };
             self.push_together(id, &events.data, revision.iter().filter(is_wanted));
         }
     }
 
     /// Adds events to one response. Only fragments can divide them.
-    fn push_together<'a>(&mut self, id: i64, data: &Bytes, spans: impl Iterator<Item = &'a Span> + Clone) {
+    fn push_together<'a>(
+        &mut self,
+        id: i64,
+        data: &Bytes,
+        spans: impl Iterator<Item = &'a EventSpan> + Clone,
+    ) {
         let bytes: usize = spans.clone().map(|span| span.bytes.len()).sum();
         let Some(watch) = self.watches.get_mut(&id).filter(|_| bytes > 0) else { return };
         watch.is_quiet = false;
         self.bytes += bytes;
         let mut last = match self.waiting.back_mut() {
             Some(last) if last.takes(id, bytes, self.message_bytes) => last,
-            _ => self.waiting.push_back_mut(Waiting::for_events(id, watch.after)),
+            _ => self.waiting.push_back_mut(QueuedResponse::for_events(id, watch.after)),
         };
         for span in spans {
             if watch.wants_fragments && last.bytes > 0 && last.bytes + span.bytes.len() > self.message_bytes {
                 last.response.head.fragment = true;
-                last = self.waiting.push_back_mut(Waiting::for_events(id, span.revision));
+                last = self.waiting.push_back_mut(QueuedResponse::for_events(id, span.revision));
             }
             last.revision = span.revision;
             last.bytes += span.bytes.len();
@@ -263,7 +271,7 @@ impl Stream {
             let revision = reached(*id).max(FIRST);
             if std::mem::replace(&mut watch.is_quiet, true) && revision >= watch.after {
                 watch.after = revision;
-                self.waiting.push_back(Waiting::for_events(*id, revision));
+                self.waiting.push_back(QueuedResponse::for_events(*id, revision));
             }
         }
     }
@@ -275,15 +283,15 @@ impl Stream {
     }
 
     /// Takes the next response to send.
-    pub fn next_response(&mut self, origin: Origin) -> Option<Response> {
-        let Waiting { mut response, revision, bytes } = self.waiting.pop_front()?;
+    pub fn next_response(&mut self, origin: MemberIdentity) -> Option<Response> {
+        let QueuedResponse { mut response, revision, bytes } = self.waiting.pop_front()?;
         self.bytes -= bytes;
         response.head.header = origin.header(revision);
         Some(response)
     }
 
     fn push(&mut self, head: WatchResponse, revision: LogIndex) {
-        self.waiting.push_back(Waiting::new(head, revision));
+        self.waiting.push_back(QueuedResponse::new(head, revision));
     }
 }
 
@@ -298,14 +306,14 @@ impl Response {
     }
 }
 
-impl Waiting {
-    fn new(head: WatchResponse, revision: LogIndex) -> Waiting {
-        Waiting { response: Response { head, events: Vec::new() }, revision, bytes: 0 }
+impl QueuedResponse {
+    fn new(head: WatchResponse, revision: LogIndex) -> QueuedResponse {
+        QueuedResponse { response: Response { head, events: Vec::new() }, revision, bytes: 0 }
     }
 
     /// A response without events so far. If it gets none, it reports progress.
-    fn for_events(watch_id: i64, revision: LogIndex) -> Waiting {
-        Waiting::new(WatchResponse { watch_id, ..WatchResponse::default() }, revision)
+    fn for_events(watch_id: i64, revision: LogIndex) -> QueuedResponse {
+        QueuedResponse::new(WatchResponse { watch_id, ..WatchResponse::default() }, revision)
     }
 
     /// Whether the response has events of this watch, and room for more.

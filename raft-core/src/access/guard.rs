@@ -8,24 +8,24 @@ use core::any::Any;
 
 use bytes::Bytes;
 
-use super::{CHANGE, Caller, Change, Changed, MARK, REFUSED, Token, Tokens, decode, marked};
+use super::{Caller, Change, Changed, MAGIC, REFUSED, TAG_CHANGE, Token, Tokens, decode, marked};
 use crate::hash;
 use crate::kv;
 use crate::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine};
 use crate::types::{Level, LogIndex, Time};
 
-/// The byte after [`MARK`] in the piece of a snapshot that has the tokens. It comes first, and only if there
+/// The byte after [`MAGIC`] in the piece of a snapshot that has the tokens. It comes first, and only if there
 /// is something to say.
 const TOKENS: u8 = 3;
 
 /// Whether this piece of a snapshot has the tokens. Then the next one is the first of the state machine.
 #[must_use]
 pub fn has_tokens(piece: &[u8]) -> bool {
-    piece.strip_prefix(&MARK).is_some_and(|rest| rest.starts_with(&[TOKENS]))
+    piece.strip_prefix(&MAGIC).is_some_and(|rest| rest.starts_with(&[TOKENS]))
 }
 
 /// A state machine and the tokens of its clients.
-pub struct Guard {
+pub struct AccessGuard {
     machine: Box<dyn StateMachine>,
     tokens: Arc<Tokens>,
     /// The level at which the cluster runs.
@@ -50,17 +50,17 @@ pub struct Guard {
 static ALL_KEYS: [Bytes; 1] = [Bytes::new()];
 
 /// What becomes of a command.
-enum Decided {
+enum AccessDecision {
     /// The state machine gets it.
     Execute(Bytes),
     Answer(Bytes),
 }
 
-impl Guard {
+impl AccessGuard {
     /// Guards a state machine in the name of a cluster without tokens.
     #[must_use]
-    pub fn new(machine: Box<dyn StateMachine>) -> Guard {
-        Guard {
+    pub fn new(machine: Box<dyn StateMachine>) -> AccessGuard {
+        AccessGuard {
             machine,
             tokens: Arc::default(),
             level: Level::FIRST,
@@ -76,11 +76,11 @@ impl Guard {
 
     /// Guards a copy of the state machine with the same tokens.
     #[cfg(feature = "model")]
-    pub(crate) fn fork(&self, machine: Box<dyn StateMachine>) -> Guard {
+    pub(crate) fn fork(&self, machine: Box<dyn StateMachine>) -> AccessGuard {
         let tokens = Arc::clone(&self.tokens);
         let level = self.level;
         let digest = self.digest;
-        Guard { tokens, level, digest, ..Guard::new(machine) }
+        AccessGuard { tokens, level, digest, ..AccessGuard::new(machine) }
     }
 
     /// The tokens after the last applied command.
@@ -113,7 +113,7 @@ impl Guard {
 
     /// Whether the caller of a command or query may use the cluster.
     pub(crate) fn admits(&self, called: &Bytes) -> bool {
-        self.let_in(called).is_some()
+        self.authorize(called).is_some()
     }
 
     /// Queries the state machine in the name of this server.
@@ -133,7 +133,7 @@ impl Guard {
     }
 
     /// Returns the command or query if its caller may use the cluster.
-    fn let_in(&self, data: &Bytes) -> Option<Bytes> {
+    fn authorize(&self, data: &Bytes) -> Option<Bytes> {
         match Caller::split(data) {
             Some((caller, inner)) => self.tokens.admits(caller).then_some(inner),
             // A server that does not know yet that clients need a token names no caller.
@@ -164,17 +164,17 @@ impl Guard {
         }
     }
 
-    fn decide(&mut self, index: LogIndex, called: &Bytes) -> Decided {
-        let Some(command) = self.let_in(called) else {
-            return Decided::Answer(Bytes::from_static(REFUSED));
+    fn decide(&mut self, index: LogIndex, called: &Bytes) -> AccessDecision {
+        let Some(command) = self.authorize(called) else {
+            return AccessDecision::Answer(Bytes::from_static(REFUSED));
         };
-        let Some(change) = command.strip_prefix(&MARK) else {
-            return Decided::Execute(match self.limits(called, &command) {
+        let Some(change) = command.strip_prefix(&MAGIC) else {
+            return AccessDecision::Execute(match self.limits(called, &command) {
                 Some(prefixes) => kv::limited(&command, prefixes),
                 None => command,
             });
         };
-        let changed = match change.strip_prefix(&[CHANGE]).and_then(decode::<Change>) {
+        let changed = match change.strip_prefix(&[TAG_CHANGE]).and_then(decode::<Change>) {
             Some(change)
                 if self.token_of(called).is_some_and(|owner| !self.tokens.may_change(owner, &change)) =>
             {
@@ -190,12 +190,12 @@ impl Guard {
             }
             None => Changed::Invalid,
         };
-        Decided::Answer(changed.encode())
+        AccessDecision::Answer(changed.encode())
     }
 
     /// Whether all commands go to the state machine as they are.
     fn is_plain(&self, batch: &[Committed<'_>]) -> bool {
-        !self.tokens.is_required() && batch.iter().all(|committed| !committed.command.starts_with(&MARK))
+        !self.tokens.is_required() && batch.iter().all(|committed| !committed.command.starts_with(&MAGIC))
     }
 }
 
@@ -207,7 +207,7 @@ fn merge(known: Vec<Option<Bytes>>, given: Vec<Bytes>) -> Vec<Bytes> {
     answers
 }
 
-impl StateMachine for Guard {
+impl StateMachine for AccessGuard {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         self.submit(batch).expect("only a state machine that applies commands at once is used like this")
     }
@@ -221,8 +221,8 @@ impl StateMachine for Guard {
         let mut commands = Vec::with_capacity(batch.len());
         for Committed { index, command } in batch {
             known.push(match self.decide(*index, command) {
-                Decided::Answer(answer) => Some(answer),
-                Decided::Execute(command) => {
+                AccessDecision::Answer(answer) => Some(answer),
+                AccessDecision::Execute(command) => {
                     commands.push((*index, command));
                     None
                 }
@@ -250,8 +250,8 @@ impl StateMachine for Guard {
     }
 
     fn query(&self, query: &Bytes) -> Bytes {
-        match self.let_in(query) {
-            Some(query) if query.starts_with(&MARK) => Bytes::new(),
+        match self.authorize(query) {
+            Some(query) if query.starts_with(&MAGIC) => Bytes::new(),
             Some(query) => self.machine.query(&query),
             None => Bytes::from_static(REFUSED),
         }
@@ -262,23 +262,23 @@ impl StateMachine for Guard {
     }
 
     fn level_of(&self, command: &Bytes) -> Level {
-        if !command.starts_with(&MARK) {
+        if !command.starts_with(&MAGIC) {
             return self.machine.level_of(command);
         }
         let inner = super::without_caller(command);
-        let needed = match inner.strip_prefix(&MARK) {
+        let needed = match inner.strip_prefix(&MAGIC) {
             None => self.machine.level_of(&inner),
             Some(change) => {
-                change.strip_prefix(&[CHANGE]).and_then(decode).map_or(Level::FIRST, Change::level)
+                change.strip_prefix(&[TAG_CHANGE]).and_then(decode).map_or(Level::FIRST, Change::level)
             }
         };
         needed.max(Level::TRANSACTIONS)
     }
 
     fn is_repeatable(&self, command: &Bytes) -> bool {
-        match command.strip_prefix(&MARK) {
+        match command.strip_prefix(&MAGIC) {
             None => self.machine.is_repeatable(command),
-            Some([CHANGE, change @ ..]) => matches!(decode(change), Some(Change::Require(_))),
+            Some([TAG_CHANGE, change @ ..]) => matches!(decode(change), Some(Change::Require(_))),
             Some(_) => {
                 let inner = super::without_caller(command);
                 inner != *command && self.is_repeatable(&inner)
@@ -354,7 +354,7 @@ impl StateMachine for Guard {
 
     fn restore_piece(&mut self, piece: &Bytes) -> Result<(), RestoreError> {
         if self.restoring.is_none()
-            && let Some(tokens) = piece.strip_prefix(&MARK)
+            && let Some(tokens) = piece.strip_prefix(&MAGIC)
         {
             let tokens = tokens.strip_prefix(&[TOKENS]).and_then(decode);
             self.restoring = Some(tokens.ok_or_else(|| RestoreError::new("the tokens cannot be read"))?);

@@ -3,7 +3,7 @@
 //! A server checks a client's token when a request arrives, by the [`Tokens`] that it has applied. It may be
 //! behind the others, so the request keeps its [`Caller`], and is checked again where all servers agree:
 //!
-//! - A command names its caller in the log. [`Guard`] executes it only if the caller may still use the
+//! - A command names its caller in the log. [`AccessGuard`] executes it only if the caller may still use the
 //!   cluster at that place in the log.
 //! - A query names its caller too. It is checked after the server has caught up, as the read itself.
 //!
@@ -13,7 +13,7 @@
 //! Tokens are stored as hashes. Nobody can find a token from its hash, because tokens are long and random.
 
 mod guard;
-mod scope;
+mod key_permissions;
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -22,22 +22,25 @@ use alloc::vec::Vec;
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-pub use guard::{Guard, has_tokens};
+pub use guard::{AccessGuard, has_tokens};
+
+/// The former name, kept for compatibility.
+pub use self::AccessGuard as Guard;
 
 use crate::encoding;
 use crate::types::{Level, LogIndex, is_name};
 
 /// The first bytes of what this module adds to commands, queries and snapshots. The key-value store begins
 /// none of these with them, nor does a state machine that a node runs.
-const MARK: [u8; 4] = [0xfe, 0xac, 0xce, 0x55];
+const MAGIC: [u8; 4] = [0xfe, 0xac, 0xce, 0x55];
 
-/// The byte after [`MARK`] in a command or query with a caller.
-const CALLED: u8 = 0;
-/// The byte after [`MARK`] in a [`Change`].
-const CHANGE: u8 = 1;
+/// The byte after [`MAGIC`] in a command or query with a caller.
+const TAG_CALLER: u8 = 0;
+/// The byte after [`MAGIC`] in a [`Change`].
+const TAG_CHANGE: u8 = 1;
 
 /// The bytes before a command or query with a caller.
-const CALLED_LEN: usize = MARK.len() + 1 + size_of::<u64>();
+const CALLER_PREFIX_LEN: usize = MAGIC.len() + 1 + size_of::<u64>();
 
 /// The answer to a command or query whose caller may not use the cluster any more, or had to name itself.
 pub(crate) const REFUSED: &[u8] = b"\xfe\xac\xce\x55\x02this caller may not use the cluster";
@@ -201,7 +204,7 @@ impl Change {
     /// Encodes the change as a command for the log.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        marked(CHANGE, self)
+        marked(TAG_CHANGE, self)
     }
 
     /// The level that the change needs. Without a wildcard, so that nothing is added without a level.
@@ -220,11 +223,11 @@ impl Changed {
     /// Decodes an answer; `None` if the bytes are not one.
     #[must_use]
     pub fn decode(answer: &[u8]) -> Option<Changed> {
-        decode(answer.strip_prefix(&MARK)?.strip_prefix(&[CHANGE])?)
+        decode(answer.strip_prefix(&MAGIC)?.strip_prefix(&[TAG_CHANGE])?)
     }
 
     fn encode(self) -> Bytes {
-        marked(CHANGE, &self)
+        marked(TAG_CHANGE, &self)
     }
 }
 
@@ -236,9 +239,9 @@ impl Caller {
             Caller::Member => 0,
             Caller::Token(TokenId(index)) => index.0,
         };
-        let mut called = BytesMut::with_capacity(CALLED_LEN + data.len());
-        called.put_slice(&MARK);
-        called.put_u8(CALLED);
+        let mut called = BytesMut::with_capacity(CALLER_PREFIX_LEN + data.len());
+        called.put_slice(&MAGIC);
+        called.put_u8(TAG_CALLER);
         called.put_u64_le(id);
         called.put_slice(data);
         called.freeze()
@@ -247,12 +250,12 @@ impl Caller {
     /// Splits a command or a query from its caller. Returns `None` if it names none.
     #[must_use]
     pub fn split(data: &Bytes) -> Option<(Caller, Bytes)> {
-        let (id, _) = data.strip_prefix(&MARK)?.strip_prefix(&[CALLED])?.split_first_chunk()?;
+        let (id, _) = data.strip_prefix(&MAGIC)?.strip_prefix(&[TAG_CALLER])?.split_first_chunk()?;
         let caller = match u64::from_le_bytes(*id) {
             0 => Caller::Member,
             id => Caller::Token(TokenId(LogIndex(id))),
         };
-        Some((caller, data.slice(CALLED_LEN..)))
+        Some((caller, data.slice(CALLER_PREFIX_LEN..)))
     }
 }
 
@@ -265,7 +268,7 @@ pub fn is_refusal(answer: &[u8]) -> bool {
 /// A query that every server answers with nothing. It shows that the server has caught up.
 #[must_use]
 pub fn nothing() -> Bytes {
-    Caller::Member.call(&Bytes::from_static(&MARK))
+    Caller::Member.call(&Bytes::from_static(&MAGIC))
 }
 
 /// The command without its caller, as the state machine gets it.
@@ -276,8 +279,8 @@ pub fn without_caller(command: &Bytes) -> Bytes {
 
 /// As [`without_caller`], without a copy.
 pub(crate) fn after_caller(called: &[u8]) -> &[u8] {
-    match called.split_first_chunk::<CALLED_LEN>() {
-        Some((head, rest)) if head.starts_with(&MARK) && head[MARK.len()] == CALLED => rest,
+    match called.split_first_chunk::<CALLER_PREFIX_LEN>() {
+        Some((head, rest)) if head.starts_with(&MAGIC) && head[MAGIC.len()] == TAG_CALLER => rest,
         _ => called,
     }
 }
@@ -286,11 +289,11 @@ pub(crate) fn after_caller(called: &[u8]) -> &[u8] {
 #[must_use]
 pub fn machine_command(command: &Bytes) -> Option<Bytes> {
     let command = without_caller(command);
-    (!command.is_empty() && !command.starts_with(&MARK)).then_some(command)
+    (!command.is_empty() && !command.starts_with(&MAGIC)).then_some(command)
 }
 
 fn marked<T: Serialize>(kind: u8, content: &T) -> Bytes {
-    let start = [&MARK[..], &[kind]].concat();
+    let start = [&MAGIC[..], &[kind]].concat();
     encoding::append(content, start).into()
 }
 

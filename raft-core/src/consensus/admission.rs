@@ -10,7 +10,7 @@
 //!   disk, at least one member of every such group recognises it.
 //! - A server ignores a peer whose incarnation differs from the recorded one.
 //!
-//! A new cluster therefore forms only once its members have met (`admission/founding.rs`). A member that
+//! A new cluster therefore forms only once its members have met (`admission/bootstrap.rs`). A member that
 //! returns without its disk stays excluded until the leader makes it a learner, by a configuration that names
 //! its new incarnation (`membership.rs`). An incarnation in the configuration takes precedence over the
 //! records: the change was committed without this member, so nothing that it forgot can decide anything any
@@ -27,8 +27,8 @@
 //! this server has caught up. A peer that is missing from this server's newer configuration is told that it
 //! was removed.
 
-mod founding;
-mod refusal;
+mod bootstrap;
+mod peer_rejection;
 mod sole_voter;
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -36,22 +36,22 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-pub use refusal::Refusal;
+pub use peer_rejection::Refusal;
 use serde::{Deserialize, Serialize};
 
 use super::{Configuration, Consensus, Member, MemberRole};
 use crate::log::Record;
-use crate::message::{Hello, KnownBy, Message, Unwelcome};
+use crate::message::{Hello, HelloRejection, KnownBy, Message};
 use crate::notice::Notice;
 use crate::types::{Incarnation, LogIndex, NodeId, Time};
 
 /// An unanswered introduction is repeated at this interval.
-const REPEAT: Duration = Duration::from_millis(250);
+const HELLO_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The incarnations by which servers know each other.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Admission {
-    standing: Standing,
+    standing: AdmissionState,
     /// Recorded incarnations, durable or about to be.
     peers: BTreeMap<NodeId, Incarnation>,
     /// Connected peers that have not answered our introduction, and when to repeat it.
@@ -59,9 +59,9 @@ pub struct Admission {
     /// Peers that refuse us or that we refuse, with the reason.
     refusals: BTreeMap<NodeId, Refusal>,
     /// The latest introduction of each member. The leader copies from it into the configuration.
-    introduced: BTreeMap<NodeId, Introduced>,
+    introduced: BTreeMap<NodeId, PeerIntroduction>,
     /// Peers that introduced themselves as members of a newer configuration than ours.
-    unlisted: BTreeMap<NodeId, Introduced>,
+    unlisted: BTreeMap<NodeId, PeerIntroduction>,
     /// Welcomes to members that were lost, because there was no stream to the member yet.
     unheard: BTreeMap<NodeId, (Incarnation, KnownBy)>,
     /// Peers whose configuration names this server with this disk.
@@ -74,14 +74,14 @@ pub struct Admission {
     /// Whether this server was started to join other servers (`admission/sole_voter.rs`).
     expects_others: bool,
     /// Why this process was suspended last, if it was.
-    suspended: Option<Suspension>,
+    suspended: Option<SuspensionReason>,
     /// The peer that says this server was removed, and the log index of the configuration that removed it.
     removed_by: Option<(NodeId, LogIndex)>,
 }
 
 /// What a server reports about itself in its introduction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Introduced {
+pub struct PeerIntroduction {
     /// The incarnation of its data directory.
     pub incarnation: Incarnation,
     /// `HOST:PORT` at which others reach it; empty if it does not know.
@@ -94,7 +94,7 @@ pub struct Introduced {
 
 /// Whether this server may take part in consensus.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Standing {
+pub enum AdmissionState {
     /// It may take part.
     Admitted,
     /// Its data directory is new. It waits until enough members have recorded it.
@@ -119,27 +119,30 @@ pub enum Standing {
 
 /// Why a server that took part before has to draw a new incarnation and to be admitted again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Suspension {
+pub enum SuspensionReason {
     /// Its disk went back in time.
     WentBack,
     /// The cluster went on without it, and has made it a learner.
     AddedAgain,
 }
 
-impl Suspension {
+impl SuspensionReason {
     /// The reason for the operator, as part of a sentence.
     pub(super) fn reason(self) -> &'static str {
         match self {
-            Suspension::WentBack => "its disk went back in time",
-            Suspension::AddedAgain => "it was added to the cluster again",
+            SuspensionReason::WentBack => "its disk went back in time",
+            SuspensionReason::AddedAgain => "it was added to the cluster again",
         }
     }
 }
 
 impl Admission {
     pub(super) fn new(admitted: bool, peers: BTreeMap<NodeId, Incarnation>) -> Admission {
-        let standing =
-            if admitted { Standing::Admitted } else { Standing::Waiting { witnesses: BTreeSet::new() } };
+        let standing = if admitted {
+            AdmissionState::Admitted
+        } else {
+            AdmissionState::Waiting { witnesses: BTreeSet::new() }
+        };
         Admission {
             standing,
             peers,
@@ -160,18 +163,18 @@ impl Admission {
     /// Whether this server may vote, stand and acknowledge.
     #[must_use]
     pub fn is_admitted(&self) -> bool {
-        matches!(self.standing, Standing::Admitted)
+        matches!(self.standing, AdmissionState::Admitted)
     }
 
     /// Why this process was suspended last, if it was. It may have been admitted again since.
     #[must_use]
-    pub fn suspended(&self) -> Option<Suspension> {
+    pub fn suspended(&self) -> Option<SuspensionReason> {
         self.suspended
     }
 
     /// Whether this server may take part, and if not, why.
     #[must_use]
-    pub fn standing(&self) -> &Standing {
+    pub fn standing(&self) -> &AdmissionState {
         &self.standing
     }
 
@@ -191,7 +194,7 @@ impl Admission {
     /// Whether a peer refuses this server because it recorded a different disk.
     pub(super) fn is_refused_for_its_disk(&self, by: &NodeId, own: Incarnation) -> bool {
         let refusal = self.refusals.get(by);
-        matches!(refusal, Some(Refusal::There(Unwelcome::OtherIncarnation { shown, .. })) if *shown == own)
+        matches!(refusal, Some(Refusal::There(HelloRejection::OtherIncarnation { shown, .. })) if *shown == own)
     }
 
     /// The recorded incarnation of a peer.
@@ -206,13 +209,13 @@ impl Admission {
 
     /// Peers that introduced themselves as members of a newer configuration than this server's. The server
     /// connects to them as it does to members.
-    pub fn unlisted(&self) -> impl Iterator<Item = (&NodeId, &Introduced)> {
+    pub fn unlisted(&self) -> impl Iterator<Item = (&NodeId, &PeerIntroduction)> {
         self.unlisted.iter()
     }
 
     /// The latest introduction of each member.
     #[must_use]
-    pub fn introduced(&self) -> &BTreeMap<NodeId, Introduced> {
+    pub fn introduced(&self) -> &BTreeMap<NodeId, PeerIntroduction> {
         &self.introduced
     }
 
@@ -227,14 +230,14 @@ impl Admission {
     }
 
     /// Notes that this server takes no part until it is admitted under a new incarnation.
-    pub(super) fn suspend(&mut self, peer: &NodeId, why: Suspension) {
-        self.standing = Standing::Suspended { peer: peer.clone() };
+    pub(super) fn suspend(&mut self, peer: &NodeId, why: SuspensionReason) {
+        self.standing = AdmissionState::Suspended { peer: peer.clone() };
         self.suspended = Some(why);
     }
 
     /// Starts again with a new incarnation, which no peer knows yet.
-    pub(super) fn begin_again(&mut self) {
-        self.standing = Standing::Waiting { witnesses: BTreeSet::new() };
+    pub(super) fn restart_admission(&mut self) {
+        self.standing = AdmissionState::Waiting { witnesses: BTreeSet::new() };
         self.listed_by.clear();
     }
 
@@ -270,7 +273,7 @@ fn listed<'a>(members: impl IntoIterator<Item = &'a NodeId>) -> String {
 
 impl Consensus {
     /// Introduces this server over a new stream, and sends the welcome that had no stream before.
-    pub(super) fn greet(&mut self, peer: &NodeId) {
+    pub(super) fn send_hello(&mut self, peer: &NodeId) {
         self.admission.connected(peer, self.now);
         self.introduce();
         if let Some((known, by)) = self.admission.unheard.remove(peer) {
@@ -291,7 +294,7 @@ impl Consensus {
         for peer in due {
             let hello = self.introduction();
             self.send(&peer, Message::Hello(hello));
-            self.admission.unanswered.insert(peer, now + REPEAT);
+            self.admission.unanswered.insert(peer, now + HELLO_RETRY_INTERVAL);
         }
     }
 
@@ -300,7 +303,7 @@ impl Consensus {
     /// introductions.
     pub(super) fn introduce_again(&mut self, peer: &NodeId) {
         if self.connected.contains(peer) {
-            self.admission.unanswered.entry(peer.clone()).or_insert(self.now + REPEAT);
+            self.admission.unanswered.entry(peer.clone()).or_insert(self.now + HELLO_RETRY_INTERVAL);
         }
     }
 
@@ -309,14 +312,14 @@ impl Consensus {
         let named = self.configuration().member(&self.id).and_then(|member| member.incarnation);
         let is_wiped = match &self.admission.standing {
             // The log may name a different disk than the one with which this server was admitted.
-            Standing::Admitted => named.is_some_and(|named| named != self.incarnation),
+            AdmissionState::Admitted => named.is_some_and(|named| named != self.incarnation),
             // Witnesses admit only a server without a log.
-            Standing::Waiting { .. } => {
+            AdmissionState::Waiting { .. } => {
                 self.admission.awaited_by.is_some() || self.log.last_index() > LogIndex::ZERO
             }
-            Standing::Wiped { .. } => true,
+            AdmissionState::Wiped { .. } => true,
             // It introduces itself again once it has drawn a new incarnation.
-            Standing::Suspended { .. } => false,
+            AdmissionState::Suspended { .. } => false,
         };
         Hello {
             cluster_id: self.cluster_id,
@@ -364,7 +367,7 @@ impl Consensus {
         let known = self.unlisted_incarnation(from, known).filter(|_| known != Some(shown)).or(known);
         match known {
             Some(known) if known == shown => {
-                let is_suspended = matches!(self.admission.standing, Standing::Suspended { .. });
+                let is_suspended = matches!(self.admission.standing, AdmissionState::Suspended { .. });
                 let is_listed = || !is_suspended && self.admission.listed_by.contains(from);
                 let may_listen = self.admission.is_admitted() || is_listed();
                 if !may_listen {
@@ -374,7 +377,7 @@ impl Consensus {
                 may_listen
             }
             Some(known) => {
-                self.refuse(from, Unwelcome::OtherIncarnation { known, shown });
+                self.refuse(from, HelloRejection::OtherIncarnation { known, shown });
                 false
             }
             None => {
@@ -393,10 +396,10 @@ impl Consensus {
             if !self.configuration().contains(from) {
                 self.notify(Notice::FormerMember { peer: from.clone(), address: hello.address });
             }
-            return self.refuse(from, Unwelcome::OtherCluster { theirs, yours });
+            return self.refuse(from, HelloRejection::OtherCluster { theirs, yours });
         }
         self.note_if_awaited(from, &hello);
-        self.end_rest();
+        self.end_membership_idle();
         // The peer may have added this server as a learner and may be waiting to learn its disk. So this
         // server introduces itself again, even if the peer has answered before.
         let is_unnamed = self.configuration().member(&self.id).is_some_and(Member::is_unnamed);
@@ -404,13 +407,13 @@ impl Consensus {
             self.introduce_again(from);
         }
         if self.configuration().contains(from) {
-            self.member_introduced(from, shown, hello);
+            self.handle_member_hello(from, shown, hello);
         } else {
-            self.stranger_introduced(from, shown, hello);
+            self.handle_non_member_hello(from, shown, hello);
         }
     }
 
-    fn member_introduced(&mut self, from: &NodeId, shown: Incarnation, hello: Hello) {
+    fn handle_member_hello(&mut self, from: &NodeId, shown: Incarnation, hello: Hello) {
         // Until the first change, both servers go by the members they were started with, and these must be
         // the same. After that, the log decides.
         let is_first = self.configurations.index().max(hello.configuration_index) <= LogIndex(1);
@@ -422,7 +425,7 @@ impl Consensus {
         {
             let theirs = listed(ours());
             let yours = listed(&hello.members);
-            return self.refuse(from, Unwelcome::OtherMembers { theirs, yours });
+            return self.refuse(from, HelloRejection::OtherMembers { theirs, yours });
         }
         let known = self.known_incarnation(from);
         let differs = known.is_some_and(|known| known != shown);
@@ -433,23 +436,24 @@ impl Consensus {
         let is_another_disk = differs || hello.is_wiped || may_be_another;
         let address = hello.address.clone();
         let configuration_index = hello.configuration_index;
-        let introduced = Introduced { incarnation: shown, address, is_another_disk, configuration_index };
+        let introduced =
+            PeerIntroduction { incarnation: shown, address, is_another_disk, configuration_index };
         self.admission.introduced.insert(from.clone(), introduced);
         if let Some(known) = known.filter(|_| differs) {
             // The peer's newer configuration may name its new disk. The first configuration does not count
             // here: it is no change and names no disks.
             let is_later = hello.configuration_index > self.configurations.index().max(LogIndex(1));
             if is_later && !hello.is_wiped && self.is_unlisted_member(from, &hello) {
-                return self.stranger_introduced(from, shown, hello);
+                return self.handle_non_member_hello(from, shown, hello);
             }
-            return self.refuse(from, Unwelcome::OtherIncarnation { known, shown });
+            return self.refuse(from, HelloRejection::OtherIncarnation { known, shown });
         }
         let by = match member.role {
             _ if member.incarnation.is_some() => KnownBy::Configuration,
             // This server's configuration does not name the learner's disk yet. The peer's newer one may, and
             // may even have made the learner a voter.
             MemberRole::Learner if hello.configuration_index > self.configurations.index() => {
-                return self.stranger_introduced(from, shown, hello);
+                return self.handle_non_member_hello(from, shown, hello);
             }
             MemberRole::Learner => return,
             // The leader has to name this disk first.
@@ -475,7 +479,7 @@ impl Consensus {
 
     /// Handles an introduction that only the later of the two configurations can judge: this server's lacks
     /// the peer, or does not name the disk that the peer has now.
-    fn stranger_introduced(&mut self, from: &NodeId, shown: Incarnation, hello: Hello) {
+    fn handle_non_member_hello(&mut self, from: &NodeId, shown: Incarnation, hello: Hello) {
         let ours = self.configurations.index();
         let theirs = hello.configuration_index;
         let is_member_there = hello.members.contains(from);
@@ -484,8 +488,12 @@ impl Consensus {
             if unlisted.len() < Configuration::MAX_MEMBERS || unlisted.contains_key(from) {
                 let address = hello.address;
                 let is_another_disk = hello.is_wiped;
-                let introduced =
-                    Introduced { incarnation: shown, address, is_another_disk, configuration_index: theirs };
+                let introduced = PeerIntroduction {
+                    incarnation: shown,
+                    address,
+                    is_another_disk,
+                    configuration_index: theirs,
+                };
                 unlisted.insert(from.clone(), introduced);
                 self.welcome(from, shown, KnownBy::Introduction);
             }
@@ -494,9 +502,9 @@ impl Consensus {
             && is_member_there
             && !self.is_waiting_to_be_added()
         {
-            self.told_of_removal(from, theirs);
+            self.handle_removal_notice(from, theirs);
         } else if is_member_there && theirs < ours {
-            self.tell_of_removal(from, hello.address);
+            self.notify_of_removal(from, hello.address);
         }
         // Otherwise the peer waits to be added, or knows that it was removed.
     }
@@ -521,7 +529,7 @@ impl Consensus {
         } else {
             self.admission.listed_by.remove(from);
         }
-        if let Standing::Waiting { witnesses } = &mut self.admission.standing
+        if let AdmissionState::Waiting { witnesses } = &mut self.admission.standing
             && by == KnownBy::Record
         {
             witnesses.insert(from.clone());
@@ -531,7 +539,7 @@ impl Consensus {
 
     /// Lets this server take part from now on, even after a restart.
     pub(super) fn admit(&mut self) {
-        self.admission.standing = Standing::Admitted;
+        self.admission.standing = AdmissionState::Admitted;
         self.records.push(Record::Admitted);
         self.notify(Notice::Admitted);
         self.reset_election_deadline();

@@ -26,7 +26,7 @@ impl Consensus {
         let n = self.configuration().reached_by_majority(match_index);
         if n > self.commit_index && self.log.term_at(n) == Some(self.term()) {
             self.commit_index = n;
-            self.tell_commit_soon();
+            self.schedule_commit_notification();
         }
     }
 

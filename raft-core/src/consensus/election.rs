@@ -6,7 +6,7 @@ use core::time::Duration;
 
 use rand_chacha::rand_core::Rng;
 
-use super::{Consensus, Following, RoleState, Votes};
+use super::{Consensus, FollowerState, RoleState, Votes};
 use crate::message::{Message, RequestVote, VoteReply};
 use crate::notice::{Notice, Role};
 use crate::types::{NodeId, Term, Time};
@@ -29,17 +29,17 @@ impl Consensus {
         let max = self.timing.election_timeout_max;
         let spread = u64::try_from((max - min).as_micros()).unwrap_or(u64::MAX).max(1);
         let timeout = min + Duration::from_micros(self.rng.next_u64() % spread);
-        self.election_deadline = self.now + timeout + self.reluctance();
+        self.election_deadline = self.now + timeout + self.election_delay();
     }
 
     /// The extra time that this server waits before it stands for election. A server with a full disk waits
     /// longer, because it should lead only if no other can.
-    fn reluctance(&self) -> Duration {
+    fn election_delay(&self) -> Duration {
         if self.disk.is_full() { self.timing.election_timeout_max } else { Duration::ZERO }
     }
 
     /// Postpones a due election, because this server has not read the voters from its snapshot yet.
-    pub(crate) fn put_election_off(&mut self) {
+    pub(crate) fn postpone_election(&mut self) {
         if self.now >= self.election_deadline {
             self.reset_election_deadline();
         }
@@ -52,14 +52,14 @@ impl Consensus {
             return;
         }
         self.admit_if_witnessed();
-        if !self.may_stand() {
+        if !self.may_campaign() {
             return self.forget_leader();
         }
         if let RoleState::PreCandidate(votes) | RoleState::Candidate(votes) = &mut self.role {
             self.last_refusals = core::mem::take(&mut votes.refused);
         }
         self.leader_heard = None;
-        self.stand(Role::PreCandidate, false);
+        self.campaign(Role::PreCandidate, false);
         if let Some(until) = self.eager_until {
             let again = self.now + STAGGER * u32::try_from(self.configuration().voter_count()).unwrap_or(1);
             if again < until {
@@ -83,7 +83,7 @@ impl Consensus {
     }
 
     /// Becomes a pre-candidate or candidate and asks every voter for its vote.
-    pub(super) fn stand(&mut self, role: Role, transfer: bool) {
+    pub(super) fn campaign(&mut self, role: Role, transfer: bool) {
         let votes = Votes { granted: [self.id.clone()].into(), refused: BTreeMap::new(), transfer };
         let term = self.term().next();
         if role == Role::Candidate {
@@ -157,7 +157,7 @@ impl Consensus {
         }
         let transfer = votes.transfer;
         match self.role() {
-            Role::PreCandidate => self.stand(Role::Candidate, transfer),
+            Role::PreCandidate => self.campaign(Role::Candidate, transfer),
             _ => self.become_leader(),
         }
     }
@@ -176,7 +176,8 @@ impl Consensus {
             self.notify(Notice::RoleChanged { role: Role::Follower, term, reason });
             self.reset_election_deadline();
         }
-        self.role = RoleState::Follower(Following { leader: leader.cloned(), ..Following::default() });
+        self.role =
+            RoleState::Follower(FollowerState { leader: leader.cloned(), ..FollowerState::default() });
         if let Some(leader) = leader {
             self.eager_until = None;
             self.last_refusals.clear();
@@ -211,6 +212,6 @@ impl Consensus {
             following.leader = None;
         }
         self.eager_until = Some(self.now + self.timing.election_timeout_max);
-        self.election_deadline = self.now + wait + self.reluctance();
+        self.election_deadline = self.now + wait + self.election_delay();
     }
 }

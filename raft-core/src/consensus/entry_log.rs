@@ -3,7 +3,7 @@
 //! The log on the disk grows with the store, because snapshots must not take more writes than the log does.
 //! In memory are only the latest entries, with a bounded number of bytes. Of the entries before them, the
 //! *cold* ones, the log knows the terms. If a follower needs them, the leader reads them from its disk
-//! (`replica/recall.rs`).
+//! (`replica/log_readback.rs`).
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -16,10 +16,10 @@ use crate::entry::{Command, Entry, Payload};
 use crate::types::{EntryId, LogIndex, Term};
 
 /// The number of entries in a chunk of memory.
-const CHUNK: usize = 4096;
+const CHUNK_ENTRIES: usize = 4096;
 
 /// The most bytes of entries whose memory one call frees.
-const FREED_BYTES: usize = 4 << 20;
+const MAX_FREED_BYTES: usize = 4 << 20;
 
 /// The entries after a base, and three indexes: `base <= durable <= written <= last`. Entries up to `written`
 /// were handed to the disk. Entries up to `durable` are known to be synced.
@@ -127,7 +127,7 @@ impl EntryLog {
     /// The chunk that an index lies in, and the position in that chunk.
     fn position(&self, index: LogIndex) -> Option<(usize, usize)> {
         let position = usize::try_from(index.0.checked_sub(self.before.0)?).ok()?.checked_sub(1)?;
-        Some((position / CHUNK, position % CHUNK))
+        Some((position / CHUNK_ENTRIES, position % CHUNK_ENTRIES))
     }
 
     /// The last entry that is only on the disk, or the base if all are in memory.
@@ -176,11 +176,11 @@ impl EntryLog {
     }
 
     #[inline]
-    fn between(&self, first: LogIndex, last: LogIndex) -> Range<'_> {
+    fn between(&self, first: LogIndex, last: LogIndex) -> EntryIter<'_> {
         let after = first.prev().max(self.cold());
         let count = last.min(self.last).0.saturating_sub(after.0) as usize;
         let skipped = (after.0 - self.before.0) as usize;
-        Range::new(&self.chunks, skipped, count)
+        EntryIter::new(&self.chunks, skipped, count)
     }
 
     /// The entries from `from` on that cost at most `bytes` together. The first entry is returned whatever it
@@ -245,14 +245,14 @@ impl EntryLog {
         self.last_term = entry.term;
         self.warm_bytes += entry.cost();
         match self.chunks.back_mut() {
-            Some(chunk) if chunk.len() < CHUNK => chunk.push(entry),
+            Some(chunk) if chunk.len() < CHUNK_ENTRIES => chunk.push(entry),
             _ => self.begin_chunk(entry),
         }
     }
 
     #[cold]
     fn begin_chunk(&mut self, first: Entry) {
-        let mut chunk = Vec::with_capacity(CHUNK);
+        let mut chunk = Vec::with_capacity(CHUNK_ENTRIES);
         chunk.push(first);
         self.chunks.push_back(chunk);
     }
@@ -335,15 +335,15 @@ impl EntryLog {
     pub fn free_needless(&mut self, room: usize, applied: LogIndex) {
         let mut freed = 0;
         if let Some(chunk) = self.retired.last_mut() {
-            while freed < FREED_BYTES
+            while freed < MAX_FREED_BYTES
                 && let Some(entry) = chunk.pop()
             {
                 freed += entry.cost();
             }
             self.retired.pop_if(|chunk| chunk.is_empty());
         }
-        for _ in 0..CHUNK {
-            if freed >= FREED_BYTES || !self.has_needless(room, applied) {
+        for _ in 0..CHUNK_ENTRIES {
+            if freed >= MAX_FREED_BYTES || !self.has_evictable(room, applied) {
                 break;
             }
             let index = self.cold.next();
@@ -379,10 +379,10 @@ impl EntryLog {
     /// Whether there is memory to free. The arguments are those of [`EntryLog::free_needless`].
     #[must_use]
     pub fn has_to_free(&self, room: usize, applied: LogIndex) -> bool {
-        !self.retired.is_empty() || self.has_needless(room, applied)
+        !self.retired.is_empty() || self.has_evictable(room, applied)
     }
 
-    fn has_needless(&self, room: usize, applied: LogIndex) -> bool {
+    fn has_evictable(&self, room: usize, applied: LogIndex) -> bool {
         let is_old = self.warm_bytes > room && self.cold < applied.min(self.durable);
         (self.cold < self.base.index && self.warm_bytes > self.spared_bytes) || is_old
     }
@@ -444,7 +444,7 @@ impl EntryLog {
 
 /// Goes through a range of the log. Adapters that do the same cost more than most work on an entry.
 #[derive(Clone)]
-struct Range<'a> {
+struct EntryIter<'a> {
     /// The rest of the range in the current chunk.
     entries: slice::Iter<'a, Entry>,
     chunks: &'a VecDeque<Vec<Entry>>,
@@ -453,19 +453,19 @@ struct Range<'a> {
     left: usize,
 }
 
-impl<'a> Range<'a> {
+impl<'a> EntryIter<'a> {
     /// The `count` entries after the first `skipped` ones of these chunks.
     #[inline]
-    fn new(chunks: &'a VecDeque<Vec<Entry>>, skipped: usize, count: usize) -> Range<'a> {
-        let chunk = skipped / CHUNK;
-        let position = skipped % CHUNK;
-        let here = count.min(CHUNK - position);
+    fn new(chunks: &'a VecDeque<Vec<Entry>>, skipped: usize, count: usize) -> EntryIter<'a> {
+        let chunk = skipped / CHUNK_ENTRIES;
+        let position = skipped % CHUNK_ENTRIES;
+        let here = count.min(CHUNK_ENTRIES - position);
         let entries = if count == 0 { &[] } else { &chunks[chunk][position..position + here] };
-        Range { entries: entries.iter(), chunks, next_chunk: chunk + 1, left: count - here }
+        EntryIter { entries: entries.iter(), chunks, next_chunk: chunk + 1, left: count - here }
     }
 }
 
-impl<'a> Iterator for Range<'a> {
+impl<'a> Iterator for EntryIter<'a> {
     type Item = &'a Entry;
 
     #[inline]
@@ -475,7 +475,7 @@ impl<'a> Iterator for Range<'a> {
                 return None;
             }
             cold_path();
-            *self = Range::new(self.chunks, self.next_chunk * CHUNK, self.left);
+            *self = EntryIter::new(self.chunks, self.next_chunk * CHUNK_ENTRIES, self.left);
         }
         self.entries.next()
     }
@@ -488,7 +488,7 @@ impl<'a> Iterator for Range<'a> {
             if self.left == 0 {
                 return folded;
             }
-            self = Range::new(self.chunks, self.next_chunk * CHUNK, self.left);
+            self = EntryIter::new(self.chunks, self.next_chunk * CHUNK_ENTRIES, self.left);
         }
     }
 
@@ -498,7 +498,7 @@ impl<'a> Iterator for Range<'a> {
     }
 }
 
-impl ExactSizeIterator for Range<'_> {}
+impl ExactSizeIterator for EntryIter<'_> {}
 
 /// How many of the first entries cost at most `bytes` together. The very first counts whatever it costs.
 #[inline]

@@ -6,7 +6,7 @@
 //! (the bug in single-server changes that was found in 2015). Each step follows from the configuration in
 //! force alone, so a new leader can continue a change.
 
-mod rest;
+mod idle;
 
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::progress::Progress;
-use super::{Consensus, RoleState, Standing};
+use super::{AdmissionState, Consensus, RoleState};
 use crate::entry::Payload;
 use crate::members::{Change, ChangeRefused, ChangeState};
 use crate::members::{Configuration, Member, MemberRole, Promotion};
@@ -26,18 +26,18 @@ use crate::types::{LogIndex, NodeId, Time};
 /// A leader hands over to a voter of higher priority only after it has led for this many maximum election
 /// timeouts. Otherwise a voter that keeps failing and returning would take leadership each time. If the voter
 /// does not take over, perhaps because its disk is full, the time doubles: each attempt delays writes.
-const STEADY: u32 = 10;
+const PRIORITY_TRANSFER_TIMEOUTS: u32 = 10;
 
 /// The time doubles this often at most.
-const MOST_DOUBLINGS: u32 = 7;
+const MAX_BACKOFF_DOUBLINGS: u32 = 7;
 
 /// A leader keeps sending the log to a removed member for this many maximum election timeouts, so that the
 /// member learns of its removal.
-const FAREWELL: u32 = 2;
+const REMOVAL_GRACE_TIMEOUTS: u32 = 2;
 
 /// A leader's volatile state for membership changes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Changes {
+pub(crate) struct MembershipChanges {
     /// When this server became leader, or last tried to hand over to a voter of higher priority.
     steady_since: Time,
     /// The voters of higher priority that it tried to hand over to, and how often.
@@ -48,14 +48,14 @@ pub(crate) struct Changes {
     farewells: BTreeMap<NodeId, Time>,
     /// When this leader steps down, after a change that removed it. Until then it tries to hand over.
     steps_down: Option<Time>,
-    /// The index of the configuration that is at rest (`rest.rs`). Not recorded: looking again is harmless.
+    /// The index of the configuration that is at rest (`idle.rs`). Not recorded: looking again is harmless.
     #[serde(skip)]
     rests_at: Option<LogIndex>,
 }
 
-impl Changes {
-    pub(super) fn new(now: Time) -> Changes {
-        Changes { steady_since: now, ..Changes::default() }
+impl MembershipChanges {
+    pub(super) fn new(now: Time) -> MembershipChanges {
+        MembershipChanges { steady_since: now, ..MembershipChanges::default() }
     }
 }
 
@@ -89,11 +89,15 @@ impl Consensus {
     /// # Errors
     /// When this server does not lead, or the change is not possible now.
     pub(crate) fn begin_change(&mut self, change: &Change) -> Result<(), ChangeRefused> {
-        if !self.term_is_open() {
+        if !self.has_committed_in_term() {
             return Err(ChangeRefused::TermNotOpen);
         }
-        if let Some(under_way) = self.change_under_way(change) {
-            return if self.goes_on(change) { Ok(()) } else { Err(ChangeRefused::Conflict { under_way }) };
+        if let Some(under_way) = self.blocking_change(change) {
+            return if self.is_in_progress(change) {
+                Ok(())
+            } else {
+                Err(ChangeRefused::Conflict { under_way })
+            };
         }
         let moved = self.moved_by(change);
         let current = moved.as_ref().unwrap_or_else(|| self.configuration());
@@ -121,7 +125,7 @@ impl Consensus {
     }
 
     /// Whether this leader has committed an entry of its term. Only then does it know what is committed.
-    fn term_is_open(&self) -> bool {
+    fn has_committed_in_term(&self) -> bool {
         self.leadership().is_some_and(|leadership| leadership.term_start <= self.commit_index)
     }
 
@@ -131,7 +135,7 @@ impl Consensus {
     }
 
     /// The reason why a new change has to wait, in words.
-    fn change_under_way(&self, change: &Change) -> Option<alloc::string::String> {
+    fn blocking_change(&self, change: &Change) -> Option<alloc::string::String> {
         if !self.is_configuration_committed() {
             return Some("a configuration is in the log and not committed yet".into());
         }
@@ -140,7 +144,7 @@ impl Consensus {
 
     /// Whether the change under way is this very change. Clients ask again when they lose their leader, and
     /// then wait for the change that was begun.
-    fn goes_on(&self, change: &Change) -> bool {
+    fn is_in_progress(&self, change: &Change) -> bool {
         let current = self.configuration();
         match change {
             Change::Remove { id, .. } if !current.contains(id) => {
@@ -180,11 +184,12 @@ impl Consensus {
 
     /// Takes the next step of a membership change, if one is due.
     pub(super) fn drive_changes(&mut self) {
-        let may_go_on = self.term_is_open() && self.is_configuration_committed() && !self.is_transferring();
-        if !may_go_on || self.is_at_rest() {
+        let may_go_on =
+            self.has_committed_in_term() && self.is_configuration_committed() && !self.is_transferring();
+        if !may_go_on || self.is_membership_idle() {
             return;
         }
-        self.end_farewells();
+        self.drop_removed_members();
         let configuration = self.configuration();
         if configuration.is_joint() {
             let next = configuration.settled();
@@ -195,7 +200,7 @@ impl Consensus {
             self.adopt(next);
         } else {
             self.yield_to_priority();
-            self.begin_rest();
+            self.begin_membership_idle();
         }
     }
 
@@ -216,7 +221,7 @@ impl Consensus {
     fn follow_members(&mut self, before: &Configuration) {
         let now = self.now;
         let last = self.log.last_index();
-        let until = now + self.timing.election_timeout_max * FAREWELL;
+        let until = now + self.timing.election_timeout_max * REMOVAL_GRACE_TIMEOUTS;
         let current = self.configurations.current().clone();
         let RoleState::Leader(leadership) = &mut self.role else { return };
         let mut welcomed = Vec::new();
@@ -240,7 +245,7 @@ impl Consensus {
     }
 
     /// Stops sending the log to removed members whose time is up.
-    fn end_farewells(&mut self) {
+    fn drop_removed_members(&mut self) {
         let now = self.now;
         let RoleState::Leader(leadership) = &mut self.role else { return };
         let progress = &mut leadership.progress;
@@ -353,7 +358,7 @@ impl Consensus {
     fn has_caught_up(&mut self, id: &NodeId) -> bool {
         let now = self.now;
         let last = self.log.last_index();
-        let patience = self.timing.election_timeout_min;
+        let max_wait = self.timing.election_timeout_min;
         let is_reachable = self.is_reachable(id);
         let RoleState::Leader(leadership) = &mut self.role else { return false };
         let Some(progress) = leadership.progress.get(id).filter(|_| is_reachable) else {
@@ -365,7 +370,7 @@ impl Consensus {
         if progress.match_index < round.end {
             return false;
         }
-        if now.since(round.began) >= patience {
+        if now.since(round.began) >= max_wait {
             *round = next;
             return false;
         }
@@ -414,8 +419,10 @@ impl Consensus {
         let RoleState::Leader(leadership) = &self.role else { return };
         let tried = |id: &NodeId| leadership.changes.preferred.get(id).copied().unwrap_or(0);
         let led = self.now.since(leadership.changes.steady_since);
-        let is_due =
-            |id: &NodeId| led >= self.timing.election_timeout_max * (STEADY << tried(id).min(MOST_DOUBLINGS));
+        let is_due = |id: &NodeId| {
+            led >= self.timing.election_timeout_max
+                * (PRIORITY_TRANSFER_TIMEOUTS << tried(id).min(MAX_BACKOFF_DOUBLINGS))
+        };
         let has_all = |id: &NodeId| {
             leadership.progress.get(id).is_some_and(|progress| progress.match_index >= self.commit_index)
         };
@@ -435,12 +442,12 @@ impl Consensus {
     /// Whether this server may stand for election. It must be a voter in its latest configuration, or in the
     /// last one that it knows to be committed. The others may need a removed server to commit the
     /// configuration that removes it (dissertation §4.2.2).
-    pub(super) fn may_stand(&self) -> bool {
+    pub(super) fn may_campaign(&self) -> bool {
         let told = self.admission.removed_by().is_some();
         let (_, committed) = self.configurations.at(self.commit_index);
         self.admission.is_admitted()
             && self.knows_configuration()
-            && self.may_found()
+            && self.may_bootstrap()
             && !self.is_waiting_for_its_cluster()
             && !told
             && (self.configuration().votes(&self.id) || committed.votes(&self.id))
@@ -467,7 +474,9 @@ impl Consensus {
     /// Admits this server if a committed configuration names its disk. It then needs no witnesses.
     #[inline]
     pub(super) fn admit_if_named(&mut self) {
-        if self.admission.is_admitted() || matches!(self.admission.standing(), Standing::Suspended { .. }) {
+        if self.admission.is_admitted()
+            || matches!(self.admission.standing(), AdmissionState::Suspended { .. })
+        {
             return;
         }
         let (index, committed) = self.configurations.at(self.commit_index);

@@ -33,25 +33,25 @@
 
 mod admission;
 mod checkpoint;
+mod cluster_version;
 mod commit;
+pub(crate) mod configuration_history;
+mod disk_rollback;
 mod election;
 pub mod entry_log;
-mod following;
+mod follower;
 mod forks;
-pub(crate) mod history;
 mod invariants;
-mod leading;
-mod level;
+mod leader;
 mod membership;
 #[cfg(feature = "model")]
 pub(crate) mod model;
 pub mod progress;
 mod reads;
-mod roles;
-mod rollback;
 mod snapshots;
 mod timing;
 mod transfer;
+mod voter_status;
 mod voting;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -62,17 +62,17 @@ use core::time::Duration;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-pub use admission::{Admission, Introduced, Refusal, Standing, Suspension};
+pub use admission::{Admission, AdmissionState, PeerIntroduction, Refusal, SuspensionReason};
+use cluster_version::KnownLevels;
+use configuration_history::ConfigurationHistory;
+use disk_rollback::RollbackDetector;
 pub use entry_log::EntryLog;
 pub use forks::Fork;
 use forks::Lineages;
-use history::History;
-pub use leading::Leadership;
-use level::Levels;
+pub use leader::Leadership;
 pub use membership::Removed;
-use rollback::Disks;
 use serde::{Deserialize, Serialize};
-pub(crate) use snapshots::{ChunkRead, Offer};
+pub(crate) use snapshots::{ChunkRead, SnapshotOfferResponse};
 pub use timing::{InvalidTiming, Timing};
 
 use crate::disk::DiskHealth;
@@ -81,10 +81,13 @@ use crate::log::Record;
 pub use crate::members::{Change, ChangeRefused, ChangeState, Configuration, Member, MemberRole, Promotion};
 use crate::message::{Message, RequestId, Round, VoteRefusal};
 use crate::notice::{Notice, Role};
-use crate::run::{DiskRecords, Writers};
+use crate::rollback_detection::{DiskRecords, RecentRuns};
 use crate::types::{
     Applied, ClusterId, EntryId, FrameSeq, HardState, Incarnation, Level, LogIndex, NodeId, Term, Time,
 };
+
+/// Former names, kept for compatibility.
+pub use self::{AdmissionState as Standing, PeerIntroduction as Introduced, SuspensionReason as Suspension};
 
 /// Everything that a server needs to start.
 #[derive(Debug)]
@@ -123,7 +126,7 @@ pub struct Start {
     /// The last known state of each member's disk, from this server's disk.
     pub disks: DiskRecords,
     /// The processes that wrote the end of the log file.
-    pub writers: Writers,
+    pub writers: RecentRuns,
     /// The current time.
     pub now: Time,
 }
@@ -131,7 +134,7 @@ pub struct Start {
 /// A server's role, with the state that only this role needs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum RoleState {
-    Follower(Following),
+    Follower(FollowerState),
     PreCandidate(Votes),
     Candidate(Votes),
     Leader(Leadership),
@@ -139,7 +142,7 @@ pub(crate) enum RoleState {
 
 /// A follower's state.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Following {
+pub(crate) struct FollowerState {
     pub(crate) leader: Option<NodeId>,
     /// The log is known to equal the leader's up to this index.
     pub(crate) verified: LogIndex,
@@ -163,7 +166,7 @@ pub(crate) struct Votes {
 pub struct Consensus {
     pub(crate) id: NodeId,
     pub(crate) incarnation: Incarnation,
-    pub(crate) configurations: History,
+    pub(crate) configurations: ConfigurationHistory,
     pub(crate) timing: Timing,
     rng: ChaCha8Rng,
     pub(crate) now: Time,
@@ -193,8 +196,8 @@ pub struct Consensus {
     pub(crate) last_refusals: BTreeMap<NodeId, VoteRefusal>,
     pub(crate) admission: Admission,
     pub(crate) connected: BTreeSet<NodeId>,
-    pub(crate) levels: Levels,
-    pub(crate) disks: Disks,
+    pub(crate) levels: KnownLevels,
+    pub(crate) disks: RollbackDetector,
     lineages: Lineages,
     /// A new incarnation that is not stored yet.
     renewal: Option<Incarnation>,
@@ -221,7 +224,7 @@ impl Consensus {
         assert!(start.commit_index <= start.log.last_index(), "the commit hint is clamped to the log");
         let own = start.configuration.member(&start.id);
         let address = own.map(|member| member.address.clone()).unwrap_or_default();
-        let mut configurations = History::new(start.configuration);
+        let mut configurations = ConfigurationHistory::new(start.configuration);
         start
             .log
             .range(start.log.first_index()..=start.log.last_index())
@@ -242,15 +245,15 @@ impl Consensus {
             commit_index: start.commit_index,
             applied: Applied::default(),
             cluster_id: start.cluster_id,
-            role: RoleState::Follower(Following::default()),
+            role: RoleState::Follower(FollowerState::default()),
             election_deadline: start.now,
             leader_heard: None,
             eager_until: None,
             last_refusals: BTreeMap::new(),
             connected: BTreeSet::new(),
-            levels: Levels::new(start.supported, start.level),
+            levels: KnownLevels::new(start.supported, start.level),
             lineages: Lineages::new(start.disks.lineage.take().map(|stored| *stored)),
-            disks: Disks::new(start.seed, start.last_frame, start.writers, start.disks),
+            disks: RollbackDetector::new(start.seed, start.last_frame, start.writers, start.disks),
             renewal: None,
             address,
             disk: DiskHealth::default(),
@@ -438,8 +441,8 @@ impl Consensus {
     }
 
     /// Becomes a follower for good, because the replica has failed.
-    pub(crate) fn abdicate(&mut self) {
-        self.role = RoleState::Follower(Following::default());
+    pub(crate) fn step_down_permanently(&mut self) {
+        self.role = RoleState::Follower(FollowerState::default());
     }
 
     /// Whether this server may take part in consensus, and if not, why.
@@ -518,7 +521,7 @@ impl Consensus {
         configuration: Configuration,
     ) {
         if index > self.configurations.index() {
-            self.renew_if_taken_back(&configuration);
+            self.renew_if_readmitted(&configuration);
         }
         self.configurations.restore(snapshot, index, configuration);
     }
@@ -533,8 +536,8 @@ impl Consensus {
     /// Appends an entry to the log. A configuration takes effect at once (paper §6).
     #[inline(always)]
     pub(super) fn append_to_log(&mut self, entry: Entry) {
-        if let Some(next) = history::brought_by(&entry) {
-            self.renew_if_taken_back(next);
+        if let Some(next) = configuration_history::configuration_in(&entry) {
+            self.renew_if_readmitted(next);
             self.record_if_left_alone(next);
             self.admission.forget_added(self.configurations.current(), next);
             self.configurations.note(&entry);
@@ -587,7 +590,7 @@ impl Consensus {
     /// Handles a new stream to a peer.
     pub(crate) fn peer_connected(&mut self, peer: &NodeId) {
         self.connected.insert(peer.clone());
-        self.greet(peer);
+        self.send_hello(peer);
         if let RoleState::Leader(leadership) = &mut self.role {
             leadership.reconnected(peer, self.now);
         }

@@ -5,14 +5,14 @@ use core::hash::{Hash, Hasher};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
-use super::progress::{Installing, Pace};
-use super::{Consensus, Following, Leadership, RoleState, Votes};
+use super::progress::{ReplicationState, SnapshotTransfer};
+use super::{Consensus, FollowerState, Leadership, RoleState, Votes};
 use crate::entry::{Entry, Payload};
 use crate::message::{AppendEntries, Message, VoteReply};
 use crate::types::{NodeId, Time};
 
 /// Maps servers to numbers, so that states which differ only in the servers' names become equal.
-pub(crate) type Names<'a> = &'a dyn Fn(&NodeId) -> u8;
+pub(crate) type NodeNumbering<'a> = &'a dyn Fn(&NodeId) -> u8;
 
 impl Consensus {
     /// Sets the time to `now` and makes all earlier moments as old as they can be: no leader was heard
@@ -53,7 +53,7 @@ impl Consensus {
     /// - what the replica has applied, because the replica hashes that
     /// - what only an operator reads
     /// - what only later levels use, because their models use `Replica::hash_state`
-    pub(crate) fn project(&self, names: Names<'_>, mut out: &mut dyn Hasher) {
+    pub(crate) fn project(&self, names: NodeNumbering<'_>, mut out: &mut dyn Hasher) {
         let Consensus {
             id: _,
             incarnation: _,
@@ -109,24 +109,24 @@ impl Consensus {
     }
 }
 
-fn project_names<'a>(ids: impl IntoIterator<Item = &'a NodeId>, names: Names<'_>) -> u64 {
+fn project_names<'a>(ids: impl IntoIterator<Item = &'a NodeId>, names: NodeNumbering<'_>) -> u64 {
     ids.into_iter().fold(0, |set, id| set | 1 << names(id))
 }
 
-fn project_following(following: &Following, names: Names<'_>, mut out: &mut dyn Hasher) {
-    let Following { leader, verified, reported, round, reply_due } = following;
+fn project_following(following: &FollowerState, names: NodeNumbering<'_>, mut out: &mut dyn Hasher) {
+    let FollowerState { leader, verified, reported, round, reply_due } = following;
     (0u8, leader.as_ref().map(names), verified, reported, round, reply_due).hash(&mut out);
 }
 
 /// Refusals are left out, because only an operator reads them.
-fn project_votes(votes: &Votes, names: Names<'_>) -> (u64, bool) {
+fn project_votes(votes: &Votes, names: NodeNumbering<'_>) -> (u64, bool) {
     let Votes { granted, refused: _, transfer } = votes;
     (project_names(granted, names), *transfer)
 }
 
 /// Leaves out whether a follower has answered, because that only influences the choice of a successor. Also
 /// leaves out changes of members and of the level, because the model has none.
-fn project_leadership(leadership: &Leadership, names: Names<'_>, mut out: &mut dyn Hasher) {
+fn project_leadership(leadership: &Leadership, names: NodeNumbering<'_>, mut out: &mut dyn Hasher) {
     let Leadership { progress, term_start, round, transfer, changes: _, raise: _, quorum_check_at: _ } =
         leadership;
     (3u8, term_start, round, transfer.is_some()).hash(&mut out);
@@ -139,11 +139,11 @@ fn project_leadership(leadership: &Leadership, names: Names<'_>, mut out: &mut d
 }
 
 /// Leaves out the bytes in flight, because they matter only above several megabytes.
-fn project_pace(pace: &Pace) -> u8 {
+fn project_pace(pace: &ReplicationState) -> u8 {
     match pace {
-        Pace::Probe { waiting } => u8::from(*waiting),
-        Pace::Replicate(_) => 2,
-        Pace::Snapshot(Installing { is_located, is_sent, .. }) => {
+        ReplicationState::Probe { waiting } => u8::from(*waiting),
+        ReplicationState::Replicate(_) => 2,
+        ReplicationState::Snapshot(SnapshotTransfer { is_located, is_sent, .. }) => {
             3 + u8::from(*is_located) + 2 * u8::from(*is_sent)
         }
     }

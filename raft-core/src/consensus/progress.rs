@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::message::{Received, Round};
 use crate::types::{EntryId, LogIndex, Time};
 
+/// Former names, kept for compatibility.
+pub use self::{ReplicationState as Pace, SnapshotTransfer as Installing};
+
 /// One follower's progress. `match_index < next_index` always holds.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Progress {
@@ -16,7 +19,7 @@ pub struct Progress {
     /// The index of the next entry to send.
     pub next_index: LogIndex,
     /// What the leader sends to it: probes, entries or a snapshot.
-    pub pace: Pace,
+    pub pace: ReplicationState,
     /// When the follower last answered in this term, or when the term began if it has not.
     pub last_contact: Time,
     /// Whether the follower has answered in this term.
@@ -34,7 +37,7 @@ pub struct Progress {
 
 /// What the leader sends to a follower.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Pace {
+pub enum ReplicationState {
     /// The leader looks for the last entry that both logs have. It sends one message at a time and repeats it
     /// with the heartbeat.
     Probe {
@@ -44,13 +47,13 @@ pub enum Pace {
     /// The leader sends new entries without waiting for earlier answers (dissertation §10.2.1).
     Replicate(InFlight),
     /// The leader's log no longer has the follower's next entry, so it sends a snapshot (paper §7).
-    Snapshot(Installing),
+    Snapshot(SnapshotTransfer),
 }
 
 /// The transfer of a snapshot to a follower. Positions are in bytes of its file, and `acknowledged <= next`
 /// always holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Installing {
+pub struct SnapshotTransfer {
     /// The last entry in the snapshot.
     pub snapshot: EntryId,
     /// The number of bytes that are durable on the follower.
@@ -66,17 +69,17 @@ pub struct Installing {
     pub pause_until: Time,
 }
 
-impl Installing {
+impl SnapshotTransfer {
     /// The most bytes that may be unacknowledged by one follower. The last chunk may exceed it.
     pub const MAX_BYTES: u64 = 4 << 20;
 
     /// A transfer that waits for the follower to say how much of the snapshot it has.
     #[must_use]
-    pub fn new(snapshot: EntryId) -> Installing {
+    pub fn new(snapshot: EntryId) -> SnapshotTransfer {
         let acknowledged = 0;
         let next = 0;
         let pause_until = Time::ZERO;
-        Installing { snapshot, acknowledged, next, is_located: false, is_sent: false, pause_until }
+        SnapshotTransfer { snapshot, acknowledged, next, is_located: false, is_sent: false, pause_until }
     }
 
     /// Whether the next chunk may be sent now.
@@ -147,7 +150,7 @@ impl Progress {
         Progress {
             match_index: LogIndex::ZERO,
             next_index: last_index.next(),
-            pace: Pace::Probe { waiting: false },
+            pace: ReplicationState::Probe { waiting: false },
             last_contact: now,
             answered: false,
             round: Round::default(),
@@ -161,41 +164,41 @@ impl Progress {
     #[must_use]
     pub fn may_send(&self) -> bool {
         match &self.pace {
-            Pace::Probe { waiting } => !waiting,
-            Pace::Replicate(in_flight) => in_flight.has_room(),
-            Pace::Snapshot(_) => false,
+            ReplicationState::Probe { waiting } => !waiting,
+            ReplicationState::Replicate(in_flight) => in_flight.has_room(),
+            ReplicationState::Snapshot(_) => false,
         }
     }
 
     /// Notes that entries up to `last` were sent.
     pub fn sent(&mut self, last: LogIndex, bytes: usize) {
         match &mut self.pace {
-            Pace::Probe { waiting } => *waiting = true,
-            Pace::Replicate(in_flight) => {
+            ReplicationState::Probe { waiting } => *waiting = true,
+            ReplicationState::Replicate(in_flight) => {
                 in_flight.sent(last, bytes);
                 self.next_index = self.next_index.max(last.next());
             }
-            Pace::Snapshot(_) => {}
+            ReplicationState::Snapshot(_) => {}
         }
     }
 
     /// Switches to sending a snapshot, because the log no longer has the follower's next entry.
     pub fn needs_snapshot(&mut self, snapshot: EntryId) {
-        self.pace = Pace::Snapshot(Installing::new(snapshot));
+        self.pace = ReplicationState::Snapshot(SnapshotTransfer::new(snapshot));
     }
 
     /// The transfer of a snapshot to this follower, if there is one.
     #[must_use]
-    pub fn installing(&self) -> Option<&Installing> {
+    pub fn installing(&self) -> Option<&SnapshotTransfer> {
         match &self.pace {
-            Pace::Snapshot(installing) => Some(installing),
-            Pace::Probe { .. } | Pace::Replicate(_) => None,
+            ReplicationState::Snapshot(installing) => Some(installing),
+            ReplicationState::Probe { .. } | ReplicationState::Replicate(_) => None,
         }
     }
 
     /// Notes how much of the snapshot the follower has.
     pub fn received(&mut self, received: Received, pause_until: Time) {
-        let Pace::Snapshot(installing) = &mut self.pace else { return };
+        let ReplicationState::Snapshot(installing) = &mut self.pace else { return };
         let before = installing.acknowledged;
         match received {
             Received::Unknown => {}
@@ -212,17 +215,17 @@ impl Progress {
     }
 
     /// The transfer of a snapshot to this follower, if there is one.
-    pub fn installing_mut(&mut self) -> Option<&mut Installing> {
+    pub fn installing_mut(&mut self) -> Option<&mut SnapshotTransfer> {
         match &mut self.pace {
-            Pace::Snapshot(installing) => Some(installing),
-            Pace::Probe { .. } | Pace::Replicate(_) => None,
+            ReplicationState::Snapshot(installing) => Some(installing),
+            ReplicationState::Probe { .. } | ReplicationState::Replicate(_) => None,
         }
     }
 
     /// Notes that the follower's log matches up to `match_index`. Returns whether this is progress. A
     /// snapshot transfer continues until the log matches up to the snapshot's last entry.
     pub fn matched(&mut self, match_index: LogIndex) -> bool {
-        if let Pace::Replicate(in_flight) = &mut self.pace {
+        if let ReplicationState::Replicate(in_flight) = &mut self.pace {
             in_flight.answered(match_index);
         }
         let news = match_index > self.match_index;
@@ -231,17 +234,17 @@ impl Progress {
         }
         self.match_index = self.match_index.max(match_index);
         self.next_index = self.next_index.max(match_index.next());
-        let goes_on = match &self.pace {
-            Pace::Probe { .. } => true,
-            Pace::Replicate(_) => false,
-            Pace::Snapshot(installing) => match_index >= installing.snapshot.index,
+        let is_in_progress = match &self.pace {
+            ReplicationState::Probe { .. } => true,
+            ReplicationState::Replicate(_) => false,
+            ReplicationState::Snapshot(installing) => match_index >= installing.snapshot.index,
         };
-        if goes_on {
+        if is_in_progress {
             // By the snapshot's configuration, the follower may not know this leader any more.
             self.answered &= self.installing().is_none();
             // Entries sent beyond the match were lost or refused.
             self.next_index = self.match_index.next();
-            self.pace = Pace::Replicate(InFlight::default());
+            self.pace = ReplicationState::Replicate(InFlight::default());
         }
         news
     }
@@ -250,9 +253,9 @@ impl Progress {
     /// `candidate`.
     pub fn conflicted(&mut self, rejected: LogIndex, candidate: LogIndex) {
         let stale = match self.pace {
-            Pace::Probe { .. } => rejected != self.next_index.prev(),
-            Pace::Replicate(_) => rejected <= self.match_index,
-            Pace::Snapshot(_) => true,
+            ReplicationState::Probe { .. } => rejected != self.next_index.prev(),
+            ReplicationState::Replicate(_) => rejected <= self.match_index,
+            ReplicationState::Snapshot(_) => true,
         };
         // The follower refuses entries that it once acknowledged: its disk went back in time. The leader
         // sends them again.
@@ -261,21 +264,21 @@ impl Progress {
         }
         if !stale {
             self.next_index = candidate.min(rejected.prev()).max(self.match_index).next();
-            self.pace = Pace::Probe { waiting: false };
+            self.pace = ReplicationState::Probe { waiting: false };
         }
     }
 
     /// Starts over after a reconnection, because unanswered messages may be lost.
     pub fn reconnected(&mut self) {
-        if let Pace::Snapshot(installing) = &mut self.pace {
+        if let ReplicationState::Snapshot(installing) = &mut self.pace {
             installing.is_located = false;
             return;
         }
         self.next_index = self.match_index.next().max(match self.pace {
-            Pace::Probe { .. } => self.next_index,
-            Pace::Replicate(_) | Pace::Snapshot(_) => LogIndex::ZERO,
+            ReplicationState::Probe { .. } => self.next_index,
+            ReplicationState::Replicate(_) | ReplicationState::Snapshot(_) => LogIndex::ZERO,
         });
-        self.pace = Pace::Probe { waiting: false };
+        self.pace = ReplicationState::Probe { waiting: false };
     }
 }
 
@@ -367,7 +370,7 @@ mod tests {
 
     const SNAPSHOT: EntryId = EntryId { index: LogIndex(40), term: Term(2) };
 
-    fn installing(progress: &mut Progress) -> &mut Installing {
+    fn installing(progress: &mut Progress) -> &mut SnapshotTransfer {
         progress.installing_mut().expect("a snapshot is on its way")
     }
 
@@ -381,7 +384,7 @@ mod tests {
         on_its_way.acknowledged(1000);
         assert!(on_its_way.may_send(Time::ZERO));
         assert_eq!((on_its_way.acknowledged, on_its_way.next), (1000, 1000));
-        on_its_way.sent(Installing::MAX_BYTES, false);
+        on_its_way.sent(SnapshotTransfer::MAX_BYTES, false);
         assert!(!on_its_way.may_send(Time::ZERO), "so much is under way");
         on_its_way.acknowledged(1001);
         assert!(on_its_way.may_send(Time::ZERO));
@@ -431,6 +434,9 @@ mod tests {
     fn a_new_connection_starts_over_from_the_match() {
         let mut progress = replicating(3, 9);
         progress.reconnected();
-        assert_eq!((progress.next_index, &progress.pace), (LogIndex(4), &Pace::Probe { waiting: false }));
+        assert_eq!(
+            (progress.next_index, &progress.pace),
+            (LogIndex(4), &ReplicationState::Probe { waiting: false })
+        );
     }
 }

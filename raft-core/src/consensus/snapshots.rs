@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::progress::{Installing, Progress};
+use super::progress::{Progress, SnapshotTransfer};
 use super::{Consensus, RoleState};
 use crate::checksum::checksum;
 use crate::disk::AsideError;
@@ -18,11 +18,11 @@ use crate::types::{EntryId, LogIndex, NodeId};
 
 /// A leader stops keeping a snapshot for a follower that made no progress while the leader took more than
 /// this many newer ones.
-const PATIENCE: u32 = 3;
+const MAX_NEWER_SNAPSHOTS: u32 = 3;
 
 /// How a follower responds when a leader offers a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Offer {
+pub(crate) enum SnapshotOfferResponse {
     /// The sender is not the leader.
     Refused,
     /// This server has already committed everything in the snapshot. An older state never replaces a newer
@@ -45,7 +45,7 @@ pub(crate) struct ChunkRead {
 
 /// Whether the leader can continue a snapshot that the follower has received in part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Availability {
+enum SnapshotAvailability {
     /// The leader has this snapshot.
     Kept,
     /// The leader is taking this snapshot, or will if this entry is a mark.
@@ -66,7 +66,7 @@ impl Consensus {
         let Some(latest) = self.snapshot_to_send() else { return };
         let RoleState::Leader(leadership) = &mut self.role else { return };
         for progress in leadership.progress.values_mut() {
-            let is_kept = |installing: &Installing| self.snapshots.contains(&installing.snapshot);
+            let is_kept = |installing: &SnapshotTransfer| self.snapshots.contains(&installing.snapshot);
             if progress.installing().is_some_and(|installing| !is_kept(installing)) {
                 progress.needs_snapshot(latest);
             }
@@ -147,7 +147,7 @@ impl Consensus {
                     catches_up && self.connected.contains(peer)
                 }
             };
-            needs_it && progress.idle_snapshots <= PATIENCE
+            needs_it && progress.idle_snapshots <= MAX_NEWER_SNAPSHOTS
         })
     }
 
@@ -155,7 +155,7 @@ impl Consensus {
     pub(super) fn handle_install_reply(&mut self, from: &NodeId, reply: &InstallReply) {
         let pause_until = self.now + self.timing.election_timeout_max * 10;
         let availability = self.availability_of(reply.snapshot);
-        let Some(progress) = self.hear_follower(from, reply.term, reply.round) else { return };
+        let Some(progress) = self.record_follower_contact(from, reply.term, reply.round) else { return };
         let Some(installing) = progress.installing_mut() else { return };
         let was_located = installing.is_located;
         if installing.snapshot == reply.snapshot {
@@ -170,40 +170,44 @@ impl Consensus {
         } else {
             // The follower has a part of another snapshot.
             match availability {
-                Availability::Kept => {
-                    *installing = Installing::new(reply.snapshot);
+                SnapshotAvailability::Kept => {
+                    *installing = SnapshotTransfer::new(reply.snapshot);
                     progress.received(reply.received, pause_until);
                 }
-                Availability::Coming => return,
+                SnapshotAvailability::Coming => return,
                 // The follower must give up its part. A chunk from the start of the new file tells it so.
-                Availability::Missing => installing.go_on_from(0),
+                SnapshotAvailability::Missing => installing.go_on_from(0),
             }
         }
         let located = progress.installing().filter(|installing| installing.is_located && !was_located);
-        if let Some(Installing { snapshot, next: bytes, .. }) = located.cloned() {
+        if let Some(SnapshotTransfer { snapshot, next: bytes, .. }) = located.cloned() {
             self.notify(Notice::SendingSnapshot { to: from.clone(), index: snapshot.index, bytes });
         }
     }
 
     /// Whether this leader can continue a snapshot that the follower has received in part.
-    fn availability_of(&self, snapshot: EntryId) -> Availability {
+    fn availability_of(&self, snapshot: EntryId) -> SnapshotAvailability {
         let is_kept = self.snapshots.contains(&snapshot) && self.log.follows(snapshot.index);
         let will_be_taken = snapshot.index > self.applied.index && self.log.holds(snapshot);
         match is_kept {
-            true => Availability::Kept,
-            false if will_be_taken || self.next_snapshot == Some(snapshot) => Availability::Coming,
-            false => Availability::Missing,
+            true => SnapshotAvailability::Kept,
+            false if will_be_taken || self.next_snapshot == Some(snapshot) => SnapshotAvailability::Coming,
+            false => SnapshotAvailability::Missing,
         }
     }
 }
 
 impl Consensus {
     /// Handles a leader's offer of a snapshot.
-    pub(crate) fn snapshot_offered(&mut self, from: &NodeId, install: &InstallSnapshot) -> Offer {
+    pub(crate) fn snapshot_offered(
+        &mut self,
+        from: &NodeId,
+        install: &InstallSnapshot,
+    ) -> SnapshotOfferResponse {
         if install.term < self.term() || self.is_led_by_another(from, install.term) {
-            return Offer::Refused;
+            return SnapshotOfferResponse::Refused;
         }
-        self.hear_leader(from, install.term);
+        self.record_leader_contact(from, install.term);
         let RoleState::Follower(following) = &mut self.role else { unreachable!("just became a follower") };
         following.round = following.round.max(install.round);
         if install.snapshot.index <= self.commit_index {
@@ -211,9 +215,9 @@ impl Consensus {
             // leader completeness).
             following.verified = following.verified.max(install.snapshot.index);
             following.reply_due = true;
-            return Offer::Superfluous;
+            return SnapshotOfferResponse::Superfluous;
         }
-        Offer::Wanted
+        SnapshotOfferResponse::Wanted
     }
 
     /// Tells the leader how much of a snapshot this server has.

@@ -29,11 +29,11 @@ impl Default for Timing {
 /// The timings do not allow elections to succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(transparent)]
-pub struct InvalidTiming(BrokenRule);
+pub struct InvalidTiming(TimingViolation);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-enum BrokenRule {
-    #[error("heartbeat_interval {0:?} is too short: it must be at least {SHORTEST_HEARTBEAT:?}")]
+enum TimingViolation {
+    #[error("heartbeat_interval {0:?} is too short: it must be at least {MIN_HEARTBEAT:?}")]
     HeartbeatTooShort(Duration),
     #[error(
         "heartbeat_interval {heartbeat:?} is too long: with election_timeout_min {min:?}, it can be at most \
@@ -43,12 +43,12 @@ enum BrokenRule {
     HeartbeatTooLong { heartbeat: Duration, min: Duration },
     #[error("election_timeout_max {max:?} is too short: it must be above election_timeout_min {min:?}")]
     NoSpread { min: Duration, max: Duration },
-    #[error("election_timeout_max {0:?} is too long: it can be at most {LONGEST_TIMEOUT:?}")]
+    #[error("election_timeout_max {0:?} is too long: it can be at most {MAX_TIMEOUT:?}")]
     TimeoutTooLong(Duration),
 }
 
-const SHORTEST_HEARTBEAT: Duration = Duration::from_millis(1);
-const LONGEST_TIMEOUT: Duration = Duration::from_secs(60);
+const MIN_HEARTBEAT: Duration = Duration::from_millis(1);
+const MAX_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Timing {
     /// Checks that elections can succeed: at least two heartbeats fit into the shortest election timeout, and
@@ -59,14 +59,14 @@ impl Timing {
     pub fn validate(&self) -> Result<(), InvalidTiming> {
         let Timing { election_timeout_min: min, election_timeout_max: max, heartbeat_interval: heartbeat } =
             *self;
-        let broken = if heartbeat < SHORTEST_HEARTBEAT {
-            BrokenRule::HeartbeatTooShort(heartbeat)
+        let broken = if heartbeat < MIN_HEARTBEAT {
+            TimingViolation::HeartbeatTooShort(heartbeat)
         } else if heartbeat > min / 2 {
-            BrokenRule::HeartbeatTooLong { heartbeat, min }
+            TimingViolation::HeartbeatTooLong { heartbeat, min }
         } else if max <= min {
-            BrokenRule::NoSpread { min, max }
-        } else if max > LONGEST_TIMEOUT {
-            BrokenRule::TimeoutTooLong(max)
+            TimingViolation::NoSpread { min, max }
+        } else if max > MAX_TIMEOUT {
+            TimingViolation::TimeoutTooLong(max)
         } else {
             return Ok(());
         };

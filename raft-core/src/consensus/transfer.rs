@@ -10,7 +10,7 @@ use crate::types::{LogIndex, NodeId, Term, Time};
 
 /// A transfer in progress. The leader accepts no commands until the transfer succeeds or the deadline passes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Transfer {
+pub(crate) struct LeaderTransfer {
     pub(super) target: NodeId,
     pub(super) told: bool,
     pub(super) deadline: Time,
@@ -55,7 +55,7 @@ impl Consensus {
                 None => TaskRefused::NobodyThere,
             });
         };
-        leadership.transfer = Some(Transfer { target: target.clone(), told: false, deadline });
+        leadership.transfer = Some(LeaderTransfer { target: target.clone(), told: false, deadline });
         Ok(target)
     }
 
@@ -94,7 +94,7 @@ impl Consensus {
     }
 
     /// Tells the target to stand for election once it has the whole log.
-    pub(super) fn pursue_transfer(&mut self) {
+    pub(super) fn advance_transfer(&mut self) {
         let term = self.term();
         let last = self.log.last_index();
         let RoleState::Leader(leadership) = &mut self.role else { return };
@@ -110,9 +110,9 @@ impl Consensus {
     /// Handles the leader's request to stand for election at once, without a pre-vote.
     pub(super) fn handle_timeout_now(&mut self, from: &NodeId, term: Term) {
         let disk_is_able = !self.disk.is_hung() && !self.disk.is_full();
-        let is_able = matches!(self.role, RoleState::Follower(_)) && self.may_stand() && disk_is_able;
+        let is_able = matches!(self.role, RoleState::Follower(_)) && self.may_campaign() && disk_is_able;
         if term == self.term() && is_able && self.leader() == Some(from) {
-            self.stand(Role::Candidate, true);
+            self.campaign(Role::Candidate, true);
         }
     }
 }

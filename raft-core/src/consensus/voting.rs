@@ -55,7 +55,7 @@ impl Consensus {
             return Some(VoteRefusal::OldTerm);
         }
         if !request.transfer
-            && let Some(leader) = self.living_leader()
+            && let Some(leader) = self.active_leader()
         {
             return Some(VoteRefusal::LeaderAlive { leader: leader.clone() });
         }
@@ -78,7 +78,7 @@ impl Consensus {
     /// The leader, if it was heard within the shortest election timeout. A server that cannot hear this
     /// leader must not depose it (dissertation §4.2.3). A leader counts itself as alive: if it loses its
     /// majority, check-quorum makes it step down.
-    fn living_leader(&self) -> Option<&NodeId> {
+    fn active_leader(&self) -> Option<&NodeId> {
         match (&self.role, self.leader_heard) {
             (RoleState::Leader(_), _) => Some(&self.id),
             (_, Some(heard)) if self.now.since(heard) < self.timing.election_timeout_min => self.leader(),

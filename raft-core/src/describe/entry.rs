@@ -9,14 +9,14 @@ use bytes::Bytes;
 
 use crate::access;
 use crate::entry::{self, Entry, Payload, Sequence};
-pub use crate::kv::shown::is_command;
-use crate::kv::shown::{keys, text, value};
+pub use crate::kv::display::is_command;
+use crate::kv::display::{keys, text, value};
 use crate::kv::{Command, Comparison, Condition, Operand, Operation, Request, Transaction};
 use crate::members::{Configuration, Member, MemberRole};
 use crate::types::{NodeId, Term};
 
 /// The most parts of a transaction that are shown.
-const MOST_PARTS: usize = 5;
+const MAX_SHOWN_PARTS: usize = 5;
 
 /// Describes what an entry contains. `before` is the term of the entry before it.
 #[must_use]
@@ -141,9 +141,9 @@ fn condition(condition: &Condition) -> String {
 
 /// Joins descriptions. Those after the first few are only counted.
 fn listed<T>(items: &[T], describe: impl Fn(&T) -> String, separator: &str) -> String {
-    let mut shown: Vec<String> = items.iter().take(MOST_PARTS).map(describe).collect();
-    if items.len() > MOST_PARTS {
-        shown.push(format!("{} more", items.len() - MOST_PARTS));
+    let mut shown: Vec<String> = items.iter().take(MAX_SHOWN_PARTS).map(describe).collect();
+    if items.len() > MAX_SHOWN_PARTS {
+        shown.push(format!("{} more", items.len() - MAX_SHOWN_PARTS));
     }
     shown.join(separator)
 }

@@ -53,7 +53,7 @@ impl SnapshotFile {
 /// A snapshot file without a record in the log: a complete one, or a part that a server was writing or
 /// receiving when its process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Unrecorded {
+pub struct UnrecordedSnapshot {
     /// The file.
     pub file: SnapshotFile,
     /// The last entry that the snapshot covers, according to the file's header.

@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 use super::history::ChangesPage;
 use super::keys::{Keys, Listing, Show};
 use super::lease::LeaseId;
-use super::listing::Listed;
-use super::operation::{Refusal, Written};
-use super::transaction::{Transacted, Transaction};
+use super::listing::ListingResult;
+use super::operation::{Refusal, WrittenKey};
+use super::transaction::{Transaction, TransactionResult};
 use super::value::{Item, Key, Value};
 use crate::encoding;
 use crate::types::LogIndex;
@@ -23,7 +23,7 @@ pub(super) const VERSION: u8 = 1;
 /// The first bytes of a [`Command::Set`]. Key and value follow.
 pub(super) const SET_HEAD: [u8; 2] = [VERSION, 0];
 
-/// A change to the store. `level.rs` tells which level each one needs.
+/// A change to the store. `min_version.rs` tells which level each one needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Gives a key a value.
@@ -75,9 +75,9 @@ pub enum Answer {
     /// This version cannot read the command. Nothing was changed.
     Unreadable,
     /// The value was set.
-    Written(Written),
+    Written(WrittenKey),
     /// To `Transact`.
-    Transacted(Transacted),
+    Transacted(TransactionResult),
     /// To `Grant` and `Keep`.
     Leased {
         /// The lease.
@@ -170,7 +170,7 @@ pub enum QueryAnswer {
     /// To `Excerpts`.
     Excerpts(ExcerptPage),
     /// To `Range`.
-    Listed(Listed),
+    Listed(ListingResult),
     /// To `Changes`.
     Changes(ChangesPage),
     /// To `Changes`: the server does not know them any more.
@@ -237,13 +237,13 @@ pub struct Excerpt {
 }
 
 /// From this length on, the log keeps no more memory for a command than it needs.
-const LONG: usize = 4096;
+const LARGE_COMMAND_BYTES: usize = 4096;
 
 pub(super) fn encode<T: Serialize>(thing: &T, size_hint: usize) -> Bytes {
     let mut out = Vec::with_capacity(size_hint);
     out.push(VERSION);
     let mut out = encoding::append(thing, out);
-    if out.len() >= LONG {
+    if out.len() >= LARGE_COMMAND_BYTES {
         out.shrink_to(out.len() + out.len() / 8);
     }
     out.into()

@@ -1,7 +1,7 @@
 //! The store's latest changes. They answer watchers, and queries about an earlier revision.
 //!
 //! Each server keeps as many as fit into its own room. They are no part of the replicated state: a server
-//! that has restored a snapshot begins anew, with the last revision (`last_revision.rs`).
+//! that has restored a snapshot begins anew, with the last revision (`history_snapshot.rs`).
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::keys::{KeyValue, Keys};
 use super::leaving::Leaving;
-use super::stored::Stored;
+use super::stored_item::StoredItem;
 use super::value::Value;
 use crate::cache;
 use crate::types::LogIndex;
@@ -21,27 +21,27 @@ use crate::types::LogIndex;
 pub struct Change {
     revision: LogIndex,
     /// The key before; `None` if it did not exist.
-    before: Option<Stored>,
+    before: Option<StoredItem>,
     /// The key since; `None` if it was deleted.
-    after: Option<Stored>,
+    after: Option<StoredItem>,
 }
 
 impl Change {
-    pub(super) fn new(revision: LogIndex, before: Option<Stored>, after: Option<Stored>) -> Change {
+    pub(super) fn new(revision: LogIndex, before: Option<StoredItem>, after: Option<StoredItem>) -> Change {
         Change { revision, before, after }
     }
 
     /// What the change adds to the sum of the items' digests.
     pub(super) fn digest(&self) -> u64 {
-        let digest = |stored: &Option<Stored>| stored.as_ref().map_or(0, Stored::digest);
+        let digest = |stored: &Option<StoredItem>| stored.as_ref().map_or(0, StoredItem::digest);
         digest(&self.after).wrapping_sub(digest(&self.before))
     }
 
-    fn stored(&self) -> &Stored {
+    fn stored(&self) -> &StoredItem {
         self.after.as_ref().or(self.before.as_ref()).expect("what changes exists before or after")
     }
 
-    pub(super) fn before(&self) -> Option<&Stored> {
+    pub(super) fn before(&self) -> Option<&StoredItem> {
         self.before.as_ref()
     }
 
@@ -51,7 +51,7 @@ impl Change {
 
     /// The memory that only the history keeps in use: the old item, and the change itself.
     fn cost(&self) -> usize {
-        size_of::<Change>() + self.before.as_ref().map_or(0, Stored::len)
+        size_of::<Change>() + self.before.as_ref().map_or(0, StoredItem::len)
     }
 
     /// The revision at which the key changed.
@@ -69,8 +69,8 @@ impl Change {
     /// About the length of the keys and values that [`Change::show`] returns.
     #[must_use]
     pub fn bytes(&self, previous: bool) -> usize {
-        let now = self.after.as_ref().map_or_else(|| self.key().len(), Stored::len);
-        now + self.before.as_ref().filter(|_| previous).map_or(0, Stored::len)
+        let now = self.after.as_ref().map_or_else(|| self.key().len(), StoredItem::len);
+        now + self.before.as_ref().filter(|_| previous).map_or(0, StoredItem::len)
     }
 
     /// The memory with the key and its value, for [`cache::load`].
@@ -86,7 +86,7 @@ impl Change {
             Some(stored) => stored.key_value(),
             None => self.stored().without_value(),
         };
-        let previous = self.before.as_ref().filter(|_| previous).map(Stored::key_value);
+        let previous = self.before.as_ref().filter(|_| previous).map(StoredItem::key_value);
         Changed { now, deleted: self.after.is_none(), previous }
     }
 }
@@ -133,7 +133,7 @@ pub struct ChangesPage {
 
 /// The latest changes, by revision.
 #[derive(Debug)]
-pub(super) struct History {
+pub(super) struct ChangeHistory {
     changes: VecDeque<Change>,
     bytes: usize,
     /// All changes after this revision are here.
@@ -143,22 +143,22 @@ pub(super) struct History {
     leaving: Leaving,
 }
 
-impl Default for History {
-    fn default() -> History {
-        History::new(64 << 20)
+impl Default for ChangeHistory {
+    fn default() -> ChangeHistory {
+        ChangeHistory::new(64 << 20)
     }
 }
 
-impl History {
+impl ChangeHistory {
     /// The room that every server has. It is part of the format of snapshots.
-    pub(super) const LEAST_ROOM: usize = 4 << 20;
+    pub(super) const MIN_HISTORY_BYTES: usize = 4 << 20;
 
-    pub(super) fn new(room: usize) -> History {
-        History {
+    pub(super) fn new(room: usize) -> ChangeHistory {
+        ChangeHistory {
             changes: VecDeque::new(),
             bytes: 0,
             begins: LogIndex::ZERO,
-            room: room.max(Self::LEAST_ROOM),
+            room: room.max(Self::MIN_HISTORY_BYTES),
             leaving: Leaving::default(),
         }
     }
@@ -170,7 +170,7 @@ impl History {
 
     /// Forgets all changes, because a snapshot has replaced the state.
     pub(super) fn begin_at(&mut self, revision: LogIndex) {
-        *self = History { begins: revision, ..History::new(self.room) };
+        *self = ChangeHistory { begins: revision, ..ChangeHistory::new(self.room) };
     }
 
     pub(super) fn add(&mut self, changes: impl IntoIterator<Item = Change>) {
@@ -191,7 +191,7 @@ impl History {
         if oldest.0.is_multiple_of(cache::TOGETHER as u64) {
             let next = self.changes.iter().take(cache::TOGETHER);
             let items = next.flat_map(|change| change.before.iter().chain(&change.after));
-            cache::load(items.map(Stored::command), 0);
+            cache::load(items.map(StoredItem::command), 0);
         }
         while let Some(change) = self.changes.pop_front_if(|change| change.revision == oldest) {
             self.bytes -= change.cost();
@@ -246,7 +246,7 @@ impl History {
 
     /// The selected keys that have changed since a revision, as they were then; `None` for those that did not
     /// exist.
-    pub(super) fn undo(&self, revision: LogIndex, keys: &Keys) -> BTreeMap<Stored, Option<Stored>> {
+    pub(super) fn undo(&self, revision: LogIndex, keys: &Keys) -> BTreeMap<StoredItem, Option<StoredItem>> {
         let mut then = BTreeMap::new();
         for change in self.after(revision).filter(|change| keys.contains(change.key())) {
             then.entry(change.stored().clone()).or_insert_with(|| change.before.clone());

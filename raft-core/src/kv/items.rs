@@ -11,18 +11,18 @@ use core::cmp::Ordering;
 use core::ops::Bound;
 
 use super::keys::Bounds;
-use super::stored::Stored;
-use crate::snapshot::Ordered;
+use super::stored_item::StoredItem;
+use crate::snapshot::OrderedMap;
 
 /// The longest key that needs no memory of its own.
-const SHORT: usize = 22;
+const MAX_INLINE_KEY: usize = 22;
 
 /// A copy of a key, ordered by its bytes.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum MapKey {
     /// The bytes, then zeros, and the length in the last byte. These arrays are in the same order as the
     /// keys.
-    Short([u8; SHORT + 1]),
+    Short([u8; MAX_INLINE_KEY + 1]),
     Long(Box<[u8]>),
 }
 
@@ -32,15 +32,15 @@ impl MapKey {
     }
 
     fn short(key: &[u8]) -> Option<MapKey> {
-        let mut bytes = [0; SHORT + 1];
-        bytes[..SHORT].get_mut(..key.len())?.copy_from_slice(key);
-        bytes[SHORT] = key.len() as u8;
+        let mut bytes = [0; MAX_INLINE_KEY + 1];
+        bytes[..MAX_INLINE_KEY].get_mut(..key.len())?.copy_from_slice(key);
+        bytes[MAX_INLINE_KEY] = key.len() as u8;
         Some(MapKey::Short(bytes))
     }
 
     fn bytes(&self) -> &[u8] {
         match self {
-            MapKey::Short(bytes) => &bytes[..usize::from(bytes[SHORT])],
+            MapKey::Short(bytes) => &bytes[..usize::from(bytes[MAX_INLINE_KEY])],
             MapKey::Long(bytes) => bytes,
         }
     }
@@ -61,7 +61,7 @@ impl Ord for MapKey {
         // Three comparisons of numbers cost less than a call of `memcmp`. The last two overlap.
         let word = |bytes: &[u8], at: usize| bytes[at..].first_chunk().copied().map_or(0, u64::from_be_bytes);
         let order = |at| word(one, at).cmp(&word(other, at));
-        order(0).then_with(|| order(8)).then_with(|| order(SHORT - 7))
+        order(0).then_with(|| order(8)).then_with(|| order(MAX_INLINE_KEY - 7))
     }
 }
 
@@ -72,17 +72,17 @@ impl PartialOrd for MapKey {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Items(BTreeMap<MapKey, Stored>);
+pub(super) struct Items(BTreeMap<MapKey, StoredItem>);
 
 impl Items {
-    pub(super) fn get(&self, key: &[u8]) -> Option<&Stored> {
+    pub(super) fn get(&self, key: &[u8]) -> Option<&StoredItem> {
         match MapKey::short(key) {
             Some(short) => self.0.get(&short),
             None => self.0.get(key),
         }
     }
 
-    pub(super) fn get_mut(&mut self, key: &[u8]) -> Option<&mut Stored> {
+    pub(super) fn get_mut(&mut self, key: &[u8]) -> Option<&mut StoredItem> {
         match MapKey::short(key) {
             Some(short) => self.0.get_mut(&short),
             None => self.0.get_mut(key),
@@ -94,12 +94,12 @@ impl Items {
     }
 
     /// Adds an item, in place of the one with the same key.
-    pub(super) fn insert(&mut self, stored: Stored) {
+    pub(super) fn insert(&mut self, stored: StoredItem) {
         self.0.insert(MapKey::new(stored.key()), stored);
     }
 
     /// Removes an item and returns it.
-    pub(super) fn remove(&mut self, key: &[u8]) -> Option<Stored> {
+    pub(super) fn remove(&mut self, key: &[u8]) -> Option<StoredItem> {
         self.0.remove(key)
     }
 
@@ -107,11 +107,11 @@ impl Items {
     pub(super) fn range<'a>(
         &'a self,
         bounds: Bounds<'_>,
-    ) -> impl DoubleEndedIterator<Item = &'a Stored> + use<'a> {
+    ) -> impl DoubleEndedIterator<Item = &'a StoredItem> + use<'a> {
         self.0.range::<[u8], _>(bounds).map(|(_, stored)| stored)
     }
 
-    pub(super) fn last(&self) -> Option<&Stored> {
+    pub(super) fn last(&self) -> Option<&StoredItem> {
         self.0.last_key_value().map(|(_, stored)| stored)
     }
 
@@ -125,8 +125,8 @@ impl Items {
 }
 
 impl IntoIterator for Items {
-    type Item = (MapKey, Stored);
-    type IntoIter = btree_map::IntoIter<MapKey, Stored>;
+    type Item = (MapKey, StoredItem);
+    type IntoIter = btree_map::IntoIter<MapKey, StoredItem>;
 
     fn into_iter(self) -> Self::IntoIter {
         self.0.into_iter()
@@ -134,19 +134,19 @@ impl IntoIterator for Items {
 }
 
 /// For snapshots, the items are a set.
-impl Ordered<Stored, ()> for Items {
-    fn last(&self) -> Option<&Stored> {
+impl OrderedMap<StoredItem, ()> for Items {
+    fn last(&self) -> Option<&StoredItem> {
         Items::last(self)
     }
 
     fn range<'a>(
         &'a self,
-        (start, end): (Bound<&Stored>, Bound<&Stored>),
-    ) -> impl Iterator<Item = (&'a Stored, &'a ())>
+        (start, end): (Bound<&StoredItem>, Bound<&StoredItem>),
+    ) -> impl Iterator<Item = (&'a StoredItem, &'a ())>
     where
-        Stored: 'a,
+        StoredItem: 'a,
     {
-        Items::range(self, (start.map(Stored::key), end.map(Stored::key))).map(|stored| (stored, &()))
+        Items::range(self, (start.map(StoredItem::key), end.map(StoredItem::key))).map(|stored| (stored, &()))
     }
 }
 

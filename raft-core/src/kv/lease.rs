@@ -15,14 +15,14 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::lease_ids::LeaseIds;
-use super::limits::Prefixes;
+use super::lease_permissions::AllowedPrefixes;
 use crate::encoding;
 use crate::hash;
-use crate::snapshot::{Frozen, PIECE_BYTES, Wants};
+use crate::snapshot::{FrozenMap, PIECE_BYTES, ScanControl};
 use crate::types::{LogIndex, Time};
 
 /// The longest time that a node grants to a lease: ten years.
-pub const LONGEST_TTL: Duration = Duration::from_secs(10 * 366 * 24 * 3600);
+pub const MAX_TTL: Duration = Duration::from_secs(10 * 366 * 24 * 3600);
 
 /// The name of a lease: a positive number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -45,7 +45,7 @@ pub(super) struct Lease {
     pub(super) for_one_key: bool,
     /// The limits of the client that made it, if it had any. Encoded separately: older releases know none.
     #[serde(skip)]
-    pub(super) made_for: Option<Prefixes>,
+    pub(super) made_for: Option<AllowedPrefixes>,
 }
 
 impl Lease {
@@ -71,17 +71,17 @@ pub(super) struct Leases {
     /// The number of leases that were made with limits.
     pub(super) limited: u64,
     /// Set while a snapshot is taken.
-    pub(super) frozen: Option<Frozen<LeaseId, Lease>>,
+    pub(super) frozen: Option<FrozenMap<LeaseId, Lease>>,
     /// `None` below [`Level::UNIQUE_IDS`](crate::types::Level::UNIQUE_IDS).
     pub(super) ids: Option<LeaseIds>,
-    searched: Searched,
-    timers: Timers,
+    searched: FreeIdCursor,
+    timers: LeaseTimers,
 }
 
 /// Where the search for a free id need not look again. Without it, a transaction that makes many leases would
 /// pass all its earlier ones for each. Not replicated: it changes how long a search takes, not what it finds.
 #[derive(Debug, Default)]
-struct Searched {
+struct FreeIdCursor {
     /// The ids that were looked at, from the index of the last search on.
     ids: Range<u64>,
     /// Those of them that are free. All others are in use.
@@ -90,7 +90,7 @@ struct Searched {
 
 /// When each lease ends by this server's clock. Not replicated.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Timers {
+struct LeaseTimers {
     now: Time,
     /// When every lease last got its full time again. This does not change what follows, because there may be
     /// millions of leases. See [`Leases::end`].
@@ -102,7 +102,7 @@ struct Timers {
     ending: BTreeSet<LeaseId>,
 }
 
-impl Timers {
+impl LeaseTimers {
     fn start(&mut self, id: LeaseId, end: Time) {
         if let Some(before) = self.ends.insert(id, end) {
             self.forget(id, before);
@@ -124,11 +124,11 @@ impl Timers {
 
 impl Leases {
     /// The most leases that one command ends.
-    const MOST_DUE: usize = 1024;
+    const MAX_EXPIRED_LEASES: usize = 1024;
     /// After this many keys, a command ends no further leases.
-    const MOST_KEYS: usize = 10_000;
+    const MAX_EXPIRED_KEYS: usize = 10_000;
     /// The most timers that one call looks at.
-    const MOST_LOOKS: usize = 4096;
+    const MAX_SCANNED_TIMERS: usize = 4096;
 
     pub(super) fn contains(&self, id: LeaseId) -> bool {
         self.all.contains_key(&id)
@@ -201,7 +201,7 @@ impl Leases {
     /// The first free id from the index on. An ended lease may have had it, but logs of lower levels must
     /// replay with this rule.
     fn free_id(&mut self, index: LogIndex) -> LeaseId {
-        let Searched { ids, free } = &mut self.searched;
+        let FreeIdCursor { ids, free } = &mut self.searched;
         if !(ids.start..=ids.end).contains(&index.0) {
             (*ids, *free) = (index.0..index.0, BTreeSet::new());
         }
@@ -248,7 +248,7 @@ impl Leases {
     }
 
     pub(super) fn freeze(&mut self) {
-        self.frozen = Some(Frozen::new(&self.all));
+        self.frozen = Some(FrozenMap::new(&self.all));
     }
 
     pub(super) fn thaw(&mut self) {
@@ -264,7 +264,7 @@ impl Leases {
                 let made_for = lease.made_for.as_deref().unwrap_or_default();
                 piece = encoding::append(made_for, core::mem::take(&mut piece));
             }
-            if piece.len() >= PIECE_BYTES { Wants::Enough } else { Wants::More }
+            if piece.len() >= PIECE_BYTES { ScanControl::Enough } else { ScanControl::More }
         });
         if !has_more {
             self.frozen = None;
@@ -330,10 +330,10 @@ impl Leases {
         if !self.timers.ending.is_empty() {
             return over;
         }
-        for _ in 0..Self::MOST_LOOKS {
+        for _ in 0..Self::MAX_SCANNED_TIMERS {
             let first = self.timers.due.first().copied();
             let Some((first, id)) = first.filter(|(end, _)| *end <= self.timers.now) else { break };
-            if over.len() == Self::MOST_DUE || keys >= Self::MOST_KEYS {
+            if over.len() == Self::MAX_EXPIRED_LEASES || keys >= Self::MAX_EXPIRED_KEYS {
                 break;
             }
             let end = self.end(id);
@@ -342,7 +342,7 @@ impl Leases {
                 continue;
             }
             self.timers.due.pop_first();
-            keys += self.keys_of(id).take(Self::MOST_KEYS).count();
+            keys += self.keys_of(id).take(Self::MAX_EXPIRED_KEYS).count();
             over.extend(self.all.get(&id).map(|lease| (id, lease.kept)));
         }
         self.timers.ending.extend(over.iter().map(|(id, _)| *id));

@@ -47,7 +47,7 @@ mod tests {
     use alloc::vec::Vec;
 
     use super::super::command::Command;
-    use super::super::history::History;
+    use super::super::history::ChangeHistory;
     use super::super::store::Store;
     use super::super::value::{Key, Value};
     use super::*;
@@ -56,7 +56,7 @@ mod tests {
 
     /// Sets 20 keys in a mixed order. Returns for each command whether the store has let go of it.
     fn let_go(count: u64, length: usize) -> Vec<bool> {
-        let mut store = Store::with_history(History::LEAST_ROOM);
+        let mut store = Store::with_history(ChangeHistory::MIN_HISTORY_BYTES);
         let set = |index: u64| {
             let key = Key::new(&alloc::format!("{}", crate::hash::of_words([index]) % 20)).unwrap();
             let command = Command::Set { key, value: Value::Bytes(alloc::vec![7; length].into()) }.encode();
@@ -77,7 +77,10 @@ mod tests {
     fn little_memory_waits() {
         for (count, length) in [(10_000, 1000), (200, 100_000)] {
             let kept = let_go(count, length).iter().filter(|is_gone| !**is_gone).count();
-            assert!((kept - 20) * length <= History::LEAST_ROOM + ROOM, "{kept} of {length} bytes");
+            assert!(
+                (kept - 20) * length <= ChangeHistory::MIN_HISTORY_BYTES + ROOM,
+                "{kept} of {length} bytes"
+            );
         }
     }
 }

@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use super::keys::{Keys, Listing, Page, Show};
 use super::store::Store;
-use super::stored::Stored;
+use super::stored_item::StoredItem;
 use crate::types::LogIndex;
 
 /// The answer to a listing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Listed {
+pub enum ListingResult {
     /// The keys.
     Page {
         /// The keys.
@@ -33,12 +33,12 @@ pub enum Listed {
 }
 
 impl Store {
-    pub(super) fn stored(&self, key: &[u8]) -> Option<&Stored> {
+    pub(super) fn stored(&self, key: &[u8]) -> Option<&StoredItem> {
         self.items.get(key)
     }
 
     /// The selected keys, in order.
-    pub(super) fn select(&self, keys: &Keys) -> Box<dyn DoubleEndedIterator<Item = &Stored> + '_> {
+    pub(super) fn select(&self, keys: &Keys) -> Box<dyn DoubleEndedIterator<Item = &StoredItem> + '_> {
         match keys {
             Keys::One(key) => Box::new(self.stored(key).into_iter()),
             Keys::Range { .. } => match keys.bounds() {
@@ -62,19 +62,19 @@ impl Store {
     }
 
     /// Lists keys as they were at a revision.
-    pub(super) fn listing_at(&self, listing: &Listing, revision: Option<LogIndex>) -> Listed {
+    pub(super) fn listing_at(&self, listing: &Listing, revision: Option<LogIndex>) -> ListingResult {
         let current = self.revision;
         let revision = revision.unwrap_or(current);
         if revision > current {
-            return Listed::Future { current };
+            return ListingResult::Future { current };
         }
         if revision < self.oldest_state() {
-            return Listed::Compacted { oldest: self.oldest_state() };
+            return ListingResult::Compacted { oldest: self.oldest_state() };
         }
         if revision == current {
-            return Listed::Page { page: self.listing(listing, Self::PAGE_BYTES), revision };
+            return ListingResult::Page { page: self.listing(listing, Self::PAGE_BYTES), revision };
         }
-        Listed::Page { page: self.earlier(listing, revision), revision }
+        ListingResult::Page { page: self.earlier(listing, revision), revision }
     }
 
     fn earlier(&self, listing: &Listing, revision: LogIndex) -> Page {
@@ -98,7 +98,7 @@ impl Store {
             for stored in self.select(&near) {
                 then.entry(stored.clone()).or_insert_with(|| Some(stored.clone()));
             }
-            let items: Vec<&Stored> = then.values().flatten().collect();
+            let items: Vec<&StoredItem> = then.values().flatten().collect();
             let mut page = fill(Box::new(items.into_iter()), listing, Self::PAGE_BYTES);
             match rest {
                 Some(rest) if page.items.is_empty() && listing.limit > 0 => left = rest,
@@ -122,7 +122,7 @@ impl Store {
 
 /// Makes a page of the first items, or of the last ones.
 fn fill<'a>(
-    items: Box<dyn DoubleEndedIterator<Item = &'a Stored> + 'a>,
+    items: Box<dyn DoubleEndedIterator<Item = &'a StoredItem> + 'a>,
     listing: &Listing,
     most: usize,
 ) -> Page {

@@ -1,41 +1,47 @@
 //! The key-value store: the state machine that the nodes run.
 
 mod command;
+pub(crate) mod display;
 mod history;
+mod history_snapshot;
 mod items;
-mod json;
+mod json_comparison;
 mod keys;
-mod last_revision;
 mod lease;
 mod lease_ids;
+mod lease_permissions;
 mod leaving;
-mod level;
-mod limits;
 mod listing;
+mod min_version;
 mod operation;
+mod quota;
 mod request;
-mod respond;
-mod room;
-pub(crate) mod shown;
+mod request_execution;
 mod snapshot;
 mod store;
-mod stored;
+mod stored_item;
 #[cfg(test)]
 mod tests;
-mod transact;
 mod transaction;
+mod transaction_execution;
 mod value;
 
 pub use command::{Answer, Command, Excerpt, ExcerptPage, LeaseInfo, ListPage, Query, QueryAnswer};
 pub use history::{Change, Changed, Changes, ChangesPage};
 pub use keys::{KeyValue, Keys, Listing, Page, Show};
-pub use lease::{LONGEST_TTL, LeaseId};
-pub(crate) use limits::{grants_lease, limited, may_use_leases};
-pub use listing::Listed;
-pub use operation::{Attach, Effect, Operation, OperationResult, Refusal, Set, Written};
+pub use lease::{LeaseId, MAX_TTL};
+pub(crate) use lease_permissions::{grants_lease, limited, may_use_leases};
+pub use listing::ListingResult;
+pub use operation::{Attach, Effect, Operation, OperationResult, Refusal, Set, WrittenKey};
+pub use quota::{ExceededQuota, Quota};
 pub use request::{Reply, Request, Response};
-pub use room::{Outgrown, Room};
 pub use snapshot::raise_revision;
 pub use store::Store;
-pub use transaction::{Block, Comparison, Condition, Operand, Transacted, Transaction};
+pub use transaction::{Block, Comparison, Condition, Operand, Transaction, TransactionResult};
 pub use value::{InvalidKey, Item, Key, Value};
+
+/// Former names, kept for compatibility.
+pub use self::{
+    ExceededQuota as Outgrown, ListingResult as Listed, MAX_TTL as LONGEST_TTL, Quota as Room,
+    TransactionResult as Transacted, WrittenKey as Written,
+};

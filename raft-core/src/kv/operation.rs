@@ -11,9 +11,9 @@ use core::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::display;
 use super::keys::{KeyValue, Keys, Listing, Page};
 use super::lease::LeaseId;
-use super::shown;
 use super::value::Value;
 use crate::types::{Level, LogIndex};
 
@@ -100,7 +100,7 @@ impl Operation {
     }
 
     /// Returns the result of an update that has written `value`.
-    pub(super) fn update_result(&self, value: &Value, written: Written) -> OperationResult {
+    pub(super) fn update_result(&self, value: &Value, written: WrittenKey) -> OperationResult {
         match self {
             Operation::Increment { .. } => {
                 OperationResult::Incremented { value: value.whole_number().unwrap_or_default(), written }
@@ -127,8 +127,8 @@ impl fmt::Display for Operation {
         match self {
             Operation::Set(Set { key, value, lease, .. }) => {
                 match value {
-                    Some(value) => write!(f, "set {} {}", shown::text(key), shown::value(value))?,
-                    None => write!(f, "keep {}", shown::text(key))?,
+                    Some(value) => write!(f, "set {} {}", display::text(key), display::value(value))?,
+                    None => write!(f, "keep {}", display::text(key))?,
                 }
                 match lease {
                     Attach::Nothing | Attach::Same => Ok(()),
@@ -136,9 +136,9 @@ impl fmt::Display for Operation {
                     Attach::New { ttl_ms } => write!(f, " for {ttl_ms} ms"),
                 }
             }
-            Operation::Delete { keys, .. } => write!(f, "delete {}", shown::keys(keys)),
-            Operation::Get(listing) => write!(f, "get {}", shown::keys(&listing.keys)),
-            Operation::Increment { key, by } => write!(f, "add {by} to {}", shown::text(key)),
+            Operation::Delete { keys, .. } => write!(f, "delete {}", display::keys(keys)),
+            Operation::Get(listing) => write!(f, "get {}", display::keys(&listing.keys)),
+            Operation::Increment { key, by } => write!(f, "add {by} to {}", display::text(key)),
             Operation::Transact(_) => f.write_str("another transaction"),
         }
     }
@@ -201,7 +201,7 @@ pub enum OperationResult {
     /// To `Set`, and to an update that has no result of its own.
     Set {
         /// The key's new properties.
-        written: Written,
+        written: WrittenKey,
         /// What it held, if asked for and if it existed.
         previous: Option<KeyValue>,
     },
@@ -219,7 +219,7 @@ pub enum OperationResult {
         /// The new number.
         value: i64,
         /// The key's new properties.
-        written: Written,
+        written: WrittenKey,
     },
     /// To `Transact`.
     Transacted {
@@ -232,7 +232,7 @@ pub enum OperationResult {
 
 /// Properties of a key that was just set. Its revision is that of the command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Written {
+pub struct WrittenKey {
     /// The revision at which the key was created.
     pub created: LogIndex,
     /// How often it was set since.

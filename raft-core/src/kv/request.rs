@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::command::{self, Answer, Query, QueryAnswer, VERSION};
 use super::lease::LeaseId;
-use super::listing::Listed;
+use super::listing::ListingResult;
 use super::operation::Refusal;
 use super::transaction::Transaction;
 use crate::types::LogIndex;
@@ -135,7 +135,7 @@ impl Response {
     pub(super) fn encode(&self) -> Bytes {
         match &self.reply {
             // A buffer that has to grow would be copied again and again.
-            Reply::Found(QueryAnswer::Listed(Listed::Page { page, .. })) => {
+            Reply::Found(QueryAnswer::Listed(ListingResult::Page { page, .. })) => {
                 let bytes: usize = page.items.iter().map(|item| item.size()).sum();
                 command::encode(&(KIND, self), bytes + 48)
             }

@@ -14,7 +14,7 @@
 //! other pieces   version u8 · 4 u8 · keys with their items, in the order of the keys
 //! ```
 //!
-//! If a lease was made by a client with limits (`limits.rs`), there are pieces of another kind in place of
+//! If a lease was made by a client with limits (`lease_permissions.rs`), there are pieces of another kind in place of
 //! those with leases. Each lease is followed by the prefixes of the keys for which it was made.
 //!
 //! ```text
@@ -22,7 +22,7 @@
 //! ```
 //!
 //! From [`Level::RIGHTS`](crate::types::Level::RIGHTS) on, a snapshot has the end of the history
-//! (`last_revision.rs`):
+//! (`history_snapshot.rs`):
 //!
 //! ```text
 //! first piece    version u8 · 6 u8 · as with 2, then the last compaction and the number of changes
@@ -42,13 +42,13 @@ use alloc::vec::{self, Vec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::history_snapshot::{self, ChangedKey, HistoryHead};
 use super::items::Items;
-use super::last_revision::{self, Changed, HistoryHead};
 use super::lease::Leases;
 use super::store::Store;
-use super::stored::Stored;
+use super::stored_item::StoredItem;
 use crate::encoding;
-use crate::snapshot::{Discarded, Frozen, PIECE_BYTES, Wants};
+use crate::snapshot::{DiscardedMaps, FrozenMap, PIECE_BYTES, ScanControl};
 use crate::state_machine::RestoreError;
 use crate::types::LogIndex;
 
@@ -67,20 +67,20 @@ const CHANGES: u8 = 7;
 const IDS_HEAD: u8 = 8;
 
 /// The maximum number of keys read in one call.
-const LOOKS: usize = 4096;
+const MAX_SCANNED_KEYS: usize = 4096;
 /// The maximum number of keys freed with one event.
-const FREED: usize = 1024;
+const MAX_FREED_KEYS: usize = 1024;
 
 /// The first piece of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Head {
+struct SnapshotHead {
     revision: LogIndex,
     /// The sum of the items' digests.
     digest: u64,
     keys: u64,
 }
 
-/// What follows the [`Head`] if there are leases.
+/// What follows the [`SnapshotHead`] if there are leases.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct LeasesHead {
     /// The sum of the leases' digests.
@@ -95,44 +95,44 @@ pub fn raise_revision(piece: &[u8], to: LogIndex) -> Option<Bytes> {
     let [VERSION, kind @ (HEAD | FULL_HEAD | HISTORY_HEAD | IDS_HEAD), head @ ..] = piece else {
         return None;
     };
-    let (head, rest) = postcard::take_from_bytes::<Head>(head).ok()?;
-    let mut raised = encoding::append(&Head { revision: to, ..head }, [VERSION, *kind].to_vec());
+    let (head, rest) = postcard::take_from_bytes::<SnapshotHead>(head).ok()?;
+    let mut raised = encoding::append(&SnapshotHead { revision: to, ..head }, [VERSION, *kind].to_vec());
     raised.extend_from_slice(rest);
     Some(raised.into())
 }
 
 /// The store's snapshots in progress.
 #[derive(Debug, Default)]
-pub(super) struct Snapshots {
-    pub(super) taking: Option<Taking>,
-    restoring: Option<Restoring>,
-    discarded: Discarded<Items>,
-    discarded_changes: Discarded<BTreeMap<Stored, Option<()>>>,
+pub(super) struct StoreSnapshots {
+    pub(super) taking: Option<SnapshotBuilder>,
+    restoring: Option<SnapshotRestorer>,
+    discarded: DiscardedMaps<Items>,
+    discarded_changes: DiscardedMaps<BTreeMap<StoredItem, Option<()>>>,
 }
 
 /// A snapshot that is being taken.
 #[derive(Debug)]
-pub(super) struct Taking {
+pub(super) struct SnapshotBuilder {
     /// The first piece.
     head: Option<Bytes>,
     /// Whether the snapshot has leases and all properties of the items.
     is_full: bool,
     /// Whether a lease has limits.
     has_limits: bool,
-    pub(super) items: Frozen<Stored, ()>,
+    pub(super) items: FrozenMap<StoredItem, ()>,
     /// The unfinished piece; empty if none was begun.
     piece: Vec<u8>,
     /// The changes of the last revision that are in no piece yet.
-    changes: vec::IntoIter<Changed>,
+    changes: vec::IntoIter<ChangedKey>,
 }
 
 /// A snapshot that is being restored.
 #[derive(Debug, Default)]
-struct Restoring {
-    head: Option<Head>,
+struct SnapshotRestorer {
+    head: Option<SnapshotHead>,
     leases_head: Option<LeasesHead>,
     history_head: Option<HistoryHead>,
-    changes: Vec<Changed>,
+    changes: Vec<ChangedKey>,
     leases: Leases,
     items: Items,
     digest: u64,
@@ -140,11 +140,11 @@ struct Restoring {
     bytes: u64,
 }
 
-impl Snapshots {
+impl StoreSnapshots {
     /// Frees some of the unneeded items. Called with every event.
     pub(super) fn free(&mut self) {
-        self.discarded.free(FREED);
-        self.discarded_changes.free(FREED);
+        self.discarded.free(MAX_FREED_KEYS);
+        self.discarded_changes.free(MAX_FREED_KEYS);
     }
 
     pub(super) fn thaw(&mut self) {
@@ -174,7 +174,11 @@ impl Snapshots {
 
 impl Store {
     pub(super) fn freeze_items(&mut self) {
-        let head = Head { revision: self.revision, digest: self.items_digest, keys: self.items.len() as u64 };
+        let head = SnapshotHead {
+            revision: self.revision,
+            digest: self.items_digest,
+            keys: self.items.len() as u64,
+        };
         let is_full = self.has_transactions;
         let history = self.has_requests.then(|| self.freeze_history());
         let kind = match (is_full, &history) {
@@ -195,14 +199,15 @@ impl Store {
             first = encoding::append(ids, first);
         }
         let changes = history.map(|(_, changes)| changes).unwrap_or_default().into_iter();
-        let items = Frozen::new(&self.items);
+        let items = FrozenMap::new(&self.items);
         self.thaw_items();
         if is_full {
             self.leases.freeze();
         }
         let head = Some(first.into());
         let has_limits = self.leases.limited > 0;
-        self.snapshots.taking = Some(Taking { head, is_full, has_limits, items, piece: Vec::new(), changes });
+        self.snapshots.taking =
+            Some(SnapshotBuilder { head, is_full, has_limits, items, piece: Vec::new(), changes });
     }
 
     pub(super) fn thaw_items(&mut self) {
@@ -210,8 +215,9 @@ impl Store {
         self.leases.thaw();
     }
 
-    pub(super) fn tell_piece(&mut self) -> Option<Bytes> {
-        let Taking { head, is_full, has_limits, items, piece, changes } = self.snapshots.taking.as_mut()?;
+    pub(super) fn encode_next_piece(&mut self) -> Option<Bytes> {
+        let SnapshotBuilder { head, is_full, has_limits, items, piece, changes } =
+            self.snapshots.taking.as_mut()?;
         if let Some(head) = head.take() {
             return Some(head);
         }
@@ -219,16 +225,16 @@ impl Store {
         if let Some(leases) = self.leases.next_piece([VERSION, kind], *has_limits).filter(|_| *is_full) {
             return Some(leases);
         }
-        let has_more = items.read(&self.items, LOOKS, |stored, ()| {
+        let has_more = items.read(&self.items, MAX_SCANNED_KEYS, |stored, ()| {
             if piece.is_empty() {
                 *piece = Vec::with_capacity(PIECE_BYTES + 1024);
                 piece.extend_from_slice(&[VERSION, if *is_full { FULL_ITEMS } else { ITEMS }]);
             }
             *piece = stored.encode(core::mem::take(piece), *is_full);
-            if piece.len() >= PIECE_BYTES { Wants::Enough } else { Wants::More }
+            if piece.len() >= PIECE_BYTES { ScanControl::Enough } else { ScanControl::More }
         });
         match (has_more, piece.len()) {
-            (false, 0) => last_revision::next_piece([VERSION, CHANGES], changes),
+            (false, 0) => history_snapshot::next_piece([VERSION, CHANGES], changes),
             (true, length) if length < PIECE_BYTES => Some(Bytes::new()),
             _ => Some(core::mem::take(piece).into()),
         }
@@ -241,7 +247,8 @@ impl Store {
             return Err(error);
         }
         self.thaw_items();
-        let Restoring { head, leases_head, history_head, changes, leases, items, digest, bytes } = restoring;
+        let SnapshotRestorer { head, leases_head, history_head, changes, leases, items, digest, bytes } =
+            restoring;
         self.revision = head.map_or(LogIndex::ZERO, |head| head.revision);
         self.items_digest = digest;
         self.bytes = bytes;
@@ -253,7 +260,7 @@ impl Store {
     }
 }
 
-impl Restoring {
+impl SnapshotRestorer {
     fn piece(&mut self, piece: &[u8]) -> Result<(), RestoreError> {
         let unreadable = || RestoreError::new("a piece of the store cannot be read");
         let is_full = self.leases_head.is_some();
@@ -279,7 +286,7 @@ impl Restoring {
                 Ok(())
             }
             ([VERSION, CHANGES, changes @ ..], Some(_)) if self.history_head.is_some() => {
-                last_revision::restore_piece(changes, &mut self.changes).ok_or_else(unreadable)
+                history_snapshot::restore_piece(changes, &mut self.changes).ok_or_else(unreadable)
             }
             ([VERSION, kind @ (LEASES | LIMITED_LEASES), leases @ ..], Some(_))
                 if is_full && self.items.is_empty() =>
@@ -291,7 +298,7 @@ impl Restoring {
             {
                 let mut left = items;
                 while !left.is_empty() {
-                    let (stored, rest) = Stored::decode(left, is_full).ok_or_else(unreadable)?;
+                    let (stored, rest) = StoredItem::decode(left, is_full).ok_or_else(unreadable)?;
                     self.item(stored)?;
                     left = rest;
                 }
@@ -302,7 +309,7 @@ impl Restoring {
         }
     }
 
-    fn item(&mut self, stored: Stored) -> Result<(), RestoreError> {
+    fn item(&mut self, stored: StoredItem) -> Result<(), RestoreError> {
         if self.items.last().is_some_and(|last| *last >= stored) {
             return Err(RestoreError::new("the keys of the store are not in order"));
         }

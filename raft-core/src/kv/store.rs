@@ -7,18 +7,18 @@ use core::ops::Bound;
 use bytes::Bytes;
 
 use super::command::{Answer, Command, ExcerptPage, LeaseInfo, ListPage, Query, QueryAnswer};
-use super::history::{Change, History};
+use super::history::{Change, ChangeHistory};
 use super::items::Items;
 use super::keys::Keys;
 use super::lease::{LeaseId, Leases};
 use super::lease_ids::LeaseIds;
-use super::operation::Written;
+use super::operation::WrittenKey;
 use super::request::Request;
-use super::snapshot::Snapshots;
-use super::stored::{CommandRef, Stored};
-use super::transact::MissingKey;
+use super::snapshot::StoreSnapshots;
+use super::stored_item::{CommandRef, StoredItem};
+use super::transaction_execution::MissingKey;
 use super::value::Key;
-use super::{level, limits};
+use super::{lease_permissions, min_version};
 use crate::state_machine::{Committed, RestoreError, StateMachine};
 use crate::types::{Level, LogIndex, Time};
 use crate::{cache, hash};
@@ -44,10 +44,10 @@ pub struct Store {
     pub(super) compacted: LogIndex,
     /// Other servers may lack the changes up to this revision, because their snapshots did not have them.
     pub(super) shared_after: LogIndex,
-    pub(super) history: History,
+    pub(super) history: ChangeHistory,
     /// Changes that `items_digest` and `history` still lack. There are none between two calls of `apply`.
     fresh: Vec<Change>,
-    pub(super) snapshots: Snapshots,
+    pub(super) snapshots: StoreSnapshots,
 }
 
 impl Store {
@@ -63,7 +63,7 @@ impl Store {
     /// An empty store that remembers so many bytes of changes instead of 64 MiB, but at least 4 MiB.
     #[must_use]
     pub fn with_history(bytes: usize) -> Store {
-        Store { history: History::new(bytes), ..Store::default() }
+        Store { history: ChangeHistory::new(bytes), ..Store::default() }
     }
 
     /// The log index at which the store last changed; zero if it never did.
@@ -92,7 +92,7 @@ impl Store {
     fn apply_one(&mut self, index: LogIndex, command: &Bytes) -> Bytes {
         let answer = match CommandRef::decode(command) {
             Some(CommandRef::Set { key, value }) => {
-                let written = self.put(Stored::new(command, key, value, index));
+                let written = self.put(StoredItem::new(command, key, value, index));
                 if self.has_transactions { Answer::Written(written) } else { Answer::Set }
             }
             Some(CommandRef::Delete { key }) => Answer::Deleted(self.delete(index, key).is_some()),
@@ -103,7 +103,7 @@ impl Store {
 
     /// Applies a command that needs [`Level::TRANSACTIONS`] or more.
     fn apply_later_command(&mut self, index: LogIndex, command: &Bytes) -> Bytes {
-        let (limits, inner) = limits::split(command);
+        let (limits, inner) = lease_permissions::split(command);
         if let Some(request) = Request::decode(&inner).filter(|_| self.has_requests) {
             return self.apply_request(index, request, limits).encode();
         }
@@ -120,14 +120,17 @@ impl Store {
             Some(Command::Expire { leases }) => self.expire(index, &leases),
             Some(Command::Set { .. } | Command::Delete { .. }) | None => Answer::Unreadable,
         };
-        debug_assert!(level::of_answer(&answer) <= level::of_encoded(command), "{answer:?} needs a level");
+        debug_assert!(min_version::of_answer(&answer) <= self.level_of(command), "{answer:?} needs a level");
         answer.encode()
     }
 
     pub(super) fn answer(&self, query: Query) -> QueryAnswer {
         match query {
-            Query::Get { key } => QueryAnswer::Item(self.stored(key.as_str().as_bytes()).map(Stored::item)),
-            Query::GetShort { key, most } => match self.stored(key.as_str().as_bytes()).map(Stored::item) {
+            Query::Get { key } => {
+                QueryAnswer::Item(self.stored(key.as_str().as_bytes()).map(StoredItem::item))
+            }
+            Query::GetShort { key, most } => match self.stored(key.as_str().as_bytes()).map(StoredItem::item)
+            {
                 Some(item) if item.value.len() > most as usize => QueryAnswer::Long,
                 item => QueryAnswer::Item(item),
             },
@@ -144,7 +147,7 @@ impl Store {
     }
 
     /// Writes an item whose revision is the current log index.
-    pub(super) fn put(&mut self, mut stored: Stored) -> Written {
+    pub(super) fn put(&mut self, mut stored: StoredItem) -> WrittenKey {
         let index = stored.revision;
         let before = self.items.get_mut(stored.key()).map(|place| {
             if self.has_transactions {
@@ -170,7 +173,7 @@ impl Store {
     }
 
     /// Removes a key. Returns its item if it existed.
-    pub(super) fn delete(&mut self, index: LogIndex, key: &[u8]) -> Option<Stored> {
+    pub(super) fn delete(&mut self, index: LogIndex, key: &[u8]) -> Option<StoredItem> {
         let removed = self.items.remove(key)?;
         self.left(&removed);
         self.detach(Some(&removed), None);
@@ -188,19 +191,19 @@ impl Store {
 
     /// Adds the fresh changes to the digest and the history. Their old items are seldom in the cache.
     fn settle_fresh(&mut self) {
-        cache::load(self.fresh.iter().filter_map(Change::before).map(Stored::command), cache::USUAL);
+        cache::load(self.fresh.iter().filter_map(Change::before).map(StoredItem::command), cache::USUAL);
         self.items_digest = self.fresh.iter().map(Change::digest).fold(self.items_digest, u64::wrapping_add);
         self.history.add(self.fresh.drain(..));
     }
 
     /// Accounts for an item that is not in the map any more.
-    fn left(&mut self, removed: &Stored) {
+    fn left(&mut self, removed: &StoredItem) {
         self.bytes -= removed.len() as u64;
         self.save(removed, Some(&()));
     }
 
     /// Removes the key of an old item from its lease, unless the new item has the same one.
-    fn detach(&mut self, before: Option<&Stored>, lease: Option<LeaseId>) {
+    fn detach(&mut self, before: Option<&StoredItem>, lease: Option<LeaseId>) {
         if let Some(before) = before
             && let Some(old) = before.lease.filter(|old| lease != Some(*old))
         {
@@ -209,7 +212,7 @@ impl Store {
     }
 
     /// Saves an item before it changes, for a snapshot that is being taken.
-    fn save(&mut self, stored: &Stored, value: Option<&()>) {
+    fn save(&mut self, stored: &StoredItem, value: Option<&()>) {
         if let Some(taking) = &mut self.snapshots.taking {
             taking.items.save(stored, value);
         }
@@ -258,7 +261,7 @@ impl Store {
         prefix: &str,
         after: Option<&str>,
         limit: u32,
-        show: impl Fn(&Stored) -> (usize, T),
+        show: impl Fn(&StoredItem) -> (usize, T),
     ) -> (Vec<(Key, T)>, bool) {
         let start = match after {
             Some(after) if after >= prefix => Bound::Excluded(after.as_bytes()),
@@ -301,7 +304,7 @@ impl StateMachine for Store {
     }
 
     fn level_of(&self, command: &Bytes) -> Level {
-        level::of_encoded(command)
+        min_version::of_encoded(command)
     }
 
     fn is_repeatable(&self, command: &Bytes) -> bool {
@@ -364,7 +367,7 @@ impl StateMachine for Store {
     }
 
     fn next_piece(&mut self) -> Option<Bytes> {
-        self.tell_piece()
+        self.encode_next_piece()
     }
 
     fn thaw(&mut self) {

@@ -75,7 +75,7 @@ fn transact(store: &mut Store, index: u64, conditions: Vec<Condition>, then: Vec
 
 fn results(answer: Answer) -> Vec<OperationResult> {
     match answer {
-        Answer::Transacted(Transacted { results, .. }) => results,
+        Answer::Transacted(TransactionResult { results, .. }) => results,
         other => panic!("not the result of a transaction: {other:?}"),
     }
 }
@@ -84,7 +84,7 @@ fn results(answer: Answer) -> Vec<OperationResult> {
 fn content(store: &Store, revision: Option<u64>) -> Vec<(String, String)> {
     let query = Query::Range { listing: listing(Keys::all()), revision: revision.map(LogIndex) };
     match ask(store, &query) {
-        QueryAnswer::Listed(Listed::Page { page, .. }) => page.items.iter().map(pair).collect(),
+        QueryAnswer::Listed(ListingResult::Page { page, .. }) => page.items.iter().map(pair).collect(),
         other => panic!("not a page: {other:?}"),
     }
 }
@@ -100,7 +100,7 @@ fn pair(item: &KeyValue) -> (String, String) {
 
 fn properties(store: &Store, key: &str) -> Option<(u64, u64, u64, Option<u64>)> {
     let query = Query::Range { listing: listing(Keys::One(bytes(key))), revision: None };
-    let QueryAnswer::Listed(Listed::Page { page, .. }) = ask(store, &query) else { panic!("no page") };
+    let QueryAnswer::Listed(ListingResult::Page { page, .. }) = ask(store, &query) else { panic!("no page") };
     page.items
         .first()
         .map(|item| (item.revision.0, item.created.0, item.version, item.lease.map(|lease| lease.0)))
@@ -116,7 +116,7 @@ fn the_level_begins_with_one_version_of_each_key() {
     let before = store.digest();
     store.level_raised(Level::TRANSACTIONS);
     assert_eq!((store.digest(), properties(&store, "a")), (before, Some((2, 2, 1, None))));
-    let written = Written { created: LogIndex(2), version: 2, lease: None };
+    let written = WrittenKey { created: LogIndex(2), version: 2, lease: None };
     assert_eq!(run(&mut store, 5, &plain), Answer::Written(written));
     assert_eq!(properties(&store, "a"), Some((5, 2, 2, None)));
     run(&mut store, 6, &Command::Delete { key: Key::new("a").unwrap() });
@@ -148,12 +148,18 @@ fn conditions_compare_all_properties() {
     for (index, (key, is, operand, expected)) in (10..).zip(cases) {
         let message = format!("{key} {is:?} {operand:?}");
         let answer = transact(&mut store, index, vec![condition(key, is, operand)], vec![get("a")]);
-        let Answer::Transacted(Transacted { succeeded, results }) = answer else { panic!("{answer:?}") };
+        let Answer::Transacted(TransactionResult { succeeded, results }) = answer else {
+            panic!("{answer:?}")
+        };
         assert_eq!((succeeded, results.len()), (expected, usize::from(expected)), "{message}");
     }
     let all_new = Condition { keys: Keys::all(), is: Greater, operand: Operand::Revision(5) };
     let answer = transact(&mut store, 50, vec![all_new], vec![]);
-    assert_eq!(answer, Answer::Transacted(Transacted { succeeded: false, results: vec![] }), "a is older");
+    assert_eq!(
+        answer,
+        Answer::Transacted(TransactionResult { succeeded: false, results: vec![] }),
+        "a is older"
+    );
 }
 
 #[test]
@@ -176,7 +182,7 @@ fn nested_transactions_see_the_state_before_all_operations() {
     let OperationResult::Got(page) = &got[3] else { panic!("{got:?}") };
     assert_eq!(pair(&page.items[0]), ("a".into(), "1".into()), "operations see earlier ones");
     let got = results(run(&mut store, 2, &command));
-    let written = Written { created: LogIndex(2), version: 1, lease: None };
+    let written = WrittenKey { created: LogIndex(2), version: 1, lease: None };
     assert_eq!(got[1], OperationResult::Incremented { value: 5, written });
 
     // Trees only: no block runs itself, runs twice, or is never run.
@@ -409,26 +415,26 @@ fn what_is_too_old_is_said_to_be_gone() {
     let QueryAnswer::Compacted { oldest } = ask(&store, &after(1)) else { panic!("it keeps all") };
     assert!(matches!(ask(&store, &after(oldest.0)), QueryAnswer::Changes(page) if page.more));
     let old = Query::Range { listing: listing(Keys::all()), revision: Some(LogIndex(1)) };
-    assert_eq!(ask(&store, &old), QueryAnswer::Listed(Listed::Compacted { oldest }));
+    assert_eq!(ask(&store, &old), QueryAnswer::Listed(ListingResult::Compacted { oldest }));
     let future = Query::Range { listing: listing(Keys::all()), revision: Some(LogIndex(101)) };
-    assert_eq!(ask(&store, &future), QueryAnswer::Listed(Listed::Future { current: LogIndex(100) }));
+    assert_eq!(ask(&store, &future), QueryAnswer::Listed(ListingResult::Future { current: LogIndex(100) }));
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum TestOperation {
     Set(u8, u8, bool),
     Add(u8),
     Delete(u8, u8),
     Revoke,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = TestOperation> {
     prop_oneof![
         4 => (0..12_u8, any::<u8>(), any::<bool>())
-            .prop_map(|(key, value, leased)| Step::Set(key, value, leased)),
-        2 => (0..12_u8).prop_map(Step::Add),
-        2 => (0..12_u8, 0..12_u8).prop_map(|(from, to)| Step::Delete(from, to)),
-        1 => Just(Step::Revoke),
+            .prop_map(|(key, value, leased)| TestOperation::Set(key, value, leased)),
+        2 => (0..12_u8).prop_map(TestOperation::Add),
+        2 => (0..12_u8, 0..12_u8).prop_map(|(from, to)| TestOperation::Delete(from, to)),
+        1 => Just(TestOperation::Revoke),
     ]
 }
 
@@ -436,15 +442,17 @@ fn name(key: u8) -> String {
     format!("{key:02}")
 }
 
-fn command(step: &Step) -> Command {
+fn command(step: &TestOperation) -> Command {
     let operation = match step {
-        Step::Set(key, value, false) => set(&name(*key), &format!("{value}")),
-        Step::Set(key, value, true) => attached(&name(*key), &format!("{value}"), Attach::Lease(LeaseId(1))),
-        Step::Add(key) => increment(&name(*key), 1),
-        Step::Delete(from, to) => {
+        TestOperation::Set(key, value, false) => set(&name(*key), &format!("{value}")),
+        TestOperation::Set(key, value, true) => {
+            attached(&name(*key), &format!("{value}"), Attach::Lease(LeaseId(1)))
+        }
+        TestOperation::Add(key) => increment(&name(*key), 1),
+        TestOperation::Delete(from, to) => {
             delete(Keys::Range { from: name(*from).into(), to: Some(name(*to).into()) })
         }
-        Step::Revoke => return Command::Revoke { lease: LeaseId(1) },
+        TestOperation::Revoke => return Command::Revoke { lease: LeaseId(1) },
     };
     Command::Transact(Transaction::new(vec![], vec![operation], vec![]))
 }
@@ -524,7 +532,7 @@ fn paged(store: &Store, revision: u64, limit: u32, descending: bool) -> Vec<(Str
     loop {
         let listing = Listing { keys: keys.clone(), descending, limit, show: Show::Values };
         let answer = ask(store, &Query::Range { listing, revision: Some(LogIndex(revision)) });
-        let QueryAnswer::Listed(Listed::Page { page, .. }) = answer else { panic!("{answer:?}") };
+        let QueryAnswer::Listed(ListingResult::Page { page, .. }) = answer else { panic!("{answer:?}") };
         all.extend(page.items.iter().map(pair));
         match page.items.last().filter(|_| page.more) {
             Some(last) => keys = keys.split_after(&last.key, descending).1,

@@ -138,7 +138,7 @@ impl Transaction {
 
 /// The result of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Transacted {
+pub struct TransactionResult {
     /// Whether all conditions held.
     pub succeeded: bool,
     /// The results of the operations, in order. Those of a nested transaction follow its

@@ -8,7 +8,7 @@ use core::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::json;
+use super::json_comparison;
 use crate::types::LogIndex;
 
 /// A key: UTF-8, 1 byte to 4 KiB.
@@ -91,7 +91,7 @@ impl Value {
     #[must_use]
     pub fn compare(&self, other: &Value) -> Ordering {
         match (self, other) {
-            (Value::Json(a), Value::Json(b)) => json::compare(a, b),
+            (Value::Json(a), Value::Json(b)) => json_comparison::compare(a, b),
             (Value::Json(a) | Value::Bytes(a), Value::Json(b) | Value::Bytes(b)) => a.cmp(b),
         }
     }
@@ -100,7 +100,7 @@ impl Value {
     #[must_use]
     pub fn whole_number(&self) -> Option<i64> {
         let Value::Json(text) = self else { return None };
-        core::str::from_utf8(text).ok()?.trim_matches(json::is_space).parse().ok()
+        core::str::from_utf8(text).ok()?.trim_matches(json_comparison::is_space).parse().ok()
     }
 
     /// Whether the value has no bytes. JSON values are never empty: even an empty string takes two bytes.

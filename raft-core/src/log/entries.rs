@@ -4,12 +4,12 @@ use alloc::vec::Vec;
 
 use super::error::RecoveryError;
 use super::format::SegmentNumber;
-use super::recovery::Refused;
+use super::recovery::FrameError;
 use crate::entry::Entry;
 use crate::types::{EntryId, LogIndex, Term};
 
 /// The entries read so far.
-pub(super) struct Entries {
+pub(super) struct RecoveredEntries {
     /// The first segment.
     first_segment: SegmentNumber,
     /// The log's beginning was removed and no entry has been read yet, so `base` is unknown until the first
@@ -24,13 +24,13 @@ pub(super) struct Entries {
 }
 
 /// The result.
-pub(super) struct Settled {
+pub(super) struct ResolvedLog {
     pub(super) base: EntryId,
     pub(super) entries: Vec<Entry>,
     pub(super) snapshot: Option<EntryId>,
 }
 
-impl Settled {
+impl ResolvedLog {
     /// The term of an entry in the log, or of its base.
     pub(super) fn term_at(&self, index: LogIndex) -> Option<Term> {
         if index == self.base.index {
@@ -41,10 +41,10 @@ impl Settled {
     }
 }
 
-impl Entries {
+impl RecoveredEntries {
     /// Starts reading a log whose first existing segment is this one.
-    pub(super) fn from(first_segment: SegmentNumber) -> Entries {
-        Entries {
+    pub(super) fn from(first_segment: SegmentNumber) -> RecoveredEntries {
+        RecoveredEntries {
             first_segment,
             is_open: first_segment != SegmentNumber::FIRST,
             base: LogIndex::ZERO,
@@ -73,12 +73,12 @@ impl Entries {
 
     /// Adds the next entry. A checksum only proves that a frame is unchanged since it was written, so this
     /// also checks what the replica assumes about the order of indexes and terms.
-    pub(super) fn entry(&mut self, entry: Entry) -> Result<(), Refused> {
+    pub(super) fn entry(&mut self, entry: Entry) -> Result<(), FrameError> {
         if core::mem::take(&mut self.is_open) {
             self.begin_before(entry.index);
         }
         let last = self.last();
-        let gap = Refused::Gap { found: entry.index, last };
+        let gap = FrameError::Gap { found: entry.index, last };
         // Entries that a snapshot covers are committed, so nothing may replace them.
         if entry.index <= self.snapshot_index() || entry.index > last.next() {
             return Err(gap);
@@ -94,7 +94,7 @@ impl Entries {
         let kept = entry.index.0 - self.base.0 - 1;
         self.entries.truncate(usize::try_from(kept).unwrap_or(usize::MAX));
         let before = self.entries.last().map(|before| before.term).or(self.base_term).unwrap_or_default();
-        Refused::check_term(entry.term, before)?;
+        FrameError::check_term(entry.term, before)?;
         self.entries.push(entry);
         Ok(())
     }
@@ -106,11 +106,11 @@ impl Entries {
     }
 
     /// Handles a snapshot record: see [`Record::Snapshot`](super::Record::Snapshot).
-    pub(super) fn snapshot(&mut self, snapshot: EntryId) -> Result<(), Refused> {
+    pub(super) fn snapshot(&mut self, snapshot: EntryId) -> Result<(), FrameError> {
         if snapshot.index == LogIndex::ZERO {
-            return Err(Refused::Gap { found: snapshot.index, last: self.last() });
+            return Err(FrameError::Gap { found: snapshot.index, last: self.last() });
         }
-        Refused::check_term(snapshot.term, Term(0))?;
+        FrameError::check_term(snapshot.term, Term(0))?;
         if snapshot.index <= self.snapshot_index() {
             // The preamble of a segment repeats the record.
             return Ok(());
@@ -127,7 +127,7 @@ impl Entries {
     }
 
     /// Ends the reading. Checks that the log is complete from its first entry or from a snapshot.
-    pub(super) fn settle(mut self) -> Result<Settled, RecoveryError> {
+    pub(super) fn settle(mut self) -> Result<ResolvedLog, RecoveryError> {
         let snapshot = self.snapshot_index();
         if self.first_segment != SegmentNumber::FIRST {
             let file = self.first_segment.prev().file_name();
@@ -152,7 +152,7 @@ impl Entries {
                 EntryId { index: first.index, term: first.term }
             }
         };
-        Ok(Settled { base, entries: self.entries, snapshot: self.snapshot })
+        Ok(ResolvedLog { base, entries: self.entries, snapshot: self.snapshot })
     }
 }
 
@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn every_entry_has_its_own_term() {
-        let mut read = Entries::from(SegmentNumber::FIRST);
+        let mut read = RecoveredEntries::from(SegmentNumber::FIRST);
         for n in 1..=3 {
             assert!(read.entry(noop(n, n)).is_ok());
         }
@@ -185,7 +185,7 @@ mod tests {
     #[test]
     fn a_log_without_its_beginning_goes_on_from_the_first_entry_whose_term_is_known() {
         for (snapshot, base, kept) in [(id(6, 2), id(6, 2), 2), (id(8, 3), id(7, 2), 1)] {
-            let mut read = Entries::from(SegmentNumber::FIRST.next());
+            let mut read = RecoveredEntries::from(SegmentNumber::FIRST.next());
             for entry in [noop(7, 2), noop(8, 3)] {
                 assert!(read.entry(entry).is_ok());
             }

@@ -135,7 +135,7 @@ fn segment_crc(raw: &[u8; SEGMENT_HEADER]) -> u32 {
 
 /// The position of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct FramePosition {
     pub(super) incarnation: Incarnation,
     pub(super) segment: SegmentNumber,
     pub(super) offset: u64,
@@ -156,7 +156,7 @@ pub(super) struct FrameHeader {
 
 impl FrameHeader {
     /// Returns the header's bytes for this place, and their crc.
-    pub(super) fn encode(&self, place: Place) -> ([u8; FRAME_HEADER], u32) {
+    pub(super) fn encode(&self, place: FramePosition) -> ([u8; FRAME_HEADER], u32) {
         let mut raw = [0; FRAME_HEADER];
         raw[..4].copy_from_slice(&FRAME_MAGIC);
         raw[8..16].copy_from_slice(&self.length.to_le_bytes());
@@ -171,7 +171,7 @@ impl FrameHeader {
 
     /// Reads the header at the start of `bytes`, and its crc. Returns `None` unless it was written for this
     /// place.
-    pub(super) fn decode(place: Place, bytes: &[u8]) -> Option<(FrameHeader, u32)> {
+    pub(super) fn decode(place: FramePosition, bytes: &[u8]) -> Option<(FrameHeader, u32)> {
         let raw = bytes.first_chunk::<FRAME_HEADER>()?;
         let crc = u32_at(raw, 4);
         if raw[..4] != FRAME_MAGIC || crc != frame_crc(place, raw) {
@@ -188,8 +188,8 @@ impl FrameHeader {
     }
 }
 
-fn frame_crc(place: Place, raw: &[u8; FRAME_HEADER]) -> u32 {
-    let Place { incarnation, segment, offset } = place;
+fn frame_crc(place: FramePosition, raw: &[u8; FRAME_HEADER]) -> u32 {
+    let FramePosition { incarnation, segment, offset } = place;
     // In one piece, because each has a fixed cost.
     let mut covered = [0; 16 + FRAME_HEADER];
     covered[..24].copy_from_slice([incarnation.0, segment.0, offset].map(u64::to_le_bytes).as_flattened());

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::Record;
 use super::format::{SEGMENT_HEADER, SegmentHeader, SegmentNumber};
-use super::records::{self, Unreadable};
+use super::records::{self, PayloadError};
 use super::segment::Segment;
 use crate::disk::{AsideError, AsideErrorKind, AsideOp, AsideOutcome, FileName, ReadDisk, ReadError};
 use crate::encoding;
@@ -53,11 +53,11 @@ pub fn read_aside(disk: &dyn ReadDisk, op: &AsideOp) -> Option<AsideOutcome> {
 }
 
 /// Why a segment is not read any further.
-struct Enough;
+struct StopReason;
 
-impl From<Unreadable> for Enough {
-    fn from(_: Unreadable) -> Enough {
-        Enough
+impl From<PayloadError> for StopReason {
+    fn from(_: PayloadError) -> StopReason {
+        StopReason
     }
 }
 
@@ -78,7 +78,7 @@ fn find(disk: &dyn ReadDisk, file: &str, first: EntryId, most: usize) -> Result<
                 return Ok(());
             }
             if !follows || cost >= most {
-                return Err(Enough);
+                return Err(StopReason);
             }
             cost += entry.cost();
             found.push(entry);

@@ -23,9 +23,10 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use crate::entry::Entry;
-use crate::run::{DiskRecords, RunStart};
+use crate::rollback_detection::{DiskRecords, RunStart};
 use crate::types::{HardState, Incarnation, Level, LogIndex, NodeId, Term};
 
+mod comparison;
 mod entries;
 mod error;
 mod format;
@@ -37,16 +38,15 @@ mod records;
 mod recovery;
 mod repair;
 mod segment;
-mod survivors;
 mod writer;
 
+pub use comparison::{LogConflict, Overlap};
 pub use error::RecoveryError;
 pub use format::{DEFAULT_SEGMENT_SIZE, FORMAT_VERSION, FrameSeq, SegmentNumber};
 pub use identity::{IDENTITY_FILE, Identity, IdentityError};
 pub use lookup::{StoredEntries, read_aside, read_entries};
 pub use rebuild::{NewCluster, OldLog, RebuildBatches, RebuildError, rebuild};
 pub use recovery::{Recovered, Recovery, TornTail, recover};
-pub use survivors::{Contradiction, Overlap};
 pub use writer::{Writer, create};
 
 // Other names of the same items, for programs that use them.
@@ -55,6 +55,9 @@ pub use rebuild::{
     NewCluster as Refounding, OldLog as Inheritance, RebuildBatches as Refounded,
     RebuildError as RefoundError, rebuild as refound,
 };
+
+/// The former name, kept for compatibility.
+pub use self::LogConflict as Contradiction;
 
 #[cfg(test)]
 mod tests;

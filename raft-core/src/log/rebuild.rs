@@ -86,11 +86,11 @@ pub struct RebuildBatches<'a> {
     last: LogIndex,
     begin: Option<Vec<DiskOp>>,
     laid_out: FrameSeq,
-    state: State,
+    state: RebuildStage,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum RebuildStage {
     Entries,
     Identity,
     Done,
@@ -136,7 +136,7 @@ pub fn rebuild<'a>(
         last: last.index,
         begin: Some(begin),
         laid_out: FrameSeq(0),
-        state: State::Entries,
+        state: RebuildStage::Entries,
     })
 }
 
@@ -197,17 +197,17 @@ impl Iterator for RebuildBatches<'_> {
             return Some(begin);
         }
         self.writer.note_durable(self.laid_out);
-        if self.state == State::Entries {
+        if self.state == RebuildStage::Entries {
             let records = self.records();
             if !records.is_empty() {
                 let (frame, ops) = self.writer.append(&records);
                 self.laid_out = frame;
                 return Some(ops);
             }
-            self.state = State::Identity;
+            self.state = RebuildStage::Identity;
         }
-        if self.state == State::Identity {
-            self.state = State::Done;
+        if self.state == RebuildStage::Identity {
+            self.state = RebuildStage::Done;
             return Some(vec![self.identity.store()]);
         }
         None

@@ -59,22 +59,22 @@ pub(super) fn size_hint(record: &Record) -> usize {
 
 /// Why a payload cannot be read although its checksum is right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Unreadable {
+pub(super) enum PayloadError {
     Version(u8),
     Record,
 }
 
 /// Decodes a payload and passes each record to `each`.
-pub(super) fn decode<E: From<Unreadable>>(
+pub(super) fn decode<E: From<PayloadError>>(
     payload: &[u8],
     mut each: impl FnMut(Record) -> Result<(), E>,
 ) -> Result<(), E> {
-    let Some((&version, mut rest)) = payload.split_first() else { return Err(Unreadable::Record.into()) };
+    let Some((&version, mut rest)) = payload.split_first() else { return Err(PayloadError::Record.into()) };
     if version != RECORD_VERSION {
-        return Err(Unreadable::Version(version).into());
+        return Err(PayloadError::Version(version).into());
     }
     while !rest.is_empty() {
-        let (record, after) = postcard::take_from_bytes(rest).map_err(|_| Unreadable::Record)?;
+        let (record, after) = postcard::take_from_bytes(rest).map_err(|_| PayloadError::Record)?;
         rest = after;
         each(record)?;
     }

@@ -4,19 +4,19 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
-use super::entries::{Entries, Settled};
+use super::entries::{RecoveredEntries, ResolvedLog};
 use super::error::RecoveryError;
 use super::format::{FrameSeq, SEGMENT_HEADER, SegmentNumber};
 use super::identity::{IDENTITY_FILE, Identity};
 use super::preamble::Preamble;
-use super::records::{self, Unreadable};
+use super::records::{self, PayloadError};
 use super::repair::{Tail, search, settle};
 use super::segment::{Frame, Segment};
-use super::writer::{End, Extents, Writer};
+use super::writer::{LogEnd, SegmentExtents, Writer};
 use super::{LogOptions, Record, segments_among};
-use crate::disk::{DiskOp, FileName, ReadDisk, SnapshotFile, Unrecorded};
+use crate::disk::{DiskOp, FileName, ReadDisk, SnapshotFile, UnrecordedSnapshot};
 use crate::entry::Entry;
-use crate::run::{DiskRecords, Writers};
+use crate::rollback_detection::{DiskRecords, RecentRuns};
 use crate::snapshot::{self, Reader};
 use crate::types::{ClusterId, EntryId, HardState, Incarnation, Level, LogIndex, NodeId, Term};
 
@@ -59,13 +59,13 @@ pub struct Recovered {
     /// How far the members' disks had come.
     pub disks: DiskRecords,
     /// The processes that wrote the end of the log.
-    pub writers: Writers,
+    pub writers: RecentRuns,
     /// Older complete snapshots from which the log can also continue, the oldest first. A follower may
     /// still be receiving one of them.
     pub earlier: Vec<EntryId>,
     /// Files of snapshots newer than the latest one recorded in the log, the oldest first. Such a file is a
     /// partly received snapshot whose transfer can resume, or one completed just before the process ended.
-    pub later: Vec<Unrecorded>,
+    pub later: Vec<UnrecordedSnapshot>,
     /// Other snapshot files. They have no use and can be removed at any time.
     pub leftovers: Vec<FileName>,
     /// What recovery cut off the end of the log, if anything. It held nothing acknowledged, but should be
@@ -140,7 +140,7 @@ pub(super) fn read(
     // Even an empty log has its first segment.
     let first = numbers.first().copied().unwrap_or(SegmentNumber::FIRST);
     let last = numbers.last().copied().unwrap_or(SegmentNumber::FIRST);
-    let mut walk = Walk::new(first);
+    let mut walk = RecoveryScan::new(first);
     // The segments from the one with the last valid frame on. Only after the last segment is read is it
     // clear where the log ends.
     let mut tail: Vec<Segment> = Vec::new();
@@ -152,7 +152,7 @@ pub(super) fn read(
         expected = number.next();
         let segment = Segment::load(disk, number, identity.incarnation)?;
         if let Err(error) = segment.check_header() {
-            check_unmade(&segment, (first, last), error)?;
+            check_uninitialized(&segment, (first, last), error)?;
             unmade = Some(number);
             continue;
         }
@@ -198,7 +198,7 @@ fn no_identity(disk: &dyn ReadDisk, numbers: &[SegmentNumber]) -> Result<Recover
 
 /// Accepts a segment with an invalid header or length if a crash interrupted its creation: it must be the
 /// last segment, not the first, and hold no data.
-fn check_unmade(
+fn check_uninitialized(
     segment: &Segment,
     (first, last): (SegmentNumber, SegmentNumber),
     error: RecoveryError,
@@ -210,7 +210,7 @@ fn check_unmade(
 }
 
 /// What recovery has read so far.
-struct Walk {
+struct RecoveryScan {
     first_segment: SegmentNumber,
     last: FrameSeq,
     last_crc: u32,
@@ -219,21 +219,21 @@ struct Walk {
     /// The frames after `proven`, each with the operation that writes it again.
     unproven: VecDeque<(FrameSeq, DiskOp)>,
     preamble: Preamble,
-    entries: Entries,
-    extents: Extents,
+    entries: RecoveredEntries,
+    extents: SegmentExtents,
 }
 
-impl Walk {
-    fn new(first_segment: SegmentNumber) -> Walk {
-        Walk {
+impl RecoveryScan {
+    fn new(first_segment: SegmentNumber) -> RecoveryScan {
+        RecoveryScan {
             first_segment,
             last: FrameSeq(0),
             last_crc: 0,
             proven: FrameSeq(0),
             unproven: VecDeque::new(),
             preamble: Preamble::default(),
-            entries: Entries::from(first_segment),
-            extents: Extents::default(),
+            entries: RecoveredEntries::from(first_segment),
+            extents: SegmentExtents::default(),
         }
     }
 
@@ -242,7 +242,7 @@ impl Walk {
     fn segment(&mut self, segment: &Segment) -> Result<Option<usize>, RecoveryError> {
         let mut offset = SEGMENT_HEADER;
         if segment.number == self.first_segment && segment.number != SegmentNumber::FIRST {
-            self.begin_in_the_midst(segment)?;
+            self.begin_after_compaction(segment)?;
         }
         while let Some(frame) = self.continuation(segment, offset)? {
             self.frame(segment, offset, &frame)?;
@@ -253,7 +253,7 @@ impl Walk {
 
     /// The segments before this one were removed. That happens only after this segment's first frame is
     /// durable, so it must be readable.
-    fn begin_in_the_midst(&mut self, segment: &Segment) -> Result<(), RecoveryError> {
+    fn begin_after_compaction(&mut self, segment: &Segment) -> Result<(), RecoveryError> {
         let Some(first) = segment.frame(SEGMENT_HEADER) else {
             return Err(RecoveryError::FirstFrame { file: segment.file() });
         };
@@ -294,14 +294,14 @@ impl Walk {
         Ok(())
     }
 
-    fn record(&mut self, record: Record) -> Result<(), Refused> {
+    fn record(&mut self, record: Record) -> Result<(), FrameError> {
         if let Record::HardState(hard_state) = &record {
-            Refused::check_term(hard_state.term, Term(0))?;
+            FrameError::check_term(hard_state.term, Term(0))?;
         }
         if let Record::Level(found) = record
             && found > Level::LATEST
         {
-            return Err(Refused::Level { found });
+            return Err(FrameError::Level { found });
         }
         self.preamble.note(&record);
         match record {
@@ -317,37 +317,37 @@ impl Walk {
 
 /// No server reaches this term: peers' messages stop at [`Term::MAX`], and each election of its own adds
 /// one.
-const HIGHEST_TERM: Term = Term(2 * Term::MAX.0);
+const MAX_STORED_TERM: Term = Term(2 * Term::MAX.0);
 
-pub(super) enum Refused {
-    Unreadable(Unreadable),
+pub(super) enum FrameError {
+    Unreadable(PayloadError),
     Gap { found: LogIndex, last: LogIndex },
     Term { found: Term, least: Term, most: Term },
     Level { found: Level },
 }
 
-impl Refused {
-    pub(super) fn check_term(found: Term, least: Term) -> Result<(), Refused> {
-        let most = HIGHEST_TERM;
-        if (least..=most).contains(&found) { Ok(()) } else { Err(Refused::Term { found, least, most }) }
+impl FrameError {
+    pub(super) fn check_term(found: Term, least: Term) -> Result<(), FrameError> {
+        let most = MAX_STORED_TERM;
+        if (least..=most).contains(&found) { Ok(()) } else { Err(FrameError::Term { found, least, most }) }
     }
 }
 
-impl From<Unreadable> for Refused {
-    fn from(unreadable: Unreadable) -> Refused {
-        Refused::Unreadable(unreadable)
+impl From<PayloadError> for FrameError {
+    fn from(unreadable: PayloadError) -> FrameError {
+        FrameError::Unreadable(unreadable)
     }
 }
 
-fn reason_at(file: FileName, offset: u64, reason: Refused) -> RecoveryError {
+fn reason_at(file: FileName, offset: u64, reason: FrameError) -> RecoveryError {
     match reason {
-        Refused::Unreadable(Unreadable::Version(found)) => {
+        FrameError::Unreadable(PayloadError::Version(found)) => {
             RecoveryError::Version { file, found: u32::from(found) }
         }
-        Refused::Unreadable(Unreadable::Record) => RecoveryError::UnknownRecord { file, offset },
-        Refused::Gap { found, last } => RecoveryError::EntryGap { file, offset, found, last },
-        Refused::Level { found } => RecoveryError::Level { file, found },
-        Refused::Term { found, least, most } => RecoveryError::Term { file, offset, found, least, most },
+        FrameError::Unreadable(PayloadError::Record) => RecoveryError::UnknownRecord { file, offset },
+        FrameError::Gap { found, last } => RecoveryError::EntryGap { file, offset, found, last },
+        FrameError::Level { found } => RecoveryError::Level { file, found },
+        FrameError::Term { found, least, most } => RecoveryError::Term { file, offset, found, least, most },
     }
 }
 
@@ -355,19 +355,21 @@ fn finish(
     disk: &dyn ReadDisk,
     identity: Identity,
     options: LogOptions,
-    walk: Walk,
+    walk: RecoveryScan,
     tail: Tail,
     snapshots: Vec<SnapshotFile>,
 ) -> Result<Recovery, RecoveryError> {
     let settled = settle(&tail, walk.last)?;
     let found = walk.entries.settle()?;
-    let Files { earlier, later, leftovers } =
-        Files::tell_apart(snapshots, &found, |file| unrecorded(disk, file, identity.cluster_id))?;
-    let Settled { base, entries, snapshot } = found;
+    let SnapshotFiles { earlier, later, leftovers } =
+        SnapshotFiles::classify_snapshot_files(snapshots, &found, |file| {
+            unrecorded(disk, file, identity.cluster_id)
+        })?;
+    let ResolvedLog { base, entries, snapshot } = found;
     let again = walk.unproven.into_iter().map(|(_, write)| write);
     let repairs = settled.removals.into_iter().chain(settled.clearing).chain(again).collect();
     let ending = &tail.segments[0];
-    let end = End {
+    let end = LogEnd {
         segment: ending.number,
         size: ending.bytes.len() as u64,
         offset: tail.offset as u64,
@@ -402,27 +404,27 @@ fn finish(
 }
 
 /// Snapshot files, sorted by use.
-struct Files {
+struct SnapshotFiles {
     earlier: Vec<EntryId>,
-    later: Vec<Unrecorded>,
+    later: Vec<UnrecordedSnapshot>,
     leftovers: Vec<FileName>,
 }
 
-impl Files {
+impl SnapshotFiles {
     /// Sorts the snapshot files. The latest recorded snapshot must exist. For newer files, `unrecorded`
     /// reads which snapshot they belong to.
-    fn tell_apart(
+    fn classify_snapshot_files(
         mut files: Vec<SnapshotFile>,
-        settled: &Settled,
-        unrecorded: impl Fn(SnapshotFile) -> Option<Unrecorded>,
-    ) -> Result<Files, RecoveryError> {
+        settled: &ResolvedLog,
+        unrecorded: impl Fn(SnapshotFile) -> Option<UnrecordedSnapshot>,
+    ) -> Result<SnapshotFiles, RecoveryError> {
         let latest = settled.snapshot.unwrap_or_default().index;
         let whole = SnapshotFile::Whole(latest);
         if settled.snapshot.is_some() && !files.contains(&whole) {
             return Err(RecoveryError::SnapshotMissing { file: whole.file_name() });
         }
         files.sort_unstable_by_key(|file| (file.index(), *file));
-        let mut told = Files { earlier: Vec::new(), later: Vec::new(), leftovers: Vec::new() };
+        let mut told = SnapshotFiles { earlier: Vec::new(), later: Vec::new(), leftovers: Vec::new() };
         for file in files {
             match (file, settled.term_at(file.index())) {
                 _ if file.index() > latest => match unrecorded(file) {
@@ -440,13 +442,17 @@ impl Files {
 
 /// Reads which snapshot an unrecorded file belongs to. Returns `None` if the header is unreadable or names
 /// another cluster. That does not prevent a start, because nothing ever relied on such a file.
-fn unrecorded(disk: &dyn ReadDisk, file: SnapshotFile, cluster_id: Option<ClusterId>) -> Option<Unrecorded> {
+fn unrecorded(
+    disk: &dyn ReadDisk,
+    file: SnapshotFile,
+    cluster_id: Option<ClusterId>,
+) -> Option<UnrecordedSnapshot> {
     let name = file.file_name();
-    let start = disk.read_start(&name, snapshot::LONGEST_HEADER).ok()?;
+    let start = disk.read_start(&name, snapshot::MAX_HEADER_BYTES).ok()?;
     let mut reader = Reader::new(name);
     reader.feed(start);
     let header = reader.header().ok()??;
     let is_ours = cluster_id.is_none_or(|ours| ours == header.cluster_id) && header.index == file.index();
     let snapshot = EntryId { index: header.index, term: header.term };
-    is_ours.then_some(Unrecorded { file, snapshot })
+    is_ours.then_some(UnrecordedSnapshot { file, snapshot })
 }

@@ -35,7 +35,7 @@ pub(super) struct Tail {
 }
 
 /// What to do about a tail.
-pub(super) struct Settled {
+pub(super) struct TailRepair {
     pub(super) torn: Option<TornTail>,
     pub(super) removals: Vec<DiskOp>,
     pub(super) clearing: Option<DiskOp>,
@@ -44,7 +44,7 @@ pub(super) struct Settled {
 }
 
 /// Decides whether the tail after frame `last` is torn or damaged, and how to clear it.
-pub(super) fn settle(tail: &Tail, last: FrameSeq) -> Result<Settled, RecoveryError> {
+pub(super) fn settle(tail: &Tail, last: FrameSeq) -> Result<TailRepair, RecoveryError> {
     let missing = last.next();
     let Tail { segments, offset, unmade } = tail;
     let frames = search(segments, *offset, missing)?;
@@ -66,7 +66,7 @@ pub(super) fn settle(tail: &Tail, last: FrameSeq) -> Result<Settled, RecoveryErr
         offset: *offset as u64,
         data: Bytes::from(vec![0; used]),
     });
-    Ok(Settled {
+    Ok(TailRepair {
         torn,
         removals: removals.map(|number| DiskOp::Remove { file: number.file_name() }).collect(),
         clearing,

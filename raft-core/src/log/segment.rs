@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::error::RecoveryError;
 use super::format::{
-    ALIGNMENT, BadHeader, FRAME_HEADER, FRAME_MAGIC, FrameHeader, Place, SEGMENT_HEADER, SegmentHeader,
-    SegmentNumber, align,
+    ALIGNMENT, BadHeader, FRAME_HEADER, FRAME_MAGIC, FrameHeader, FramePosition, SEGMENT_HEADER,
+    SegmentHeader, SegmentNumber, align,
 };
 use crate::disk::{FileName, ReadDisk};
 use crate::types::Incarnation;
@@ -65,7 +65,7 @@ impl Segment {
 
     /// Reads the frame header at this offset. Returns `None` unless it was written for exactly this place.
     pub(super) fn frame_header(&self, offset: usize) -> Option<(FrameHeader, u32)> {
-        let place = Place {
+        let place = FramePosition {
             incarnation: self.incarnation,
             segment: self.number,
             offset: u64::try_from(offset).ok()?,

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::format::{
-    ALIGNMENT, FRAME_HEADER, FrameHeader, FrameSeq, Place, SEGMENT_HEADER, SegmentHeader, SegmentNumber,
-    align,
+    ALIGNMENT, FRAME_HEADER, FrameHeader, FramePosition, FrameSeq, SEGMENT_HEADER, SegmentHeader,
+    SegmentNumber, align,
 };
 use super::identity::Identity;
 use super::preamble::Preamble;
@@ -41,22 +41,22 @@ pub struct Writer {
     /// `durable <= last`.
     durable: FrameSeq,
     preamble: Preamble,
-    extents: Extents,
+    extents: SegmentExtents,
 }
 
 /// The highest entry index in each segment, which decides when the segment can be removed. Truncated
 /// entries count too.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Extents {
+pub(super) struct SegmentExtents {
     /// The segments before the current one, the oldest first.
-    closed: VecDeque<Closed>,
+    closed: VecDeque<ClosedSegment>,
     /// The highest entry index in the current segment; zero if it has no entry.
     highest: LogIndex,
 }
 
 /// A segment that is full.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Closed {
+struct ClosedSegment {
     number: SegmentNumber,
     /// Its highest entry index; zero if it has no entry.
     highest: LogIndex,
@@ -64,7 +64,7 @@ struct Closed {
     next: FrameSeq,
 }
 
-impl Extents {
+impl SegmentExtents {
     /// Records that the current segment holds an entry at `index`.
     pub(super) fn note(&mut self, index: LogIndex) {
         self.highest = self.highest.max(index);
@@ -77,19 +77,19 @@ impl Extents {
 
     /// Records a full segment. `next` is the first frame of the segment after it.
     pub(super) fn close(&mut self, number: SegmentNumber, highest: LogIndex, next: FrameSeq) {
-        self.closed.push_back(Closed { number, highest, next });
+        self.closed.push_back(ClosedSegment { number, highest, next });
     }
 }
 
 /// Where recovery found the end of the log.
-pub(super) struct End {
+pub(super) struct LogEnd {
     pub(super) segment: SegmentNumber,
     pub(super) size: u64,
     pub(super) offset: u64,
     pub(super) prepared: Option<u64>,
     pub(super) last: FrameSeq,
     pub(super) last_crc: u32,
-    pub(super) extents: Extents,
+    pub(super) extents: SegmentExtents,
 }
 
 /// Creates a new log. Returns the writer, and the operations that create the files: run them as one synced
@@ -101,14 +101,14 @@ pub(super) struct End {
 pub fn create(identity: &Identity, options: LogOptions) -> (Writer, Vec<DiskOp>) {
     let size = segment_size(options);
     let first = SegmentNumber::FIRST;
-    let end = End {
+    let end = LogEnd {
         segment: first,
         size,
         offset: SEGMENT_HEADER as u64,
         prepared: None,
         last: FrameSeq(0),
         last_crc: 0,
-        extents: Extents::default(),
+        extents: SegmentExtents::default(),
     };
     let writer = Writer::resume(identity.incarnation, options, end, Preamble::default());
     // These zeros change nothing. But a write waits until its file exists, so the identity file is written
@@ -129,10 +129,10 @@ impl Writer {
     pub(super) fn resume(
         incarnation: Incarnation,
         options: LogOptions,
-        end: End,
+        end: LogEnd,
         preamble: Preamble,
     ) -> Writer {
-        let End { segment, size, offset, prepared, last, last_crc, extents } = end;
+        let LogEnd { segment, size, offset, prepared, last, last_crc, extents } = end;
         let writer = Writer {
             incarnation,
             segment_size: segment_size(options),
@@ -210,7 +210,7 @@ impl Writer {
             records::encode(record, &mut frame);
         }
         if !self.fits(&frame) {
-            frame = self.move_on(frame, &mut ops);
+            frame = self.rotate_segment(frame, &mut ops);
         }
         self.extents.note(highest);
         let length = frame.len() - FRAME_HEADER;
@@ -223,7 +223,8 @@ impl Writer {
             seq: self.last.next(),
             synced: self.durable,
         };
-        let place = Place { incarnation: self.incarnation, segment: self.segment, offset: self.offset };
+        let place =
+            FramePosition { incarnation: self.incarnation, segment: self.segment, offset: self.offset };
         let (raw, crc) = header.encode(place);
         frame[..FRAME_HEADER].copy_from_slice(&raw);
 
@@ -311,7 +312,7 @@ impl Writer {
     }
 
     /// Starts the next segment with a frame that does not fit into the current one.
-    fn move_on(&mut self, frame: Vec<u8>, ops: &mut Vec<DiskOp>) -> Vec<u8> {
+    fn rotate_segment(&mut self, frame: Vec<u8>, ops: &mut Vec<DiskOp>) -> Vec<u8> {
         let frame = if self.starts_segment() {
             frame
         } else {

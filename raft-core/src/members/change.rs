@@ -293,7 +293,7 @@ impl Change {
 
 impl Member {
     /// Whether the member already has the role that this promotion leads to, or is on its way there.
-    fn is_coming_to(&self, promotion: &Promotion) -> bool {
+    fn is_heading_for(&self, promotion: &Promotion) -> bool {
         match promotion {
             Promotion::No => self.role == MemberRole::Learner && self.promotion == Promotion::No,
             // It does not matter whose place the member takes.
@@ -322,7 +322,7 @@ fn add(
         Member { address: address.into(), role: MemberRole::Learner, incarnation: None, priority, promotion };
     let takes_a_place = matches!(member.promotion, Promotion::InPlaceOf(_));
     match from.member(id) {
-        Some(found) if found.address == address && found.is_coming_to(&member.promotion) => Ok(None),
+        Some(found) if found.address == address && found.is_heading_for(&member.promotion) => Ok(None),
         Some(found) if found.address == address && found.is_prepared() && takes_a_place => {
             Ok(Some(from.with(id, Member { incarnation: found.incarnation, ..member })))
         }

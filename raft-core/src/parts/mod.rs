@@ -1,7 +1,7 @@
 //! The parts of the replicated state: the store, and named objects beside it.
 //!
 //! Each part applies its commands in the order of the log. An object that works on another thread delays only
-//! its own commands and queries (`replica/backlog.rs`).
+//! its own commands and queries (`replica/apply_backlog.rs`).
 //!
 //! | file | question that it answers |
 //! | --- | --- |
@@ -16,10 +16,10 @@
 //!   servers. Its store is in use from the store's first command, which needs [`Level::RIGHTS`].
 //! - In all other clusters, the store is in use from the first entry.
 //! - A *shared* object is in use once the log names it. The leader names it at [`Level::RIGHTS`], when all
-//!   members have it (`replica/naming.rs`).
+//!   members have it (`replica/object_registration.rs`).
 
-mod address;
-mod lane;
+mod object_address;
+mod object_queue;
 mod snapshot;
 
 use alloc::boxed::Box;
@@ -30,15 +30,18 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub use address::{Address, InvalidName, is_for_object, is_of_founding, is_unknown};
-pub(crate) use address::{Addressed, UNKNOWN, describe_with, forget};
-pub(crate) use lane::{Found, Lane};
+pub use object_address::{Address, InvalidName, is_for_object, is_of_founding, is_unknown};
 
-use crate::access::{Guard, REFUSED, machine_command};
+/// The former name, kept for compatibility.
+pub use self::CompositeMachine as Parts;
+pub(crate) use object_address::{ObjectRequest, UNKNOWN, describe_with, forget};
+pub(crate) use object_queue::{ObjectQueue, ObjectResult};
+
+use crate::access::{AccessGuard, REFUSED, machine_command};
 use crate::state_machine::StateMachine;
 use crate::types::{Level, LogIndex, Time};
-use address::Named;
-use lane::Step;
+use object_address::ObjectIdentity;
+use object_queue::ObjectTask;
 
 /// Advice for a node that lacks an object.
 const SAME_OBJECTS: &str = "start it with the same objects as the other members";
@@ -84,7 +87,7 @@ impl Part {
 
 /// What became of a command that is not for the store.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Passed {
+pub(crate) enum DispatchOutcome {
     /// An object will answer it.
     Waits,
     Answer(Bytes),
@@ -93,34 +96,34 @@ pub(crate) enum Passed {
 }
 
 /// The store and the objects of a server.
-pub struct Parts {
+pub struct CompositeMachine {
     /// The store, behind the access tokens.
-    pub(crate) store: Guard,
+    pub(crate) store: AccessGuard,
     /// The objects in the order of their names.
-    pub(crate) lanes: Vec<Lane>,
+    pub(crate) lanes: Vec<ObjectQueue>,
     /// If not, `store` gets all commands, whatever their first byte is.
     pub(crate) reads_addresses: bool,
-    taking: snapshot::Taking,
-    restoring: snapshot::Restoring,
+    taking: snapshot::SnapshotBuilder,
+    restoring: snapshot::SnapshotRestorer,
     is_torn: bool,
 }
 
-impl Parts {
+impl CompositeMachine {
     /// Begins with an empty store, which has to apply its commands at once. None of its commands, queries and
     /// pieces may begin with a byte from `0xfd` on.
     #[must_use]
-    pub fn new(store: Box<dyn StateMachine>) -> Parts {
-        Parts { reads_addresses: true, ..Parts::single(Guard::new(store)) }
+    pub fn new(store: Box<dyn StateMachine>) -> CompositeMachine {
+        CompositeMachine { reads_addresses: true, ..CompositeMachine::single(AccessGuard::new(store)) }
     }
 
     /// Makes one state machine the whole state.
-    pub(crate) fn single(machine: Guard) -> Parts {
-        Parts {
+    pub(crate) fn single(machine: AccessGuard) -> CompositeMachine {
+        CompositeMachine {
             store: machine,
             lanes: Vec::new(),
             reads_addresses: false,
-            taking: snapshot::Taking::default(),
-            restoring: snapshot::Restoring::default(),
+            taking: snapshot::SnapshotBuilder::default(),
+            restoring: snapshot::SnapshotRestorer::default(),
             is_torn: false,
         }
     }
@@ -130,7 +133,7 @@ impl Parts {
     /// # Panics
     /// When its name is taken, its version is 0, or it is a second founding object.
     #[must_use]
-    pub fn with(mut self, Object { address, version, machine }: Object) -> Parts {
+    pub fn with(mut self, Object { address, version, machine }: Object) -> CompositeMachine {
         assert!(version > 0, "versions begin with 1");
         if address.is_founding() {
             assert!(self.founding().is_none(), "a cluster is founded with one object");
@@ -138,7 +141,7 @@ impl Parts {
         }
         let place = self.lanes.binary_search_by(|lane| lane.address.name().cmp(address.name()));
         let place = place.expect_err("each object has a name of its own");
-        self.lanes.insert(place, Lane::new(address, version, machine));
+        self.lanes.insert(place, ObjectQueue::new(address, version, machine));
         self
     }
 
@@ -150,11 +153,11 @@ impl Parts {
         self.lanes.binary_search_by(|lane| lane.address.name().cmp(name)).ok()
     }
 
-    fn find(&self, named: Named<'_>) -> Option<usize> {
+    fn find(&self, named: ObjectIdentity<'_>) -> Option<usize> {
         self.named(named.name).filter(|at| self.lanes[*at].address.is_founding() == named.is_founding)
     }
 
-    fn in_use(&self) -> impl Iterator<Item = &Lane> {
+    fn in_use(&self) -> impl Iterator<Item = &ObjectQueue> {
         self.lanes.iter().filter(|lane| lane.is_in_use())
     }
 
@@ -164,19 +167,19 @@ impl Parts {
     }
 
     /// Decodes a command or a query. Returns `None` if it is for the store or the tokens.
-    pub(crate) fn addressed<'a>(&self, called: &'a [u8]) -> Option<Addressed<'a>> {
-        Addressed::decode(called).filter(|_| self.reads_addresses)
+    pub(crate) fn addressed<'a>(&self, called: &'a [u8]) -> Option<ObjectRequest<'a>> {
+        ObjectRequest::decode(called).filter(|_| self.reads_addresses)
     }
 
     /// The object that has to answer, if this server has it.
-    fn receiver(&self, addressed: Addressed<'_>) -> Option<usize> {
+    fn receiver(&self, addressed: ObjectRequest<'_>) -> Option<usize> {
         match addressed {
-            Addressed::To(None, _) => self.founding(),
-            Addressed::To(Some(name), _) => {
+            ObjectRequest::To(None, _) => self.founding(),
+            ObjectRequest::To(Some(name), _) => {
                 self.named(name).filter(|at| !self.lanes[*at].address.is_founding())
             }
-            Addressed::Nothing(name) => self.named(name),
-            Addressed::Version(_) | Addressed::Forget(_) | Addressed::Unreadable => None,
+            ObjectRequest::Nothing(name) => self.named(name),
+            ObjectRequest::Version(_) | ObjectRequest::Forget(_) | ObjectRequest::Unreadable => None,
         }
     }
 
@@ -190,7 +193,7 @@ impl Parts {
     }
 
     /// The object that a part is. `None` for the store.
-    pub(crate) fn lane(&self, part: Part) -> Option<&Lane> {
+    pub(crate) fn lane(&self, part: Part) -> Option<&ObjectQueue> {
         self.lanes.get(part.number().checked_sub(1)?)
     }
 
@@ -215,7 +218,7 @@ impl Parts {
     }
 
     /// Whether the parts apply the log independently. Every server decides the same at each place in the log.
-    pub(crate) fn run_apart(&self) -> bool {
+    pub(crate) fn run_independently(&self) -> bool {
         self.store.level() >= Level::RIGHTS && self.in_use().next().is_some()
     }
 
@@ -228,23 +231,23 @@ impl Parts {
         &mut self,
         index: LogIndex,
         called: &Bytes,
-        addressed: Addressed<'_>,
-    ) -> Result<Passed, String> {
+        addressed: ObjectRequest<'_>,
+    ) -> Result<DispatchOutcome, String> {
         if !self.store.admits(called) {
-            return Ok(Passed::Answer(Bytes::from_static(REFUSED)));
+            return Ok(DispatchOutcome::Answer(Bytes::from_static(REFUSED)));
         }
         let receiver = self.receiver(addressed).filter(|at| self.lanes[*at].is_in_use());
         match (addressed, receiver) {
-            (Addressed::To(_, command), Some(at)) => {
+            (ObjectRequest::To(_, command), Some(at)) => {
                 self.lanes[at].add_command(index, called.slice_ref(command));
-                Ok(Passed::Waits)
+                Ok(DispatchOutcome::Waits)
             }
-            (Addressed::To(None, _), None) => Err(self.log_of("a state machine of somebody's own")),
-            (Addressed::Version(named), _) => {
-                self.switch(index, named).map(|()| Passed::Answer(Bytes::new()))
+            (ObjectRequest::To(None, _), None) => Err(self.log_of("a state machine of somebody's own")),
+            (ObjectRequest::Version(named), _) => {
+                self.switch(index, named).map(|()| DispatchOutcome::Answer(Bytes::new()))
             }
-            (Addressed::Forget(before), _) => Ok(Passed::Forget(before)),
-            _ => Ok(Passed::Answer(Bytes::from_static(UNKNOWN))),
+            (ObjectRequest::Forget(before), _) => Ok(DispatchOutcome::Forget(before)),
+            _ => Ok(DispatchOutcome::Answer(Bytes::from_static(UNKNOWN))),
         }
     }
 
@@ -258,8 +261,8 @@ impl Parts {
     }
 
     /// Puts an object in use, or raises its version.
-    fn switch(&mut self, index: LogIndex, named: Named<'_>) -> Result<(), String> {
-        let Named { name, is_founding, version } = named;
+    fn switch(&mut self, index: LogIndex, named: ObjectIdentity<'_>) -> Result<(), String> {
+        let ObjectIdentity { name, is_founding, version } = named;
         if !is_founding && !self.has_store() {
             return Err(self.log_of_store());
         }
@@ -280,14 +283,14 @@ impl Parts {
             ));
         }
         if version > lane.version.max(1) {
-            lane.add(index, Step::Version(version));
+            lane.add(index, ObjectTask::Version(version));
         }
         lane.version = lane.version.max(version);
         Ok(())
     }
 
     /// Lets the objects work. Returns what they have found, each object's in the order of the log.
-    pub(crate) fn work(&mut self, may_begin: bool) -> Vec<(LogIndex, Found)> {
+    pub(crate) fn work(&mut self, may_begin: bool) -> Vec<(LogIndex, ObjectResult)> {
         let mut found = Vec::new();
         self.lanes.iter_mut().for_each(|lane| lane.work(may_begin, &mut found));
         found
@@ -300,21 +303,21 @@ impl Parts {
 
     /// The end of the oldest batch on which an object works.
     pub(crate) fn work_on(&self) -> Option<LogIndex> {
-        self.lanes.iter().filter_map(Lane::works_on).min()
+        self.lanes.iter().filter_map(ObjectQueue::works_on).min()
     }
 
     /// Returns the sum of the parts' digests after the entry that was handed out last. An object that is
-    /// behind is left out: [`Parts::work`] reports its digest when it gets there.
+    /// behind is left out: [`CompositeMachine::work`] reports its digest when it gets there.
     pub(crate) fn digest(&mut self, index: LogIndex) -> u64 {
         let in_use = self.lanes.iter_mut().filter(|lane| lane.is_in_use());
-        let digests = in_use.filter_map(|lane| lane.add(index, Step::Digest));
+        let digests = in_use.filter_map(|lane| lane.add(index, ObjectTask::Digest));
         digests.fold(self.store.digest(), u64::wrapping_add)
     }
 
     pub(crate) fn level_raised(&mut self, index: LogIndex, level: Level) {
         self.store.level_raised(level);
         for lane in &mut self.lanes {
-            lane.add(index, Step::Level(level));
+            lane.add(index, ObjectTask::Level(level));
         }
     }
 
@@ -327,7 +330,7 @@ impl Parts {
         let Some(addressed) = self.addressed(called) else { return self.store.query(called) };
         match (addressed, self.receiver(addressed)) {
             _ if !self.store.admits(called) => Bytes::from_static(REFUSED),
-            (Addressed::To(_, query), Some(at)) => self.lanes[at].machine.query(&called.slice_ref(query)),
+            (ObjectRequest::To(_, query), Some(at)) => self.lanes[at].machine.query(&called.slice_ref(query)),
             (_, Some(_)) => Bytes::new(),
             (_, None) => Bytes::from_static(UNKNOWN),
         }
@@ -346,7 +349,7 @@ impl Parts {
     pub(crate) fn is_repeatable(&self, called: &Bytes) -> bool {
         let Some(addressed) = self.addressed(called) else { return self.store.is_repeatable(called) };
         match (addressed, self.receiver(addressed)) {
-            (Addressed::To(_, command), Some(at)) => {
+            (ObjectRequest::To(_, command), Some(at)) => {
                 self.lanes[at].machine.is_repeatable(&called.slice_ref(command))
             }
             _ => false,

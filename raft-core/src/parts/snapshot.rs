@@ -21,9 +21,9 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::Parts;
-use super::address::{Named, OBJECTS};
-use super::lane::{Lane, Step};
+use super::CompositeMachine;
+use super::object_address::{OBJECTS, ObjectIdentity};
+use super::object_queue::{ObjectQueue, ObjectTask};
 use crate::state_machine::{PiecesWanted, RestoreError, StateMachine as _};
 use crate::types::{Level, LogIndex};
 
@@ -38,7 +38,7 @@ const LAST: u8 = 2;
 
 /// The snapshot that is being taken.
 #[derive(Debug, Default)]
-pub(super) struct Taking {
+pub(super) struct SnapshotBuilder {
     is_tagged: bool,
     has_store_ended: bool,
     /// The objects that have further pieces. Each has its head until that is asked for.
@@ -47,7 +47,7 @@ pub(super) struct Taking {
 
 /// The snapshot that is being restored.
 #[derive(Debug, Default)]
-pub(super) struct Restoring {
+pub(super) struct SnapshotRestorer {
     is_tagged: bool,
     /// Whether the last head has come.
     is_at_last: bool,
@@ -55,14 +55,14 @@ pub(super) struct Restoring {
     objects: Vec<(usize, u32)>,
 }
 
-fn head(lane: &Lane, is_tagged: bool, is_last: bool) -> Bytes {
+fn head(lane: &ObjectQueue, is_tagged: bool, is_last: bool) -> Bytes {
     let flags = if lane.address.is_founding() { FOUNDING } else { 0 } | if is_last { LAST } else { 0 };
     let tagged = [TAGGED, HEAD, flags];
     let start: &[u8] = if is_tagged { &tagged } else { &[OBJECTS] };
     [start, &lane.version.to_le_bytes(), lane.address.name().as_bytes()].concat().into()
 }
 
-impl Parts {
+impl CompositeMachine {
     /// Whether all parts in use take snapshots.
     pub(crate) fn takes_snapshots(&self) -> bool {
         self.store.takes_snapshots() && self.in_use().all(|lane| lane.machine.takes_snapshots())
@@ -72,19 +72,19 @@ impl Parts {
     pub(crate) fn freeze(&mut self, mark: LogIndex) {
         self.store.freeze();
         let is_tagged = !self.store.is_dormant() || self.in_use().count() > 1;
-        self.taking = Taking { is_tagged, ..Taking::default() };
+        self.taking = SnapshotBuilder { is_tagged, ..SnapshotBuilder::default() };
         let mut order: Vec<usize> = (0..self.lanes.len()).filter(|at| self.lanes[*at].is_in_use()).collect();
         order.sort_by_key(|at| self.lanes[*at].machine.is_on_disk());
         for at in &order {
             let lane = &mut self.lanes[*at];
             self.taking.objects.push_back((*at, Some(head(lane, is_tagged, order.last() == Some(at)))));
-            lane.add(mark, Step::Freeze);
+            lane.add(mark, ObjectTask::Freeze);
         }
     }
 
     /// Returns the next piece, once all parts are frozen.
     pub(crate) fn next_piece(&mut self) -> Option<Bytes> {
-        let Taking { is_tagged, has_store_ended, objects } = &mut self.taking;
+        let SnapshotBuilder { is_tagged, has_store_ended, objects } = &mut self.taking;
         if !*has_store_ended && let Some(piece) = self.store.next_piece() {
             return Some(piece);
         }
@@ -121,9 +121,9 @@ impl Parts {
     }
 
     pub(crate) fn thaw(&mut self) {
-        self.taking = Taking::default();
+        self.taking = SnapshotBuilder::default();
         self.store.thaw();
-        self.lanes.iter_mut().for_each(Lane::thaw);
+        self.lanes.iter_mut().for_each(ObjectQueue::thaw);
     }
 
     /// Passes the next piece of a snapshot to its part.
@@ -138,11 +138,11 @@ impl Parts {
             ([TAGGED, HEAD, flags @ 0..4, named @ ..], _) if !self.restoring.is_at_last => {
                 self.restoring.is_tagged = true;
                 self.restoring.is_at_last = flags & LAST != 0;
-                self.restore_head(Named::decode(flags & FOUNDING != 0, named))
+                self.restore_head(ObjectIdentity::decode(flags & FOUNDING != 0, named))
             }
             ([OBJECTS, named @ ..], None) => {
                 self.restoring.is_at_last = true;
-                self.restore_head(Named::decode(true, named))
+                self.restore_head(ObjectIdentity::decode(true, named))
             }
             (_, None) => self.store.restore_piece(piece),
             (_, Some(_)) => Err(RestoreError::new("a piece of an object cannot be read")),
@@ -158,9 +158,9 @@ impl Parts {
         if wanted == PiecesWanted::None && !is_last { PiecesWanted::Next } else { wanted }
     }
 
-    fn restore_head(&mut self, named: Option<Named<'_>>) -> Result<(), RestoreError> {
+    fn restore_head(&mut self, named: Option<ObjectIdentity<'_>>) -> Result<(), RestoreError> {
         let named = named.ok_or_else(|| RestoreError::new("the name of an object cannot be read"))?;
-        let Named { name, version, .. } = named;
+        let ObjectIdentity { name, version, .. } = named;
         let at = self.find(named).ok_or_else(|| {
             RestoreError::new(if named.is_founding {
                 format!(
@@ -186,7 +186,7 @@ impl Parts {
     }
 
     /// Replaces the state of all parts by the one in the pieces, which was taken at this level. After an
-    /// error, the old state remains unless [`Parts::is_torn`].
+    /// error, the old state remains unless [`CompositeMachine::is_torn`].
     pub(crate) fn restored(&mut self, level: Level) -> Result<(), RestoreError> {
         let objects = core::mem::take(&mut self.restoring).objects;
         let is_missing = |at: usize| objects.iter().all(|(found, _)| *found != at);
@@ -210,7 +210,7 @@ impl Parts {
         self.store.restored()?;
         self.store.restored_at(level);
         self.is_torn = false;
-        self.taking = Taking::default();
+        self.taking = SnapshotBuilder::default();
         for lane in self.lanes.iter_mut().filter(|lane| !lane.is_in_use()) {
             lane.machine.level_raised(level);
         }
@@ -223,7 +223,7 @@ impl Parts {
     }
 
     pub(crate) fn abandon_restore(&mut self) {
-        self.restoring = Restoring::default();
+        self.restoring = SnapshotRestorer::default();
         self.store.abandon_restore();
         self.lanes.iter_mut().for_each(|lane| lane.machine.abandon_restore());
     }

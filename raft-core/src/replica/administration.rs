@@ -10,35 +10,35 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::clients::{Clients, Kind};
 use super::event::{Refused, Reply, Token};
 use super::membership::AwaitedChange;
+use super::pending_requests::{PendingRequests, RequestKind};
 use super::snapshots::AwaitedSnapshot;
-use super::{Origin, Replica};
+use super::{CommandOrigin, Replica};
 use crate::members::Change;
 use crate::message::{Message, RequestId, TaskOutcome};
 use crate::parts::Part;
-use crate::task::{Administered, Task, TaskRefused};
+use crate::task::{Task, TaskRefused, TaskResult};
 use crate::types::{NodeId, Term, Time};
 
 /// Tasks that are not finished.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Administration {
+pub(super) struct PendingTasks {
     /// Tasks that wait for a leader.
     pub(super) parked: VecDeque<(Token, Task)>,
     /// The earliest time to ask the leader of this term again. Set when the server that seemed to lead
     /// answered that it does not.
     pub(super) retry_at: Option<(Time, Term)>,
-    pub(super) forwarded: BTreeMap<RequestId, Forwarded>,
+    pub(super) forwarded: BTreeMap<RequestId, ForwardedTask>,
     pub(super) next_request: RequestId,
-    pub(super) handover: Option<Handover>,
+    pub(super) handover: Option<PendingTransfer>,
     pub(super) changes: Vec<AwaitedChange>,
     pub(super) snapshots: Vec<AwaitedSnapshot>,
 }
 
 /// A task that was sent to the leader.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Forwarded {
+pub(super) struct ForwardedTask {
     pub(super) token: Token,
     pub(super) to: NodeId,
     pub(super) task: Task,
@@ -46,25 +46,25 @@ pub(super) struct Forwarded {
 
 /// A leadership transfer that clients or peers wait for.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Handover {
+pub(super) struct PendingTransfer {
     /// The term in which this server began the transfer.
     pub(super) term: Term,
     pub(super) target: NodeId,
     /// The origin of each request, with the target that it named.
-    pub(super) waiting: Vec<(Origin, Option<NodeId>)>,
+    pub(super) waiting: Vec<(CommandOrigin, Option<NodeId>)>,
 }
 
-impl Administration {
+impl PendingTasks {
     /// The most requests that can wait for one transfer.
     const MAX_WAITING: usize = 256;
 
-    pub(super) fn new(next_request: RequestId) -> Administration {
-        Administration { next_request, ..Administration::default() }
+    pub(super) fn new(next_request: RequestId) -> PendingTasks {
+        PendingTasks { next_request, ..PendingTasks::default() }
     }
 
     /// Drops the tasks that were not begun if their clients have an answer already, for example because the
     /// deadline has passed.
-    pub(super) fn forget_answered(&mut self, clients: &Clients) {
+    pub(super) fn forget_answered(&mut self, clients: &PendingRequests) {
         self.parked.retain(|(token, _)| clients.is_open(*token));
         self.forwarded.retain(|_, forwarded| clients.is_open(forwarded.token));
         self.snapshots.retain(|awaited| awaited.is_open(clients));
@@ -86,8 +86,8 @@ impl Replica {
             self.consensus.expect_other_voters(false);
         }
         if matches!(task, Task::Snapshot) && self.consensus.disk.is_gone() {
-            self.clients.set_kind(token, Kind::Routed);
-            self.take_local_snapshot(Origin::Client(token));
+            self.clients.set_kind(token, RequestKind::Routed);
+            self.take_local_snapshot(CommandOrigin::Client(token));
         } else {
             self.route_task(token, task);
         }
@@ -98,12 +98,12 @@ impl Replica {
     fn route_task(&mut self, token: Token, task: Task) {
         let waiting = self.administration.retry_at.is_some();
         if self.consensus.leads() {
-            self.clients.set_kind(token, Kind::Routed);
-            self.perform(Origin::Client(token), &task);
+            self.clients.set_kind(token, RequestKind::Routed);
+            self.perform(CommandOrigin::Client(token), &task);
         } else if let Some(leader) = self.other_leader().filter(|_| !waiting) {
-            let request = self.ask_to(&leader, task.clone());
-            self.administration.forwarded.insert(request, Forwarded { token, to: leader, task });
-            self.clients.set_kind(token, Kind::Routed);
+            let request = self.send_task_to(&leader, task.clone());
+            self.administration.forwarded.insert(request, ForwardedTask { token, to: leader, task });
+            self.clients.set_kind(token, RequestKind::Routed);
         } else {
             self.administration.parked.push_back((token, task));
         }
@@ -113,11 +113,11 @@ impl Replica {
     /// reach the leader.
     pub(super) fn send_task_to_leader(&mut self, task: &Task) -> bool {
         let Some(leader) = self.other_leader() else { return false };
-        self.ask_to(&leader, task.clone());
+        self.send_task_to(&leader, task.clone());
         true
     }
 
-    fn ask_to(&mut self, leader: &NodeId, task: Task) -> RequestId {
+    fn send_task_to(&mut self, leader: &NodeId, task: Task) -> RequestId {
         let request = self.administration.next_request;
         self.administration.next_request = RequestId(request.0 + 1);
         self.consensus.send(leader, Message::Administer { request, task });
@@ -127,7 +127,7 @@ impl Replica {
     /// Routes the tasks that waited for a leader, if there is one.
     pub(super) fn resume_tasks(&mut self) {
         let leads = self.consensus.leads();
-        if leads || self.may_ask_again(self.administration.retry_at) {
+        if leads || self.may_retry(self.administration.retry_at) {
             self.administration.retry_at = None;
         }
         if self.administration.parked.is_empty() {
@@ -145,7 +145,7 @@ impl Replica {
 
     /// Handles a task that a peer has forwarded.
     pub(super) fn administer_for_peer(&mut self, from: &NodeId, request: RequestId, task: &Task) {
-        let origin = Origin::Peer { id: from.clone(), request };
+        let origin = CommandOrigin::Peer { id: from.clone(), request };
         if !self.consensus.leads() || self.stopping.is_some() || self.stopped {
             return self.task_ends(origin, TaskOutcome::NotLeader);
         }
@@ -153,23 +153,23 @@ impl Replica {
     }
 
     /// Performs a task, or begins to. Only the leader calls this.
-    fn perform(&mut self, origin: Origin, task: &Task) {
+    fn perform(&mut self, origin: CommandOrigin, task: &Task) {
         match task {
             Task::Transfer { to } => self.transfer(origin, to.clone()),
             Task::Change(change) => self.change_members(origin, change.clone()),
-            Task::Snapshot => self.ask_for_snapshot(origin),
+            Task::Snapshot => self.request_snapshot(origin),
         }
     }
 
-    fn transfer(&mut self, origin: Origin, to: Option<NodeId>) {
+    fn transfer(&mut self, origin: CommandOrigin, to: Option<NodeId>) {
         if to.as_ref() == Some(&self.consensus.id) {
             let leader = self.consensus.id.clone();
             let term = self.consensus.term();
-            return self.task_ends(origin, TaskOutcome::Done(Administered::Transferred { leader, term }));
+            return self.task_ends(origin, TaskOutcome::Done(TaskResult::Transferred { leader, term }));
         }
         if let Some(under_way) = self.consensus.transfer_target().cloned() {
             return match &mut self.administration.handover {
-                Some(handover) if handover.waiting.len() >= Administration::MAX_WAITING => {
+                Some(handover) if handover.waiting.len() >= PendingTasks::MAX_WAITING => {
                     self.task_ends(origin, TaskOutcome::Overloaded);
                 }
                 Some(handover) if to.is_none() || to.as_ref() == Some(&under_way) => {
@@ -188,7 +188,7 @@ impl Replica {
             Ok(target) => {
                 let term = self.consensus.term();
                 let waiting = alloc::vec![(origin, to)];
-                self.administration.handover = Some(Handover { term, target, waiting });
+                self.administration.handover = Some(PendingTransfer { term, target, waiting });
             }
             Err(reason) => self.task_ends(origin, TaskOutcome::Refused(reason)),
         }
@@ -205,12 +205,14 @@ impl Replica {
             _ if leads && (term > handover.term || !self.consensus.is_transferring()) => None,
             _ => return,
         };
-        let Some(Handover { target, waiting, .. }) = self.administration.handover.take() else { return };
+        let Some(PendingTransfer { target, waiting, .. }) = self.administration.handover.take() else {
+            return;
+        };
         for (origin, named) in waiting {
             let outcome = match outcome.clone() {
                 None => TaskOutcome::Refused(TaskRefused::NotTakenOver { node_id: target.clone() }),
                 Some(leader) if named.as_ref().is_none_or(|named| *named == leader) => {
-                    TaskOutcome::Done(Administered::Transferred { leader, term })
+                    TaskOutcome::Done(TaskResult::Transferred { leader, term })
                 }
                 Some(leader) => TaskOutcome::Refused(TaskRefused::AnotherLeads { leader, term }),
             };
@@ -219,17 +221,21 @@ impl Replica {
     }
 
     /// Sends the outcome of a task to the client or peer that asked for it.
-    pub(super) fn task_ends(&mut self, origin: Origin, outcome: TaskOutcome) {
+    pub(super) fn task_ends(&mut self, origin: CommandOrigin, outcome: TaskOutcome) {
         match (origin, outcome) {
-            (Origin::Peer { id, request }, outcome) => {
+            (CommandOrigin::Peer { id, request }, outcome) => {
                 self.consensus.send(&id, Message::AdministerReply { request, outcome });
             }
-            (Origin::Client(token), TaskOutcome::Done(done)) => self.answer(token, Reply::Administered(done)),
-            (Origin::Client(token), TaskOutcome::Refused(why)) => self.answer(token, Reply::Declined(why)),
-            (Origin::Client(token), TaskOutcome::NotLeader) => {
+            (CommandOrigin::Client(token), TaskOutcome::Done(done)) => {
+                self.answer(token, Reply::Administered(done))
+            }
+            (CommandOrigin::Client(token), TaskOutcome::Refused(why)) => {
+                self.answer(token, Reply::Declined(why))
+            }
+            (CommandOrigin::Client(token), TaskOutcome::NotLeader) => {
                 self.answer(token, Reply::Refused(Refused::NoLeader));
             }
-            (Origin::Client(token), TaskOutcome::Overloaded) => {
+            (CommandOrigin::Client(token), TaskOutcome::Overloaded) => {
                 self.answer(token, Reply::Refused(Refused::Overloaded));
             }
         }
@@ -240,28 +246,28 @@ impl Replica {
         if self.administration.forwarded.get(&request).is_none_or(|forwarded| forwarded.to != *from) {
             return;
         }
-        let Some(Forwarded { token, task, .. }) = self.administration.forwarded.remove(&request) else {
+        let Some(ForwardedTask { token, task, .. }) = self.administration.forwarded.remove(&request) else {
             return;
         };
         if outcome == TaskOutcome::NotLeader {
             self.administration.retry_at = Some(self.retry_after());
             // The peer may have led, and have begun the change.
             let may_have_begun = matches!(task, Task::Change(_));
-            let kind = if may_have_begun { Kind::Uncertain } else { Kind::Parked };
+            let kind = if may_have_begun { RequestKind::Uncertain } else { RequestKind::Parked };
             return self.park_task(token, task, kind);
         }
-        self.task_ends(Origin::Client(token), outcome);
+        self.task_ends(CommandOrigin::Client(token), outcome);
     }
 
     /// Routes a begun task again, because this server has lost its leadership since.
-    pub(super) fn ask_again(&mut self, origin: Origin, task: Task) {
+    pub(super) fn reroute_task(&mut self, origin: CommandOrigin, task: Task) {
         match origin {
-            Origin::Client(token) => self.park_task(token, task, Kind::Uncertain),
-            origin @ Origin::Peer { .. } => self.task_ends(origin, TaskOutcome::NotLeader),
+            CommandOrigin::Client(token) => self.park_task(token, task, RequestKind::Uncertain),
+            origin @ CommandOrigin::Peer { .. } => self.task_ends(origin, TaskOutcome::NotLeader),
         }
     }
 
-    fn park_task(&mut self, token: Token, task: Task, kind: Kind) {
+    fn park_task(&mut self, token: Token, task: Task, kind: RequestKind) {
         if self.clients.is_open(token) {
             self.clients.set_kind(token, kind);
             self.administration.parked.push_back((token, task));
@@ -276,23 +282,23 @@ impl Replica {
     /// Takes back the tasks that were sent to a peer which introduces itself, if they can be repeated. The
     /// reason is that of [`Replica::repeat_forwards_to`].
     pub(super) fn repeat_tasks_sent_to(&mut self, peer: &NodeId) {
-        self.forget_tasks(|Forwarded { token, to, task }, clients| {
-            to == peer && may_take_back(task) && !clients.is_uncertain(*token)
+        self.forget_tasks(|ForwardedTask { token, to, task }, clients| {
+            to == peer && may_reclaim(task) && !clients.is_uncertain(*token)
         });
     }
 
     /// Takes back the tasks that were sent to an earlier leader, because it may hang. The present one gets
     /// those that can be repeated.
-    pub(super) fn take_back_tasks(&mut self, leader: &NodeId) {
-        self.forget_tasks(|Forwarded { to, task, .. }, _| to != leader && may_take_back(task));
+    pub(super) fn reclaim_tasks(&mut self, leader: &NodeId) {
+        self.forget_tasks(|ForwardedTask { to, task, .. }, _| to != leader && may_reclaim(task));
     }
 
-    fn forget_tasks(&mut self, is_lost: impl Fn(&Forwarded, &Clients) -> bool) {
+    fn forget_tasks(&mut self, is_lost: impl Fn(&ForwardedTask, &PendingRequests) -> bool) {
         let clients = &self.clients;
         let lost = self.administration.forwarded.extract_if(.., |_, forwarded| is_lost(forwarded, clients));
-        for (_, Forwarded { token, task, .. }) in lost.collect::<Vec<_>>() {
+        for (_, ForwardedTask { token, task, .. }) in lost.collect::<Vec<_>>() {
             if task.is_repeatable() {
-                self.park_task(token, task, Kind::Uncertain);
+                self.park_task(token, task, RequestKind::Uncertain);
             } else {
                 self.answer(token, Reply::Refused(Refused::Unknown));
             }
@@ -302,6 +308,6 @@ impl Replica {
 
 /// Whether to ask again although the first answer may still come. Once a removal is done, the answer to
 /// another would be that there is no such member.
-fn may_take_back(task: &Task) -> bool {
+fn may_reclaim(task: &Task) -> bool {
     task.is_repeatable() && !matches!(task, Task::Change(Change::Remove { .. }))
 }

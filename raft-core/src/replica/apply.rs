@@ -1,4 +1,4 @@
-//! Applies committed entries in batches (paper §5.3). `backlog.rs` explains how objects take part.
+//! Applies committed entries in batches (paper §5.3). `apply_backlog.rs` explains how objects take part.
 
 mod objects;
 
@@ -10,15 +10,15 @@ use core::ops::{ControlFlow, Range, RangeInclusive};
 use bytes::Bytes;
 
 use super::Replica;
-use super::backlog::Backlog;
+use super::apply_backlog::Backlog;
 use super::hash_chain::{DIGEST_EVERY, HashChain};
-use super::sessions::{Sessions, Verdict};
-use super::snapshots::{Frozen, Marks};
+use super::sessions::{DedupDecision, Sessions};
+use super::snapshots::{FrozenState, SnapshotScheduler};
 use crate::cache;
 use crate::consensus::{EntryLog, RoleState};
 use crate::entry::{ClientId, Command, Entry, Payload, Sequence};
 use crate::outcome::{CommandResult, Outcome};
-use crate::parts::Parts;
+use crate::parts::CompositeMachine;
 use crate::state_machine::{Committed, StateMachine};
 use crate::types::{ClusterId, EntryId, Level, LogIndex, Term};
 
@@ -38,7 +38,7 @@ type Applied = (LogIndex, Term, Option<Outcome>);
 
 /// Commands on which the state machine works on another thread. They follow the last entry handed out.
 #[derive(Debug)]
-pub(super) struct Submitted {
+pub(super) struct SubmittedCommands {
     /// The last of them.
     pub(super) last: LogIndex,
     /// The outcome of the entry after them, if that is a repeated command, which is not executed again.
@@ -47,24 +47,24 @@ pub(super) struct Submitted {
 
 /// The commands of one client in a batch.
 #[derive(Clone, Copy)]
-enum InBatch {
+enum ClientBatch {
     /// A command with a key of its own.
     Only,
     /// Numbered commands, with the lowest and the highest number.
     Numbered(u64, u64),
 }
 
-impl InBatch {
+impl ClientBatch {
     /// Adds the client's next command. Returns `None` if the session table cannot judge it before the
     /// earlier ones are executed: it may repeat one of them, or report its answer.
-    fn and(earlier: Option<InBatch>, sequence: Sequence) -> Option<InBatch> {
+    fn and(earlier: Option<ClientBatch>, sequence: Sequence) -> Option<ClientBatch> {
         match (earlier, sequence) {
-            (None, Sequence::Number { number, .. }) => Some(InBatch::Numbered(number, number)),
-            (None, Sequence::Only | Sequence::Open) => Some(InBatch::Only),
-            (Some(InBatch::Numbered(first, last)), Sequence::Number { number, answered_below })
+            (None, Sequence::Number { number, .. }) => Some(ClientBatch::Numbered(number, number)),
+            (None, Sequence::Only | Sequence::Open) => Some(ClientBatch::Only),
+            (Some(ClientBatch::Numbered(first, last)), Sequence::Number { number, answered_below })
                 if number > last && answered_below <= first =>
             {
-                Some(InBatch::Numbered(first, number))
+                Some(ClientBatch::Numbered(first, number))
             }
             _ => None,
         }
@@ -74,45 +74,45 @@ impl InBatch {
 /// Commands that the state machine will apply together.
 struct Batch<'a> {
     log: &'a EntryLog,
-    machine: &'a mut Parts,
+    machine: &'a mut CompositeMachine,
     backlog: &'a mut Backlog,
     sessions: &'a mut Sessions,
     chain: &'a mut HashChain,
     /// `None` if the entries are applied again, and were counted before.
-    marks: Option<&'a mut Marks>,
+    marks: Option<&'a mut SnapshotScheduler>,
     /// Their entries follow each other in the log.
     commands: Vec<Committed<'a>>,
     /// Clients whose sessions this batch changes.
-    clients: BTreeMap<&'a ClientId, InBatch>,
+    clients: BTreeMap<&'a ClientId, ClientBatch>,
     /// The last entry that this batch has handed out.
     handed_out: Option<LogIndex>,
     /// All that it has handed out. `None` if nobody waits for an outcome.
     applied: Option<Vec<Applied>>,
     /// Whether to freeze the state at the next snapshot mark.
     may_freeze: bool,
-    frozen: Option<Frozen>,
+    frozen: Option<FrozenState>,
     /// The cluster's level after the last entry.
     level: Level,
     genesis: Option<ClusterId>,
-    submitted: Option<Submitted>,
+    submitted: Option<SubmittedCommands>,
     /// Why the next entry can never be applied.
     failure: Option<String>,
 }
 
 /// Whether entries are applied for the first time, or again to rebuild the state.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Pass {
+enum ApplyPass {
     First,
     Again,
 }
 
 /// The result of applying entries.
-struct Executed {
+struct ApplyResult {
     applied: Option<Vec<Applied>>,
     /// The cluster's id, if an entry named it.
     genesis: Option<ClusterId>,
     /// The state frozen at a snapshot mark, if any.
-    frozen: Option<Frozen>,
+    frozen: Option<FrozenState>,
     failure: Option<String>,
 }
 
@@ -123,7 +123,7 @@ type Flow = ControlFlow<()>;
 #[inline(always)]
 pub(super) fn settle_entry(
     (chain, sessions): (&mut HashChain, &mut Sessions),
-    parts: &Parts,
+    parts: &CompositeMachine,
     level: Level,
     entry: &Entry,
     outcome: Option<&Outcome>,
@@ -131,7 +131,7 @@ pub(super) fn settle_entry(
 ) {
     chain.fold(entry, outcome, || digest);
     // Every batch ends at such an index, so all servers forget the same. Older releases forget nothing.
-    if HashChain::is_digest_due(entry.index) && level >= Level::RUNS && !parts.run_apart() {
+    if HashChain::is_digest_due(entry.index) && level >= Level::RUNS && !parts.run_independently() {
         sessions.forget_old_answers();
     }
 }
@@ -182,14 +182,16 @@ impl<'a> Batch<'a> {
         }
         if let Some(step) = command.session.as_deref() {
             let earlier = self.clients.get(&step.client).copied();
-            let in_batch = match InBatch::and(earlier, step.sequence) {
+            let in_batch = match ClientBatch::and(earlier, step.sequence) {
                 Some(in_batch) => in_batch,
                 None => {
                     self.run()?;
-                    InBatch::and(None, step.sequence).expect("the batch is empty")
+                    ClientBatch::and(None, step.sequence).expect("the batch is empty")
                 }
             };
-            if let Verdict::Answer(outcome) = self.sessions.judge(entry.index, step, &command.data) {
+            if let DedupDecision::Answer(outcome) =
+                self.sessions.deduplicate(entry.index, step, &command.data)
+            {
                 if self.run().is_break() {
                     // The session table must not judge this entry twice.
                     self.submitted.as_mut().expect("the batch has just been submitted").repeated =
@@ -215,7 +217,7 @@ impl<'a> Batch<'a> {
         };
         let indexes = first.index..=last.index;
         let Some(answers) = self.machine.store.submit(&self.commands) else {
-            self.submitted = Some(Submitted { last: *indexes.end(), repeated: None });
+            self.submitted = Some(SubmittedCommands { last: *indexes.end(), repeated: None });
             return Flow::Break(());
         };
         self.commands.clear();
@@ -241,7 +243,7 @@ impl<'a> Batch<'a> {
 
     /// Completes the commands from `first` on, which were submitted earlier. Returns the last entry that is
     /// applied now.
-    fn resume(&mut self, first: LogIndex, submitted: Submitted, answers: Vec<Bytes>) -> LogIndex {
+    fn resume(&mut self, first: LogIndex, submitted: SubmittedCommands, answers: Vec<Bytes>) -> LogIndex {
         self.answered(first..=submitted.last, answers);
         match (submitted.repeated, self.log.get(submitted.last.next())) {
             (Some(outcome), Some(entry)) => {
@@ -259,7 +261,7 @@ impl<'a> Batch<'a> {
             self.machine.freeze(entry.index);
             self.sessions.freeze();
             let at = EntryId { index: entry.index, term: entry.term };
-            self.frozen = Some(Frozen { at, level: self.level });
+            self.frozen = Some(FrozenState { at, level: self.level });
         } else if let Some(marks) = &mut self.marks {
             marks.skipped(entry.index);
         }
@@ -272,11 +274,11 @@ impl<'a> Batch<'a> {
         }
         let digest = self.digest_after(entry);
         settle_entry((self.chain, self.sessions), self.machine, self.level, entry, outcome.as_ref(), digest);
-        self.note_handed_out(entry, outcome);
+        self.record_dispatched(entry, outcome);
     }
 
     #[inline(always)]
-    fn note_handed_out(&mut self, entry: &Entry, outcome: Option<Outcome>) {
+    fn record_dispatched(&mut self, entry: &Entry, outcome: Option<Outcome>) {
         debug_assert!(self.handed_out < Some(entry.index), "answers come in the order of the log");
         self.handed_out = Some(entry.index);
         if let Some(marks) = &mut self.marks {
@@ -318,15 +320,15 @@ impl Replica {
         }
         let most = if self.writes.appended.is_empty() { MAX_APPLY } else { MAX_ANSWERED };
         let last = self.consensus.commit_index.min(LogIndex(self.handed_out.0 + most));
-        self.hand_out(last);
-        while !self.backlog.is_empty() && self.work_off_backlog() && self.backlog.holds_back {
-            self.hand_out(last);
+        self.dispatch_committed(last);
+        while !self.backlog.is_empty() && self.drain_backlog() && self.backlog.holds_back {
+            self.dispatch_committed(last);
         }
     }
 
     /// Hands out the entries up to `last`, or fewer if one has to wait.
     #[inline(always)]
-    fn hand_out(&mut self, last: LogIndex) {
+    fn dispatch_committed(&mut self, last: LogIndex) {
         self.backlog.holds_back = false;
         let answers = match &self.submitted {
             Some(_) => match self.machine.store.answers() {
@@ -337,14 +339,15 @@ impl Replica {
         };
         let first = self.handed_out.next();
         if first <= last {
-            self.hand_out_from(first, last, answers);
+            self.dispatch_range(first, last, answers);
         }
     }
 
     /// Not inlined, because most turns have nothing to hand out.
     #[inline(never)]
-    fn hand_out_from(&mut self, first: LogIndex, last: LogIndex, answers: Option<Vec<Bytes>>) {
-        let Executed { applied, genesis, frozen, failure } = self.execute(first..=last, Pass::First, answers);
+    fn dispatch_range(&mut self, first: LogIndex, last: LogIndex, answers: Option<Vec<Bytes>>) {
+        let ApplyResult { applied, genesis, frozen, failure } =
+            self.execute(first..=last, ApplyPass::First, answers);
         if let Some(applied) = applied {
             for (index, term, outcome) in applied {
                 self.settle(index, term, outcome);
@@ -366,7 +369,7 @@ impl Replica {
     pub(super) fn apply_again(&mut self, up_to: LogIndex) {
         while self.handed_out < up_to {
             let last = up_to.min(LogIndex(self.handed_out.0 + MAX_APPLY));
-            if self.execute(self.handed_out.next()..=last, Pass::Again, None).failure.is_some() {
+            if self.execute(self.handed_out.next()..=last, ApplyPass::Again, None).failure.is_some() {
                 return;
             }
         }
@@ -377,11 +380,11 @@ impl Replica {
     fn execute(
         &mut self,
         indexes: RangeInclusive<LogIndex>,
-        pass: Pass,
+        pass: ApplyPass,
         answers: Option<Vec<Bytes>>,
-    ) -> Executed {
+    ) -> ApplyResult {
         let (first, last) = indexes.into_inner();
-        let is_first = pass == Pass::First;
+        let is_first = pass == ApplyPass::First;
         let may_freeze = is_first && self.may_freeze();
         let count = (last.0 + 1 - first.0) as usize;
         if count > 1 {
@@ -425,7 +428,7 @@ impl Replica {
             assert_eq!(is_settled, self.backlog.is_empty(), "the chain has what is applied");
         }
         self.consensus.level_applied(level);
-        Executed { applied, genesis, frozen, failure }
+        ApplyResult { applied, genesis, frozen, failure }
     }
 
     /// Stores the cluster's id in the data directory.
@@ -483,7 +486,7 @@ mod tests {
     /// Applies `entries` after `empty` empty ones. Where a bit of `ends` is set, a batch ends before that
     /// entry.
     fn apply(empty: u64, entries: &[Entry], ends: u32) -> Result {
-        let mut machine = Parts::new(Box::new(Counter::default()));
+        let mut machine = CompositeMachine::new(Box::new(Counter::default()));
         let mut backlog = Backlog::default();
         let mut sessions = Sessions::with_limits(3, 150);
         let mut chain = HashChain::default();

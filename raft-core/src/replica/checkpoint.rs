@@ -12,26 +12,26 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::administration::Administration;
-use super::aside::Aside;
-use super::backlog::Backlog;
-use super::calls::PendingCall;
-use super::clients::Clients;
-use super::divergence::Comparison;
+use super::administration::PendingTasks;
+use super::apply_backlog::Backlog;
+use super::background_io::Aside;
+use super::divergence::StateComparison;
 use super::hash_chain::HashChain;
-use super::naming::Naming;
-use super::reads::Reads;
+use super::http_rpcs::PendingRpc;
+use super::object_registration::ObjectRegistration;
+use super::pending_requests::PendingRequests;
+use super::reads::PendingReads;
 use super::sessions::Sessions;
 use super::snapshots::Snapshots;
 use super::storage::Storage;
-use super::writes::Writes;
+use super::writes::PendingWrites;
 use super::{Replica, event::Actions};
-use crate::access::Guard;
+use crate::access::AccessGuard;
 use crate::consensus::{Consensus, EntryLog};
 use crate::entry::Entry;
 use crate::log::Identity;
 use crate::notice::Divergence;
-use crate::parts::Parts;
+use crate::parts::CompositeMachine;
 use crate::snapshot::{Header, Reader};
 use crate::state_machine::StateMachine;
 use crate::types::{Applied, EntryId, LogIndex, StateHash, Term, Time};
@@ -62,14 +62,14 @@ pub struct Checkpoint {
     timers_of: Term,
     /// The state machine's timers.
     timers: Bytes,
-    /// Whether the state machine was the store of [`Parts`], and not the whole state.
+    /// Whether the state machine was the store of [`CompositeMachine`], and not the whole state.
     is_store: bool,
-    comparison: Comparison,
-    clients: Clients,
-    writes: Writes,
-    reads: Reads,
-    calls: Vec<PendingCall>,
-    administration: Administration,
+    comparison: StateComparison,
+    clients: PendingRequests,
+    writes: PendingWrites,
+    reads: PendingReads,
+    calls: Vec<PendingRpc>,
+    administration: PendingTasks,
     stopping: Option<Time>,
     stopped: bool,
     failed: Option<String>,
@@ -78,7 +78,7 @@ pub struct Checkpoint {
 
 /// What a checkpoint leaves out: the log up to its base, and the snapshot that the log continues from.
 #[derive(Clone, Debug, Default)]
-pub struct Beginning {
+pub struct CheckpointBase {
     /// The entry before the first of `entries`; index 0 if `entries` begins with the first entry of the log.
     pub base: EntryId,
     /// The entries after it.
@@ -88,11 +88,11 @@ pub struct Beginning {
     pub snapshot: Option<Bytes>,
 }
 
-impl Beginning {
+impl CheckpointBase {
     /// Creates a beginning from a log that starts with its first entry.
     #[must_use]
-    pub fn of(entries: Vec<Entry>) -> Beginning {
-        Beginning { entries, ..Beginning::default() }
+    pub fn of(entries: Vec<Entry>) -> CheckpointBase {
+        CheckpointBase { entries, ..CheckpointBase::default() }
     }
 
     /// Reads the snapshot's header.
@@ -155,7 +155,7 @@ impl Checkpoint {
     ///
     /// # Errors
     /// When the beginning starts too late for the checkpoint, or its snapshot cannot be read.
-    pub fn check(&self, beginning: &Beginning) -> Result<(), ResumeError> {
+    pub fn check(&self, beginning: &CheckpointBase) -> Result<(), ResumeError> {
         let begins = beginning.header()?.map_or(LogIndex::ZERO, |header| header.index);
         let made = self.applied.index;
         let needed = self.base;
@@ -185,7 +185,7 @@ impl Checkpoint {
 
     /// An error if the log begins later than when the checkpoint was made. The original may have sent entries
     /// that are missing now.
-    pub(crate) fn lacks(&self, beginning: &Beginning) -> Option<ResumeError> {
+    pub(crate) fn lacks(&self, beginning: &CheckpointBase) -> Option<ResumeError> {
         let made = self.log_began();
         let begins = beginning.base.index;
         (begins > made).then_some(ResumeError::TooOld { made, begins })
@@ -302,7 +302,7 @@ impl Replica {
     /// When the beginning or the state machine does not fit the checkpoint.
     pub fn resume(
         checkpoint: Checkpoint,
-        beginning: Beginning,
+        beginning: CheckpointBase,
         machine: Box<dyn StateMachine>,
     ) -> Result<Replica, ResumeError> {
         checkpoint.check(&beginning)?;
@@ -316,14 +316,14 @@ impl Replica {
             aside: checkpoint.aside,
             snapshots: checkpoint.snapshots,
             machine: if checkpoint.is_store {
-                Parts::new(machine)
+                CompositeMachine::new(machine)
             } else {
-                Parts::single(Guard::new(machine))
+                CompositeMachine::single(AccessGuard::new(machine))
             },
             sessions: Sessions::new(),
             handed_out: LogIndex::ZERO,
             backlog: Backlog::default(),
-            naming: Naming::default(),
+            naming: ObjectRegistration::default(),
             submitted: None,
             hung_machine: None,
             timers_of: checkpoint.timers_of,

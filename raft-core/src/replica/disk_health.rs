@@ -33,10 +33,10 @@ use crate::notice::{Notice, Role};
 use crate::types::{LogIndex, NodeId};
 
 /// How long a leader with a full disk waits at least before it tries again to free space and to hand over.
-const MAKE_WAY_AGAIN: Duration = Duration::from_secs(2);
+const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Segments can be deleted only up to the second-newest snapshot, so freeing space can take two.
-const SNAPSHOTS_FOR_ROOM: u8 = 2;
+const SNAPSHOTS_TO_FREE_SPACE: u8 = 2;
 
 impl Replica {
     /// Whether this server's disk hangs or is full.
@@ -47,7 +47,7 @@ impl Replica {
 
     /// How long a disk may take for a batch: the maximum election timeout, which is also how long the others
     /// wait for a silent leader.
-    fn disk_patience(&self) -> Duration {
+    fn disk_timeout(&self) -> Duration {
         self.consensus.timing.election_timeout_max
     }
 
@@ -57,7 +57,7 @@ impl Replica {
         if disk.is_hung() {
             return None;
         }
-        let too_long = self.storage.in_flight.as_ref().map(|batch| batch.since + self.disk_patience());
+        let too_long = self.storage.in_flight.as_ref().map(|batch| batch.since + self.disk_timeout());
         let leads = self.consensus.leads();
         let make_way = (leads && disk.is_full() && disk.snapshots_left > 0).then_some(disk.make_way_at);
         Time::sooner(too_long, make_way)
@@ -65,20 +65,20 @@ impl Replica {
 
     /// Checks how long the batch in flight has taken.
     pub(super) fn watch_disk(&mut self) {
-        self.make_way_for_room();
+        self.free_disk_space();
         let Some(in_flight) = &self.storage.in_flight else { return };
         let since = in_flight.since;
         let owed = in_flight.last_entry;
-        let patience = self.disk_patience();
+        let max_wait = self.disk_timeout();
         let waited = self.now.since(since);
-        if waited < patience {
+        if waited < max_wait {
             return;
         }
         if !self.consensus.disk.is_hung() {
             self.consensus.disk.hung_since = Some(since);
             self.consensus.notify(Notice::DiskHangs { waited });
         }
-        self.yield_leadership(owed, since + patience * 2);
+        self.yield_leadership(owed, since + max_wait * 2);
     }
 
     /// Gives up leadership or candidacy, because the disk hangs. `owed` is the last entry that the disk has
@@ -105,14 +105,14 @@ impl Replica {
     pub(super) fn disk_full(&mut self, reason: String) {
         let disk = &mut self.consensus.disk;
         if disk.full.replace(reason.clone()).is_none() {
-            (disk.make_way_at, disk.snapshots_left) = (self.now, SNAPSHOTS_FOR_ROOM);
+            (disk.make_way_at, disk.snapshots_left) = (self.now, SNAPSHOTS_TO_FREE_SPACE);
             self.consensus.notify(Notice::DiskFull { reason });
-            self.make_way_for_room();
+            self.free_disk_space();
         }
     }
 
     /// Notes that the disk has room again.
-    pub(super) fn disk_has_room(&mut self) {
+    pub(super) fn disk_has_space(&mut self) {
         let was_gone = self.consensus.disk.is_gone();
         if self.consensus.disk.full.take().is_some() {
             self.consensus.notify(Notice::DiskHasRoom);
@@ -125,10 +125,10 @@ impl Replica {
 
     /// A leader with a full disk requests a snapshot and transfers its leadership. The snapshot may make
     /// enough of the log unnecessary.
-    fn make_way_for_room(&mut self) {
+    fn free_disk_space(&mut self) {
         let leads = self.consensus.leads() && !self.consensus.is_transferring();
         // An attempt to hand over may last an election timeout, and the leader takes no requests meanwhile.
-        let pause = MAKE_WAY_AGAIN.max(self.disk_patience() * 3);
+        let pause = FULL_DISK_RETRY_INTERVAL.max(self.disk_timeout() * 3);
         let disk = &mut self.consensus.disk;
         if !leads || !disk.is_full() || disk.is_hung() || disk.make_way_at > self.now {
             return;
@@ -141,7 +141,7 @@ impl Replica {
         }
         if !self.is_only_voter() {
             // If no voter can take over now, one may be there at the next attempt.
-            let _ = self.consensus.begin_transfer(None, self.now + self.disk_patience());
+            let _ = self.consensus.begin_transfer(None, self.now + self.disk_timeout());
         }
     }
 
@@ -280,9 +280,9 @@ mod tests {
         replica.step(now, Event::DiskFull { reason: "no room".into() });
         settle(&mut replica);
         assert_eq!(replica.consensus.disk.snapshots_left, 1);
-        assert_eq!(replica.disk_deadline(), Some(now + MAKE_WAY_AGAIN));
+        assert_eq!(replica.disk_deadline(), Some(now + FULL_DISK_RETRY_INTERVAL));
         for _ in 0..3 {
-            now = now + MAKE_WAY_AGAIN;
+            now = now + FULL_DISK_RETRY_INTERVAL;
             replica.step(now, Event::Tick);
             settle(&mut replica);
             assert_eq!(replica.consensus.disk.snapshots_left, 0);
@@ -293,9 +293,9 @@ mod tests {
     #[test]
     fn a_leader_without_room_pauses_for_longer_than_a_transfer_may_take() {
         let mut replica = leader();
-        replica.consensus.timing.election_timeout_max = MAKE_WAY_AGAIN * 2;
+        replica.consensus.timing.election_timeout_max = FULL_DISK_RETRY_INTERVAL * 2;
         replica.step(replica.now, Event::DiskFull { reason: "no room".into() });
-        assert!(replica.consensus.disk.make_way_at > replica.now + replica.disk_patience() * 2);
+        assert!(replica.consensus.disk.make_way_at > replica.now + replica.disk_timeout() * 2);
     }
 
     #[test]
@@ -307,7 +307,7 @@ mod tests {
         replica.step(since, Event::Propose { token: Token(1), deadline, command });
         let batches = replica.drain();
         for times in 1..=3 {
-            replica.step(since + replica.disk_patience() * times, Event::Tick);
+            replica.step(since + replica.disk_timeout() * times, Event::Tick);
             assert!(replica.disk_health().is_hung());
             assert_eq!(replica.consensus.role(), Role::Leader, "after {times} election timeouts");
         }

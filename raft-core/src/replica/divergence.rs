@@ -38,22 +38,22 @@ use crate::types::{Applied, LogIndex, NodeId, StateHash, Term, Time};
 
 /// What a leader knows of its followers' states.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Comparison {
+pub(super) struct StateComparison {
     /// The term in which this server leads. In a new term, the comparison starts again.
     term: Term,
-    peers: BTreeMap<NodeId, Compared>,
+    peers: BTreeMap<NodeId, FollowerComparison>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Compared {
+struct FollowerComparison {
     /// The highest index at which the states were the same.
     agreed: LogIndex,
-    differs: Option<Difference>,
+    differs: Option<DivergedFollower>,
 }
 
 /// A follower whose state differs.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct Difference {
+struct DivergedFollower {
     index: LogIndex,
     ours: StateHash,
     theirs: StateHash,
@@ -62,8 +62,8 @@ struct Difference {
     told: bool,
 }
 
-impl Comparison {
-    fn differing(&self) -> impl Iterator<Item = (&NodeId, Difference)> {
+impl StateComparison {
+    fn differing(&self) -> impl Iterator<Item = (&NodeId, DivergedFollower)> {
         self.peers.iter().filter_map(|(id, compared)| Some((id, compared.differs?)))
     }
 
@@ -90,7 +90,7 @@ impl Replica {
         // If one of the two is too far ahead, a later report will do.
         let Some(ours) = self.hash_at(theirs.index) else { return };
         if self.comparison.term != term {
-            self.comparison = Comparison { term, peers: BTreeMap::new() };
+            self.comparison = StateComparison { term, peers: BTreeMap::new() };
         }
         let peer = self.comparison.peers.entry(from.clone()).or_default();
         if ours == theirs.hash {
@@ -100,31 +100,31 @@ impl Replica {
             let since = peer.differs.map_or(self.now, |known| known.since);
             let index = theirs.index;
             let theirs = theirs.hash;
-            peer.differs = Some(Difference { index, ours, theirs, since, told: false });
+            peer.differs = Some(DivergedFollower { index, ours, theirs, since, told: false });
         }
-        self.judge();
+        self.resolve_divergence();
     }
 
     /// Decides which side is wrong, once a majority agrees or an election timeout has passed. The leader's
     /// heartbeats call this often enough to notice that timeout.
-    pub(super) fn judge(&mut self) {
+    pub(super) fn resolve_divergence(&mut self) {
         if !self.compares() || self.comparison.differing().next().is_none() {
             return;
         }
         let term = self.consensus.term();
-        let differing: Vec<(NodeId, Difference)> =
+        let differing: Vec<(NodeId, DivergedFollower)> =
             self.comparison.differing().map(|(id, difference)| (id.clone(), difference)).collect();
         for (peer, difference) in &differing {
             let configuration = self.consensus.configuration();
             let differs = |id: &NodeId| self.comparison.differs(id);
             let agrees =
                 |id: &NodeId| *id == self.consensus.id || self.comparison.agrees(id, difference.index);
-            let is_overdue = difference.since + self.patience() <= self.now;
+            let is_overdue = difference.since + self.quorum_timeout() <= self.now;
             let count = |side: &dyn Fn(&NodeId) -> bool| configuration.voters().filter(|id| side(id)).count();
             let outnumbered = is_overdue && count(&differs) > count(&agrees);
             if configuration.has_majority(differs) || outnumbered {
                 let peers = differing.iter().map(|(peer, _)| peer.clone()).collect();
-                let Difference { index, ours, theirs, .. } = *difference;
+                let DivergedFollower { index, ours, theirs, .. } = *difference;
                 return self.diverge(Divergence { index, ours, theirs, peers });
             }
             if !difference.told && (configuration.has_majority(agrees) || is_overdue) {
@@ -148,7 +148,7 @@ impl Replica {
     }
 
     /// How long to wait for a majority: an election timeout, after which the missing servers count as silent.
-    fn patience(&self) -> core::time::Duration {
+    fn quorum_timeout(&self) -> core::time::Duration {
         self.consensus.timing.election_timeout_max
     }
 
@@ -166,7 +166,7 @@ impl Replica {
     }
 
     /// Handles the leader's message that this server's state is wrong.
-    pub(super) fn told_of_divergence(&mut self, from: &NodeId, term: Term, at: Applied) {
+    pub(super) fn handle_divergence_notice(&mut self, from: &NodeId, term: Term, at: Applied) {
         if term != self.consensus.term() || self.consensus.leader() != Some(from) {
             return;
         }

@@ -12,7 +12,7 @@ use crate::entry::Command;
 use crate::message::{AppendEntries, AppendResult, LevelTooLow, Message, RequestVote, VoteReply};
 use crate::notice::Notice;
 use crate::outcome::Outcome;
-use crate::task::{Administered, Task, TaskRefused};
+use crate::task::{Task, TaskRefused, TaskResult};
 use crate::types::{Incarnation, Level, NodeId, Term, Time};
 
 /// Identifies a request from outside until it is answered.
@@ -207,7 +207,7 @@ pub enum Reply {
     /// The answer to a query, in the state machine's encoding.
     Found(Bytes),
     /// The operator's task is done.
-    Administered(Administered),
+    Administered(TaskResult),
     /// The cluster refused the operator's task.
     Declined(TaskRefused),
     /// The request was not answered.

@@ -23,7 +23,7 @@ pub const DIGEST_EVERY: u64 = 64;
 
 /// The number of latest hashes that are remembered. Two servers can be compared only if one is at most this
 /// many entries ahead of the other.
-const REMEMBERED: usize = 16_384;
+const RETAINED_HASHES: usize = 16_384;
 
 /// The hashes up to the last applied entry.
 #[derive(Clone, Debug)]
@@ -37,7 +37,7 @@ pub(super) struct HashChain {
 
 impl Default for HashChain {
     fn default() -> HashChain {
-        HashChain { applied: Applied::default(), remembered: Vec::with_capacity(REMEMBERED), count: 0 }
+        HashChain { applied: Applied::default(), remembered: Vec::with_capacity(RETAINED_HASHES), count: 0 }
     }
 }
 
@@ -89,7 +89,7 @@ impl HashChain {
 
 /// Where the ring keeps the hash that was put in after `count` others.
 fn place(count: u64) -> usize {
-    (count % REMEMBERED as u64) as usize
+    (count % RETAINED_HASHES as u64) as usize
 }
 
 /// The hash after an entry. All servers have to compute the same hash, and during an upgrade they run
@@ -276,7 +276,7 @@ mod tests {
         let mut chain = HashChain::default();
         assert_eq!(chain.at(LogIndex(0)), None);
         let mut all = vec![StateHash::default()];
-        let last = REMEMBERED as u64 + 100;
+        let last = RETAINED_HASHES as u64 + 100;
         for index in 1..=last {
             chain.fold(&noop(index), None, || 0);
             all.push(chain.applied().hash);

@@ -34,18 +34,18 @@ impl Replica {
 
     /// Hands over to a follower that has applied its log up to `applied`, if the state machine here hangs
     /// before that.
-    pub(super) fn make_way_for(&mut self, follower: &NodeId, applied: LogIndex) {
+    pub(super) fn yield_to_follower(&mut self, follower: &NodeId, applied: LogIndex) {
         let now = self.now;
-        let patience = self.consensus.timing.election_timeout_max;
+        let max_wait = self.consensus.timing.election_timeout_max;
         let Some(hung) = &mut self.hung_machine else { return };
         let works_on = self.submitted.as_ref().map(|submitted| submitted.last).or(self.machine.work_on());
         if !self.consensus.leads() || works_on.is_none_or(|last| applied < last) {
             return;
         }
         let since = *hung.ahead.entry(follower.clone()).or_insert(now);
-        if now >= since + patience && !self.consensus.is_transferring() {
+        if now >= since + max_wait && !self.consensus.is_transferring() {
             // Ignore the error: a learner cannot lead.
-            let _ = self.consensus.begin_transfer(Some(follower), now + patience);
+            let _ = self.consensus.begin_transfer(Some(follower), now + max_wait);
         }
     }
 }

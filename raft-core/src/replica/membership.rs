@@ -8,17 +8,17 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::clients::Clients;
-use super::{Origin, Replica};
+use super::pending_requests::PendingRequests;
+use super::{CommandOrigin, Replica};
 use crate::consensus::{Change, ChangeRefused, ChangeState};
 use crate::message::TaskOutcome;
-use crate::task::{Administered, Task, TaskRefused};
+use crate::task::{Task, TaskRefused, TaskResult};
 use crate::types::Term;
 
 /// A membership change that an operator waits for.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct AwaitedChange {
-    origin: Origin,
+    origin: CommandOrigin,
     change: Change,
     /// The term in which this leader began the change. `None` while the leader has not committed an entry of
     /// its own term, because no change may begin before that.
@@ -26,7 +26,7 @@ pub(super) struct AwaitedChange {
 }
 
 impl AwaitedChange {
-    pub(super) fn is_open(&self, clients: &Clients) -> bool {
+    pub(super) fn is_open(&self, clients: &PendingRequests) -> bool {
         self.origin.is_open(clients)
     }
 }
@@ -36,7 +36,7 @@ const MAX_AWAITED: usize = 256;
 
 impl Replica {
     /// Begins a membership change. Only the leader calls this.
-    pub(super) fn change_members(&mut self, origin: Origin, change: Change) {
+    pub(super) fn change_members(&mut self, origin: CommandOrigin, change: Change) {
         if self.administration.changes.len() >= MAX_AWAITED {
             return self.task_ends(origin, TaskOutcome::Overloaded);
         }
@@ -63,7 +63,7 @@ impl Replica {
             match (begun, self.consensus.change_state(&change)) {
                 (Some(_), ChangeState::Done) => {
                     let index = self.consensus.configuration_index();
-                    self.task_ends(origin, TaskOutcome::Done(Administered::Changed { index }));
+                    self.task_ends(origin, TaskOutcome::Done(TaskResult::Changed { index }));
                 }
                 (Some(in_term), ChangeState::TakenBack) if leads && in_term == term => {
                     let reason = TaskRefused::Change(ChangeRefused::TakenBack);
@@ -73,7 +73,7 @@ impl Replica {
                     awaited.push(AwaitedChange { origin, change, begun });
                 }
                 (None, _) if leads => self.change_members(origin, change),
-                _ => self.ask_again(origin, Task::Change(change)),
+                _ => self.reroute_task(origin, Task::Change(change)),
             }
         }
         self.administration.changes.append(&mut awaited);

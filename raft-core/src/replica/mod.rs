@@ -7,26 +7,26 @@
 
 mod administration;
 mod apply;
-mod aside;
-mod backlog;
-mod calls;
+mod apply_backlog;
+mod background_io;
 mod checkpoint;
-mod clients;
 mod disk_health;
 mod divergence;
 mod event;
 mod hash_chain;
+mod http_rpcs;
+mod log_readback;
 mod machine_health;
 mod membership;
 #[cfg(feature = "model")]
 pub mod model;
-mod naming;
+mod object_registration;
+mod pending_requests;
 mod reads;
-mod recall;
+mod recovered_state;
 mod sessions;
 mod snapshots;
 mod storage;
-mod stored;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -44,39 +44,42 @@ use bytes::Bytes;
 pub use crate::disk::DiskHealth;
 pub use crate::notice::{Divergence, Notice, Role};
 pub use crate::outcome::{CommandResult, Outcome};
-pub use crate::task::{Administered, Task, TaskRefused};
-pub use backlog::MAX_LEAD_BYTES;
-pub use checkpoint::{Beginning, Checkpoint, ResumeError};
+pub use crate::task::{Task, TaskRefused, TaskResult};
+pub use apply_backlog::MAX_LEAD_BYTES;
+pub use checkpoint::{Checkpoint, CheckpointBase, ResumeError};
 pub use event::*;
 pub use hash_chain::DIGEST_EVERY;
+pub use recovered_state::Stored;
 pub use sessions::{MAX_ANSWER_BYTES, MAX_ANSWERS, MAX_SESSIONS};
 pub use snapshots::{SnapshotEvery, SnapshotPart, SnapshotProgress};
-pub use stored::Stored;
 
-use crate::access::{Guard, Tokens};
+/// Former names, kept for compatibility.
+pub use self::{CheckpointBase as Beginning, TaskResult as Administered};
+
+use crate::access::{AccessGuard, Tokens};
 use crate::consensus::{Configuration, Consensus, Start, Timing};
 use crate::log::Identity;
-use crate::message::{BackedMessage, Message, Received};
-use crate::parts::Parts;
-use crate::run::{DiskRecords, Run};
+use crate::message::{DurableMessage, Message, Received};
+use crate::parts::CompositeMachine;
+use crate::rollback_detection::{DiskRecords, Run};
 use crate::state_machine::StateMachine;
 use crate::types::{Incarnation, Level, LogIndex, NodeId, Term, Time};
 
-use administration::Administration;
-use apply::Submitted;
-use aside::Aside;
-use backlog::Backlog;
-use calls::PendingCall;
-use clients::Clients;
-use divergence::Comparison;
+use administration::PendingTasks;
+use apply::SubmittedCommands;
+use apply_backlog::Backlog;
+use background_io::Aside;
+use divergence::StateComparison;
 use hash_chain::HashChain;
+use http_rpcs::PendingRpc;
 use machine_health::HungMachine;
-use naming::Naming;
-use reads::Reads;
+use object_registration::ObjectRegistration;
+use pending_requests::PendingRequests;
+use reads::PendingReads;
 use sessions::Sessions;
 use snapshots::Snapshots;
 use storage::Storage;
-use writes::{Origin, Writes};
+use writes::{CommandOrigin, PendingWrites};
 
 /// A replica's settings. Everything else that it starts with is on its disk.
 #[derive(Clone, Debug)]
@@ -104,23 +107,23 @@ pub struct Replica {
     storage: Storage,
     aside: Aside,
     snapshots: Snapshots,
-    machine: Parts,
+    machine: CompositeMachine,
     sessions: Sessions,
     /// The last entry that the store has applied, or that waits for its object.
     handed_out: LogIndex,
     backlog: Backlog,
-    naming: Naming,
-    submitted: Option<Submitted>,
+    naming: ObjectRegistration,
+    submitted: Option<SubmittedCommands>,
     hung_machine: Option<HungMachine>,
     /// The term in which this server, as the leader, started the state machine's timers.
     timers_of: Term,
     chain: HashChain,
-    comparison: Comparison,
-    clients: Clients,
-    writes: Writes,
-    reads: Reads,
-    calls: Vec<PendingCall>,
-    administration: Administration,
+    comparison: StateComparison,
+    clients: PendingRequests,
+    writes: PendingWrites,
+    reads: PendingReads,
+    calls: Vec<PendingRpc>,
+    administration: PendingTasks,
     stopping: Option<Time>,
     stopped: bool,
     failed: Option<String>,
@@ -135,7 +138,7 @@ impl Replica {
     /// When the disk's identity is not in the configuration.
     #[must_use]
     pub fn new(stored: Stored, machine: Box<dyn StateMachine>, options: Options) -> Replica {
-        Replica::with_parts(stored, Parts::single(Guard::new(machine)), options)
+        Replica::with_parts(stored, CompositeMachine::single(AccessGuard::new(machine)), options)
     }
 
     /// Creates a replica with a store and objects from the content of its disk.
@@ -143,7 +146,7 @@ impl Replica {
     /// # Panics
     /// When the disk's identity is not in the configuration.
     #[must_use]
-    pub fn with_parts(stored: Stored, parts: Parts, options: Options) -> Replica {
+    pub fn with_parts(stored: Stored, parts: CompositeMachine, options: Options) -> Replica {
         let mut consensus = Consensus::new(Start {
             id: stored.identity.node_id.clone(),
             incarnation: stored.incarnation,
@@ -176,17 +179,17 @@ impl Replica {
             sessions: Sessions::new(),
             handed_out: LogIndex::ZERO,
             backlog: Backlog::default(),
-            naming: Naming::default(),
+            naming: ObjectRegistration::default(),
             submitted: None,
             hung_machine: None,
             timers_of: Term::default(),
             chain: HashChain::default(),
-            comparison: Comparison::default(),
-            clients: Clients::default(),
-            writes: Writes::new(first_request),
-            reads: Reads::new(first_request),
+            comparison: StateComparison::default(),
+            clients: PendingRequests::default(),
+            writes: PendingWrites::new(first_request),
+            reads: PendingReads::new(first_request),
             calls: Vec::new(),
-            administration: Administration::new(first_request),
+            administration: PendingTasks::new(first_request),
             stopping: None,
             stopped: false,
             failed: None,
@@ -249,14 +252,14 @@ impl Replica {
                 }
                 self.forget_forwards_to(&peer);
                 self.forget_tasks_with(&peer);
-                self.retry_reads_asked_of(&peer);
+                self.retry_reads_sent_to(&peer);
             }
             Event::Called { token, from, call } => self.call(token, &from, call),
             Event::Persisted(seq) => self.persisted(seq),
             Event::AsideDone { seq, outcome } => self.aside_done(seq, outcome),
             Event::DiskFailed { reason } => self.fail(reason),
             Event::DiskFull { reason } => self.disk_full(reason),
-            Event::DiskHasRoom => self.disk_has_room(),
+            Event::DiskHasRoom => self.disk_has_space(),
             Event::Propose { token, deadline, command } => self.propose(token, deadline, command),
             Event::Query { token, deadline, consistency, query } => {
                 self.query(token, deadline, consistency, query)
@@ -282,14 +285,14 @@ impl Replica {
         if self.failed.is_none() {
             let applies_later = self.applies_later();
             // First whatever may append entries or queue messages: `flush` sends them together.
-            self.take_back_forwards();
+            self.reclaim_forwards();
             self.resume_writes();
             self.resume_tasks();
             self.manage_objects();
             self.run_timers();
             self.start_reads();
             self.mark_snapshot();
-            self.ask_leader_for_mark();
+            self.request_mark_from_leader();
             self.consensus.flush();
             self.free_log();
             self.sessions.free_some();
@@ -297,7 +300,7 @@ impl Replica {
             self.record_snapshot();
             self.write();
             // Apply first: the answers depend on it.
-            self.give_up_superfluous();
+            self.abandon_superseded();
             if !applies_later {
                 self.apply_committed();
             }
@@ -358,12 +361,12 @@ impl Replica {
 
     fn tick(&mut self) {
         if self.is_restoring() {
-            self.consensus.put_election_off();
+            self.consensus.postpone_election();
         }
         self.consensus.tick();
         self.watch_disk();
         self.expire_clients();
-        self.judge();
+        self.resolve_divergence();
     }
 
     fn is_peer(&self, id: &NodeId) -> bool {
@@ -385,8 +388,8 @@ impl Replica {
             }
             Message::Unwelcome(reason) => self.consensus.handle_unwelcome(from, reason),
             Message::Welcome { known, by } => self.consensus.handle_welcome(from, known, by),
-            Message::Disks { level, disks } => self.consensus.hear_of_disks(sender, level, &disks),
-            Message::Backed { ref run, message: BackedMessage::Vote { reply, ref disks } } => {
+            Message::Disks { level, disks } => self.consensus.handle_disk_records(sender, level, &disks),
+            Message::Backed { ref run, message: DurableMessage::Vote { reply, ref disks } } => {
                 self.accept(sender, Message::VoteReply(reply), Some((run, disks)));
             }
             Message::Backed { ref run, message } => {
@@ -405,7 +408,7 @@ impl Replica {
         backing: Option<(&Run, &DiskRecords)>,
     ) {
         let counts = self.consensus.check_sender(from, incarnation)
-            && (!message.consents() || self.consensus.may_count(from, incarnation))
+            && (!message.is_acknowledgement() || self.consensus.may_count(from, incarnation))
             && match backing {
                 Some((run, disks)) => self.consensus.check_disk((from, incarnation), run, disks),
                 // Only an older release leaves this out, or a peer that has just connected. The cluster has
@@ -424,13 +427,13 @@ impl Replica {
             Message::AdministerReply { request, outcome } => self.task_answered(from, request, outcome),
             Message::TimeoutNow { .. } if self.is_restoring() || self.stopping.is_some() => {}
             Message::Diverged { .. } if self.consensus.leads() => self.reject(from, message),
-            Message::Diverged { term, at } => self.told_of_divergence(from, term, at),
+            Message::Diverged { term, at } => self.handle_divergence_notice(from, term, at),
             Message::InstallSnapshot(install) => self.receive_snapshot(from, install),
             Message::AppendEntries(append) => self.consensus.handle_append_entries(from, append),
             Message::AppendReply(reply) => {
                 self.consensus.handle_append_reply(from, &reply);
                 self.compare(from, reply.term, reply.applied);
-                self.make_way_for(from, reply.applied.index);
+                self.yield_to_follower(from, reply.applied.index);
             }
             Message::InstallReply(reply) => {
                 let refused = (reply.received == Received::Refused).then_some(reply.snapshot);
@@ -446,7 +449,7 @@ impl Replica {
     #[cold]
     fn reject(&mut self, from: &NodeId, message: Message) {
         // The sender's read index may belong to another history. Its heartbeat precedes that index.
-        self.retry_reads_asked_of(from);
+        self.retry_reads_sent_to(from);
         self.consensus.detect_fork(from, message);
         if let Some(fork) = self.consensus.fork() {
             self.fail(fork.to_string());
@@ -482,7 +485,7 @@ impl Replica {
     /// After that, it sends no messages and refuses every request.
     fn fail(&mut self, reason: String) {
         self.failed = Some(reason.clone());
-        self.consensus.abdicate();
+        self.consensus.step_down_permanently();
         self.refuse_all(Refused::Failed);
         for call in core::mem::take(&mut self.calls) {
             self.refuse_call(call.token);

@@ -6,22 +6,22 @@ use core::hash::{Hash, Hasher};
 use core::time::Duration;
 
 use super::Replica;
-use super::administration::{Administration, Handover};
-use super::aside::Aside;
-use super::backlog::Backlog;
-use super::reads::{InRound, Read, Reads};
+use super::administration::{PendingTasks, PendingTransfer};
+use super::apply_backlog::Backlog;
+use super::background_io::Aside;
+use super::reads::{PendingReads, Read, ReadRound};
 use super::snapshots::Snapshots;
 use super::storage::Storage;
-use super::writes::{Origin, Writes};
-use crate::consensus::model::Names;
-use crate::parts::Parts;
+use super::writes::{CommandOrigin, PendingWrites};
+use crate::consensus::model::NodeNumbering;
+use crate::parts::CompositeMachine;
 use crate::state_machine::StateMachine;
 use crate::types::{NodeId, Time};
 
 pub use crate::consensus::model::{project_entry, project_message};
 
 /// Later than any time in a model.
-const NOT_YET: Duration = Duration::from_secs(3600);
+const FAR_FUTURE: Duration = Duration::from_secs(3600);
 
 impl Replica {
     /// Copies this replica. `machine` has to be in the same state as this replica's state machine, which
@@ -35,7 +35,7 @@ impl Replica {
             storage: self.storage.clone(),
             aside: self.aside.clone(),
             snapshots: self.snapshots.clone(),
-            machine: Parts::single(self.machine.store.fork(machine)),
+            machine: CompositeMachine::single(self.machine.store.fork(machine)),
             sessions: self.sessions.clone(),
             handed_out: self.handed_out,
             backlog: Backlog::default(),
@@ -64,15 +64,15 @@ impl Replica {
     pub fn forget_time(&mut self, now: Time) {
         self.now = now;
         self.consensus.forget_time(now);
-        self.storage.hint_due = now + NOT_YET;
+        self.storage.hint_due = now + FAR_FUTURE;
         if let Some(in_flight) = &mut self.storage.in_flight {
-            in_flight.since = now + NOT_YET;
+            in_flight.since = now + FAR_FUTURE;
         }
         self.writes.retry_at = None;
         self.reads.retry_at = None;
         self.administration.retry_at = None;
         if let Some(asked) = &mut self.reads.asked {
-            asked.give_up = now + NOT_YET;
+            asked.give_up = now + FAR_FUTURE;
         }
     }
 
@@ -150,7 +150,7 @@ impl Replica {
 }
 
 /// Hashes the storage state. Batches are numbered relative to the last durable one.
-fn project_storage(storage: &Storage, names: Names<'_>, mut out: &mut dyn Hasher) {
+fn project_storage(storage: &Storage, names: NodeNumbering<'_>, mut out: &mut dyn Hasher) {
     let Storage {
         writer: _,
         next_seq,
@@ -210,8 +210,8 @@ fn project_snapshots(snapshots: &Snapshots, mut out: &mut dyn Hasher) {
     receiving.as_ref().map(|receiving| receiving.snapshot).hash(&mut out);
 }
 
-fn project_writes(writes: &Writes, names: Names<'_>, mut out: &mut dyn Hasher) {
-    let Writes {
+fn project_writes(writes: &PendingWrites, names: NodeNumbering<'_>, mut out: &mut dyn Hasher) {
+    let PendingWrites {
         parked,
         retry_at: _,
         forwarded,
@@ -232,15 +232,15 @@ fn project_writes(writes: &Writes, names: Names<'_>, mut out: &mut dyn Hasher) {
     }
 }
 
-fn project_origin(origin: &Origin, names: Names<'_>) -> (Option<u8>, u64) {
+fn project_origin(origin: &CommandOrigin, names: NodeNumbering<'_>) -> (Option<u8>, u64) {
     match origin {
-        Origin::Client(token) => (None, token.0),
-        Origin::Peer { id, request } => (Some(names(id)), request.0),
+        CommandOrigin::Client(token) => (None, token.0),
+        CommandOrigin::Peer { id, request } => (Some(names(id)), request.0),
     }
 }
 
-fn project_administration(administration: &Administration, names: Names<'_>, mut out: &mut dyn Hasher) {
-    let Administration { parked, retry_at: _, forwarded, next_request, handover, changes, snapshots } =
+fn project_administration(administration: &PendingTasks, names: NodeNumbering<'_>, mut out: &mut dyn Hasher) {
+    let PendingTasks { parked, retry_at: _, forwarded, next_request, handover, changes, snapshots } =
         administration;
     parked.hash(&mut out);
     for (request, forwarded) in forwarded {
@@ -249,7 +249,7 @@ fn project_administration(administration: &Administration, names: Names<'_>, mut
     next_request.hash(&mut out);
     changes.len().hash(&mut out);
     snapshots.len().hash(&mut out);
-    if let Some(Handover { term, target, waiting }) = handover {
+    if let Some(PendingTransfer { term, target, waiting }) = handover {
         (term, names(target)).hash(&mut out);
         for (origin, named) in waiting {
             (project_origin(origin, names), named.as_ref().map(names)).hash(&mut out);
@@ -257,8 +257,8 @@ fn project_administration(administration: &Administration, names: Names<'_>, mut
     }
 }
 
-fn project_reads(reads: &Reads, names: Names<'_>, mut out: &mut dyn Hasher) {
-    let Reads { fresh, round, asked, next_request, ready, for_objects: _, retry_at: _ } = reads;
+fn project_reads(reads: &PendingReads, names: NodeNumbering<'_>, mut out: &mut dyn Hasher) {
+    let PendingReads { fresh, round, asked, next_request, ready, for_objects: _, retry_at: _ } = reads;
     let project = |reads: &[Read], mut out: &mut dyn Hasher| {
         for read in reads {
             match read {
@@ -268,7 +268,7 @@ fn project_reads(reads: &Reads, names: Names<'_>, mut out: &mut dyn Hasher) {
         }
     };
     project(fresh, out);
-    if let Some(InRound { term, round, index, reads }) = round {
+    if let Some(ReadRound { term, round, index, reads }) = round {
         (1u8, term, round, index).hash(&mut out);
         project(reads, out);
     }

@@ -8,22 +8,22 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::clients::Kind;
 use super::event::{Action, Consistency, Refused, Reply, Token};
-use super::{Clients, Replica};
+use super::pending_requests::RequestKind;
+use super::{PendingRequests, Replica};
 use crate::message::{Message, RequestId, Round};
 use crate::parts::Part;
 use crate::types::{LogIndex, NodeId, Term, Time};
 
 /// Reads that are not answered yet.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Reads {
+pub(super) struct PendingReads {
     /// Reads that wait for the next round.
     pub(super) fresh: Vec<Read>,
     /// Reads in the current round.
-    pub(super) round: Option<InRound>,
+    pub(super) round: Option<ReadRound>,
     /// Reads that wait for the leader to send an index.
-    pub(super) asked: Option<Asked>,
+    pub(super) asked: Option<ReadIndexRequest>,
     pub(super) next_request: RequestId,
     /// Reads that wait until the log is handed out up to this index.
     pub(super) ready: Vec<(LogIndex, Vec<Read>)>,
@@ -37,7 +37,7 @@ pub(super) struct Reads {
 /// Reads that wait until a round has confirmed this server's leadership. A round counts only in the term in
 /// which it began.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct InRound {
+pub(super) struct ReadRound {
     pub(super) term: Term,
     pub(super) round: Round,
     /// The log has to be applied up to this index before the reads are answered.
@@ -46,7 +46,7 @@ pub(super) struct InRound {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Asked {
+pub(super) struct ReadIndexRequest {
     pub(super) request: RequestId,
     pub(super) leader: NodeId,
     pub(super) reads: Vec<Read>,
@@ -59,9 +59,9 @@ pub(super) enum Read {
     Peer { id: NodeId, request: RequestId },
 }
 
-impl Reads {
+impl PendingReads {
     /// Drops reads whose clients got an answer already. They wait for a leader, or for this server's state.
-    pub(super) fn forget_answered(&mut self, clients: &Clients) {
+    pub(super) fn forget_answered(&mut self, clients: &PendingRequests) {
         let is_open = |read: &Read| match read {
             Read::Client { token, .. } => clients.is_open(*token),
             Read::Peer { .. } => true,
@@ -77,8 +77,8 @@ impl Reads {
         }
     }
 
-    pub(super) fn new(next_request: RequestId) -> Reads {
-        Reads { next_request, ..Reads::default() }
+    pub(super) fn new(next_request: RequestId) -> PendingReads {
+        PendingReads { next_request, ..PendingReads::default() }
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
@@ -98,7 +98,7 @@ impl Replica {
                 if self.clients.is_full(part) {
                     Refused::Overloaded
                 } else {
-                    self.clients.open(token, deadline, Kind::Read, part);
+                    self.clients.open(token, deadline, RequestKind::Read, part);
                     let reads = [Read::Client { token, query }].into();
                     return self.reads.ready.push((LogIndex(1), reads));
                 }
@@ -110,7 +110,7 @@ impl Replica {
             Consistency::Linearizable if self.stopping.is_some() || self.stopped => Refused::ShuttingDown,
             Consistency::Linearizable if self.clients.is_full(part) => Refused::Overloaded,
             Consistency::Linearizable => {
-                self.clients.open(token, deadline, Kind::Read, part);
+                self.clients.open(token, deadline, RequestKind::Read, part);
                 return self.reads.fresh.push(Read::Client { token, query });
             }
         };
@@ -119,7 +119,7 @@ impl Replica {
 
     /// Handles a follower's request for the index that it has to apply before it answers reads.
     pub(super) fn read_for_peer(&mut self, from: &NodeId, request: RequestId) {
-        if self.consensus.leads() && self.reads.fresh.len() < Clients::MAX {
+        if self.consensus.leads() && self.reads.fresh.len() < PendingRequests::MAX {
             self.reads.fresh.push(Read::Peer { id: from.clone(), request });
         } else {
             self.consensus.send(from, Message::ReadIndexReply { request, index: None });
@@ -128,14 +128,14 @@ impl Replica {
 
     /// Starts a round for the waiting reads if this server leads. Otherwise asks the leader.
     pub(super) fn start_reads(&mut self) {
-        if self.may_ask_again(self.reads.retry_at) {
+        if self.may_retry(self.reads.retry_at) {
             self.reads.retry_at = None;
         }
         if self.reads.fresh.is_empty() && self.reads.round.is_none() && self.reads.asked.is_none() {
             return;
         }
         if self.consensus.leads() {
-            self.retry_asked();
+            self.retry_read_index();
             let term = self.consensus.term();
             if self.reads.round.as_ref().is_some_and(|in_round| in_round.term != term) {
                 self.leave_round();
@@ -148,7 +148,7 @@ impl Replica {
                 && let Some((round, index)) = self.consensus.begin_round()
             {
                 let reads = core::mem::take(&mut self.reads.fresh);
-                self.reads.round = Some(InRound { term, round, index, reads });
+                self.reads.round = Some(ReadRound { term, round, index, reads });
             }
             return;
         }
@@ -158,21 +158,21 @@ impl Replica {
                 asked.give_up <= self.now || self.consensus.leader() != Some(&asked.leader)
             });
         if give_up {
-            self.retry_asked();
+            self.retry_read_index();
         }
         if self.reads.asked.is_none() && !self.reads.fresh.is_empty() && self.reads.retry_at.is_none() {
-            self.ask_leader();
+            self.request_read_index();
         }
     }
 
-    fn ask_leader(&mut self) {
+    fn request_read_index(&mut self) {
         let Some(leader) = self.other_leader() else { return };
         let request = self.reads.next_request;
         self.reads.next_request = RequestId(request.0 + 1);
         let give_up = self.now + self.consensus.timing.election_timeout_min;
         self.consensus.send(&leader, Message::ReadIndex { request });
         let reads = core::mem::take(&mut self.reads.fresh);
-        self.reads.asked = Some(Asked { request, leader, reads, give_up });
+        self.reads.asked = Some(ReadIndexRequest { request, leader, reads, give_up });
     }
 
     /// Gives up the current round, because this server has lost its leadership and the round proves nothing
@@ -190,22 +190,22 @@ impl Replica {
         }
     }
 
-    fn retry_asked(&mut self) {
+    fn retry_read_index(&mut self) {
         if let Some(asked) = self.reads.asked.take() {
             self.reads.fresh.extend(asked.reads);
         }
     }
 
     /// Repeats the reads that wait for an answer from a peer whose stream ended.
-    pub(super) fn retry_reads_asked_of(&mut self, peer: &NodeId) {
+    pub(super) fn retry_reads_sent_to(&mut self, peer: &NodeId) {
         if self.reads.asked.as_ref().is_some_and(|asked| asked.leader == *peer) {
-            self.retry_asked();
+            self.retry_read_index();
         }
     }
 
     /// Handles the leader's answer: an index, or `None` if it could not confirm its leadership.
     pub(super) fn read_index_known(&mut self, from: &NodeId, request: RequestId, index: Option<LogIndex>) {
-        let answers = |asked: &mut Asked| asked.request == request && asked.leader == *from;
+        let answers = |asked: &mut ReadIndexRequest| asked.request == request && asked.leader == *from;
         let Some(asked) = self.reads.asked.take_if(answers) else { return };
         match index {
             Some(index) => self.reads.ready.push((index, asked.reads)),
@@ -222,7 +222,7 @@ impl Replica {
         let term = self.consensus.term();
         if self.reads.round.is_some()
             && let Some(confirmed) = self.consensus.confirmed_round()
-            && let Some(InRound { index, reads, .. }) =
+            && let Some(ReadRound { index, reads, .. }) =
                 self.reads.round.take_if(|in_round| in_round.term == term && in_round.round <= confirmed)
         {
             let mut own = Vec::with_capacity(reads.len());
@@ -250,7 +250,7 @@ impl Replica {
             self.reads.ready = waiting;
             let done: Vec<(LogIndex, Vec<Read>)> = done;
             for (index, reads) in done {
-                reads.into_iter().for_each(|read| self.pass_read_on(index, read));
+                reads.into_iter().for_each(|read| self.dispatch_read(index, read));
             }
         }
         if !self.reads.for_objects.is_empty() {
@@ -259,7 +259,7 @@ impl Replica {
     }
 
     /// Answers a read of the store, or lets a read of an object wait for that object.
-    fn pass_read_on(&mut self, index: LogIndex, read: Read) {
+    fn dispatch_read(&mut self, index: LogIndex, read: Read) {
         let Read::Client { query, .. } = &read else { return };
         match self.machine.part_of(query) {
             Part::STORE => self.answer_read(read),

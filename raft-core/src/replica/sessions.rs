@@ -18,7 +18,7 @@ use crate::entry::{ClientId, Sequence, SessionStep};
 use crate::outcome::{CommandResult, Outcome};
 use crate::types::LogIndex;
 
-use snapshot::Snapshots;
+use snapshot::SessionSnapshots;
 
 /// The most sessions that are remembered.
 pub const MAX_SESSIONS: usize = 262_144;
@@ -34,7 +34,7 @@ pub const MAX_ANSWER_BYTES: usize = 256 << 20;
 const ANSWER_COST: usize = 64;
 
 /// The most sessions that forget their answers at one command of a leader.
-const FORGOTTEN_AT_ONCE: usize = 16_384;
+const MAX_EVICTIONS: usize = 16_384;
 
 static FINGERPRINT: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_XZ);
 
@@ -50,12 +50,12 @@ impl Fingerprint {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Executed {
+struct ExecutedCommand {
     command: Fingerprint,
     outcome: Outcome,
 }
 
-impl Executed {
+impl ExecutedCommand {
     /// The memory that the answer takes.
     fn cost(&self) -> usize {
         match &self.outcome.result {
@@ -70,22 +70,22 @@ enum Session {
     /// A single command with a key of its own. `None` while it is being executed. The session is added before
     /// that, so that the division into batches does not influence which session is removed when the table is
     /// full.
-    Only(Option<Executed>),
+    Only(Option<ExecutedCommand>),
     /// Numbered commands. Answers below `floor` are no longer kept.
-    Numbered { floor: u64, executed: BTreeMap<u64, Executed> },
+    Numbered { floor: u64, executed: BTreeMap<u64, ExecutedCommand> },
 }
 
 impl Session {
     /// The memory that the answers take.
     fn cost(&self) -> usize {
         match self {
-            Session::Only(executed) => executed.as_ref().map_or(0, Executed::cost),
-            Session::Numbered { executed, .. } => executed.values().map(Executed::cost).sum(),
+            Session::Only(executed) => executed.as_ref().map_or(0, ExecutedCommand::cost),
+            Session::Numbered { executed, .. } => executed.values().map(ExecutedCommand::cost).sum(),
         }
     }
 
     /// The command with this place in the session, if it was executed.
-    fn executed(&mut self, sequence: Sequence) -> Option<&mut Executed> {
+    fn executed(&mut self, sequence: Sequence) -> Option<&mut ExecutedCommand> {
         match (self, sequence) {
             (Session::Only(executed), Sequence::Only) => executed.as_mut(),
             (Session::Numbered { executed, .. }, Sequence::Number { number, .. }) => {
@@ -125,12 +125,12 @@ impl Session {
 }
 
 /// A session, with the log index of its last use.
-type Used = (LogIndex, Session);
+type SessionByLastUse = (LogIndex, Session);
 
 /// The sessions of all clients.
 #[derive(Clone, Debug)]
 pub(crate) struct Sessions {
-    sessions: BTreeMap<ClientId, Used>,
+    sessions: BTreeMap<ClientId, SessionByLastUse>,
     by_use: BTreeMap<LogIndex, ClientId>,
     capacity: usize,
     /// The memory that all answers take, and the most that they may.
@@ -138,12 +138,12 @@ pub(crate) struct Sessions {
     max_answer_bytes: usize,
     /// Sessions that were last used before this index have no answers.
     forgotten_to: LogIndex,
-    snapshots: Snapshots,
+    snapshots: SessionSnapshots,
 }
 
 /// Whether to execute a command.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum DedupDecision {
     /// The command is new. Execute it, then call [`Sessions::executed`] before another command of the same
     /// session is judged.
     Execute,
@@ -160,7 +160,7 @@ impl Sessions {
             answer_bytes: 0,
             max_answer_bytes: MAX_ANSWER_BYTES,
             forgotten_to: LogIndex::ZERO,
-            snapshots: Snapshots::default(),
+            snapshots: SessionSnapshots::default(),
         }
     }
 
@@ -179,8 +179,13 @@ impl Sessions {
     }
 
     /// Decides whether to execute the command at `index`.
-    pub(crate) fn judge(&mut self, index: LogIndex, step: &SessionStep, command: &Bytes) -> Verdict {
-        let answer = |result| Verdict::Answer(Outcome { index, result });
+    pub(crate) fn deduplicate(
+        &mut self,
+        index: LogIndex,
+        step: &SessionStep,
+        command: &Bytes,
+    ) -> DedupDecision {
+        let answer = |result| DedupDecision::Answer(Outcome { index, result });
         self.save(&step.client);
         let known = self.touch(index, &step.client);
         let mut freed = 0;
@@ -192,7 +197,7 @@ impl Sessions {
             (Sequence::Open, Some(Session::Numbered { .. })) => answer(CommandResult::SessionOpen),
             (Sequence::Only, None) => {
                 self.insert(index, &step.client, Session::Only(None));
-                Verdict::Execute
+                DedupDecision::Execute
             }
             (Sequence::Only, Some(Session::Only(executed))) => {
                 let executed = executed.as_ref().expect("a session's commands are judged one by one");
@@ -207,7 +212,7 @@ impl Sessions {
                 match executed.get(&number) {
                     Some(executed) => repeat(index, executed, command),
                     None if number < *floor => answer(CommandResult::SequenceReused),
-                    None => Verdict::Execute,
+                    None => DedupDecision::Execute,
                 }
             }
             // The client has already used this name for the other kind of session.
@@ -240,7 +245,7 @@ impl Sessions {
     /// Remembers a command's outcome. If an object has yet to answer, the outcome has an empty answer until
     /// [`Sessions::answered`].
     pub(crate) fn executed(&mut self, step: &SessionStep, command: &Bytes, outcome: &Outcome) {
-        let entry = Executed { command: Fingerprint::of(command), outcome: outcome.clone() };
+        let entry = ExecutedCommand { command: Fingerprint::of(command), outcome: outcome.clone() };
         let cost = entry.cost();
         match step.sequence {
             Sequence::Open => {}
@@ -248,7 +253,7 @@ impl Sessions {
                 if let Some((_, Session::Only(executed))) = self.sessions.get_mut(&step.client) {
                     let before = executed.replace(entry);
                     self.answer_bytes += cost;
-                    self.answer_bytes -= before.as_ref().map_or(0, Executed::cost);
+                    self.answer_bytes -= before.as_ref().map_or(0, ExecutedCommand::cost);
                 }
             }
             Sequence::Number { number, .. } => {
@@ -256,7 +261,7 @@ impl Sessions {
                 {
                     let before = executed.insert(number, entry);
                     self.answer_bytes += cost;
-                    self.answer_bytes -= before.as_ref().map_or(0, Executed::cost);
+                    self.answer_bytes -= before.as_ref().map_or(0, ExecutedCommand::cost);
                     if executed.len() > MAX_ANSWERS
                         && let Some((oldest, forgotten)) = executed.pop_first()
                     {
@@ -287,7 +292,7 @@ impl Sessions {
         }
         let mut excess = self.answer_bytes - (self.max_answer_bytes - self.max_answer_bytes / 64);
         let mut before = None;
-        for (used, client) in self.by_use.range(self.forgotten_to..).take(FORGOTTEN_AT_ONCE) {
+        for (used, client) in self.by_use.range(self.forgotten_to..).take(MAX_EVICTIONS) {
             before = Some(used.next());
             excess =
                 excess.saturating_sub(self.sessions.get(client).map_or(0, |(_, session)| session.cost()));
@@ -336,14 +341,14 @@ impl Sessions {
     }
 }
 
-fn repeat(index: LogIndex, executed: &Executed, command: &Bytes) -> Verdict {
+fn repeat(index: LogIndex, executed: &ExecutedCommand, command: &Bytes) -> DedupDecision {
     match &executed.outcome.result {
         _ if executed.command != Fingerprint::of(command) => {
-            Verdict::Answer(Outcome { index, result: CommandResult::CommandDiffers })
+            DedupDecision::Answer(Outcome { index, result: CommandResult::CommandDiffers })
         }
         // It had no effect, and the caller may have a valid token now.
-        CommandResult::Answer(answer) if is_refusal(answer) => Verdict::Execute,
-        _ => Verdict::Answer(executed.outcome.clone()),
+        CommandResult::Answer(answer) if is_refusal(answer) => DedupDecision::Execute,
+        _ => DedupDecision::Answer(executed.outcome.clone()),
     }
 }
 
@@ -364,9 +369,9 @@ mod tests {
     fn run(sessions: &mut Sessions, index: u64, step: &SessionStep, command: &'static str) -> Outcome {
         let index = LogIndex(index);
         let command = Bytes::from_static(command.as_bytes());
-        match sessions.judge(index, step, &command) {
-            Verdict::Answer(outcome) => outcome,
-            Verdict::Execute => {
+        match sessions.deduplicate(index, step, &command) {
+            DedupDecision::Answer(outcome) => outcome,
+            DedupDecision::Execute => {
                 let outcome = Outcome { index, result: CommandResult::Answer(command.clone()) };
                 sessions.executed(step, &command, &outcome);
                 outcome
@@ -394,9 +399,9 @@ mod tests {
         let done = Bytes::from_static(b"done");
         let mut run = |index, step: &SessionStep, token, answer: &Bytes| {
             let command = Caller::Token(TokenId(LogIndex(token))).call(&Bytes::from_static(b"a"));
-            match sessions.judge(LogIndex(index), step, &command) {
-                Verdict::Answer(outcome) => outcome,
-                Verdict::Execute => {
+            match sessions.deduplicate(LogIndex(index), step, &command) {
+                DedupDecision::Answer(outcome) => outcome,
+                DedupDecision::Execute => {
                     let result = CommandResult::Answer(answer.clone());
                     let outcome = Outcome { index: LogIndex(index), result };
                     sessions.executed(step, &command, &outcome);

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Replica;
 use super::event::Action;
-use super::recall::Recall;
+use super::log_readback::LogReadback;
 use crate::disk::{DiskBatch, DiskOp, WriteSeq};
 use crate::log::{FrameSeq, Record, Writer};
 use crate::message::Message;
@@ -41,7 +41,7 @@ pub(super) struct Storage {
     pub(super) hint_due: Time,
     /// How many bytes of applied entries stay in memory.
     pub(super) log_room: usize,
-    pub(super) recall: Recall,
+    pub(super) recall: LogReadback,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -66,7 +66,7 @@ impl Storage {
             hinted,
             hint_due: Time::ZERO,
             log_room: usize::MAX,
-            recall: Recall::default(),
+            recall: LogReadback::default(),
         }
     }
 
@@ -201,7 +201,7 @@ impl Replica {
             return;
         }
         self.consensus.add_term_id(&to, &mut message);
-        if self.consensus.must_back(&to, &message) {
+        if self.consensus.needs_durable_run(&to, &message) {
             self.actions.push(Action::Send { to, message: self.consensus.backed(message) });
         } else {
             self.actions.push(Action::Send { to, message });

@@ -6,24 +6,24 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::*;
-use crate::consensus::progress::Pace;
-use crate::consensus::{EntryLog, Standing};
+use crate::consensus::progress::ReplicationState;
+use crate::consensus::{AdmissionState, EntryLog};
 use crate::disk::{AsideError, AsideErrorKind, AsideOp, AsideSeq, DiskOp};
 use crate::entry::{Command, Entry, Payload};
 use crate::kv::{self, Store};
 use crate::log::{LogOptions, create};
 use crate::message::{
-    AppendEntries, AppendReply, AppendResult, ForwardOutcome, Hello, KnownBy, RequestId, RequestVote, Round,
-    Unwelcome, VoteRefusal, VoteReply,
+    AppendEntries, AppendReply, AppendResult, ForwardOutcome, Hello, HelloRejection, KnownBy, RequestId,
+    RequestVote, Round, VoteRefusal, VoteReply,
 };
 use crate::types::{Applied, EntryId, HardState, StateHash};
 
 mod applying;
+mod cluster_versions;
 mod forwards;
-mod heard;
-mod levels;
+mod message_filtering;
+mod non_members;
 mod objects;
-mod strangers;
 mod tasks;
 
 const MEMBERS: [&str; 3] = ["n1", "n2", "n3"];
@@ -238,10 +238,10 @@ fn the_state_machine_can_be_asked_past_the_log() {
 fn a_refusal_of_another_directory_is_not_of_this_one() {
     for (shown, is_wiped) in [(Incarnation(1), true), (Incarnation(99), false)] {
         let mut replica = start(&MEMBERS, Stored { admitted: false, ..stored(&MEMBERS) });
-        let reason = Unwelcome::OtherIncarnation { known: Incarnation(7), shown };
+        let reason = HelloRejection::OtherIncarnation { known: Incarnation(7), shown };
         happens(&mut replica, at(1), received("n2", Message::Unwelcome(reason)));
         let standing = replica.consensus().admission().standing();
-        assert_eq!(matches!(standing, Standing::Wiped { .. }), is_wiped, "{standing:?}");
+        assert_eq!(matches!(standing, AdmissionState::Wiped { .. }), is_wiped, "{standing:?}");
     }
 }
 
@@ -279,7 +279,7 @@ fn a_follower_is_probed_until_its_log_is_known_to_match() {
     let mut replica = leading();
     happens(&mut replica, at(301), received("n3", matched(0)));
     let progress = replica.consensus().leadership().expect("it leads").progress();
-    let is_probing = |name| matches!(progress[&node(name)].pace, Pace::Probe { .. });
+    let is_probing = |name| matches!(progress[&node(name)].pace, ReplicationState::Probe { .. });
     assert_eq!((is_probing("n2"), is_probing("n3")), (true, false));
 }
 
@@ -316,7 +316,7 @@ fn a_vote_is_refused_while_the_leader_was_just_heard() {
 #[test]
 fn who_would_be_one_too_many_is_told_at_once() {
     let mut replica = start(&MEMBERS, stored(&MEMBERS));
-    let most = Clients::MAX as u64;
+    let most = PendingRequests::MAX as u64;
     for token in 1..=most {
         replica.step(at(1), if token % 2 == 0 { propose(token, at(100)) } else { query(token, at(100)) });
     }
@@ -417,7 +417,7 @@ fn a_follower_asks_again_where_its_leader_cannot_tell_or_is_silent() {
 fn a_leader_takes_so_many_reads_of_its_peers_and_no_more() {
     let mut replica = leading();
     let mut refused = Vec::new();
-    for number in 1..=Clients::MAX as u64 + 1 {
+    for number in 1..=PendingRequests::MAX as u64 + 1 {
         replica.step(at(301), received("n2", Message::ReadIndex { request: RequestId(number) }));
     }
     for action in replica.drain() {
@@ -425,7 +425,7 @@ fn a_leader_takes_so_many_reads_of_its_peers_and_no_more() {
             refused.push((request.0, index));
         }
     }
-    assert_eq!(refused, [(Clients::MAX as u64 + 1, None)]);
+    assert_eq!(refused, [(PendingRequests::MAX as u64 + 1, None)]);
 }
 
 /// The answer is lost with the stream, so the follower repeats its question.

@@ -11,12 +11,12 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::Replica;
-use super::clients::{Clients, Kind};
 use super::event::{Refused, Reply, Token};
+use super::pending_requests::{PendingRequests, RequestKind};
 use crate::entry::{Command, Entry, Payload};
 use crate::message::{ForwardOutcome, LevelTooLow, Message, RequestId};
 use crate::outcome::Outcome;
-use crate::parts::{Part, Parts};
+use crate::parts::{CompositeMachine, Part};
 use crate::types::{Level, LogIndex, NodeId, Term, Time};
 
 /// The most bytes of commands that a leader's log may hold unapplied. What waits for an object counts only
@@ -25,13 +25,13 @@ const MAX_PENDING_BYTES: usize = 64 << 20;
 
 /// Commands that are not answered yet.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Writes {
+pub(super) struct PendingWrites {
     /// Commands that wait for a leader.
     pub(super) parked: VecDeque<(Token, Command)>,
     /// The earliest time to ask the leader of this term again. Set when the server that seemed to lead
     /// answered that it does not.
     pub(super) retry_at: Option<(Time, Term)>,
-    pub(super) forwarded: BTreeMap<RequestId, Forwarded>,
+    pub(super) forwarded: BTreeMap<RequestId, ForwardedCommand>,
     /// The latest term whose leader has got the commands that were forwarded to earlier leaders. Not
     /// recorded: repeating the search is harmless.
     #[serde(skip)]
@@ -39,52 +39,52 @@ pub(super) struct Writes {
     pub(super) next_request: RequestId,
     /// Commands that this server has appended to the log as the leader of the given term, in the order of
     /// index and term.
-    pub(super) appended: VecDeque<((LogIndex, Term), Appended)>,
+    pub(super) appended: VecDeque<((LogIndex, Term), AppendedCommand)>,
     pub(super) appended_bytes: usize,
     /// Those who wait for an object's answer to the command at this index. There are none at a checkpoint.
     #[serde(skip)]
-    pub(super) awaited: BTreeMap<LogIndex, Appended>,
+    pub(super) awaited: BTreeMap<LogIndex, AppendedCommand>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Forwarded {
+pub(super) struct ForwardedCommand {
     pub(super) token: Token,
     pub(super) to: NodeId,
     pub(super) command: Command,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Appended {
-    pub(super) origin: Origin,
+pub(super) struct AppendedCommand {
+    pub(super) origin: CommandOrigin,
     pub(super) command: Command,
     pub(super) cost: usize,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum Origin {
+pub(super) enum CommandOrigin {
     Client(Token),
     Peer { id: NodeId, request: RequestId },
 }
 
-impl Origin {
+impl CommandOrigin {
     /// Whether the one who asked may still wait. Only the peer knows that of its clients.
-    pub(super) fn is_open(&self, clients: &Clients) -> bool {
+    pub(super) fn is_open(&self, clients: &PendingRequests) -> bool {
         match self {
-            Origin::Client(token) => clients.is_open(*token),
-            Origin::Peer { .. } => true,
+            CommandOrigin::Client(token) => clients.is_open(*token),
+            CommandOrigin::Peer { .. } => true,
         }
     }
 }
 
-impl Writes {
+impl PendingWrites {
     /// Drops the commands that wait for a leader, or for its answer, if their clients have an answer already.
-    pub(super) fn forget_answered(&mut self, clients: &Clients) {
+    pub(super) fn forget_answered(&mut self, clients: &PendingRequests) {
         self.forwarded.retain(|_, forwarded| clients.is_open(forwarded.token));
         self.parked.retain(|(token, _)| clients.is_open(*token));
     }
 
-    pub(super) fn new(next_request: RequestId) -> Writes {
-        Writes { next_request, ..Writes::default() }
+    pub(super) fn new(next_request: RequestId) -> PendingWrites {
+        PendingWrites { next_request, ..PendingWrites::default() }
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
@@ -108,7 +108,7 @@ impl Replica {
         } else if self.clients.is_full(part) {
             Refused::Overloaded
         } else {
-            self.clients.open(token, deadline, Kind::Parked, part);
+            self.clients.open(token, deadline, RequestKind::Parked, part);
             return true;
         };
         self.actions.push(super::Action::Answer { token, reply: Reply::Refused(refused) });
@@ -125,8 +125,8 @@ impl Replica {
         } else if takes_commands && let Some(too_low) = self.level_lacking(&command) {
             self.answer(token, Reply::Refused(Refused::LevelTooLow(too_low)));
         } else if takes_commands {
-            if self.append(Origin::Client(token), command) {
-                self.clients.set_kind(token, Kind::Routed);
+            if self.append(CommandOrigin::Client(token), command) {
+                self.clients.set_kind(token, RequestKind::Routed);
             } else {
                 self.answer(token, Reply::Refused(Refused::Overloaded));
             }
@@ -140,8 +140,8 @@ impl Replica {
             let request = self.writes.next_request;
             self.writes.next_request = RequestId(request.0 + 1);
             self.consensus.send(&leader, Message::Forward { request, command: command.clone() });
-            self.writes.forwarded.insert(request, Forwarded { token, to: leader, command });
-            self.clients.set_kind(token, Kind::Routed);
+            self.writes.forwarded.insert(request, ForwardedCommand { token, to: leader, command });
+            self.clients.set_kind(token, RequestKind::Routed);
         } else {
             self.writes.parked.push_back((token, command));
         }
@@ -161,7 +161,7 @@ impl Replica {
 
     /// Whether to ask a leader again. True once the time has come, or if there is a later term, whose leader
     /// has not been asked yet.
-    pub(super) fn may_ask_again(&self, retry_at: Option<(Time, Term)>) -> bool {
+    pub(super) fn may_retry(&self, retry_at: Option<(Time, Term)>) -> bool {
         retry_at.is_some_and(|(at, term)| at <= self.now || term < self.consensus.term())
     }
 
@@ -177,40 +177,40 @@ impl Replica {
     }
 
     /// Appends a command to this leader's log. Returns false if too many commands are pending.
-    fn append(&mut self, origin: Origin, command: Command) -> bool {
+    fn append(&mut self, origin: CommandOrigin, command: Command) -> bool {
         let cost = Entry::OVERHEAD + command.data.len();
-        if !self.has_room_for(&command, cost) {
+        if !self.has_capacity_for(&command, cost) {
             return false;
         }
         let index = self.consensus.append_own(Payload::Command(command.clone()));
         let place = (index, self.consensus.term());
-        let Writes { appended, appended_bytes, .. } = &mut self.writes;
+        let PendingWrites { appended, appended_bytes, .. } = &mut self.writes;
         *appended_bytes += cost;
         // Later entries exist only if this server has led before, and lost entries of its log since.
         if appended.back().is_none_or(|(last, _)| *last < place) {
-            appended.push_back((place, Appended { origin, command, cost }));
+            appended.push_back((place, AppendedCommand { origin, command, cost }));
         } else {
             let at = appended.partition_point(|(other, _)| *other < place);
-            appended.insert(at, (place, Appended { origin, command, cost }));
+            appended.insert(at, (place, AppendedCommand { origin, command, cost }));
         }
         true
     }
 
     /// Whether this leader may append a command.
-    fn has_room_for(&self, command: &Command, cost: usize) -> bool {
+    fn has_capacity_for(&self, command: &Command, cost: usize) -> bool {
         let lane = self.machine.lane(self.machine.part_of(&command.data));
         let (waiting, waiting_bytes) = lane.map_or((0, 0), |lane| lane.waiting());
         // An object that is far behind gets no more work, so that it catches up before the store has to wait.
         let is_far_behind = waiting > 0 && self.backlog.is_half_full();
         self.writes.appended_bytes + waiting_bytes + cost <= MAX_PENDING_BYTES
-            && self.writes.appended.len() + waiting < Clients::MAX
+            && self.writes.appended.len() + waiting < PendingRequests::MAX
             && !is_far_behind
             && !self.machine.lacks_store_for(&command.data)
     }
 
     /// Routes the commands that waited for a leader, if there is one.
     pub(super) fn resume_writes(&mut self) {
-        if self.may_ask_again(self.writes.retry_at) || self.consensus.leads() {
+        if self.may_retry(self.writes.retry_at) || self.consensus.leads() {
             self.writes.retry_at = None;
         }
         if self.writes.parked.is_empty() {
@@ -236,7 +236,7 @@ impl Replica {
             ForwardOutcome::DiskFull
         } else if let Some(too_low) = self.level_lacking(&command) {
             ForwardOutcome::LevelTooLow(too_low)
-        } else if self.append(Origin::Peer { id: from.clone(), request }, command) {
+        } else if self.append(CommandOrigin::Peer { id: from.clone(), request }, command) {
             return;
         } else {
             ForwardOutcome::Overloaded
@@ -249,7 +249,9 @@ impl Replica {
         if self.writes.forwarded.get(&request).is_none_or(|forwarded| forwarded.to != *from) {
             return;
         }
-        let Some(Forwarded { token, command, .. }) = self.writes.forwarded.remove(&request) else { return };
+        let Some(ForwardedCommand { token, command, .. }) = self.writes.forwarded.remove(&request) else {
+            return;
+        };
         match outcome {
             ForwardOutcome::Done(outcome) => self.answer(token, Reply::Done(outcome)),
             ForwardOutcome::Overloaded => self.answer(token, Reply::Refused(Refused::Overloaded)),
@@ -267,7 +269,7 @@ impl Replica {
 
     fn park(&mut self, token: Token, command: Command) {
         if self.clients.is_open(token) {
-            self.clients.set_kind(token, Kind::Parked);
+            self.clients.set_kind(token, RequestKind::Parked);
             self.writes.parked.push_back((token, command));
         }
     }
@@ -283,7 +285,7 @@ impl Replica {
     /// on a new stream, and its answers may be lost with the old one. But it also repeats introductions, so
     /// each command is taken back only if this was its first attempt.
     pub(super) fn repeat_forwards_to(&mut self, peer: &NodeId) {
-        self.forget_forwards(|Forwarded { token, to, command }, clients, machine| {
+        self.forget_forwards(|ForwardedCommand { token, to, command }, clients, machine| {
             to == peer && !clients.is_uncertain(*token) && is_repeatable(command, machine)
         });
     }
@@ -291,7 +293,7 @@ impl Replica {
     /// Takes back the repeatable commands that were forwarded to an earlier leader, because it may hang. The
     /// present one gets them. If both append them, they are in the log twice. All other commands wait for the
     /// earlier leader's answer.
-    pub(super) fn take_back_forwards(&mut self) {
+    pub(super) fn reclaim_forwards(&mut self) {
         let term = self.consensus.term();
         if self.writes.taken_back_in == term {
             return;
@@ -301,16 +303,19 @@ impl Replica {
         self.forget_forwards(|forwarded, _, machine| {
             forwarded.to != leader && is_repeatable(&forwarded.command, machine)
         });
-        self.take_back_tasks(&leader);
+        self.reclaim_tasks(&leader);
     }
 
-    fn forget_forwards(&mut self, is_lost: impl Fn(&Forwarded, &Clients, &Parts) -> bool) {
+    fn forget_forwards(
+        &mut self,
+        is_lost: impl Fn(&ForwardedCommand, &PendingRequests, &CompositeMachine) -> bool,
+    ) {
         let clients = &self.clients;
         let machine = &self.machine;
         let lost = self.writes.forwarded.extract_if(.., |_, forwarded| is_lost(forwarded, clients, machine));
-        for (_, Forwarded { token, command, .. }) in lost.collect::<Vec<_>>() {
+        for (_, ForwardedCommand { token, command, .. }) in lost.collect::<Vec<_>>() {
             if is_repeatable(&command, &self.machine) {
-                self.clients.set_kind(token, Kind::Uncertain);
+                self.clients.set_kind(token, RequestKind::Uncertain);
                 self.park(token, command);
             } else {
                 self.answer(token, Reply::Refused(Refused::Unknown));
@@ -328,8 +333,8 @@ impl Replica {
             debug_assert_eq!(at, index, "every index is settled when it is applied");
             self.writes.appended_bytes -= appended.cost;
             match outcome {
-                _ if appended_in != term => self.tell_origin(appended, None),
-                Some(_) => self.tell_origin(appended, outcome.take()),
+                _ if appended_in != term => self.respond_to_origin(appended, None),
+                Some(_) => self.respond_to_origin(appended, outcome.take()),
                 None => drop(self.writes.awaited.insert(index, appended)),
             }
         }
@@ -338,17 +343,17 @@ impl Replica {
     /// Answers the client or peer that waits for an object's answer to the command at this index.
     pub(super) fn answer_awaited(&mut self, index: LogIndex, outcome: &Outcome) {
         if let Some(appended) = self.writes.awaited.remove(&index) {
-            self.tell_origin(appended, Some(outcome.clone()));
+            self.respond_to_origin(appended, Some(outcome.clone()));
         }
     }
 
     /// Reports the outcome of a command. Without one, the command never took effect and may be sent again.
     #[inline]
-    fn tell_origin(&mut self, appended: Appended, outcome: Option<Outcome>) {
+    fn respond_to_origin(&mut self, appended: AppendedCommand, outcome: Option<Outcome>) {
         match (appended.origin, outcome) {
-            (Origin::Client(token), Some(outcome)) => self.answer(token, Reply::Done(outcome)),
-            (Origin::Client(token), None) => self.park(token, appended.command),
-            (Origin::Peer { id, request }, outcome) => {
+            (CommandOrigin::Client(token), Some(outcome)) => self.answer(token, Reply::Done(outcome)),
+            (CommandOrigin::Client(token), None) => self.park(token, appended.command),
+            (CommandOrigin::Peer { id, request }, outcome) => {
                 let outcome = outcome.map_or(ForwardOutcome::NotLeader, ForwardOutcome::Done);
                 self.consensus.send(&id, Message::ForwardReply { request, outcome });
             }
@@ -358,19 +363,20 @@ impl Replica {
     /// Handles the commands that this server appended up to `up_to`. A snapshot has replaced this part of the
     /// log, so the outcomes of the commands are unknown.
     pub(super) fn forget_outcomes(&mut self, up_to: LogIndex) {
-        let mut lost: Vec<Appended> = core::mem::take(&mut self.writes.awaited).into_values().collect();
+        let mut lost: Vec<AppendedCommand> =
+            core::mem::take(&mut self.writes.awaited).into_values().collect();
         while let Some((_, appended)) = self.writes.appended.pop_front_if(|((at, _), _)| *at <= up_to) {
             self.writes.appended_bytes -= appended.cost;
             lost.push(appended);
         }
         for appended in lost {
             match appended.origin {
-                Origin::Client(token) if appended.command.session.is_some() => {
-                    self.clients.set_kind(token, Kind::Uncertain);
+                CommandOrigin::Client(token) if appended.command.session.is_some() => {
+                    self.clients.set_kind(token, RequestKind::Uncertain);
                     self.park(token, appended.command);
                 }
-                Origin::Client(token) => self.answer(token, Reply::Refused(Refused::Unknown)),
-                Origin::Peer { id, request } => {
+                CommandOrigin::Client(token) => self.answer(token, Reply::Refused(Refused::Unknown)),
+                CommandOrigin::Peer { id, request } => {
                     let outcome = ForwardOutcome::Unknown;
                     self.consensus.send(&id, Message::ForwardReply { request, outcome });
                 }
@@ -381,6 +387,6 @@ impl Replica {
 
 /// Whether a command may be sent again although an earlier attempt may take effect: its session prevents a
 /// second execution, or a second execution does no harm.
-fn is_repeatable(command: &Command, machine: &Parts) -> bool {
+fn is_repeatable(command: &Command, machine: &CompositeMachine) -> bool {
     command.session.is_some() || machine.is_repeatable(&command.data)
 }

@@ -47,7 +47,7 @@ pub(super) const PREFIX: usize = 20;
 pub(super) const MAX_HEADER: usize = 1 << 20;
 
 /// This many bytes from the start of a file always contain the whole header.
-pub const LONGEST_HEADER: usize = PREFIX + MAX_HEADER;
+pub const MAX_HEADER_BYTES: usize = PREFIX + MAX_HEADER;
 
 /// Length of the part before a chunk's stored bytes.
 pub(super) const CHUNK_PREFIX: usize = 12;

@@ -13,17 +13,20 @@
 
 mod error;
 pub mod format;
-mod frozen;
+mod frozen_map;
 mod reader;
 #[cfg(test)]
 mod tests;
 mod writer;
 
 pub use error::SnapshotError;
-pub use format::{FORMAT_VERSION, Header, LONGEST_HEADER};
-pub(crate) use frozen::{Discarded, Frozen, Ordered, Wants};
+pub use format::{FORMAT_VERSION, Header, MAX_HEADER_BYTES};
+pub(crate) use frozen_map::{Discarded, Frozen, Ordered, Wants};
 pub use reader::Reader;
 pub use writer::Writer;
+
+/// The former name, kept for compatibility.
+pub use self::MAX_HEADER_BYTES as LONGEST_HEADER;
 
 use bytes::Bytes;
 

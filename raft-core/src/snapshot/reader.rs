@@ -76,7 +76,7 @@ impl Reader {
             if let Some(piece) = self.take_piece()? {
                 return Ok(Some(piece));
             }
-            if !self.read_on()? {
+            if !self.read_next()? {
                 return Ok(None);
             }
         }
@@ -144,7 +144,7 @@ impl Reader {
     }
 
     /// Reads the header or the next chunk. Returns false if more bytes are needed.
-    fn read_on(&mut self) -> Result<bool, SnapshotError> {
+    fn read_next(&mut self) -> Result<bool, SnapshotError> {
         let Some((_, header_crc)) = self.header else { return self.read_header() };
         if self.is_whole {
             return if self.fed_length == 0 {

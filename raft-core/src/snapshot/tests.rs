@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::format::{CHUNK_BYTES, LONGEST_HEADER, chunk_crc, u32_at};
+use super::format::{CHUNK_BYTES, MAX_HEADER_BYTES, chunk_crc, u32_at};
 use super::{Header, Piece, Reader, SnapshotError, Writer};
 use crate::disk::{FileName, SnapshotFile};
 use crate::members::Configuration;
@@ -195,7 +195,7 @@ fn impossible_lengths_are_refused_before_what_they_tell_of_is_there() {
         reader.feed(Bytes::copy_from_slice(bytes));
         reader.next_piece().map_err(|error| error.to_string())
     };
-    let longest = (LONGEST_HEADER - 20) as u32;
+    let longest = (MAX_HEADER_BYTES - 20) as u32;
     for (length, is_possible) in [(0, true), (longest, true), (longest + 1, false), (u32::MAX, false)] {
         let mut start = header().encode()[..20].to_vec();
         start[12..16].copy_from_slice(&length.to_le_bytes());

@@ -5,9 +5,9 @@ use raft_core::disk::SnapshotFile;
 use raft_core::log::{FORMAT_VERSION, Record};
 use raft_core::types::{EntryId, Level};
 
+use super::describe::{self, Server};
 use super::files::{CONTENT, Files, Golden};
 use super::log::{self, Log};
-use super::told::{self, Server};
 
 const WHOLE: &str = "whole/";
 const COMPACTED: &str = "compacted/";
@@ -45,7 +45,7 @@ fn told(files: &Files) -> String {
         let below = files
             .iter()
             .filter_map(|(name, content)| Some((name.strip_prefix(directory)?.to_owned(), content.clone())));
-        told::directory(&below.collect())
+        describe::directory(&below.collect())
     };
     format!("{WHOLE}\n{}\n{COMPACTED}\n{}", one(WHOLE), one(COMPACTED))
 }

@@ -12,6 +12,7 @@
 //! are in `raft-node/tests/golden`.
 
 mod data_directory;
+mod describe;
 mod files;
 mod log;
 mod members;
@@ -20,4 +21,3 @@ mod recording;
 #[allow(dead_code, reason = "the other tests ask it for more")]
 #[path = "../scenario/mod.rs"]
 mod scenario;
-mod told;

@@ -9,7 +9,7 @@ use raft_core::disk::SnapshotFile;
 use raft_core::entry::{Payload, Sequence};
 use raft_core::kv::Store;
 use raft_core::log::{Record, Recovery, recover};
-use raft_core::parts::{Address, Object, Parts};
+use raft_core::parts::{Address, CompositeMachine, Object};
 use raft_core::replica::{Action, Event, Options, Replica, SnapshotEvery, Stored};
 use raft_core::snapshot::{Piece, Reader};
 use raft_core::state_machine::{Committed, StateMachine};
@@ -21,12 +21,12 @@ use super::members::node;
 
 /// Joins its commands, and answers each with the result.
 #[derive(Default)]
-struct Joined {
+struct ConcatMachine {
     text: Vec<u8>,
     frozen: Option<Bytes>,
 }
 
-impl StateMachine for Joined {
+impl StateMachine for ConcatMachine {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         let apply = |committed: &Committed<'_>| {
             self.text.extend_from_slice(committed.command);
@@ -89,8 +89,11 @@ fn applied(mut files: Files) -> (Vec<u8>, String) {
             let _ = writeln!(told, "entry {}: {what}", entry.index);
         }
     }
-    let object = |address| Object { address, version: 2, machine: Box::new(Joined::default()) };
-    let parts = addresses().map(object).into_iter().fold(Parts::new(Box::new(Store::new())), Parts::with);
+    let object = |address| Object { address, version: 2, machine: Box::new(ConcatMachine::default()) };
+    let parts = addresses()
+        .map(object)
+        .into_iter()
+        .fold(CompositeMachine::new(Box::new(Store::new())), CompositeMachine::with);
     let options = Options {
         level: Level::LATEST,
         configuration: Configuration::new([node(0)]),

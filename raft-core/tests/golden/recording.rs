@@ -7,7 +7,7 @@ use raft_core::consensus::{Configuration, Timing};
 use raft_core::entry::Command;
 use raft_core::kv::Store;
 use raft_core::log::{Identity, create};
-use raft_core::record::{FORMAT_VERSION, Header, Recorder, ReplayError, replay};
+use raft_core::recording::{FORMAT_VERSION, Header, Recorder, ReplayError, replay};
 use raft_core::replica::{Action, Consistency, Event, Options, Replica, SnapshotEvery, Stored, Token};
 use raft_core::types::{Incarnation, Time};
 
@@ -19,7 +19,7 @@ const FILE: &str = "recording.raftrec";
 const PROGRAM: &str = "golden";
 
 /// A single server whose disk answers in the next turn, and its recording.
-struct Recorded {
+struct RecordedServer {
     replica: Replica,
     recorder: Recorder,
     now: Time,
@@ -27,8 +27,8 @@ struct Recorded {
     answered: Vec<Event>,
 }
 
-impl Recorded {
-    fn start() -> Recorded {
+impl RecordedServer {
+    fn start() -> RecordedServer {
         let identity = Identity::new(node(0), Incarnation(0x10));
         let (writer, _) = create(&identity, LOG);
         let options = Options {
@@ -45,7 +45,7 @@ impl Recorded {
         let header = Header { program: PROGRAM.to_owned(), node_id: node(0), began_unix_ms: 1 };
         let bytes = recorder.begin(&header, &replica.checkpoint()).to_vec();
         let answered = answers(&actions);
-        Recorded { replica, recorder, now: Time::ZERO, bytes, answered }
+        RecordedServer { replica, recorder, now: Time::ZERO, bytes, answered }
     }
 
     fn turn(&mut self, events: impl IntoIterator<Item = Event>) {
@@ -70,7 +70,7 @@ fn answers(actions: &[Action]) -> Vec<Event> {
 }
 
 fn written() -> Files {
-    let mut server = Recorded::start();
+    let mut server = RecordedServer::start();
     (0..4).for_each(|_| server.turn([]));
     for (number, value) in (1..).zip(["1", "\"two\""]) {
         let token = Token(number);

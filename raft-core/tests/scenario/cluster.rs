@@ -12,11 +12,11 @@ use raft_core::replica::{
 };
 use raft_core::types::{Incarnation, Level, NodeId, Time};
 
-use super::dice::Dice;
-use super::disk::{Disk, LOG, Unanswered};
+use super::disk::{Disk, LOG, UnsyncedWrites};
 use super::invariants::Invariants;
 use super::machine::{Memory, RecordedStore};
 use super::network::{Network, Packet};
+use super::rng::SeededRng;
 
 /// One server. Its disk survives its replica.
 pub(crate) struct Node {
@@ -63,7 +63,7 @@ impl Node {
 
 /// An event that the scenario's output shows.
 #[derive(Clone, Debug)]
-pub(crate) enum Happening {
+pub(crate) enum ScenarioEvent {
     Delivered { from: NodeId, to: NodeId, message: Message },
     Lost { from: NodeId, to: NodeId, message: Message },
     Noticed { node: NodeId, notice: Notice },
@@ -77,8 +77,8 @@ pub(crate) struct Cluster {
     pub(crate) nodes: BTreeMap<NodeId, Node>,
     pub(crate) network: Network,
     pub(crate) invariants: Invariants,
-    pub(crate) happenings: Vec<Happening>,
-    pub(crate) dice: Dice,
+    pub(crate) happenings: Vec<ScenarioEvent>,
+    pub(crate) rng: SeededRng,
     next_token: u64,
 }
 
@@ -91,7 +91,7 @@ impl Cluster {
             network: Network::default(),
             invariants: Invariants::default(),
             happenings: Vec::new(),
-            dice: Dice::new(seed),
+            rng: SeededRng::new(seed),
             next_token: 0,
         };
         for (i, id) in (1..).zip(members) {
@@ -196,13 +196,13 @@ impl Cluster {
     }
 
     /// Ends the server's process without telling the others. Its messages are still under way.
-    pub(crate) fn crash(&mut self, id: &NodeId, unanswered: Unanswered) {
+    pub(crate) fn crash(&mut self, id: &NodeId, unanswered: UnsyncedWrites) {
         self.invariants.before_crash(&self.nodes[id]);
-        let mut dice = self.dice.clone();
+        let mut rng = self.rng.clone();
         let node = self.node(id);
         node.replica = None;
-        node.disk.crash(unanswered, &mut dice);
-        self.dice = dice;
+        node.disk.crash(unanswered, &mut rng);
+        self.rng = rng;
         self.lose_what_goes_to(id);
     }
 
@@ -301,11 +301,11 @@ impl Cluster {
             Action::Aside { seq, op } => self.node(id).disk.submit_aside(seq, op),
             Action::Answer { token, reply } => {
                 self.invariants.answered(&self.nodes, &reply);
-                self.happenings.push(Happening::Answered { node, token, reply });
+                self.happenings.push(ScenarioEvent::Answered { node, token, reply });
             }
             Action::CallReply { token, reply } => {
                 self.invariants.call_answered(&self.nodes[id], &reply);
-                self.happenings.push(Happening::CallAnswered { node, token, reply });
+                self.happenings.push(ScenarioEvent::CallAnswered { node, token, reply });
             }
             Action::Renewed { incarnation } => {
                 self.node(id).incarnation = incarnation;
@@ -315,8 +315,8 @@ impl Cluster {
                     }
                 }
             }
-            Action::Notice(notice) => self.happenings.push(Happening::Noticed { node, notice }),
-            Action::Stopped => self.happenings.push(Happening::MayStop { node }),
+            Action::Notice(notice) => self.happenings.push(ScenarioEvent::Noticed { node, notice }),
+            Action::Stopped => self.happenings.push(ScenarioEvent::MayStop { node }),
         }
     }
 
@@ -385,10 +385,10 @@ impl Cluster {
         let to = to.clone();
         let message = packet.message;
         if !self.is_up(&to) {
-            self.happenings.push(Happening::Lost { from, to, message });
+            self.happenings.push(ScenarioEvent::Lost { from, to, message });
             return;
         }
-        let told = Happening::Delivered { from: from.clone(), to: to.clone(), message: message.clone() };
+        let told = ScenarioEvent::Delivered { from: from.clone(), to: to.clone(), message: message.clone() };
         self.happenings.push(told);
         self.step_without_draining(&to, Event::Received { from, incarnation: packet.incarnation, message });
     }
@@ -442,8 +442,8 @@ impl Cluster {
             self.now = self.now.max(replica.deadline());
             let before = self.happenings.len();
             self.step(id, Event::Tick);
-            let stands = |happening: &Happening| match happening {
-                Happening::Noticed { notice: Notice::RoleChanged { role, .. }, .. } => {
+            let stands = |happening: &ScenarioEvent| match happening {
+                ScenarioEvent::Noticed { notice: Notice::RoleChanged { role, .. }, .. } => {
                     *role == Role::PreCandidate
                 }
                 _ => false,

@@ -58,13 +58,13 @@ use raft_core::message::{
 use raft_core::replica::{Call, Consistency, Event, Role, Task, Token};
 use raft_core::types::{Applied, ClusterId, EntryId, HardState, Level, LogIndex, NodeId, Term};
 
-use super::cluster::{Cluster, Happening};
-use super::dice::Dice;
-use super::disk::Unanswered;
+use super::arguments::{Arguments, duration, number};
+use super::cluster::{Cluster, ScenarioEvent};
+use super::describe;
+use super::disk::UnsyncedWrites;
 use super::members;
 use super::network::Packet;
-use super::show;
-use super::words::{Words, duration, number};
+use super::rng::SeededRng;
 
 /// A running scenario.
 #[derive(Default)]
@@ -105,8 +105,8 @@ fn set(key: &str, value: &str) -> Bytes {
 
 /// Text that does not compress.
 fn noise(bytes: usize) -> Bytes {
-    let mut dice = Dice::new(1);
-    let mut next = || b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"[dice.below(64)];
+    let mut rng = SeededRng::new(1);
+    let mut next = || b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"[rng.below(64)];
     (0..bytes).map(|_| next()).collect()
 }
 
@@ -118,7 +118,7 @@ impl Scenario {
             None => (false, line),
         };
         self.quiet = quiet;
-        let words = Words::of(line);
+        let words = Arguments::of(line);
         match words.at(0)? {
             "cluster" => self.setup(&words),
             "log" if words.plain.len() > 2 => self.preload(&words),
@@ -139,8 +139,10 @@ impl Scenario {
     /// Returns what has happened since the last call.
     pub(crate) fn tell(&mut self) -> Vec<String> {
         let happenings = self.cluster.as_mut().map(|c| std::mem::take(&mut c.happenings)).unwrap_or_default();
-        let mut lines: Vec<String> =
-            happenings.iter().filter_map(|happening| show::happening(happening, &self.requests)).collect();
+        let mut lines: Vec<String> = happenings
+            .iter()
+            .filter_map(|happening| describe::happening(happening, &self.requests))
+            .collect();
         lines.append(&mut self.lines);
         if self.quiet { Vec::new() } else { lines }
     }
@@ -149,7 +151,7 @@ impl Scenario {
         self.cluster.as_mut().ok_or_else(|| "begin with `cluster`".to_owned())
     }
 
-    fn setup(&mut self, words: &Words<'_>) -> Outcome {
+    fn setup(&mut self, words: &Arguments<'_>) -> Outcome {
         let mut names = words.plain[1..].to_vec();
         let fresh = names.last() == Some(&"fresh");
         names.truncate(names.len() - usize::from(fresh));
@@ -170,7 +172,7 @@ impl Scenario {
         Ok(())
     }
 
-    fn preload(&mut self, words: &Words<'_>) -> Outcome {
+    fn preload(&mut self, words: &Arguments<'_>) -> Outcome {
         let id = words.node(1)?;
         let terms: Vec<u64> = words.plain[2..].iter().map(|term| number(term)).collect::<Result<_, _>>()?;
         let term = words.number("term")?.or(terms.last().copied()).unwrap_or_default();
@@ -181,7 +183,7 @@ impl Scenario {
             vec![Record::HardState(HardState { term: Term(term), voted_for: None })];
         records.extend((1..).zip(terms).map(|(i, term)| Record::Entry(entry_of(i, term, &members))));
         records.extend(commit.map(|index| Record::CommitHint(LogIndex(index))));
-        cluster.crash(&id, Unanswered::Kept);
+        cluster.crash(&id, UnsyncedWrites::Kept);
         let node = cluster.node(&id);
         let mut recovered = node.disk.durable(&id).ok_or("its disk is empty")?;
         let ops = recovered.writer.append(&records).1;
@@ -193,11 +195,11 @@ impl Scenario {
         Ok(())
     }
 
-    fn belongs(&mut self, words: &Words<'_>) -> Outcome {
+    fn belongs(&mut self, words: &Arguments<'_>) -> Outcome {
         let id = words.node(1)?;
         let cluster_id = ClusterId(number(words.at(2)?)?.into());
         let cluster = self.cluster()?;
-        cluster.crash(&id, Unanswered::Kept);
+        cluster.crash(&id, UnsyncedWrites::Kept);
         let node = cluster.node(&id);
         let identity = node.disk.durable(&id).ok_or("its disk is empty")?.identity;
         node.disk.apply_all(&[Identity { cluster_id: Some(cluster_id), ..identity }.store()]);
@@ -205,7 +207,7 @@ impl Scenario {
         Ok(())
     }
 
-    fn time(&mut self, words: &Words<'_>) -> Outcome {
+    fn time(&mut self, words: &Arguments<'_>) -> Outcome {
         let cluster = self.cluster()?;
         match words.at(0)? {
             "run" => cluster.pass(duration(words.at(1)?)?, true),
@@ -221,14 +223,14 @@ impl Scenario {
                 if !leads {
                     return Err("it did not win".to_owned());
                 }
-                cluster.happenings.retain(|happening| matches!(happening, Happening::Answered { .. }));
+                cluster.happenings.retain(|happening| matches!(happening, ScenarioEvent::Answered { .. }));
                 self.lines.push(format!("{id} leads term {}", term.unwrap_or_default()));
             }
         }
         Ok(())
     }
 
-    fn streams(&mut self, words: &Words<'_>) -> Outcome {
+    fn streams(&mut self, words: &Arguments<'_>) -> Outcome {
         let cluster = self.cluster()?;
         match words.at(0)? {
             "connect" if words.at(1)? == "all" => cluster.connect_all(),
@@ -251,7 +253,7 @@ impl Scenario {
         Ok(())
     }
 
-    fn messages(&mut self, words: &Words<'_>) -> Outcome {
+    fn messages(&mut self, words: &Arguments<'_>) -> Outcome {
         let cluster = self.cluster()?;
         if words.at(0)? == "settle" {
             cluster.settle();
@@ -279,7 +281,7 @@ impl Scenario {
         Ok(())
     }
 
-    fn server(&mut self, words: &Words<'_>) -> Outcome {
+    fn server(&mut self, words: &Arguments<'_>) -> Outcome {
         let id = words.node(1)?;
         let cluster = self.cluster()?;
         match words.at(0)? {
@@ -304,10 +306,10 @@ impl Scenario {
             }
             "crash" => {
                 let torn = words.at(2).is_ok_and(|word| word == "torn");
-                cluster.crash(&id, if torn { Unanswered::Torn } else { Unanswered::Lost });
+                cluster.crash(&id, if torn { UnsyncedWrites::Torn } else { UnsyncedWrites::Lost });
             }
             "kill" => {
-                cluster.crash(&id, Unanswered::Kept);
+                cluster.crash(&id, UnsyncedWrites::Kept);
                 for peer in cluster.ids().into_iter().filter(|peer| *peer != id) {
                     if cluster.network.link(&id, &peer).open {
                         cluster.disconnect(&id, &peer, true);
@@ -329,7 +331,7 @@ impl Scenario {
             }
             _ => {
                 if cluster.is_up(&id) {
-                    cluster.crash(&id, Unanswered::Lost);
+                    cluster.crash(&id, UnsyncedWrites::Lost);
                 }
                 cluster.wipe(&id);
             }
@@ -337,7 +339,7 @@ impl Scenario {
         Ok(())
     }
 
-    fn disk_or_release(&mut self, words: &Words<'_>) -> Outcome {
+    fn disk_or_release(&mut self, words: &Arguments<'_>) -> Outcome {
         let id = words.node(1)?;
         let cluster = self.cluster()?;
         match words.at(0)? {
@@ -359,7 +361,7 @@ impl Scenario {
         Ok(token)
     }
 
-    fn write(&mut self, line: &str, words: &Words<'_>) -> Outcome {
+    fn write(&mut self, line: &str, words: &Arguments<'_>) -> Outcome {
         let id = words.node(1)?;
         let data = match words.at(0)? {
             "put" => {
@@ -396,7 +398,7 @@ impl Scenario {
         Ok(())
     }
 
-    fn ask(&mut self, line: &str, words: &Words<'_>) -> Outcome {
+    fn ask(&mut self, line: &str, words: &Arguments<'_>) -> Outcome {
         let id = words.node(1)?;
         let within = words.named.get("within").map_or(Ok(Duration::from_secs(5)), |text| duration(text))?;
         match words.at(0)? {
@@ -449,7 +451,7 @@ impl Scenario {
     }
 
     /// Builds the message that a `call` or `forge` command describes.
-    fn rpc(&mut self, words: &Words<'_>) -> Result<Message, String> {
+    fn rpc(&mut self, words: &Arguments<'_>) -> Result<Message, String> {
         let term = Term(words.number("term")?.unwrap_or_default());
         if words.plain.contains(&"timeout-now") {
             return Ok(Message::TimeoutNow { term });
@@ -504,7 +506,7 @@ impl Scenario {
         }))
     }
 
-    fn look(&mut self, words: &Words<'_>) -> Outcome {
+    fn look(&mut self, words: &Arguments<'_>) -> Outcome {
         let verb = words.at(0)?;
         let one = words.node(1).ok();
         let cluster = self.cluster()?;
@@ -515,7 +517,7 @@ impl Scenario {
                 if wanted.0.as_ref().is_none_or(|id| id == from)
                     && wanted.1.as_ref().is_none_or(|id| id == to)
                 {
-                    let shown = link.queue.iter().map(|packet| show::message(&packet.message));
+                    let shown = link.queue.iter().map(|packet| describe::message(&packet.message));
                     lines.extend(shown.map(|message| format!("waiting: {from} -> {to} {message}")));
                 }
             }
@@ -524,21 +526,24 @@ impl Scenario {
             for id in one.map_or(cluster.ids(), |id| vec![id]) {
                 lines.push(match (verb, cluster.replica(&id)) {
                     ("disk", _) => match cluster.node(&id).disk.durable(&id) {
-                        Some(found) => format!("{id} {}", show::durable(&found)),
+                        Some(found) => format!("{id} {}", describe::durable(&found)),
                         None => format!("{id} has an empty disk"),
                     },
                     (_, None) => format!("{id} is down"),
-                    ("state", Some(replica)) => format!("{id} {}", show::state(replica)),
+                    ("state", Some(replica)) => format!("{id} {}", describe::state(replica)),
                     ("members" | "roles", Some(replica)) => format!("{id} {}", members::look(verb, replica)),
-                    ("snapshots", Some(replica)) => format!("{id} {}", show::snapshots(replica)),
-                    ("compared", Some(replica)) => format!("{id} {}", show::compared(replica)),
-                    ("votes", Some(replica)) => format!("{id} {}", show::votes(replica)),
+                    ("snapshots", Some(replica)) => format!("{id} {}", describe::snapshots(replica)),
+                    ("compared", Some(replica)) => format!("{id} {}", describe::compared(replica)),
+                    ("votes", Some(replica)) => format!("{id} {}", describe::votes(replica)),
                     ("log" | "terms", Some(replica)) => {
                         let log = replica.consensus().log();
                         let entries: Vec<Entry> =
                             log.range(LogIndex(1)..=log.last_index()).cloned().collect();
-                        let text =
-                            if verb == "log" { show::entries(&entries) } else { show::terms(&entries) };
+                        let text = if verb == "log" {
+                            describe::entries(&entries)
+                        } else {
+                            describe::terms(&entries)
+                        };
                         format!("{id} log: {text}")
                     }
                     _ => return Err("there is no such command".to_owned()),

@@ -7,7 +7,7 @@ use raft_core::disk::{AsideOp, AsideOutcome, AsideSeq, DiskBatch, DiskOp, FileNa
 use raft_core::log::{LogOptions, Recovered, Recovery, recover};
 use raft_core::types::NodeId;
 
-use super::dice::Dice;
+use super::rng::SeededRng;
 
 /// Small segments, so that a short scenario has several.
 pub(crate) const LOG: LogOptions = LogOptions { segment_size: 8192 };
@@ -16,7 +16,7 @@ const SECTOR: usize = 512;
 
 /// What a crash does to the writes that the disk has not answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unanswered {
+pub(crate) enum UnsyncedWrites {
     /// All writes are lost, as after a power failure.
     Lost,
     /// All writes remain: only the process died, and the operating system still had them.
@@ -89,26 +89,26 @@ impl Disk {
         ops.iter().for_each(|op| op.carry_out(&mut self.files));
     }
 
-    pub(crate) fn crash(&mut self, unanswered: Unanswered, dice: &mut Dice) {
-        if let Some((_, op)) = self.aside.take().filter(|_| unanswered == Unanswered::Kept) {
+    pub(crate) fn crash(&mut self, unanswered: UnsyncedWrites, rng: &mut SeededRng) {
+        if let Some((_, op)) = self.aside.take().filter(|_| unanswered == UnsyncedWrites::Kept) {
             // The process is gone, so nobody receives the result.
             drop(op.carry_out(&mut self.files));
         }
         let ops: Vec<DiskOp> = self.waiting.drain(..).flat_map(|batch| batch.ops).collect();
         match unanswered {
-            Unanswered::Lost => {}
-            Unanswered::Kept => self.apply_all(&ops),
-            Unanswered::Torn => {
-                let begun = dice.below(ops.len() + 1);
+            UnsyncedWrites::Lost => {}
+            UnsyncedWrites::Kept => self.apply_all(&ops),
+            UnsyncedWrites::Torn => {
+                let begun = rng.below(ops.len() + 1);
                 for op in &ops[..begun] {
-                    self.apply_torn(op, dice);
+                    self.apply_torn(op, rng);
                 }
                 self.version += 1;
             }
         }
     }
 
-    fn apply_torn(&mut self, op: &DiskOp, dice: &mut Dice) {
+    fn apply_torn(&mut self, op: &DiskOp, rng: &mut SeededRng) {
         let DiskOp::Write { file, offset, data } = op else { return op.carry_out(&mut self.files) };
         let start = usize::try_from(*offset).expect("fits");
         let content = self.files.get_mut(file).expect("a write to a file that was not prepared");
@@ -116,7 +116,7 @@ impl Disk {
         for sector in start / SECTOR..end.div_ceil(SECTOR) {
             let from = start.max(sector * SECTOR);
             let to = end.min((sector + 1) * SECTOR);
-            if dice.one_in(2) {
+            if rng.one_in(2) {
                 content[from..to].copy_from_slice(&data[from - start..to - start]);
             }
         }

@@ -16,7 +16,7 @@ use super::machine::Executed;
 /// A client's request. Repeated attempts of a write with the same key count as one operation.
 #[derive(Debug)]
 struct Operation {
-    kind: Kind,
+    kind: OperationKind,
     key: String,
     asked: u64,
     answered: Option<u64>,
@@ -28,7 +28,7 @@ struct Operation {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum OperationKind {
     Write(u64),
     Read,
     StaleRead,
@@ -54,7 +54,7 @@ impl History {
         kv::Command::Set { key, value: Value::Json(Bytes::from(value.to_string())) }.encode()
     }
 
-    fn asked(&mut self, token: Token, kind: Kind, key: &str) {
+    fn asked(&mut self, token: Token, kind: OperationKind, key: &str) {
         self.by_token.insert(token, self.operations.len());
         self.operations.push(Operation {
             kind,
@@ -68,7 +68,7 @@ impl History {
     }
 
     pub(crate) fn write(&mut self, token: Token, key: &str, value: u64, command: &Command) {
-        self.asked(token, Kind::Write(value), key);
+        self.asked(token, OperationKind::Write(value), key);
         if command.session.is_some() {
             self.repeatable.push(self.operations.len() - 1);
             self.protected.insert(self.operations.len() - 1, command.clone());
@@ -87,7 +87,8 @@ impl History {
     }
 
     pub(crate) fn read(&mut self, token: Token, key: &str, consistency: Consistency) -> Bytes {
-        let kind = if consistency == Consistency::Stale { Kind::StaleRead } else { Kind::Read };
+        let kind =
+            if consistency == Consistency::Stale { OperationKind::StaleRead } else { OperationKind::Read };
         self.asked(token, kind, key);
         Query::Get { key: Key::new(key).expect("valid") }.encode()
     }
@@ -153,7 +154,8 @@ impl History {
     }
 
     fn check_real_time(&self) {
-        let done = |operation: &&Operation| operation.place.is_some() && operation.kind != Kind::StaleRead;
+        let done =
+            |operation: &&Operation| operation.place.is_some() && operation.kind != OperationKind::StaleRead;
         let done: Vec<&Operation> = self.operations.iter().filter(done).collect();
         for before in &done {
             for after in done.iter().filter(|after| after.key == before.key) {
@@ -161,8 +163,8 @@ impl History {
                     continue;
                 }
                 let in_order = match after.kind {
-                    Kind::Write(_) => before.place < after.place,
-                    Kind::Read | Kind::StaleRead => before.place <= after.place,
+                    OperationKind::Write(_) => before.place < after.place,
+                    OperationKind::Read | OperationKind::StaleRead => before.place <= after.place,
                 };
                 assert!(in_order, "not linearizable: {before:?}\nwas answered before {after:?}");
             }
@@ -171,7 +173,7 @@ impl History {
 }
 
 fn check_write(operation: &Operation, values: &BTreeMap<u64, (u64, String)>) {
-    let Kind::Write(value) = operation.kind else { return };
+    let OperationKind::Write(value) = operation.kind else { return };
     let executed = values.get(&value);
     if let Some(place) = operation.place {
         let expected = (place, operation.key.clone());

@@ -16,15 +16,15 @@ use raft_core::log::{NewCluster, rebuild};
 use raft_core::replica::{Event, Replica, Task};
 use raft_core::types::{ClusterId, NodeId};
 
+use super::arguments::{Arguments, duration, number};
 use super::commands::{Outcome, Scenario};
+use super::describe;
 use super::disk::LOG;
 use super::invariants::Invariants;
-use super::show;
-use super::words::{Words, duration, number};
 
 impl Scenario {
     /// Runs one of these commands.
-    pub(crate) fn membership(&mut self, line: &str, words: &Words<'_>) -> Outcome {
+    pub(crate) fn membership(&mut self, line: &str, words: &Arguments<'_>) -> Outcome {
         let id = words.node(1)?;
         match words.at(0)? {
             "new" => {
@@ -73,7 +73,7 @@ impl Scenario {
     }
 }
 
-fn change(words: &Words<'_>) -> Result<Change, String> {
+fn change(words: &Arguments<'_>) -> Result<Change, String> {
     let id = words.node(3)?;
     let address = |id: &NodeId| words.named.get("at").map_or(format!("{id}:1"), |at| (*at).to_owned());
     let has = |word: &str| words.plain[3..].contains(&word);
@@ -113,7 +113,7 @@ fn of(replica: &Replica) -> String {
         Some(Removed::ByLog(_)) => "; it was removed".into(),
         Some(Removed::ToldBy(peer, _)) => format!("; {peer} says that it was removed"),
     };
-    format!("{} at {index}{committed}{removed}", show::configuration(consensus.configuration()))
+    format!("{} at {index}{committed}{removed}", describe::configuration(consensus.configuration()))
 }
 
 /// Shows the members with the roles that an operator may rely on.

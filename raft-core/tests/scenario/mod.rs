@@ -1,8 +1,9 @@
 //! A small cluster that a test moves step by step, and the scenarios that use it.
 
+pub(crate) mod arguments;
 pub(crate) mod cluster;
 pub(crate) mod commands;
-pub(crate) mod dice;
+pub(crate) mod describe;
 pub(crate) mod disk;
 pub(crate) mod history;
 pub(crate) mod invariants;
@@ -12,8 +13,7 @@ pub(crate) mod invariants;
 pub(crate) mod machine;
 pub(crate) mod members;
 pub(crate) mod network;
-pub(crate) mod paper;
+pub(crate) mod paper_coverage;
 pub(crate) mod random;
+pub(crate) mod rng;
 pub(crate) mod script;
-pub(crate) mod show;
-pub(crate) mod words;

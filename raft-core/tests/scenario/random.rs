@@ -12,15 +12,15 @@ use raft_core::message::Message;
 use raft_core::replica::{Consistency, Event, Replica, Task, Token};
 use raft_core::types::NodeId;
 
-use super::cluster::{Cluster, Happening};
-use super::dice::Dice;
-use super::disk::Unanswered;
+use super::cluster::{Cluster, ScenarioEvent};
+use super::describe;
+use super::disk::UnsyncedWrites;
 use super::history::History;
-use super::show;
+use super::rng::SeededRng;
 
-pub(crate) struct World {
+pub(crate) struct RandomRun {
     cluster: Cluster,
-    dice: Dice,
+    rng: SeededRng,
     ids: Vec<NodeId>,
     history: History,
     /// The unanswered requests, with the server that received each. If its process ends, a request gets no
@@ -35,23 +35,23 @@ pub(crate) struct World {
     labels: BTreeMap<Token, String>,
 }
 
-impl World {
-    fn new(seed: u64, telling: bool) -> World {
-        let mut dice = Dice::new(seed);
-        let servers = [3, 3, 3, 5, 2][dice.below(5)];
+impl RandomRun {
+    fn new(seed: u64, telling: bool) -> RandomRun {
+        let mut rng = SeededRng::new(seed);
+        let servers = [3, 3, 3, 5, 2][rng.below(5)];
         let ids: Vec<NodeId> = (1..=servers).map(|n| NodeId::new(&format!("n{n}")).expect("valid")).collect();
-        let fresh = dice.one_in(4);
-        let life = dice.next();
+        let fresh = rng.one_in(4);
+        let life = rng.next();
         let mut cluster = if fresh { Cluster::fresh(&ids, life) } else { Cluster::acquainted(&ids, life) };
         for id in &ids {
             cluster.start(id);
-            cluster.node(id).disk_answers = dice.one_in(2);
+            cluster.node(id).disk_answers = rng.one_in(2);
         }
         cluster.connect_all();
-        let may_wipe = dice.one_in(3);
-        World {
+        let may_wipe = rng.one_in(3);
+        RandomRun {
             cluster,
-            dice,
+            rng,
             ids,
             history: History::default(),
             open: BTreeMap::new(),
@@ -66,7 +66,7 @@ impl World {
 
     /// Causes this many random events, then repairs the cluster and checks what the clients received.
     pub(crate) fn run(seed: u64, steps: usize, telling: bool) {
-        let mut world = World::new(seed, telling);
+        let mut world = RandomRun::new(seed, telling);
         for step in 0..steps {
             world.something();
             world.take_note(step);
@@ -78,11 +78,11 @@ impl World {
     }
 
     fn node(&mut self) -> NodeId {
-        self.ids[self.dice.below(self.ids.len())].clone()
+        self.ids[self.rng.below(self.ids.len())].clone()
     }
 
     fn something(&mut self) {
-        match self.dice.below(1000) {
+        match self.rng.below(1000) {
             0..600 => self.messages(),
             600..720 => self.disk(),
             720..840 => self.time(),
@@ -94,10 +94,10 @@ impl World {
 
     fn messages(&mut self) {
         let ready = self.cluster.network.ready();
-        let Some((from, to)) = self.dice.pick(&ready).cloned() else { return self.time() };
+        let Some((from, to)) = self.rng.pick(&ready).cloned() else { return self.time() };
         let waiting = self.cluster.network.link(&from, &to).queue.len();
-        let place = if self.dice.one_in(8) { self.dice.below(waiting) } else { 0 };
-        match self.dice.below(24) {
+        let place = if self.rng.one_in(8) { self.rng.below(waiting) } else { 0 };
+        match self.rng.below(24) {
             0 => drop(self.cluster.network.link(&from, &to).queue.remove(place)),
             1 => {
                 let queue = &mut self.cluster.network.link(&from, &to).queue;
@@ -108,7 +108,7 @@ impl World {
                 }
             }
             2..6 => {
-                for _ in 0..self.dice.below(waiting + 1) {
+                for _ in 0..self.rng.below(waiting + 1) {
                     self.cluster.deliver_without_draining(&from, &to, 0);
                 }
                 self.cluster.drain(&to);
@@ -121,7 +121,7 @@ impl World {
         let busy = |node: &&super::cluster::Node| node.replica.is_some() && node.disk.is_busy();
         let busy: Vec<NodeId> =
             self.cluster.nodes.values().filter(busy).map(|node| node.id.clone()).collect();
-        match self.dice.pick(&busy).cloned() {
+        match self.rng.pick(&busy).cloned() {
             Some(id) => self.cluster.flush_disk(&id),
             None => self.messages(),
         }
@@ -129,9 +129,9 @@ impl World {
 
     fn time(&mut self) {
         let Some((due, id)) = self.cluster.next_tick() else { return };
-        if self.dice.one_in(4) {
+        if self.rng.one_in(4) {
             // The clock is late, or early.
-            self.cluster.now = self.cluster.now + Duration::from_millis(self.dice.below(20) as u64);
+            self.cluster.now = self.cluster.now + Duration::from_millis(self.rng.below(20) as u64);
             let id = self.node();
             return self.cluster.step(&id, Event::Tick);
         }
@@ -145,19 +145,19 @@ impl World {
             return;
         }
         let token = self.cluster.token();
-        let deadline = self.cluster.now + Duration::from_millis(20 + self.dice.below(1500) as u64);
-        let key = ["a", "b", "c"][self.dice.below(3)].to_owned();
+        let deadline = self.cluster.now + Duration::from_millis(20 + self.rng.below(1500) as u64);
+        let key = ["a", "b", "c"][self.rng.below(3)].to_owned();
         self.open.insert(token, id.clone());
-        let event = match self.dice.below(10) {
+        let event = match self.rng.below(10) {
             0..4 => {
                 let consistency =
-                    if self.dice.one_in(5) { Consistency::Stale } else { Consistency::Linearizable };
+                    if self.rng.one_in(5) { Consistency::Stale } else { Consistency::Linearizable };
                 self.label(token, || format!("get {id} {key} {consistency:?}"));
                 let query = self.history.read(token, &key, consistency);
                 Event::Query { token, deadline, consistency, query }
             }
             4 if !self.history.repeatable().is_empty() => {
-                let write = *self.dice.pick(self.history.repeatable()).expect("just seen");
+                let write = *self.rng.pick(self.history.repeatable()).expect("just seen");
                 let command = self.history.again(token, write);
                 self.label(token, || format!("put {id} once more, write {write}"));
                 Event::Propose { token, deadline, command }
@@ -165,7 +165,7 @@ impl World {
             _ => {
                 self.writes += 1;
                 let value = self.writes;
-                let protected = self.dice.one_in(2);
+                let protected = self.rng.one_in(2);
                 self.label(token, || format!("put {id} {key}={value} protected={protected}"));
                 let session = protected.then(|| {
                     let client = ClientId::new(format!("client {value}").as_bytes()).expect("valid");
@@ -188,16 +188,16 @@ impl World {
     fn streams(&mut self) {
         let a = self.node();
         let b = self.node();
-        match self.dice.below(20) {
+        match self.rng.below(20) {
             0..4 => {
                 let ids = self.ids.clone();
-                let (left, right) = ids.into_iter().partition(|_| self.dice.one_in(2));
+                let (left, right) = ids.into_iter().partition(|_| self.rng.one_in(2));
                 self.cluster.network.partition(&[left, right]);
             }
             4..14 => self.cluster.network.heal(),
             _ if a == b || !self.cluster.is_up(&a) || !self.cluster.is_up(&b) => {}
             14..16 => {
-                let died = self.dice.one_in(2);
+                let died = self.rng.one_in(2);
                 self.cluster.disconnect(&a, &b, died);
             }
             _ if !self.cluster.network.link(&a, &b).open => self.cluster.connect(&a, &b),
@@ -208,25 +208,26 @@ impl World {
     fn process(&mut self) {
         let id = self.node();
         if !self.cluster.is_up(&id) {
-            if self.may_wipe && self.dice.one_in(6) {
+            if self.may_wipe && self.rng.one_in(6) {
                 (self.may_wipe, self.wiped) = (false, true);
                 self.cluster.wipe(&id);
             }
-            if self.dice.one_in(2) {
+            if self.rng.one_in(2) {
                 self.cluster.restart(&id);
             }
             return;
         }
-        match self.dice.below(10) {
+        match self.rng.below(10) {
             0..3 => {
-                let unanswered = [Unanswered::Lost, Unanswered::Kept, Unanswered::Torn][self.dice.below(3)];
+                let unanswered =
+                    [UnsyncedWrites::Lost, UnsyncedWrites::Kept, UnsyncedWrites::Torn][self.rng.below(3)];
                 self.crash(&id, unanswered);
             }
             3 => {
                 let deadline = self.cluster.now + Duration::from_millis(200);
                 self.cluster.step(&id, Event::Stop { deadline });
             }
-            4 if self.dice.one_in(4) => {
+            4 if self.rng.one_in(4) => {
                 self.cluster.step(&id, Event::DiskFailed { reason: "broken".to_owned() });
             }
             5 => self.cluster.node(&id).disk_answers ^= true,
@@ -239,7 +240,7 @@ impl World {
 
     /// An operator transfers leadership.
     fn transfer(&mut self, id: &NodeId) {
-        let to = self.dice.one_in(2).then(|| self.node());
+        let to = self.rng.one_in(2).then(|| self.node());
         self.administer(id, Task::Transfer { to });
     }
 
@@ -255,27 +256,27 @@ impl World {
     /// An operator changes the members.
     fn change(&mut self, id: &NodeId) {
         let mut who = self.node();
-        if self.ids.len() < 7 && self.dice.one_in(4) {
+        if self.ids.len() < 7 && self.rng.one_in(4) {
             who = NodeId::new(&format!("n{}", self.ids.len() + 1)).expect("valid");
             self.cluster.join(&who);
             self.ids.push(who.clone());
         }
         let address = format!("{who}:1");
-        let change = match self.dice.below(8) {
-            0..2 => Change::Remove { id: who, force: self.dice.one_in(8) },
+        let change = match self.rng.below(8) {
+            0..2 => Change::Remove { id: who, force: self.rng.one_in(8) },
             2..5 => {
-                let learner_only = self.dice.one_in(4);
-                let priority = self.dice.below(3) as u8;
+                let learner_only = self.rng.one_in(4);
+                let priority = self.rng.below(3) as u8;
                 Change::Add { id: who, address, learner_only, priority }
             }
             5 => Change::Promote { id: who },
-            6 => Change::SetPriority { id: who, priority: self.dice.below(3) as u8 },
+            6 => Change::SetPriority { id: who, priority: self.rng.below(3) as u8 },
             _ => Change::Replace { old: self.node(), new: who, address },
         };
         self.administer(id, Task::Change(change));
     }
 
-    fn crash(&mut self, id: &NodeId, unanswered: Unanswered) {
+    fn crash(&mut self, id: &NodeId, unanswered: UnsyncedWrites) {
         self.cluster.crash(id, unanswered);
         self.open.retain(|_, at| at != id);
     }
@@ -284,20 +285,20 @@ impl World {
     fn take_note(&mut self, step: usize) {
         for happening in std::mem::take(&mut self.cluster.happenings) {
             if self.telling
-                && let Some(line) = show::happening(&happening, &self.labels)
+                && let Some(line) = describe::happening(&happening, &self.labels)
             {
                 println!("{step} {} {line}", self.cluster.now.as_micros() / 1000);
             }
             match happening {
-                Happening::Answered { node, token, reply } => {
+                ScenarioEvent::Answered { node, token, reply } => {
                     let asked = self.open.remove(&token);
                     assert_eq!(asked.as_ref(), Some(&node), "{token:?} was answered twice, or elsewhere");
                     if !self.tasks.contains(&token) {
                         self.history.answered(token, &reply);
                     }
                 }
-                Happening::MayStop { node } if self.cluster.is_up(&node) => {
-                    self.crash(&node, Unanswered::Kept);
+                ScenarioEvent::MayStop { node } if self.cluster.is_up(&node) => {
+                    self.crash(&node, UnsyncedWrites::Kept);
                 }
                 _ => {}
             }
@@ -312,7 +313,7 @@ impl World {
             self.cluster.node(&id).disk_answers = true;
             if self.cluster.is_up(&id) {
                 // The replica may have failed, so start a new process.
-                self.crash(&id, Unanswered::Kept);
+                self.crash(&id, UnsyncedWrites::Kept);
             }
             self.take_note(step);
         }

@@ -1,7 +1,7 @@
 //! The calls of the service Lease. etcd counts a lease's time in seconds, the store in milliseconds.
 
 use raft_core::kv::{
-    Answer, Command, LONGEST_TTL, LeaseId, LeaseInfo, Query, QueryAnswer, Refusal, Reply, Request,
+    Answer, Command, LeaseId, LeaseInfo, MAX_TTL, Query, QueryAnswer, Refusal, Reply, Request,
 };
 use raft_core::replica::Consistency;
 use raft_core::types::{Level, LogIndex};
@@ -16,25 +16,25 @@ use crate::messages::{
 };
 
 /// etcd makes shorter leases this long.
-const SHORTEST: i64 = 2;
+const MIN_TTL_SECONDS: i64 = 2;
 /// Longer leases get this time.
-const LONGEST: i64 = LONGEST_TTL.as_secs().cast_signed();
+const MAX_TTL_SECONDS: i64 = MAX_TTL.as_secs().cast_signed();
 /// etcd refuses longer leases.
-const LONGEST_ASKED: i64 = 9_000_000_000;
+const MAX_REQUESTED_TTL: i64 = 9_000_000_000;
 /// This bit keeps random ids apart from those that the store generates.
 const ABOVE_GENERATED: u64 = 1 << 62;
 /// The most leases that one query lists.
-const PART: u32 = 1 << 16;
+const LEASES_PER_PAGE: u32 = 1 << 16;
 
 /// Creates a lease. The response has the time that it really got.
 pub async fn lease_grant(
     backend: &impl Backend,
     request: LeaseGrantRequest,
 ) -> Result<LeaseGrantResponse, Error> {
-    if request.ttl > LONGEST_ASKED {
+    if request.ttl > MAX_REQUESTED_TTL {
         return Err(Error::TTL_TOO_LARGE);
     }
-    let ttl = request.ttl.clamp(SHORTEST, LONGEST);
+    let ttl = request.ttl.clamp(MIN_TTL_SECONDS, MAX_TTL_SECONDS);
     // CoreDNS takes the lower bits of the id for a time, and those of a generated id are a small number.
     let id =
         if request.id == 0 { (backend.random() >> 1 | ABOVE_GENERATED).cast_signed() } else { request.id };
@@ -67,7 +67,7 @@ pub async fn lease_keep_alive(
         let Reply::Kept(kept) = response.reply else { return Err(Error::unexpected(&response)) };
         (kept.into_iter().map(|kept| kept.map_err(Error::from)).collect(), response.revision)
     } else {
-        Box::pin(keep_each(backend, leases)).await?
+        Box::pin(keep_all_alive(backend, leases)).await?
     };
     let header = backend.origin().header(revision);
     let response = |(&id, kept): (&i64, Result<u64, Error>)| match kept {
@@ -77,7 +77,7 @@ pub async fn lease_keep_alive(
     Ok(ids.iter().zip(kept).map(response).collect())
 }
 
-async fn keep_each(
+async fn keep_all_alive(
     backend: &impl Backend,
     leases: Vec<LeaseId>,
 ) -> Result<(Vec<Result<u64, Error>>, LogIndex), Error> {
@@ -126,9 +126,9 @@ pub async fn lease_leases(backend: &impl Backend) -> Result<LeaseLeasesResponse,
     let mut all: Vec<LeaseStatus> = Vec::new();
     loop {
         let after = convert::lease(all.last().map_or(0, |last| last.id));
-        let (part, revision) = leases(backend, after, PART, false).await?;
+        let (part, revision) = leases(backend, after, LEASES_PER_PAGE, false).await?;
         all.extend(part.iter().map(|found| LeaseStatus { id: found.lease.0.cast_signed() }));
-        if part.len() < PART as usize {
+        if part.len() < LEASES_PER_PAGE as usize {
             return Ok(LeaseLeasesResponse { header: backend.origin().header(revision), leases: all });
         }
     }

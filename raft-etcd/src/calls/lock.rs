@@ -78,17 +78,17 @@ pub async fn leader(backend: &impl Backend, request: LeaderRequest) -> Result<Le
 
 /// Follows an election: `Observe`.
 #[derive(Debug)]
-pub struct Observer {
+pub struct ElectionObserver {
     name: Bytes,
     /// The leader as it was last reported, and the revision of that report.
     known: Option<(KeyValue, LogIndex)>,
 }
 
-impl Observer {
+impl ElectionObserver {
     /// Begins to follow an election.
     #[must_use]
-    pub fn new(request: LeaderRequest) -> Observer {
-        Observer { name: request.name, known: None }
+    pub fn new(request: LeaderRequest) -> ElectionObserver {
+        ElectionObserver { name: request.name, known: None }
     }
 
     /// Returns the current leader at first. After that, waits for a new value or a new leader.
@@ -162,7 +162,7 @@ async fn enter(
 
 /// Waits until the caller's key is the oldest. Returns that revision, or `None` if the key is gone.
 async fn win(backend: &impl Backend, own: &LeaderKey, written: i64) -> Result<Option<LogIndex>, Error> {
-    let won = wait_for_turn(backend, own).await;
+    let won = wait_for_predecessors(backend, own).await;
     if won.is_err() {
         // If this fails too, the key ends with its lease.
         drop(withdraw(backend, own, written).await);
@@ -197,7 +197,7 @@ async fn withdraw(backend: &impl Backend, own: &LeaderKey, written: i64) -> Resu
     Box::pin(txn(backend, request)).await
 }
 
-async fn wait_for_turn(backend: &impl Backend, own: &LeaderKey) -> Result<Option<LogIndex>, Error> {
+async fn wait_for_predecessors(backend: &impl Backend, own: &LeaderKey) -> Result<Option<LogIndex>, Error> {
     loop {
         let (contenders, revision) = contenders(backend, &own.name, Show::Keys).await?;
         let is_own = |kv: &KeyValue| kv.key == own.key && kv.create_revision == own.rev;

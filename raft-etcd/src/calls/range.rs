@@ -5,11 +5,11 @@
 
 use std::cmp::Ordering;
 
-use raft_core::kv::{self, Listed, Listing, Page, Query, QueryAnswer, Show};
+use raft_core::kv::{self, Listing, ListingResult, Page, Query, QueryAnswer, Show};
 use raft_core::replica::Consistency;
 use raft_core::types::LogIndex;
 
-use super::{check, store};
+use super::{store, validation};
 use crate::backend::Backend;
 use crate::convert;
 use crate::error::Error;
@@ -17,13 +17,13 @@ use crate::header::FIRST;
 use crate::messages::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
 
 /// How often a read begins if the store forgets its revision before the last part.
-const ATTEMPTS: u32 = 4;
+const MAX_ATTEMPTS: u32 = 4;
 /// How much larger the parts are in each further attempt.
-const LARGER: u32 = 16;
+const PAGE_GROWTH_FACTOR: u32 = 16;
 
 /// Reads keys. The header has the store's current revision, even if the request names an earlier one.
 pub async fn range(backend: &impl Backend, request: RangeRequest) -> Result<RangeResponse, Error> {
-    check::range(&request)?;
+    validation::range(&request)?;
     let (found, current) =
         read(backend, &listing(&request), convert::revision(request.revision), consistency(&request)).await?;
     Ok(RangeResponse { header: backend.origin().header(current), ..response(&request, found) })
@@ -31,7 +31,7 @@ pub async fn range(backend: &impl Backend, request: RangeRequest) -> Result<Rang
 
 /// The keys of a listing, up to its limit, and the number of all keys in its range.
 #[derive(Default)]
-pub(super) struct Found {
+pub(super) struct RangeResult {
     pub(super) items: Vec<kv::KeyValue>,
     pub(super) count: u64,
 }
@@ -70,7 +70,7 @@ pub(super) fn listing(request: &RangeRequest) -> Listing {
 }
 
 /// Makes the response, without its header, of the keys that the store has listed.
-pub(super) fn response(request: &RangeRequest, found: Found) -> RangeResponse {
+pub(super) fn response(request: &RangeRequest, found: RangeResult) -> RangeResponse {
     let mut kvs: Vec<KeyValue> = found.items.into_iter().map(convert::key_value).collect();
     let mut more = !request.count_only && found.count > kvs.len() as u64;
     if !is_plain(request) {
@@ -111,18 +111,18 @@ pub(super) async fn read<B: Backend>(
     listing: &Listing,
     revision: Option<LogIndex>,
     consistency: Consistency,
-) -> Result<(Found, LogIndex), Error> {
+) -> Result<(RangeResult, LogIndex), Error> {
     // Each part of an earlier revision costs a search in the history.
-    let mut part = if revision.is_some() { B::PART * LARGER } else { B::PART };
-    for _ in 0..ATTEMPTS {
+    let mut part = if revision.is_some() { B::PART * PAGE_GROWTH_FACTOR } else { B::PART };
+    for _ in 0..MAX_ATTEMPTS {
         let first = Listing { limit: listing.limit.min(part), ..listing.clone() };
         let (first, current) = page(backend, first, revision, consistency).await?;
         if !first.more {
-            return Ok((Found { items: first.items, count: first.count }, current));
+            return Ok((RangeResult { items: first.items, count: first.count }, current));
         }
         match Box::pin(rest(backend, listing, first.items, revision.unwrap_or(current), part)).await {
             Err(error) if error == Error::COMPACTED && revision.is_none() => {
-                part = part.saturating_mul(LARGER)
+                part = part.saturating_mul(PAGE_GROWTH_FACTOR)
             }
             found => return Ok((found?, current)),
         }
@@ -137,7 +137,7 @@ async fn rest(
     mut items: Vec<kv::KeyValue>,
     revision: LogIndex,
     part: u32,
-) -> Result<Found, Error> {
+) -> Result<RangeResult, Error> {
     loop {
         let last = items.last().ok_or_else(|| Error::unexpected(&"an empty page"))?;
         let (_, keys) = listing.keys.split_after(&last.key, listing.descending);
@@ -149,7 +149,7 @@ async fn rest(
         let (next, _) = page(backend, next, Some(revision), Consistency::Stale).await?;
         items.extend(next.items);
         if !next.more {
-            return Ok(Found { items, count: count + next.count });
+            return Ok(RangeResult { items, count: count + next.count });
         }
     }
 }
@@ -162,12 +162,12 @@ async fn page(
 ) -> Result<(Page, LogIndex), Error> {
     let (answer, current) = store::query(backend, Query::Range { listing, revision }, consistency).await?;
     match answer {
-        QueryAnswer::Listed(Listed::Page { page, .. }) => Ok((page, current)),
-        QueryAnswer::Listed(Listed::Future { .. }) if revision == Some(FIRST) => {
+        QueryAnswer::Listed(ListingResult::Page { page, .. }) => Ok((page, current)),
+        QueryAnswer::Listed(ListingResult::Future { .. }) if revision == Some(FIRST) => {
             Ok((Page::default(), current))
         }
-        QueryAnswer::Listed(Listed::Future { .. }) => Err(Error::FUTURE),
-        QueryAnswer::Listed(Listed::Compacted { .. }) => Err(Error::COMPACTED),
+        QueryAnswer::Listed(ListingResult::Future { .. }) => Err(Error::FUTURE),
+        QueryAnswer::Listed(ListingResult::Compacted { .. }) => Err(Error::COMPACTED),
         other => Err(Error::unexpected(&other)),
     }
 }

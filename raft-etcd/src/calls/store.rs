@@ -2,7 +2,7 @@
 
 use raft_core::kv::{
     Answer, Attach, Command, Operation, OperationResult, Query, QueryAnswer, Reply, Request, Response, Set,
-    Transacted, Transaction,
+    Transaction, TransactionResult,
 };
 use raft_core::replica::Consistency;
 use raft_core::types::{Level, LogIndex};
@@ -33,7 +33,7 @@ pub(super) async fn transact(
     backend: &impl Backend,
     transaction: Transaction,
     consistency: Consistency,
-) -> Result<(Transacted, LogIndex), Error> {
+) -> Result<(TransactionResult, LogIndex), Error> {
     match answer(backend, Request::Transact(transaction), consistency).await? {
         (Answer::Transacted(transacted), revision) => Ok((transacted, revision)),
         other => Err(Error::unexpected(&other)),

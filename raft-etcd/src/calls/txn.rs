@@ -7,13 +7,13 @@ use raft_core::kv::{
 use raft_core::replica::Consistency;
 use raft_core::types::LogIndex;
 
-use super::check::{self, Chosen};
-use super::range::{self, Found};
+use super::range::{self, RangeResult};
+use super::validation::{self, RequestOpRef};
 use super::{store, write};
 use crate::backend::Backend;
 use crate::convert;
 use crate::error::{Code, Error};
-use crate::header::Origin;
+use crate::header::MemberIdentity;
 use crate::messages::{
     Compare, CompareResult, CompareTarget, RangeRequest, RangeResponse, RequestOp, ResponseHeader,
     ResponseOp, TxnRequest, TxnResponse,
@@ -24,8 +24,8 @@ use crate::messages::{
 /// Members differ in the revisions that they remember, so a command cannot read an earlier one. Such ranges
 /// are read first. If one fails, a transaction with writes fails too, even if its other branch would run.
 pub async fn txn(backend: &impl Backend, request: TxnRequest) -> Result<TxnResponse, Error> {
-    check::txn(&request)?;
-    let mut plan = Plan::default();
+    validation::txn(&request)?;
+    let mut plan = TxnPlan::default();
     plan.add(&request)?;
     let is_stale = plan.is_serializable && !plan.needs_leader && !plan.has_writes;
     let consistency = if is_stale { Consistency::Stale } else { Consistency::Linearizable };
@@ -42,7 +42,7 @@ pub async fn txn(backend: &impl Backend, request: TxnRequest) -> Result<TxnRespo
     let (transacted, revision) =
         store::transact(backend, Transaction { blocks: plan.blocks }, consistency).await?;
     let has_changed = transacted.results.iter().any(store::is_change);
-    let mut results = Results {
+    let mut results = TxnResponseBuilder {
         left: transacted.results.into_iter(),
         earlier,
         before: LogIndex(revision.0 - u64::from(has_changed)),
@@ -55,7 +55,7 @@ pub async fn txn(backend: &impl Backend, request: TxnRequest) -> Result<TxnRespo
 
 /// The store's form of a transaction.
 #[derive(Default)]
-struct Plan<'a> {
+struct TxnPlan<'a> {
     blocks: Vec<Block>,
     /// The ranges that name a revision.
     earlier: Vec<&'a RangeRequest>,
@@ -66,7 +66,7 @@ struct Plan<'a> {
     needs_leader: bool,
 }
 
-impl<'a> Plan<'a> {
+impl<'a> TxnPlan<'a> {
     /// Adds a transaction and those within it. Returns the position of its block.
     fn add(&mut self, request: &'a TxnRequest) -> Result<u32, Error> {
         let position = self.blocks.len();
@@ -83,13 +83,13 @@ impl<'a> Plan<'a> {
     fn branch(&mut self, requests: &'a [RequestOp]) -> Result<Vec<Operation>, Error> {
         let mut operations = Vec::with_capacity(requests.len());
         for request in requests {
-            let request = check::chosen(request)?;
-            self.has_writes |= matches!(request, Chosen::Put(_) | Chosen::Delete(_));
+            let request = validation::chosen(request)?;
+            self.has_writes |= matches!(request, RequestOpRef::Put(_) | RequestOpRef::Delete(_));
             match request {
-                Chosen::Range(request) => self.add_range(request, &mut operations),
-                Chosen::Put(request) => operations.push(write::set(request)),
-                Chosen::Delete(request) => operations.push(write::delete(request)),
-                Chosen::Txn(request) => operations.push(Operation::Transact(self.add(request)?)),
+                RequestOpRef::Range(request) => self.add_range(request, &mut operations),
+                RequestOpRef::Put(request) => operations.push(write::set(request)),
+                RequestOpRef::Delete(request) => operations.push(write::delete(request)),
+                RequestOpRef::Txn(request) => operations.push(Operation::Transact(self.add(request)?)),
             }
         }
         Ok(operations)
@@ -146,9 +146,9 @@ fn condition(compare: &Compare) -> Result<Option<Condition>, Error> {
 }
 
 /// Turns the store's flat results into the tree of responses.
-struct Results<'a> {
+struct TxnResponseBuilder<'a> {
     left: std::vec::IntoIter<OperationResult>,
-    earlier: Vec<(&'a RangeRequest, Result<Found, Error>)>,
+    earlier: Vec<(&'a RangeRequest, Result<RangeResult, Error>)>,
     /// Revisions that show the store before and after the transaction.
     before: LogIndex,
     after: LogIndex,
@@ -156,7 +156,7 @@ struct Results<'a> {
     changed: Vec<Keys>,
 }
 
-impl Results<'_> {
+impl TxnResponseBuilder<'_> {
     async fn response(
         &mut self,
         backend: &impl Backend,
@@ -167,21 +167,21 @@ impl Results<'_> {
         let (mut response, mut requests) = begin(request, succeeded);
         loop {
             let mut next = ResponseOp::default();
-            match requests.next().map(check::chosen).transpose()? {
-                Some(Chosen::Range(request)) => {
+            match requests.next().map(validation::chosen).transpose()? {
+                Some(RequestOpRef::Range(request)) => {
                     let found = self.found(backend, request).await?;
                     let response = range::response(request, found);
                     next.response_range = Some(RangeResponse { header: self.header(), ..response });
                 }
-                Some(Chosen::Put(request)) => {
+                Some(RequestOpRef::Put(request)) => {
                     let result = self.written(Keys::One(request.key.clone()))?;
                     next.response_put = Some(write::put_response(result, self.header())?);
                 }
-                Some(Chosen::Delete(request)) => {
+                Some(RequestOpRef::Delete(request)) => {
                     let result = self.written(convert::keys(&request.key, &request.range_end))?;
                     next.response_delete_range = Some(write::delete_response(result, self.header())?);
                 }
-                Some(Chosen::Txn(request)) => {
+                Some(RequestOpRef::Txn(request)) => {
                     let (nested, nested_requests) = match self.left.next() {
                         Some(OperationResult::Transacted { succeeded, .. }) => begin(request, succeeded),
                         other => return Err(Error::unexpected(&other)),
@@ -203,7 +203,7 @@ impl Results<'_> {
 
     /// The header of an operation has only the revision that the store shows at that point.
     fn header(&self) -> Option<ResponseHeader> {
-        Origin::default().header(if self.changed.is_empty() { self.before } else { self.after })
+        MemberIdentity::default().header(if self.changed.is_empty() { self.before } else { self.after })
     }
 
     fn written(&mut self, keys: Keys) -> Result<OperationResult, Error> {
@@ -221,7 +221,7 @@ impl Results<'_> {
         }
     }
 
-    async fn found(&mut self, backend: &impl Backend, request: &RangeRequest) -> Result<Found, Error> {
+    async fn found(&mut self, backend: &impl Backend, request: &RangeRequest) -> Result<RangeResult, Error> {
         if let Some(position) = self.earlier.iter().position(|(earlier, _)| *earlier == request) {
             return self.earlier.swap_remove(position).1;
         }
@@ -231,12 +231,12 @@ impl Results<'_> {
         if page.more && page.count < u64::from(listing.limit) {
             return Box::pin(self.read_again(backend, &listing)).await.map_err(store::after_write);
         }
-        Ok(Found { items: page.items, count })
+        Ok(RangeResult { items: page.items, count })
     }
 
     /// Reads a range that was too long for the answer to a command. A transaction changes a key only once. So
     /// the range saw each key either as it was before the transaction, or as it is after it.
-    async fn read_again(&self, backend: &impl Backend, listing: &Listing) -> Result<Found, Error> {
+    async fn read_again(&self, backend: &impl Backend, listing: &Listing) -> Result<RangeResult, Error> {
         let read =
             |listing, revision| range::read(backend, listing, Some(revision), Consistency::Linearizable);
         if self.changed.is_empty() {
@@ -250,7 +250,7 @@ impl Results<'_> {
         items.sort_by(|a, b| if listing.descending { b.key.cmp(&a.key) } else { a.key.cmp(&b.key) });
         let count = items.len() as u64;
         items.truncate(listing.limit as usize);
-        Ok(Found { items, count })
+        Ok(RangeResult { items, count })
     }
 }
 

@@ -4,7 +4,7 @@ use raft_core::kv::{Answer, Attach, Command, Key, Operation, OperationResult, Se
 use raft_core::replica::Consistency;
 use raft_core::types::{Level, LogIndex};
 
-use super::{check, store};
+use super::{store, validation};
 use crate::backend::Backend;
 use crate::convert;
 use crate::error::Error;
@@ -12,7 +12,7 @@ use crate::messages::{DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutRe
 
 /// Sets a key.
 pub async fn put(backend: &impl Backend, request: PutRequest) -> Result<PutResponse, Error> {
-    check::put(&request)?;
+    validation::put(&request)?;
     // Below this level, the store would not count the key's versions.
     let Some(key) = plain_key(&request).filter(|_| backend.level() >= Level::TRANSACTIONS) else {
         let (result, revision) = Box::pin(run(backend, set(&request))).await?;
@@ -32,7 +32,7 @@ pub async fn delete_range(
     backend: &impl Backend,
     request: DeleteRangeRequest,
 ) -> Result<DeleteRangeResponse, Error> {
-    check::key(&request.key)?;
+    validation::key(&request.key)?;
     let (result, revision) = run(backend, delete(&request)).await?;
     delete_response(result, backend.origin().header(revision))
 }

@@ -5,7 +5,7 @@
 #![allow(missing_docs, reason = "etcd's API reference describes the fields")]
 
 #[macro_use]
-mod declare;
+mod macros;
 
 use bytes::Bytes;
 

@@ -1,16 +1,16 @@
 use raft_core::types::Level;
 use serde_json::{Value, json};
 
-use super::{Alone, done, message};
+use super::{SingleNodeBackend, done, message};
 use crate::Error;
 use crate::calls::*;
 use crate::messages::*;
 
-fn get(node: &Alone, request: Value) -> Result<RangeResponse, Error> {
+fn get(node: &SingleNodeBackend, request: Value) -> Result<RangeResponse, Error> {
     done(range(node, message(request)))
 }
 
-fn run(node: &Alone, request: Value) -> Result<TxnResponse, Error> {
+fn run(node: &SingleNodeBackend, request: Value) -> Result<TxnResponse, Error> {
     done(txn(node, message(request)))
 }
 
@@ -30,7 +30,7 @@ fn delete(key: &str, end: &str) -> Value {
 
 #[test]
 fn a_new_store_has_the_revision_1() {
-    let node = Alone::new();
+    let node = SingleNodeBackend::new();
     assert_eq!(get(&node, json!({"key": "a", "revision": 1})).unwrap().header.unwrap().revision, 1);
     assert_eq!(get(&node, json!({"key": "a", "revision": 2})), Err(Error::FUTURE));
     assert_eq!(done(hash_kv(&node, HashKvRequest { revision: 1 })).unwrap().compact_revision, -1);
@@ -41,7 +41,7 @@ fn a_new_store_has_the_revision_1() {
 
 #[test]
 fn a_range_filters_and_sorts_before_its_limit() {
-    let node = Alone::new();
+    let node = SingleNodeBackend::new();
     for (key, value) in [("c", "1"), ("a", "3"), ("e", "5"), ("b", "2"), ("d", "0"), ("c", "4")] {
         node.put(key, value);
     }
@@ -70,7 +70,7 @@ fn a_range_filters_and_sorts_before_its_limit() {
 
 #[test]
 fn bad_transactions_are_refused_before_they_run() {
-    let node = Alone::new();
+    let node = SingleNodeBackend::new();
     let nested = |success, failure| json!({"request_txn": {"success": success, "failure": failure}});
     let gets = |count| json!(vec![json!({"request_range": {"key": "a"}}); count]);
     for (branch, error) in [
@@ -92,7 +92,7 @@ fn bad_transactions_are_refused_before_they_run() {
 
 #[test]
 fn a_long_range_in_a_transaction_sees_only_the_earlier_writes() {
-    let node = Alone::new();
+    let node = SingleNodeBackend::new();
     for key in ["a", "b", "c", "d", "e", "f"] {
         node.put(key, vec![7; 3 << 20]);
     }
@@ -106,7 +106,7 @@ fn a_long_range_in_a_transaction_sees_only_the_earlier_writes() {
 
 #[test]
 fn an_unknown_revision_fails_a_transaction_before_it_writes() {
-    let node = Alone::new();
+    let node = SingleNodeBackend::new();
     let future = json!([{"request_range": {"key": "a", "revision": 9}}]);
     assert!(run(&node, json!({"failure": future})).unwrap().succeeded);
     assert_eq!(run(&node, json!({"success": future})), Err(Error::FUTURE));
@@ -117,7 +117,7 @@ fn an_unknown_revision_fails_a_transaction_before_it_writes() {
 #[test]
 fn calls_that_change_no_key_keep_the_revision_at_both_levels() {
     for level in [Level::TRANSACTIONS, Level::RIGHTS] {
-        let node = Alone::at(level);
+        let node = SingleNodeBackend::at(level);
         let revision = node.put("a", "1");
         let granted = done(lease_grant(&node, LeaseGrantRequest { ttl: -1, id: 0 })).unwrap();
         assert!(granted.id > 1 << 32 && granted.ttl == 2, "{granted:?}");
@@ -138,7 +138,7 @@ fn calls_that_change_no_key_keep_the_revision_at_both_levels() {
 fn a_lower_level_refuses_what_it_cannot_do() {
     for (level, missing) in [(Level::TRANSACTIONS, Error::NOT_CAPABLE), (Level::RIGHTS, Error::KEY_NOT_FOUND)]
     {
-        let node = Alone::at(level);
+        let node = SingleNodeBackend::at(level);
         assert_eq!(done(put(&node, message(json!({"key": "a", "ignore_lease": true})))), Err(missing));
         let request = CompactionRequest { revision: node.put("a", "1"), physical: true };
         assert_eq!(
@@ -146,12 +146,15 @@ fn a_lower_level_refuses_what_it_cannot_do() {
             (level < Level::RIGHTS).then_some(Error::NOT_CAPABLE)
         );
     }
-    assert_eq!(done(put(&Alone::at(Level::RUNS), message(json!({"key": "a"})))), Err(Error::NOT_CAPABLE));
+    assert_eq!(
+        done(put(&SingleNodeBackend::at(Level::RUNS), message(json!({"key": "a"})))),
+        Err(Error::NOT_CAPABLE)
+    );
 }
 
 #[test]
 fn a_lease_has_its_limits_and_its_keys() {
-    let node = Alone::new();
+    let node = SingleNodeBackend::new();
     let grant = |ttl, id| done(lease_grant(&node, LeaseGrantRequest { ttl, id })).map(|granted| granted.ttl);
     assert_eq!(grant(9_000_000_001, 1), Err(Error::TTL_TOO_LARGE));
     assert_eq!(grant(9_000_000_000, 1), Ok(316_224_000));

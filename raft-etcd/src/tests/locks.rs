@@ -2,13 +2,13 @@ use std::pin::pin;
 
 use serde_json::json;
 
-use super::{Alone, done, message, poll};
+use super::{SingleNodeBackend, done, message, poll};
 use crate::Error;
 use crate::calls::*;
 use crate::messages::*;
 
-fn with_leases() -> Alone {
-    let node = Alone::new();
+fn with_leases() -> SingleNodeBackend {
+    let node = SingleNodeBackend::new();
     for id in [10, 11, -12] {
         done(lease_grant(&node, LeaseGrantRequest { ttl: 60, id })).unwrap();
     }
@@ -81,20 +81,20 @@ fn a_key_is_deleted_once_its_retry_is_abandoned_too() {
 fn an_observer_sees_each_value_and_each_leader() {
     let node = with_leases();
     let name = || LeaderRequest { name: "e".into() };
-    let stand = |lease, value: &'static str| {
+    let run_for_leader = |lease, value: &'static str| {
         campaign(&node, CampaignRequest { name: "e".into(), lease, value: value.into() })
     };
     assert_eq!(done(leader(&node, name())), Err(Error::ELECTION_NO_LEADER));
-    let mut observer = Observer::new(name());
+    let mut observer = ElectionObserver::new(name());
     let mut seen = || poll(pin!(observer.next(&node))).map(|next| next.unwrap().kv.unwrap().value);
     assert_eq!(seen(), None);
-    let first = done(stand(10, "one")).unwrap().leader;
+    let first = done(run_for_leader(10, "one")).unwrap().leader;
     assert_eq!((seen(), seen()), (Some("one".into()), None));
-    let mut second = pin!(stand(11, "four"));
+    let mut second = pin!(run_for_leader(11, "four"));
     assert_eq!(poll(second.as_mut()), None);
     let announce = || done(proclaim(&node, ProclaimRequest { leader: first.clone(), value: "two".into() }));
     announce().unwrap();
-    assert_eq!(done(stand(10, "three")).unwrap().leader, first);
+    assert_eq!(done(run_for_leader(10, "three")).unwrap().leader, first);
     done(resign(&node, ResignRequest { leader: first.clone() })).unwrap();
     assert_eq!([seen(), seen(), seen()], ["two", "three", "four"].map(|value| Some(value.into())));
     assert_eq!(poll(second).unwrap().unwrap().leader.unwrap().key, "e/b");

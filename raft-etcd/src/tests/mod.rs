@@ -17,10 +17,10 @@ use serde_json::{Value, json};
 
 use crate::json::{self, Json};
 use crate::messages::PutRequest;
-use crate::{Backend, Error, Origin};
+use crate::{Backend, Error, MemberIdentity};
 
 /// A store with a log that commits at once.
-struct Alone {
+struct SingleNodeBackend {
     level: Level,
     state: Mutex<State>,
 }
@@ -32,15 +32,15 @@ struct State {
     is_canceled: bool,
 }
 
-impl Alone {
-    fn at(level: Level) -> Alone {
+impl SingleNodeBackend {
+    fn at(level: Level) -> SingleNodeBackend {
         let mut store = Store::new();
         store.level_raised(level);
-        Alone { level, state: Mutex::new(State { store, last: LogIndex(1), is_canceled: false }) }
+        SingleNodeBackend { level, state: Mutex::new(State { store, last: LogIndex(1), is_canceled: false }) }
     }
 
-    fn new() -> Alone {
-        Alone::at(Level::RIGHTS)
+    fn new() -> SingleNodeBackend {
+        SingleNodeBackend::at(Level::RIGHTS)
     }
 
     fn last(&self) -> u64 {
@@ -73,11 +73,11 @@ impl Alone {
     }
 }
 
-impl Backend for Alone {
+impl Backend for SingleNodeBackend {
     const PART: u32 = 2;
 
-    fn origin(&self) -> Origin {
-        Origin::default()
+    fn origin(&self) -> MemberIdentity {
+        MemberIdentity::default()
     }
 
     fn level(&self) -> Level {

@@ -1,13 +1,13 @@
 use raft_core::types::LogIndex;
 use serde_json::{Value, json};
 
-use super::{Alone, done, message};
+use super::{SingleNodeBackend, done, message};
 use crate::messages::WatchResponse;
 use crate::watch::{MESSAGE_BYTES, Response, Stream};
-use crate::{Error, Message as _, Origin, calls};
+use crate::{Error, MemberIdentity, Message as _, calls};
 
 /// Creates a watch, and gives it all changes so far.
-fn watch(stream: &mut Stream, node: &Alone, request: Value) {
+fn watch(stream: &mut Stream, node: &SingleNodeBackend, request: Value) {
     let Some(opening) = stream.create(message(request), LogIndex(node.last())) else { return };
     let id = opening.id;
     let changes = node.changes(opening.keys.clone(), opening.since).unwrap();
@@ -16,7 +16,7 @@ fn watch(stream: &mut Stream, node: &Alone, request: Value) {
 }
 
 fn sent(stream: &mut Stream) -> Vec<WatchResponse> {
-    std::iter::from_fn(|| stream.next_response(Origin::default())).map(checked).collect()
+    std::iter::from_fn(|| stream.next_response(MemberIdentity::default())).map(checked).collect()
 }
 
 /// Returns the whole message, after comparing it with the encodings of its parts.
@@ -34,7 +34,7 @@ fn revision(response: &WatchResponse) -> i64 {
 
 #[test]
 fn watches_get_free_ids_or_a_refusal() {
-    let node = Alone::new();
+    let node = SingleNodeBackend::new();
     let mut stream = Stream::new(MESSAGE_BYTES);
     let requests = [
         json!({"watch_id": 1}),
@@ -69,7 +69,7 @@ fn watches_get_free_ids_or_a_refusal() {
 #[test]
 fn a_compaction_up_to_its_start_does_not_end_a_watch() {
     let mut stream = Stream::new(MESSAGE_BYTES);
-    watch(&mut stream, &Alone::new(), json!({"start_revision": 9}));
+    watch(&mut stream, &SingleNodeBackend::new(), json!({"start_revision": 9}));
     assert!(!stream.compacted(0, LogIndex(8), LogIndex(12)));
     assert_eq!(sent(&mut stream).len(), 1);
     assert!(stream.compacted(0, LogIndex(9), LogIndex(12)));
@@ -90,7 +90,7 @@ fn a_watch_of_a_new_store_begins_after_the_revision_1() {
 
 #[test]
 fn only_fragments_divide_a_revision() {
-    let node = Alone::new();
+    let node = SingleNodeBackend::new();
     for key in ["a", "b", "c"] {
         node.put(key, [0; 60]);
     }
@@ -108,7 +108,7 @@ fn only_fragments_divide_a_revision() {
 
 #[test]
 fn progress_waits_for_the_slowest_watch_and_never_precedes_a_start() {
-    let node = Alone::new();
+    let node = SingleNodeBackend::new();
     node.put("a", "1");
     node.put("a", "2");
     let mut stream = Stream::new(MESSAGE_BYTES);

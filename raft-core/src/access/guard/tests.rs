@@ -11,19 +11,19 @@ use crate::kv::{
     Value,
 };
 
-fn guard() -> Guard {
-    let mut guard = Guard::new(Box::new(Store::new()));
+fn guard() -> AccessGuard {
+    let mut guard = AccessGuard::new(Box::new(Store::new()));
     guard.level_raised(Level::TRANSACTIONS);
     guard
 }
 
-fn run(guard: &mut Guard, index: u64, command: &Bytes) -> Bytes {
+fn run(guard: &mut AccessGuard, index: u64, command: &Bytes) -> Bytes {
     let answers = guard.apply(&[Committed { index: LogIndex(index), command }]);
     assert_eq!(answers.len(), 1);
     answers[0].clone()
 }
 
-fn change(guard: &mut Guard, index: u64, change: &Change) -> Changed {
+fn change(guard: &mut AccessGuard, index: u64, change: &Change) -> Changed {
     Changed::decode(&run(guard, index, &Caller::Member.call(&change.encode()))).unwrap()
 }
 
@@ -44,7 +44,7 @@ fn set(value: u64) -> Bytes {
     Command::Set { key: Key::new("k").unwrap(), value }.encode()
 }
 
-fn get(guard: &Guard, caller: Option<Caller>) -> Option<u64> {
+fn get(guard: &AccessGuard, caller: Option<Caller>) -> Option<u64> {
     let query = Query::Get { key: Key::new("k").unwrap() }.encode();
     let answer = guard.query(&caller.map_or(query.clone(), |caller| caller.call(&query)));
     if is_refusal(&answer) {
@@ -54,7 +54,7 @@ fn get(guard: &Guard, caller: Option<Caller>) -> Option<u64> {
     item.value.whole_number().map(|number| number as u64)
 }
 
-fn token_id(guard: &Guard, name: &str) -> Option<Caller> {
+fn token_id(guard: &AccessGuard, name: &str) -> Option<Caller> {
     guard.tokens().named(name).map(|(id, _)| Caller::Token(id))
 }
 
@@ -107,7 +107,7 @@ fn changes_that_break_a_rule_change_nothing() {
     };
     assert_eq!(change(&mut guard, 5, &long(Tokens::MOST_PREFIX_BYTES + 1)), Changed::Invalid);
     let whole = add("b").encode();
-    for cut in MARK.len()..whole.len() {
+    for cut in MAGIC.len()..whole.len() {
         let answer = run(&mut guard, 6, &whole.slice(..cut));
         assert_eq!(Changed::decode(&answer), Some(Changed::Invalid), "cut at {cut}");
     }
@@ -174,11 +174,11 @@ fn a_snapshot_has_the_tokens_of_the_moment() {
 
 /// Answers with the command, later.
 #[derive(Default)]
-struct Slow {
+struct DeferredEcho {
     answers: Option<Vec<Bytes>>,
 }
 
-impl StateMachine for Slow {
+impl StateMachine for DeferredEcho {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         batch.iter().map(|committed| committed.command.clone()).collect()
     }
@@ -199,7 +199,7 @@ impl StateMachine for Slow {
 
 #[test]
 fn answers_that_come_later_get_their_places() {
-    let mut guard = Guard::new(Box::<Slow>::default());
+    let mut guard = AccessGuard::new(Box::<DeferredEcho>::default());
     let commands = [
         Caller::Member.call(&add("app").encode()),
         "a".into(),
@@ -254,9 +254,9 @@ proptest! {
 }
 
 /// It answers later, as one on a thread of its own.
-struct Later(Vec<Bytes>);
+struct DeferredMachine(Vec<Bytes>);
 
-impl StateMachine for Later {
+impl StateMachine for DeferredMachine {
     fn apply(&mut self, _: &[Committed<'_>]) -> Vec<Bytes> {
         vec![]
     }
@@ -281,7 +281,7 @@ impl StateMachine for Later {
 
 #[test]
 fn a_batch_that_a_snapshot_replaces_leaves_no_answers_behind() {
-    let mut guard = Guard::new(Box::new(Later(vec![])));
+    let mut guard = AccessGuard::new(Box::new(DeferredMachine(vec![])));
     guard.level_raised(Level::TRANSACTIONS);
     let change = Caller::Member.call(&add("app").encode());
     let plain = Bytes::from_static(b"command");
@@ -297,7 +297,7 @@ fn with_prefix(role: TokenRole, prefix: &'static str) -> Token {
 }
 
 /// A guard with two writers: the token `jobs` is for keys with `jobs/`, and `app` for those with `app/`.
-fn teams(level: Level) -> (Guard, Caller, Caller) {
+fn teams(level: Level) -> (AccessGuard, Caller, Caller) {
     let mut guard = guard();
     guard.level_raised(level);
     for (index, name, prefix) in [(1, "jobs", "jobs/"), (2, "app", "app/")] {
@@ -315,7 +315,7 @@ fn attach(key: &'static str, lease: LeaseId) -> Command {
     Command::Transact(Transaction::new(vec![], vec![set], vec![]))
 }
 
-fn answer(guard: &mut Guard, index: u64, caller: Caller, command: &Command) -> Answer {
+fn answer(guard: &mut AccessGuard, index: u64, caller: Caller, command: &Command) -> Answer {
     Answer::decode(&run(guard, index, &caller.call(&command.encode())))
 }
 
@@ -336,7 +336,7 @@ fn a_token_cannot_touch_a_lease_for_keys_that_it_does_not_have() {
     }
     for is_restored in [false, true] {
         if is_restored {
-            let mut copy = Guard::new(Box::new(Store::new()));
+            let mut copy = AccessGuard::new(Box::new(Store::new()));
             guard.freeze();
             while let Some(piece) = guard.next_piece() {
                 copy.restore_piece(&piece).unwrap();

@@ -8,7 +8,7 @@ use alloc::vec;
 use super::super::{EntryLog, Removed, Start, Timing};
 use super::*;
 use crate::entry::{Entry, Genesis, Payload};
-use crate::run::{DiskRecords, Writers};
+use crate::rollback_detection::{DiskRecords, RecentRuns};
 use crate::types::{ClusterId, FrameSeq, HardState, Level, Term};
 
 pub(in super::super) fn named(name: &str) -> NodeId {
@@ -42,7 +42,7 @@ pub(in super::super) fn start(configuration: Configuration) -> Start {
         level: Level::FIRST,
         last_frame: FrameSeq(0),
         disks: DiskRecords::default(),
-        writers: Writers::default(),
+        writers: RecentRuns::default(),
         now: Time::ZERO,
     }
 }
@@ -105,7 +105,7 @@ fn introduces_itself_again(configuration: Configuration, hello: Hello) -> bool {
     consensus.handle_welcome(&named("n1"), Incarnation(2), KnownBy::Record);
     assert_eq!(consensus.admission.deadline(), None);
     consensus.handle_hello(&named("n1"), Incarnation(1), hello);
-    consensus.admission.deadline() == Some(Time::ZERO + REPEAT)
+    consensus.admission.deadline() == Some(Time::ZERO + HELLO_RETRY_INTERVAL)
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn a_learner_whose_disk_is_not_named_is_welcome_by_a_later_configuration_alone()
 
 #[test]
 fn of_two_that_are_no_members_to_each_other_the_later_configuration_counts() {
-    let told = || Some(Message::Unwelcome(Unwelcome::Removed { index: LogIndex(3) }));
+    let told = || Some(Message::Unwelcome(HelloRejection::Removed { index: LogIndex(3) }));
     let unlisted = || Some(welcome_unlisted());
     let is_removed = |at| Some(Removed::ToldBy(named("n9"), LogIndex(at)));
     for (ours, theirs, members, answered, removed) in [
@@ -216,7 +216,7 @@ fn one_of_another_cluster_is_told_so_wherever_it_is() {
             address: "there:1".into(),
             ..hello(5, &["n1", "n2", "n9"])
         };
-        let refusal = Unwelcome::OtherCluster { theirs: ClusterId(7), yours: ClusterId(8) };
+        let refusal = HelloRejection::OtherCluster { theirs: ClusterId(7), yours: ClusterId(8) };
         assert_eq!(answer(&mut consensus, from, introduction), Some(Message::Unwelcome(refusal)));
         let told = Notice::FormerMember { peer: named(from), address: "there:1".into() };
         assert_eq!(consensus.take_notices().unwrap_or_default().contains(&told), is_connected_to, "{from}");
@@ -246,7 +246,11 @@ fn is_heard_after_a_new_introduction(n2: &mut Consensus) {
         n1.peer_connected(&named("n2"));
         n1.handle_welcome(&named("n2"), Incarnation(2), KnownBy::Record);
         n1.handle_unwelcome(&named("n2"), reason.clone());
-        assert_eq!((n1.admission.deadline(), n1.removed()), (Some(Time::ZERO + REPEAT), None), "{index}");
+        assert_eq!(
+            (n1.admission.deadline(), n1.removed()),
+            (Some(Time::ZERO + HELLO_RETRY_INTERVAL), None),
+            "{index}"
+        );
         n1
     };
     // With an older log, it must not take itself for removed either.

@@ -44,12 +44,12 @@ fn batches_are_bounded_but_never_empty() {
 
 #[test]
 fn chunks_are_seamless() {
-    let many = 3 * CHUNK as u64;
+    let many = 3 * CHUNK_ENTRIES as u64;
     let mut log = log(&[]);
     for n in 1..=many {
         push(&mut log, n / 100);
     }
-    for cut in [many, 2 * CHUNK as u64 + 1, 2 * CHUNK as u64, CHUNK as u64 + 7, 1] {
+    for cut in [many, 2 * CHUNK_ENTRIES as u64 + 1, 2 * CHUNK_ENTRIES as u64, CHUNK_ENTRIES as u64 + 7, 1] {
         let indexes = |from: u64, to: u64| -> Vec<u64> {
             log.range(LogIndex(from)..=LogIndex(to)).map(|entry| entry.index.0).collect()
         };
@@ -95,7 +95,7 @@ fn long(last: u64) -> EntryLog {
 
 #[test]
 fn what_was_given_up_is_unknown_and_the_base_is_not() {
-    let chunk = CHUNK as u64;
+    let chunk = CHUNK_ENTRIES as u64;
     for base in [1, 7, chunk - 1, chunk, chunk + 1, 2 * chunk, 3 * chunk - 1, 3 * chunk] {
         let mut log = long(3 * chunk);
         log.compact(LogIndex(base));
@@ -137,7 +137,7 @@ fn nothing_is_truncated_before_the_base() {
 
 #[test]
 fn memory_comes_back_piece_by_piece() {
-    let chunk = CHUNK as u64;
+    let chunk = CHUNK_ENTRIES as u64;
     let mut log = long(3 * chunk);
     log.compact(LogIndex(3 * chunk - 1));
     for left in [3, 2, 1] {

@@ -168,7 +168,7 @@ fn what_is_replaced_is_freed_bit_by_bit() {
     let left = |store: &Store| store.snapshots.discarded.left();
     assert_eq!((store.digest(), left(&store)), (empty.digest(), 3000));
     store.time_is(crate::types::Time::ZERO);
-    assert_eq!(left(&store), 3000 - FREED);
+    assert_eq!(left(&store), 3000 - MAX_FREED_KEYS);
     store.time_is(crate::types::Time::ZERO);
     store.time_is(crate::types::Time::ZERO);
     assert_eq!(left(&store), 0);
@@ -210,33 +210,33 @@ fn a_piece_that_takes_long_to_find_comes_later() {
     run(&mut store, 1, &set("a", vec![1]));
     run(&mut store, 2, &set("z", vec![2]));
     store.freeze();
-    (0..2 * LOOKS as u64).for_each(|n| run(&mut store, 3 + n, &set(&format!("m{n}"), vec![])));
+    (0..2 * MAX_SCANNED_KEYS as u64).for_each(|n| run(&mut store, 3 + n, &set(&format!("m{n}"), vec![])));
     let lengths: Vec<usize> = core::iter::from_fn(|| store.next_piece()).map(|piece| piece.len()).collect();
     assert!(matches!(lengths[..], [_, 0, 0, 14]), "{lengths:?}");
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum TestOperation {
     Set(u8, u16),
     Delete(u8),
     Piece,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = TestOperation> {
     prop_oneof![
-        (any::<u8>(), any::<u16>()).prop_map(|(key, length)| Step::Set(key, length)),
-        any::<u8>().prop_map(Step::Delete),
-        Just(Step::Piece),
+        (any::<u8>(), any::<u16>()).prop_map(|(key, length)| TestOperation::Set(key, length)),
+        any::<u8>().prop_map(TestOperation::Delete),
+        Just(TestOperation::Piece),
     ]
 }
 
-fn apply(store: &mut Store, index: u64, step: &Step) {
+fn apply(store: &mut Store, index: u64, step: &TestOperation) {
     match step {
-        Step::Set(key, length) => {
+        TestOperation::Set(key, length) => {
             run(store, index, &set(&format!("{key}"), vec![*key; usize::from(*length)]))
         }
-        Step::Delete(key) => run(store, index, &delete(&format!("{key}"))),
-        Step::Piece => {}
+        TestOperation::Delete(key) => run(store, index, &delete(&format!("{key}"))),
+        TestOperation::Piece => {}
     }
 }
 
@@ -259,7 +259,7 @@ proptest! {
         let mut taken = vec![];
         for (index, step) in (1000..).zip(&after) {
             apply(&mut store, index, step);
-            if matches!(step, Step::Piece) {
+            if matches!(step, TestOperation::Piece) {
                 taken.extend(store.next_piece().filter(|piece| !piece.is_empty()));
             }
         }

@@ -129,7 +129,7 @@ fn a_compaction_leaves_its_own_revision() {
     assert!(matches!(changes(&store, 3), QueryAnswer::Changes(page) if page.changes.len() == 2));
     assert_eq!(changes(&store, 2), QueryAnswer::Compacted { oldest: LogIndex(3) });
     let earlier = Query::Range { listing: listing(Keys::all()), revision: Some(LogIndex(3)) };
-    assert_eq!(ask(&store, &earlier), QueryAnswer::Listed(Listed::Compacted { oldest: LogIndex(4) }));
+    assert_eq!(ask(&store, &earlier), QueryAnswer::Listed(ListingResult::Compacted { oldest: LogIndex(4) }));
     let mut copy = store.copied();
     assert_eq!(copy.digest(), store.digest());
     assert_eq!(send(&mut copy, 9, &compact(4)), (6, Reply::Compacted { oldest: LogIndex(4) }));

@@ -7,10 +7,10 @@ use alloc::vec::Vec;
 
 use super::disk::TornDisk;
 use super::{Model, entry, identity, node, recover_any, recover_found};
-use crate::disk::{SnapshotFile, Unrecorded};
+use crate::disk::{SnapshotFile, UnrecordedSnapshot};
 use crate::log::{LogOptions, Record, Recovery, RecoveryError, Writer, create};
 use crate::members::Configuration;
-use crate::run::RunStart;
+use crate::rollback_detection::RunStart;
 use crate::snapshot::{self, Header};
 use crate::types::{ClusterId, EntryId, FrameSeq, HardState, Incarnation, LogIndex, StateHash, Term};
 
@@ -218,7 +218,7 @@ fn snapshot_files_are_told_apart() {
     assert_eq!(found.earlier, earlier);
     let later = [part(16), whole(17)].map(|file| {
         let snapshot = EntryId { index: file.index(), term: Term(3) };
-        Unrecorded { file, snapshot }
+        UnrecordedSnapshot { file, snapshot }
     });
     assert_eq!(found.later, later, "those that can be told from their headers");
     let leftovers = [whole(base - 1), part(14), part(15), part(18), part(19), part(21)];

@@ -7,16 +7,16 @@ use alloc::vec::Vec;
 
 use proptest::prelude::*;
 
-use super::disk::{Dice, TornDisk};
+use super::disk::{SeededRng, TornDisk};
 use super::{Model, OPTIONS, entry, identity, node, recover_any, recover_found};
 use crate::disk::{DiskOp, FileName, SnapshotFile};
 use crate::log::{FrameSeq, Record, Recovered, Recovery, Writer, create};
 use crate::types::{EntryId, HardState, Incarnation, LogIndex, Term};
 
 #[derive(Clone, Debug)]
-enum Step {
+enum CrashTestStep {
     /// Encodes a batch and hands it to the disk.
-    Append(Vec<Draft>),
+    Append(Vec<RecordTemplate>),
     /// The disk flushes, but the writer does not know it yet.
     Flush,
     /// The writer learns of the last flush.
@@ -27,7 +27,7 @@ enum Step {
 
 /// A record whose index depends on the log so far.
 #[derive(Clone, Debug)]
-enum Draft {
+enum RecordTemplate {
     Entry {
         back: u8,
         size: u16,
@@ -46,7 +46,7 @@ enum Draft {
 
 /// A log under test, and its expected content after a crash.
 #[derive(Clone)]
-struct Run {
+struct CrashTest {
     disk: TornDisk,
     writer: Writer,
     /// The log's content after each number of frames.
@@ -54,43 +54,43 @@ struct Run {
     flushed: FrameSeq,
 }
 
-impl Run {
-    fn new() -> Run {
+impl CrashTest {
+    fn new() -> CrashTest {
         let (writer, ops) = create(&identity(), OPTIONS);
         let mut disk = TornDisk::default();
         disk.apply_all(&ops);
         disk.sync();
-        Run { disk, writer, states: vec![Model::default()], flushed: FrameSeq(0) }
+        CrashTest { disk, writer, states: vec![Model::default()], flushed: FrameSeq(0) }
     }
 
-    fn records(&mut self, drafts: &[Draft]) -> Vec<Record> {
+    fn records(&mut self, drafts: &[RecordTemplate]) -> Vec<Record> {
         let mut state = self.states.last().expect("never empty").clone();
         let mut records = Vec::new();
         for draft in drafts {
             let length = state.last().0;
             let term = self.states.len() as u64;
             let record = match draft {
-                Draft::Entry { back, size } => {
+                RecordTemplate::Entry { back, size } => {
                     let index = (length + 1).saturating_sub(u64::from(*back)).max(state.snapshot.index.0 + 1);
                     entry(index, term, vec![*back ^ 0x5A; usize::from(*size)])
                 }
-                Draft::CopyOfLog => {
+                RecordTemplate::CopyOfLog => {
                     let file = self.writer.segment().file_name();
                     entry(length + 1, term, self.disk.bytes(&file).clone())
                 }
-                Draft::Vote(who) => {
+                RecordTemplate::Vote(who) => {
                     Record::HardState(HardState { term: Term(term), voted_for: Some(node(&who.to_string())) })
                 }
-                Draft::Peer(who) => {
+                RecordTemplate::Peer(who) => {
                     Record::Peer { node_id: node(&who.to_string()), incarnation: Incarnation(term) }
                 }
-                Draft::Admitted => Record::Admitted,
-                Draft::Hint => Record::CommitHint(LogIndex(length)),
+                RecordTemplate::Admitted => Record::Admitted,
+                RecordTemplate::Hint => Record::CommitHint(LogIndex(length)),
                 // A snapshot record must come before the entries of its frame.
-                Draft::Snapshot { .. } if records.iter().any(|r| matches!(r, Record::Entry(_))) => {
+                RecordTemplate::Snapshot { .. } if records.iter().any(|r| matches!(r, Record::Entry(_))) => {
                     Record::Admitted
                 }
-                Draft::Snapshot { ahead } => match self.snapshot(&state, *ahead, term) {
+                RecordTemplate::Snapshot { ahead } => match self.snapshot(&state, *ahead, term) {
                     Some(EntryId { index, term }) => Record::Snapshot { index, term },
                     None => Record::Admitted,
                 },
@@ -126,19 +126,19 @@ impl Run {
     }
 
     /// Returns the operations of a step, to be carried out by the caller.
-    fn step(&mut self, step: &Step) -> Vec<DiskOp> {
+    fn step(&mut self, step: &CrashTestStep) -> Vec<DiskOp> {
         match step {
-            Step::Append(drafts) => {
+            CrashTestStep::Append(drafts) => {
                 let records = self.records(drafts);
                 let (_, ops) = self.writer.append(&records);
                 return ops;
             }
-            Step::Flush => {
+            CrashTestStep::Flush => {
                 self.disk.sync();
                 self.flushed = self.writer.last_frame();
             }
-            Step::Hear => self.writer.note_durable(self.flushed),
-            Step::Remove => {
+            CrashTestStep::Hear => self.writer.note_durable(self.flushed),
+            CrashTestStep::Remove => {
                 if let Some(file) = self.dispensable() {
                     self.writer.segment_removed();
                     return vec![DiskOp::Remove { file }];
@@ -160,13 +160,13 @@ impl Run {
 
     /// Restarts from what recovery finds. First tries, in copies, a crash within each operation of the
     /// repairs.
-    fn restart(&mut self, dice: &mut Dice) {
+    fn restart(&mut self, rng: &mut SeededRng) {
         let found = self.check();
         let in_flight = self.disk.outcomes();
         for done in 0..found.repairs.len() {
             let mut interrupted = self.clone();
             interrupted.disk.apply_all(&found.repairs[..done]);
-            interrupted.disk.crash_within(&found.repairs[done], dice);
+            interrupted.disk.crash_within(&found.repairs[done], rng);
             let again = interrupted.check();
             // If only the process died, the second crash may still lose what was in flight at the first.
             let same = again.writer.last_frame() == found.writer.last_frame();
@@ -192,7 +192,7 @@ impl Run {
 
     /// Tries crashes at this point: all outcomes if there are few, otherwise the two extremes and some random
     /// ones.
-    fn crash_now(&self, dice: &mut Dice) {
+    fn crash_now(&self, rng: &mut SeededRng) {
         let outcomes = self.disk.outcomes();
         for nth in 0..outcomes.min(12) {
             let mut crashed = self.clone();
@@ -202,63 +202,63 @@ impl Run {
                     return match nth {
                         0 => 0,
                         1 => versions - 1,
-                        _ => dice.below(versions),
+                        _ => rng.below(versions),
                     };
                 }
                 let version = left % versions;
                 left /= versions;
                 version
             });
-            let mut after = Dice(dice.0);
+            let mut after = SeededRng(rng.0);
             crashed.restart(&mut after);
         }
     }
 }
 
 /// Runs a script. Tries a crash at every operation in a copy, and now and then crashes the run itself.
-fn run(steps: &[Step], seed: u64) {
-    let mut dice = Dice(seed);
-    let mut run = Run::new();
+fn run(steps: &[CrashTestStep], seed: u64) {
+    let mut rng = SeededRng(seed);
+    let mut run = CrashTest::new();
     for step in steps {
         for op in run.step(step) {
             let mut within = run.clone();
-            within.disk.crash_within(&op, &mut dice);
-            within.restart(&mut dice);
+            within.disk.crash_within(&op, &mut rng);
+            within.restart(&mut rng);
             run.disk.apply(&op);
-            run.crash_now(&mut dice);
+            run.crash_now(&mut rng);
         }
-        match dice.below(12) {
+        match rng.below(12) {
             0 => {
-                run.disk.crash(|versions| dice.below(versions));
-                run.restart(&mut dice);
+                run.disk.crash(|versions| rng.below(versions));
+                run.restart(&mut rng);
             }
             // Only the process dies. Recovery sees all writes, but no more of them are durable than before.
-            1 => run.restart(&mut dice),
+            1 => run.restart(&mut rng),
             _ => {}
         }
     }
 }
 
-fn draft() -> impl Strategy<Value = Draft> {
+fn draft() -> impl Strategy<Value = RecordTemplate> {
     prop_oneof![
-        6 => (0_u8..4, 0_u16..700).prop_map(|(back, size)| Draft::Entry { back, size }),
-        1 => (0_u8..2, 1500_u16..5000).prop_map(|(back, size)| Draft::Entry { back, size }),
-        1 => Just(Draft::CopyOfLog),
-        2 => (0_u8..4).prop_map(Draft::Vote),
-        1 => (0_u8..4).prop_map(Draft::Peer),
-        1 => Just(Draft::Admitted),
-        2 => Just(Draft::Hint),
-        2 => Just(Draft::Snapshot { ahead: 0 }),
-        1 => (1_u8..4).prop_map(|ahead| Draft::Snapshot { ahead }),
+        6 => (0_u8..4, 0_u16..700).prop_map(|(back, size)| RecordTemplate::Entry { back, size }),
+        1 => (0_u8..2, 1500_u16..5000).prop_map(|(back, size)| RecordTemplate::Entry { back, size }),
+        1 => Just(RecordTemplate::CopyOfLog),
+        2 => (0_u8..4).prop_map(RecordTemplate::Vote),
+        1 => (0_u8..4).prop_map(RecordTemplate::Peer),
+        1 => Just(RecordTemplate::Admitted),
+        2 => Just(RecordTemplate::Hint),
+        2 => Just(RecordTemplate::Snapshot { ahead: 0 }),
+        1 => (1_u8..4).prop_map(|ahead| RecordTemplate::Snapshot { ahead }),
     ]
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = CrashTestStep> {
     prop_oneof![
-        5 => prop::collection::vec(draft(), 1..4).prop_map(Step::Append),
-        2 => Just(Step::Flush),
-        2 => Just(Step::Hear),
-        2 => Just(Step::Remove),
+        5 => prop::collection::vec(draft(), 1..4).prop_map(CrashTestStep::Append),
+        2 => Just(CrashTestStep::Flush),
+        2 => Just(CrashTestStep::Hear),
+        2 => Just(CrashTestStep::Remove),
     ]
 }
 
@@ -278,13 +278,13 @@ proptest! {
 fn a_creation_that_was_interrupted_is_begun_anew_or_done() {
     let (_, ops) = create(&identity(), OPTIONS);
     for seed in 0..200 {
-        let mut dice = Dice(seed);
+        let mut rng = SeededRng(seed);
         for done in 0..=ops.len() {
             let mut disk = TornDisk::default();
             disk.apply_all(&ops[..done]);
             match ops.get(done) {
-                Some(op) => disk.crash_within(op, &mut dice),
-                None => disk.crash(|versions| dice.below(versions)),
+                Some(op) => disk.crash_within(op, &mut rng),
+                None => disk.crash(|versions| rng.below(versions)),
             }
             match recover_any(&disk) {
                 Ok(Recovery::Empty) => assert!(done < ops.len(), "a made directory was taken for empty"),
@@ -302,8 +302,8 @@ fn a_creation_that_was_interrupted_is_begun_anew_or_done() {
 /// Recovery may read data from the system's cache that is not durable. The repairs make it durable.
 #[test]
 fn what_was_found_is_durable_once_repaired() {
-    let mut run = Run::new();
-    for op in run.step(&Step::Append(vec![Draft::Entry { back: 0, size: 3 }])) {
+    let mut run = CrashTest::new();
+    for op in run.step(&CrashTestStep::Append(vec![RecordTemplate::Entry { back: 0, size: 3 }])) {
         run.disk.apply(&op);
     }
     let found = run.check();

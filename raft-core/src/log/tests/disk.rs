@@ -13,9 +13,9 @@ pub(super) const SECTOR: usize = 512;
 
 /// A small, fast random generator. The same seed gives the same numbers.
 #[derive(Clone)]
-pub(super) struct Dice(pub(super) u64);
+pub(super) struct SeededRng(pub(super) u64);
 
-impl Dice {
+impl SeededRng {
     pub(super) fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -83,20 +83,20 @@ impl TornDisk {
 
     /// Cuts the power while `op` runs. A write happens completely or not at all here, before sectors are
     /// chosen.
-    pub(super) fn crash_within(&mut self, op: &DiskOp, dice: &mut Dice) {
+    pub(super) fn crash_within(&mut self, op: &DiskOp, rng: &mut SeededRng) {
         if let DiskOp::Prepare { file, size, head } = op
-            && dice.below(4) > 0
+            && rng.below(4) > 0
         {
-            let mut seen = vec![0; dice.below(usize::try_from(*size).expect("fits") + 1)];
+            let mut seen = vec![0; rng.below(usize::try_from(*size).expect("fits") + 1)];
             let kept = head.len().min(seen.len());
-            if dice.below(2) > 0 {
+            if rng.below(2) > 0 {
                 seen[..kept].copy_from_slice(&head[..kept]);
             }
             self.files.insert(file.clone(), File { seen, versions: BTreeMap::new() });
-        } else if dice.below(2) > 0 {
+        } else if rng.below(2) > 0 {
             self.apply(op);
         }
-        self.crash(|versions| dice.below(versions));
+        self.crash(|versions| rng.below(versions));
     }
 
     pub(super) fn names(&self) -> Vec<FileName> {

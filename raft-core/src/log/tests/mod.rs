@@ -10,14 +10,14 @@ use bytes::Bytes;
 use super::recovery::read;
 use super::{Identity, LogOptions, Record, Recovered, Recovery, RecoveryError};
 use crate::entry::{Command, Entry, Payload};
-use crate::run::{DiskRecords, Writers};
+use crate::rollback_detection::{DiskRecords, RecentRuns};
 use crate::types::{EntryId, HardState, Incarnation, Level, LogIndex, NodeId, Term};
 
-mod cases;
 mod compaction;
+mod corruption;
 mod crash;
-mod damage;
 mod disk;
+mod edge_cases;
 mod golden;
 mod rebuild;
 
@@ -65,7 +65,7 @@ struct Model {
     level: Level,
     incarnation: Option<Incarnation>,
     disks: DiskRecords,
-    writers: Writers,
+    writers: RecentRuns,
 }
 
 impl Model {

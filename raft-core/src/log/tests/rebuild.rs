@@ -6,12 +6,12 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
-use super::disk::{Dice, TornDisk};
+use super::disk::{SeededRng, TornDisk};
 use super::{OPTIONS, entry, node};
 use crate::disk::SnapshotFile;
 use crate::entry::{Entry, Genesis, Payload};
 use crate::log::{
-    Contradiction, Identity, NewCluster, OldLog, Overlap, RebuildError, Record, Recovered, Recovery,
+    Identity, LogConflict, NewCluster, OldLog, Overlap, RebuildError, Record, Recovered, Recovery,
     RecoveryError, create, rebuild, recover,
 };
 use crate::members::Configuration;
@@ -130,7 +130,7 @@ fn until_the_last_write_the_new_directory_is_nobodys() {
     let ops: Vec<_> = batches.iter().flatten().collect();
     assert!(batches.len() > 3, "several frames");
     for seed in 0..5 {
-        let mut dice = Dice(seed);
+        let mut rng = SeededRng(seed);
         for done in 0..=ops.len() {
             let mut disk = TornDisk::default();
             let mut left = done;
@@ -144,8 +144,8 @@ fn until_the_last_write_the_new_directory_is_nobodys() {
                 }
             }
             match ops.get(done) {
-                Some(op) => disk.crash_within(op, &mut dice),
-                None => disk.crash(|versions| dice.below(versions)),
+                Some(op) => disk.crash_within(op, &mut rng),
+                None => disk.crash(|versions| rng.below(versions)),
             }
             match recover(&disk, &node("node_1"), OPTIONS) {
                 Ok(Recovery::Empty) | Err(RecoveryError::IdentityMissing { .. }) => {
@@ -217,8 +217,8 @@ fn what_another_log_has_besides() {
     assert_eq!(best.configuration(), Some(&Configuration::new([node("node_5")])));
     let one = node("node_1");
     let two = node("node_2");
-    let different = Contradiction::DifferentEntry(one.clone(), two.clone(), LogIndex(3));
+    let different = LogConflict::DifferentEntry(one.clone(), two.clone(), LogIndex(3));
     assert_eq!(overlap(&[(1, 1), (1, 5)], 1), Err(different));
-    let missing = Contradiction::CommittedIsMissing { knows: two, best: one, index: LogIndex(3) };
+    let missing = LogConflict::CommittedIsMissing { knows: two, best: one, index: LogIndex(3) };
     assert_eq!(overlap(&[(1, 1), (2, 2)], 3), Err(missing));
 }

@@ -5,9 +5,9 @@ use bytes::Bytes;
 use super::{Batch, Flow};
 use crate::entry::{Command, Entry, Payload};
 use crate::outcome::{CommandResult, Outcome};
-use crate::parts::{Addressed, Passed};
+use crate::parts::{DispatchOutcome, ObjectRequest};
 use crate::replica::hash_chain::HashChain;
-use crate::replica::sessions::Verdict;
+use crate::replica::sessions::DedupDecision;
 use crate::types::LogIndex;
 
 impl Batch<'_> {
@@ -16,7 +16,7 @@ impl Batch<'_> {
         if self.backlog.is_full() {
             return true;
         }
-        if self.machine.run_apart() {
+        if self.machine.run_independently() {
             return false;
         }
         // Do what older releases do. Their sessions forget answers where a digest is due, and look at the
@@ -32,20 +32,21 @@ impl Batch<'_> {
         &mut self,
         entry: &Entry,
         command: &Command,
-        addressed: Addressed<'_>,
+        addressed: ObjectRequest<'_>,
     ) -> Flow {
         self.run()?;
         let step = command.session.as_deref();
         if let Some(step) = step
-            && let Verdict::Answer(outcome) = self.sessions.judge(entry.index, step, &command.data)
+            && let DedupDecision::Answer(outcome) =
+                self.sessions.deduplicate(entry.index, step, &command.data)
         {
             self.not_executed(entry, outcome);
             return Flow::Continue(());
         }
         let answer = match self.machine.pass_on(entry.index, &command.data, addressed) {
-            Ok(Passed::Waits) => None,
-            Ok(Passed::Answer(answer)) => Some(answer),
-            Ok(Passed::Forget(before)) => {
+            Ok(DispatchOutcome::Waits) => None,
+            Ok(DispatchOutcome::Answer(answer)) => Some(answer),
+            Ok(DispatchOutcome::Forget(before)) => {
                 self.sessions.forget_answers_before(before);
                 Some(Bytes::new())
             }
@@ -83,6 +84,6 @@ impl Batch<'_> {
     pub(super) fn defer(&mut self, entry: &Entry, outcome: Option<Outcome>) {
         let digest = self.digest_after(entry);
         self.backlog.push(entry, outcome.clone(), digest);
-        self.note_handed_out(entry, outcome);
+        self.record_dispatched(entry, outcome);
     }
 }

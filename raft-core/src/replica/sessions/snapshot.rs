@@ -11,10 +11,10 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{Session, Sessions, Used};
+use super::{Session, SessionByLastUse, Sessions};
 use crate::encoding;
 use crate::entry::ClientId;
-use crate::snapshot::{Discarded, Frozen, PIECE_BYTES, Wants};
+use crate::snapshot::{DiscardedMaps, FrozenMap, PIECE_BYTES, ScanControl};
 use crate::state_machine::RestoreError;
 use crate::types::LogIndex;
 
@@ -22,24 +22,24 @@ use crate::types::LogIndex;
 const VERSION: u8 = 1;
 
 /// The most sessions that one call looks at, and the most that one call frees.
-const LOOKS: usize = 4096;
-const FREED: usize = 1024;
+const MAX_SCANNED_SESSIONS: usize = 4096;
+const MAX_FREED_SESSIONS: usize = 1024;
 
 /// The snapshots of sessions that are being taken or restored.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Snapshots {
-    taking: Option<Frozen<ClientId, Used>>,
+pub(super) struct SessionSnapshots {
+    taking: Option<FrozenMap<ClientId, SessionByLastUse>>,
     /// The piece that is being filled; empty between two pieces.
     piece: Vec<u8>,
-    restoring: Option<Restoring>,
-    discarded: Discarded<BTreeMap<ClientId, Used>>,
-    discarded_uses: Discarded<BTreeMap<LogIndex, ClientId>>,
+    restoring: Option<SnapshotRestorer>,
+    discarded: DiscardedMaps<BTreeMap<ClientId, SessionByLastUse>>,
+    discarded_uses: DiscardedMaps<BTreeMap<LogIndex, ClientId>>,
 }
 
 /// Sessions that are being restored.
 #[derive(Clone, Debug, Default)]
-struct Restoring {
-    sessions: BTreeMap<ClientId, Used>,
+struct SnapshotRestorer {
+    sessions: BTreeMap<ClientId, SessionByLastUse>,
     by_use: BTreeMap<LogIndex, ClientId>,
     answer_bytes: usize,
 }
@@ -48,20 +48,20 @@ impl Sessions {
     /// Freezes the sessions: the following pieces hold their current state. Call this between two batches of
     /// commands. Read the pieces only once the objects have answered all commands up to here.
     pub(crate) fn freeze(&mut self) {
-        self.snapshots.taking = Some(Frozen::new(&self.sessions));
+        self.snapshots.taking = Some(FrozenMap::new(&self.sessions));
         self.snapshots.piece.clear();
     }
 
     /// The next piece of the frozen sessions. An empty piece means that this call has looked at enough
     /// sessions, and the next call continues. `None` follows the last piece.
     pub(crate) fn next_piece(&mut self) -> Option<Bytes> {
-        let Snapshots { taking, piece, .. } = &mut self.snapshots;
-        let is_more = taking.as_mut()?.read(&self.sessions, LOOKS, |client, used| {
+        let SessionSnapshots { taking, piece, .. } = &mut self.snapshots;
+        let is_more = taking.as_mut()?.read(&self.sessions, MAX_SCANNED_SESSIONS, |client, used| {
             if piece.is_empty() {
                 piece.push(VERSION);
             }
             *piece = encoding::append(&(client, used), core::mem::take(piece));
-            if piece.len() >= PIECE_BYTES { Wants::Enough } else { Wants::More }
+            if piece.len() >= PIECE_BYTES { ScanControl::Enough } else { ScanControl::More }
         });
         match (is_more, piece.len()) {
             (false, 0) => None,
@@ -78,8 +78,8 @@ impl Sessions {
 
     /// Frees some of the unneeded sessions. Called with every event.
     pub(crate) fn free_some(&mut self) {
-        self.snapshots.discarded.free(FREED);
-        self.snapshots.discarded_uses.free(FREED);
+        self.snapshots.discarded.free(MAX_FREED_SESSIONS);
+        self.snapshots.discarded_uses.free(MAX_FREED_SESSIONS);
     }
 
     /// Saves a session that is about to change, in case a snapshot still needs its frozen state.
@@ -90,7 +90,7 @@ impl Sessions {
     }
 
     /// The frozen state of a session, if it has changed since.
-    pub(super) fn saved(&mut self, client: &ClientId) -> Option<&mut Used> {
+    pub(super) fn saved(&mut self, client: &ClientId) -> Option<&mut SessionByLastUse> {
         self.snapshots.taking.as_mut()?.saved_mut(client)
     }
 
@@ -106,7 +106,7 @@ impl Sessions {
     /// Replaces the current sessions by the restored ones, after the last piece.
     pub(crate) fn restored(&mut self) {
         self.thaw();
-        let Restoring { sessions, by_use, answer_bytes } =
+        let SnapshotRestorer { sessions, by_use, answer_bytes } =
             self.snapshots.restoring.take().unwrap_or_default();
         (self.answer_bytes, self.forgotten_to) = (answer_bytes, LogIndex::ZERO);
         self.snapshots.discarded.add(core::mem::replace(&mut self.sessions, sessions));
@@ -115,14 +115,14 @@ impl Sessions {
 
     /// Drops the pieces that were restored so far.
     pub(crate) fn abandon_restore(&mut self) {
-        if let Some(Restoring { sessions, by_use, .. }) = self.snapshots.restoring.take() {
+        if let Some(SnapshotRestorer { sessions, by_use, .. }) = self.snapshots.restoring.take() {
             self.snapshots.discarded.add(sessions);
             self.snapshots.discarded_uses.add(by_use);
         }
     }
 }
 
-impl Restoring {
+impl SnapshotRestorer {
     fn piece(&mut self, piece: &[u8], capacity: usize) -> Result<(), RestoreError> {
         let [VERSION, sessions @ ..] = piece else {
             return Err(RestoreError::new("a piece of the sessions is of another version"));
@@ -137,7 +137,11 @@ impl Restoring {
         Ok(())
     }
 
-    fn session(&mut self, (client, used): (ClientId, Used), capacity: usize) -> Result<(), RestoreError> {
+    fn session(
+        &mut self,
+        (client, used): (ClientId, SessionByLastUse),
+        capacity: usize,
+    ) -> Result<(), RestoreError> {
         if self.sessions.last_key_value().is_some_and(|(last, _)| *last >= client) {
             return Err(RestoreError::new("the sessions are not in order"));
         }
@@ -162,7 +166,7 @@ mod tests {
 
     use proptest::prelude::*;
 
-    use super::super::{MAX_ANSWER_BYTES, Verdict};
+    use super::super::{DedupDecision, MAX_ANSWER_BYTES};
     use super::*;
     use crate::entry::{Sequence, SessionStep};
     use crate::replica::{CommandResult, Outcome};
@@ -171,7 +175,7 @@ mod tests {
         let client = ClientId::new(format!("client {client}").as_bytes()).unwrap();
         let step = SessionStep { client, sequence };
         let command = Bytes::from_static(b"command");
-        if sessions.judge(LogIndex(index), &step, &command) == Verdict::Execute {
+        if sessions.deduplicate(LogIndex(index), &step, &command) == DedupDecision::Execute {
             let result = CommandResult::Answer(Bytes::from(vec![index as u8; 3]));
             sessions.executed(&step, &command, &Outcome { index: LogIndex(index), result });
         }
@@ -186,7 +190,7 @@ mod tests {
         sessions.restored();
     }
 
-    type Content = (BTreeMap<ClientId, Used>, BTreeMap<LogIndex, ClientId>);
+    type Content = (BTreeMap<ClientId, SessionByLastUse>, BTreeMap<LogIndex, ClientId>);
 
     fn content(sessions: &Sessions) -> Content {
         (sessions.sessions.clone(), sessions.by_use.clone())
@@ -198,7 +202,7 @@ mod tests {
         for n in 0..9000_u64 {
             let client = ClientId::new(format!("{n:06}").as_bytes()).unwrap();
             let step = SessionStep { client, sequence: Sequence::Open };
-            sessions.judge(LogIndex(n + 1), &step, &Bytes::new());
+            sessions.deduplicate(LogIndex(n + 1), &step, &Bytes::new());
         }
         sessions.freeze();
         let told = pieces(&mut sessions);
@@ -223,7 +227,7 @@ mod tests {
                 let client = ClientId::new(format!("{index}").as_bytes()).unwrap();
                 let step = SessionStep { client, sequence: Sequence::Only };
                 let command = Bytes::new();
-                sessions.judge(LogIndex(index), &step, &command);
+                sessions.deduplicate(LogIndex(index), &step, &command);
                 let result = CommandResult::Answer(vec![7; answer].into());
                 sessions.executed(&step, &command, &Outcome { index: LogIndex(index), result });
             }
@@ -242,7 +246,7 @@ mod tests {
         sessions.freeze();
         let told = pieces(&mut sessions);
         let client = |name: &str| ClientId::new(name.as_bytes()).unwrap();
-        let piece = |sessions: &[(ClientId, Used)]| {
+        let piece = |sessions: &[(ClientId, SessionByLastUse)]| {
             let encoded = sessions.iter().flat_map(|session| postcard::to_allocvec(session).unwrap());
             Bytes::from([VERSION].into_iter().chain(encoded).collect::<Vec<u8>>())
         };

@@ -20,7 +20,7 @@
 //! After a start, a server keeps all snapshots that it finds until its next one is complete, because it may
 //! become the leader.
 
-mod asked;
+mod manual;
 mod receiving;
 mod replacing;
 mod restoring;
@@ -36,40 +36,40 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Replica;
-use super::aside::Purpose;
+use super::background_io::AsidePurpose;
 use crate::consensus::ChunkRead;
-use crate::disk::{AsideOp, AsideOutcome, SnapshotFile, Unrecorded, WriteSeq};
+use crate::disk::{AsideOp, AsideOutcome, SnapshotFile, UnrecordedSnapshot, WriteSeq};
 use crate::log::Record;
 use crate::types::{EntryId, NodeId, Time};
 
-pub(super) use asked::AwaitedSnapshot;
-use receiving::Receiving;
-use replacing::Checking;
-use restoring::OwnRestoring;
-use taking::Taking;
-pub(super) use taking::{Frozen, Marks};
+pub(super) use manual::AwaitedSnapshot;
+use receiving::IncomingSnapshot;
+use replacing::SnapshotVerification;
+use restoring::StartupRestore;
+use taking::SnapshotBuilder;
+pub(super) use taking::{FrozenState, SnapshotScheduler};
 pub use taking::{SnapshotEvery, SnapshotPart, SnapshotProgress};
 
 /// The number of snapshots that a server keeps.
-const KEPT: usize = 2;
+const RETAINED_SNAPSHOTS: usize = 2;
 
 /// The most snapshots that a leader keeps while a follower needs the oldest.
-const MOST_KEPT: usize = 8;
+const MAX_RETAINED_SNAPSHOTS: usize = 8;
 
 /// How long to wait after a segment could not be removed.
-const REMOVE_AGAIN: Duration = Duration::from_secs(10);
+const REMOVE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Everything that is in progress with snapshots.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Snapshots {
     /// Decides when to take a snapshot.
-    pub(super) marks: Marks,
+    pub(super) marks: SnapshotScheduler,
     /// The state that is frozen for a snapshot, while an object has not reached the mark.
     #[serde(skip)]
-    pub(super) frozen: Option<Frozen>,
+    pub(super) frozen: Option<FrozenState>,
     /// The snapshot that is being taken.
     #[serde(skip)]
-    pub(super) taking: Option<Taking>,
+    pub(super) taking: Option<SnapshotBuilder>,
     /// A snapshot whose file is complete but not recorded in the log yet.
     pub(super) whole: Option<EntryId>,
     /// Snapshots whose record was queued for the log, each with the batch that has the record.
@@ -84,16 +84,16 @@ pub(super) struct Snapshots {
     pub(super) sound: Option<EntryId>,
     /// The snapshot whose file is being checked.
     #[serde(skip)]
-    pub(super) checking: Option<Checking>,
+    pub(super) checking: Option<SnapshotVerification>,
     /// Files of snapshots that an earlier process left behind. They are newer than any snapshot that was
     /// taken or received since.
-    pub(super) later: Vec<Unrecorded>,
+    pub(super) later: Vec<UnrecordedSnapshot>,
     /// This server's own snapshot, while it is restored after a start.
     #[serde(skip)]
-    pub(super) own: Option<OwnRestoring>,
+    pub(super) own: Option<StartupRestore>,
     /// The snapshot that is being received from a leader.
     #[serde(skip)]
-    pub(super) receiving: Option<Receiving>,
+    pub(super) receiving: Option<IncomingSnapshot>,
     /// How many snapshots this process has begun to receive.
     pub(super) begun_transfers: u64,
     /// The chunk that is being read to be sent.
@@ -103,15 +103,15 @@ pub(super) struct Snapshots {
 }
 
 impl Snapshots {
-    pub(super) fn new(every: SnapshotEvery, later: Vec<Unrecorded>) -> Snapshots {
-        Snapshots { marks: Marks::new(every), later, ..Snapshots::default() }
+    pub(super) fn new(every: SnapshotEvery, later: Vec<UnrecordedSnapshot>) -> Snapshots {
+        Snapshots { marks: SnapshotScheduler::new(every), later, ..Snapshots::default() }
     }
 
     /// Whether work on a snapshot can continue at once, without waiting for the disk or a peer.
     pub(super) fn has_more(&self) -> bool {
-        self.own.as_ref().is_some_and(OwnRestoring::can_work)
-            || self.receiving.as_ref().is_some_and(Receiving::can_work)
-            || self.taking.as_ref().is_some_and(Taking::has_more)
+        self.own.as_ref().is_some_and(StartupRestore::can_work)
+            || self.receiving.as_ref().is_some_and(IncomingSnapshot::can_work)
+            || self.taking.as_ref().is_some_and(SnapshotBuilder::has_more)
     }
 
     /// Whether a snapshot is being restored, received, taken or checked. A checkpoint does not store what is
@@ -129,7 +129,7 @@ impl Snapshots {
 
 impl Replica {
     /// Notes that the file of a snapshot is complete and durable.
-    pub(super) fn snapshot_whole(&mut self, snapshot: EntryId) {
+    pub(super) fn snapshot_file_complete(&mut self, snapshot: EntryId) {
         if let Some(before) = self.snapshots.whole.replace(snapshot)
             && before.index != snapshot.index
         {
@@ -180,11 +180,12 @@ impl Replica {
 
     /// Removes the snapshots that are not needed any more, and the log before the oldest remaining one.
     pub(super) fn compact(&mut self) {
-        self.give_up_unusable();
+        self.discard_unusable();
         while let Some(oldest) = self.consensus.snapshots.front().copied() {
             let kept = self.consensus.snapshots.len();
             let next = self.consensus.snapshots.get(1).map_or(oldest.index, |next| next.index);
-            let is_used = kept <= KEPT || (kept <= MOST_KEPT && self.consensus.needs_kept(oldest, next));
+            let is_used = kept <= RETAINED_SNAPSHOTS
+                || (kept <= MAX_RETAINED_SNAPSHOTS && self.consensus.needs_kept(oldest, next));
             if self.consensus.log().follows(oldest.index) && is_used {
                 break;
             }
@@ -215,14 +216,14 @@ impl Replica {
         }
         if let Some(file) = self.storage.writer.oldest_dispensable(oldest.index) {
             self.snapshots.is_removing = true;
-            self.aside.ask(Purpose::Segment, AsideOp::Remove { file });
+            self.aside.ask(AsidePurpose::Segment, AsideOp::Remove { file });
         }
     }
 
     /// Handles the removal of the oldest segment. If it failed, another attempt follows after a while.
     pub(super) fn segment_removed(&mut self, outcome: &AsideOutcome) {
         self.snapshots.is_removing = false;
-        self.snapshots.stuck_until = outcome.is_err().then_some(self.now + REMOVE_AGAIN);
+        self.snapshots.stuck_until = outcome.is_err().then_some(self.now + REMOVE_RETRY_INTERVAL);
         if outcome.is_ok() {
             self.storage.writer.segment_removed();
             self.remove_segment();

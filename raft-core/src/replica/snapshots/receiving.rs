@@ -7,12 +7,12 @@ use alloc::format;
 use alloc::string::{String, ToString};
 
 use super::super::Replica;
-use super::super::aside::Purpose;
-use super::restoring::{Restoring, Unusable};
+use super::super::background_io::AsidePurpose;
+use super::restoring::{RestoreFailure, SnapshotRestorer};
 use super::sending::CHUNK_BYTES;
 use super::taking::SnapshotPart;
 use crate::checksum::checksum;
-use crate::consensus::Offer;
+use crate::consensus::SnapshotOfferResponse;
 use crate::disk::{AsideOp, AsideOutcome, SnapshotFile};
 use crate::message::{InstallSnapshot, Received, SnapshotChunk};
 use crate::notice::Notice;
@@ -23,18 +23,18 @@ const FLUSH_EVERY: u64 = 1 << 20;
 
 /// This server acknowledges at most this many bytes beyond those that the state machine has taken in, so that
 /// the leader does not send faster than this server restores.
-const AHEAD: u64 = 2 << 20;
+const MAX_UNRESTORED_BYTES: u64 = 2 << 20;
 
 /// A snapshot that is being received.
 #[derive(Clone, Debug)]
-pub(in super::super) struct Receiving {
+pub(in super::super) struct IncomingSnapshot {
     pub(in super::super) snapshot: EntryId,
     /// Identifies this transfer, so that the outcomes of an earlier transfer's operations are ignored.
     number: u64,
     /// The leader that sends the snapshot, or did last.
     leader: NodeId,
-    restoring: Restoring,
-    stage: Stage,
+    restoring: SnapshotRestorer,
+    stage: ReceiveStage,
     /// The number of bytes received from the start without a gap.
     received: u64,
     /// How many of these are durable.
@@ -48,7 +48,7 @@ pub(in super::super) struct Receiving {
 
 /// How far the transfer is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum ReceiveStage {
     /// An earlier process left a file with the beginning of the snapshot. Its first `read` bytes were read.
     Found { file: SnapshotFile, read: u64, is_asked: bool, is_read: bool },
     /// The file is being created.
@@ -59,10 +59,10 @@ enum Stage {
     Finishing,
 }
 
-impl Receiving {
+impl IncomingSnapshot {
     /// How many bytes to acknowledge to the leader.
     fn acceptable(&self) -> u64 {
-        self.durable.min(self.restoring.verified() + AHEAD)
+        self.durable.min(self.restoring.verified() + MAX_UNRESTORED_BYTES)
     }
 
     /// Whether all chunks have arrived, are durable, and were taken in by the state machine.
@@ -76,7 +76,7 @@ impl Receiving {
         self.received = self.restoring.verified();
         self.durable = self.received;
         self.is_last = self.restoring.is_whole();
-        self.stage = Stage::Receiving(file);
+        self.stage = ReceiveStage::Receiving(file);
     }
 
     fn has_more(&self) -> bool {
@@ -99,12 +99,12 @@ impl Replica {
         let offer = self.consensus.snapshot_offered(from, &install);
         let InstallSnapshot { snapshot, sent, chunk, .. } = install;
         match offer {
-            Offer::Wanted if !self.is_restoring() => {}
+            SnapshotOfferResponse::Wanted if !self.is_restoring() => {}
             // This server restores its own snapshot first.
-            Offer::Wanted | Offer::Refused => {
+            SnapshotOfferResponse::Wanted | SnapshotOfferResponse::Refused => {
                 return self.consensus.report_received(from, snapshot, Received::Unknown);
             }
-            Offer::Superfluous => return,
+            SnapshotOfferResponse::Superfluous => return,
         }
         // This server may have a part of another snapshot. It reports that first, because the leader may have
         // the rest. If the leader does not, it sends its own snapshot from the first byte.
@@ -119,7 +119,7 @@ impl Replica {
         let Some(receiving) = &mut self.snapshots.receiving else { return };
         let is_new_leader = receiving.leader != *from;
         receiving.leader = from.clone();
-        if is_new_leader && matches!(receiving.stage, Stage::Receiving(_)) {
+        if is_new_leader && matches!(receiving.stage, ReceiveStage::Receiving(_)) {
             self.notify_receiving();
         }
         let Some(receiving) = &mut self.snapshots.receiving else { return };
@@ -150,14 +150,14 @@ impl Replica {
         let others = later.into_iter().map(|later| later.file).filter(|file| Some(*file) != found);
         self.remove_aside(others.map(SnapshotFile::file_name));
         self.snapshots.begun_transfers += 1;
-        self.snapshots.receiving = Some(Receiving {
+        self.snapshots.receiving = Some(IncomingSnapshot {
             snapshot,
             number: self.snapshots.begun_transfers,
             leader: from.clone(),
-            restoring: Restoring::new(part.file_name()),
+            restoring: SnapshotRestorer::new(part.file_name()),
             stage: match found {
-                Some(file) => Stage::Found { file, read: 0, is_asked: false, is_read: false },
-                None => Stage::Creating,
+                Some(file) => ReceiveStage::Found { file, read: 0, is_asked: false, is_read: false },
+                None => ReceiveStage::Creating,
             },
             received: 0,
             durable: 0,
@@ -166,18 +166,18 @@ impl Replica {
             is_last: false,
         });
         if found.is_none() {
-            self.ask_for_receiving(AsideOp::Create { file: part.file_name() });
+            self.request_receive_io(AsideOp::Create { file: part.file_name() });
         }
     }
 
-    fn ask_for_receiving(&mut self, op: AsideOp) {
-        self.aside.ask(Purpose::Receiving(self.snapshots.begun_transfers), op);
+    fn request_receive_io(&mut self, op: AsideOp) {
+        self.aside.ask(AsidePurpose::Receiving(self.snapshots.begun_transfers), op);
     }
 
     /// Handles a chunk: writes it to the file and feeds it to the state machine.
     fn take_chunk(&mut self, chunk: &SnapshotChunk) {
         let Some(receiving) = &mut self.snapshots.receiving else { return };
-        let Stage::Receiving(file) = receiving.stage else { return self.report_received(None) };
+        let ReceiveStage::Receiving(file) = receiving.stage else { return self.report_received(None) };
         if chunk.offset != receiving.received || receiving.is_last {
             return self.report_received(Some(chunk.offset));
         }
@@ -193,7 +193,7 @@ impl Replica {
         receiving.is_last = chunk.is_last;
         receiving.writes.push_back((end, sync));
         receiving.restoring.feed(chunk.data.clone());
-        self.ask_for_receiving(AsideOp::Write { file, offset, data, sync });
+        self.request_receive_io(AsideOp::Write { file, offset, data, sync });
     }
 
     /// Tells the leader how much of the snapshot has arrived. `sent` is how far the leader has sent. If that
@@ -204,10 +204,10 @@ impl Replica {
         let is_missing = sent.is_some_and(|sent| sent > receiving.received) && !receiving.is_last;
         let is_asked = sent.is_some_and(|sent| sent < receiving.received);
         let received = match receiving.stage {
-            Stage::Found { .. } | Stage::Creating => Received::Unknown,
-            Stage::Receiving(_) if is_missing => Received::From(receiving.received),
-            Stage::Receiving(_) if is_asked => Received::UpTo(receiving.received),
-            Stage::Receiving(_) | Stage::Finishing => Received::UpTo(receiving.acceptable()),
+            ReceiveStage::Found { .. } | ReceiveStage::Creating => Received::Unknown,
+            ReceiveStage::Receiving(_) if is_missing => Received::From(receiving.received),
+            ReceiveStage::Receiving(_) if is_asked => Received::UpTo(receiving.received),
+            ReceiveStage::Receiving(_) | ReceiveStage::Finishing => Received::UpTo(receiving.acceptable()),
         };
         receiving.reported = receiving.acceptable();
         let leader = receiving.leader.clone();
@@ -221,7 +221,9 @@ impl Replica {
     }
 
     fn notify_receiving(&mut self) {
-        let Some(Receiving { leader, snapshot, received, .. }) = &self.snapshots.receiving else { return };
+        let Some(IncomingSnapshot { leader, snapshot, received, .. }) = &self.snapshots.receiving else {
+            return;
+        };
         let from = leader.clone();
         let index = snapshot.index;
         let bytes = *received;
@@ -230,7 +232,7 @@ impl Replica {
 
     /// Handles the outcome of a background operation.
     pub(in super::super) fn received_aside(&mut self, number: u64, outcome: AsideOutcome) {
-        self.give_up_superfluous();
+        self.abandon_superseded();
         let Some(receiving) = self.snapshots.receiving.as_mut().filter(|r| r.number == number) else {
             return;
         };
@@ -239,33 +241,33 @@ impl Replica {
             Err(error) => return self.refuse(error.to_string()),
         };
         match &mut receiving.stage {
-            Stage::Found { read, is_asked, is_read, .. } => {
+            ReceiveStage::Found { read, is_asked, is_read, .. } => {
                 *read += bytes.len() as u64;
                 (*is_asked, *is_read) = (false, bytes.len() < CHUNK_BYTES as usize);
                 receiving.restoring.feed(bytes);
             }
-            Stage::Creating => {
-                receiving.stage = Stage::Receiving(SnapshotFile::Part(receiving.snapshot.index));
+            ReceiveStage::Creating => {
+                receiving.stage = ReceiveStage::Receiving(SnapshotFile::Part(receiving.snapshot.index));
                 self.begin_chunks();
             }
-            Stage::Receiving(_) => {
+            ReceiveStage::Receiving(_) => {
                 if let Some((end, true)) = receiving.writes.pop_front() {
                     receiving.durable = end;
                 }
             }
-            Stage::Finishing => self.install(),
+            ReceiveStage::Finishing => self.install(),
         }
     }
 
     /// Drops the transfer if this server does not need the snapshot any more, because it has caught up
     /// through the log, leads, or follows another history. This has to happen before entries are applied:
     /// this server may then take its own snapshot at the same index, which uses the same file.
-    pub(in super::super) fn give_up_superfluous(&mut self) {
+    pub(in super::super) fn abandon_superseded(&mut self) {
         let commit_index = self.consensus.commit_index;
         // A leader has all committed entries (paper §5.4), and advances its commit index only by counting
         // replicas.
         let leads = self.consensus.leads();
-        let is_superfluous = |r: &Receiving| {
+        let is_superfluous = |r: &IncomingSnapshot| {
             leads || r.snapshot.index <= commit_index || self.consensus.is_of_another_history(r.snapshot)
         };
         if self.snapshots.receiving.as_ref().is_some_and(is_superfluous) {
@@ -283,14 +285,14 @@ impl Replica {
                 (Ok(()), _) => {}
                 // After a power failure, the end of an earlier process's file may be damaged. The part before
                 // it is still good.
-                (Err(Unusable::Damaged(_)), Stage::Found { file, .. }) => {
+                (Err(RestoreFailure::Damaged(_)), ReceiveStage::Found { file, .. }) => {
                     receiving.continue_from_found(file);
                     return self.begin_chunks();
                 }
                 (Err(unusable), _) => return self.refuse(unusable.reason()),
             }
         }
-        if !self.snapshots.receiving.as_ref().is_some_and(Receiving::has_more) {
+        if !self.snapshots.receiving.as_ref().is_some_and(IncomingSnapshot::has_more) {
             self.continue_receiving();
         }
     }
@@ -299,41 +301,46 @@ impl Replica {
     fn continue_receiving(&mut self) {
         let Some(receiving) = &mut self.snapshots.receiving else { return };
         match receiving.stage {
-            Stage::Found { file, is_read: true, .. } => {
+            ReceiveStage::Found { file, is_read: true, .. } => {
                 receiving.continue_from_found(file);
                 self.begin_chunks();
             }
-            Stage::Found { file, read, is_asked: false, is_read } => {
-                receiving.stage = Stage::Found { file, read, is_asked: true, is_read };
+            ReceiveStage::Found { file, read, is_asked: false, is_read } => {
+                receiving.stage = ReceiveStage::Found { file, read, is_asked: true, is_read };
                 let op = AsideOp::Read { file: file.file_name(), offset: read, length: CHUNK_BYTES };
-                self.ask_for_receiving(op);
+                self.request_receive_io(op);
             }
-            Stage::Receiving(file) if receiving.is_last && !receiving.restoring.is_whole() => {
+            ReceiveStage::Receiving(file) if receiving.is_last && !receiving.restoring.is_whole() => {
                 self.refuse(format!("{} ends before its end mark", file.file_name()));
             }
             // Replacing the state of an object that still works would block this server's thread.
-            Stage::Receiving(_) if receiving.is_complete() && self.machine.work_on().is_none() => {
+            ReceiveStage::Receiving(_) if receiving.is_complete() && self.machine.work_on().is_none() => {
                 self.finish_file()
             }
-            Stage::Receiving(_) if receiving.acceptable() >= receiving.reported + u64::from(CHUNK_BYTES) => {
+            ReceiveStage::Receiving(_)
+                if receiving.acceptable() >= receiving.reported + u64::from(CHUNK_BYTES) =>
+            {
                 self.report_received(None);
             }
-            Stage::Found { .. } | Stage::Creating | Stage::Receiving(_) | Stage::Finishing => {}
+            ReceiveStage::Found { .. }
+            | ReceiveStage::Creating
+            | ReceiveStage::Receiving(_)
+            | ReceiveStage::Finishing => {}
         }
     }
 
     /// Whether a received snapshot is about to replace the state. The objects get no further commands then.
     pub(in super::super) fn is_installing(&self) -> bool {
-        self.snapshots.receiving.as_ref().is_some_and(Receiving::is_complete)
+        self.snapshots.receiving.as_ref().is_some_and(IncomingSnapshot::is_complete)
     }
 
     fn finish_file(&mut self) {
         let Some(receiving) = &mut self.snapshots.receiving else { return };
-        let Stage::Receiving(file) = receiving.stage else { return };
-        receiving.stage = Stage::Finishing;
+        let ReceiveStage::Receiving(file) = receiving.stage else { return };
+        receiving.stage = ReceiveStage::Finishing;
         let name = SnapshotFile::Whole(receiving.snapshot.index).file_name();
         let op = AsideOp::Finish { file: file.file_name(), length: receiving.received, name };
-        self.ask_for_receiving(op);
+        self.request_receive_io(op);
     }
 
     /// Installs the snapshot as this server's state. Its file is complete and durable.
@@ -345,7 +352,7 @@ impl Replica {
             if ours != header.cluster_id {
                 return Err(format!("it is of cluster {}", header.cluster_id));
             }
-            self.put_in_place(&header)
+            self.replace_state(&header)
         });
         if let Err(reason) = installed {
             self.remove_aside([SnapshotFile::Whole(snapshot.index).file_name()]);
@@ -358,7 +365,7 @@ impl Replica {
         }
         self.forget_outcomes(snapshot.index);
         self.consensus.install(snapshot);
-        self.snapshot_whole(snapshot);
+        self.snapshot_file_complete(snapshot);
         self.record_snapshot();
         self.consensus.notify(Notice::SnapshotInstalled { index: snapshot.index });
     }
@@ -376,7 +383,7 @@ impl Replica {
     /// Drops the transfer and removes its files.
     fn abandon_receiving(&mut self) {
         let Some(receiving) = self.snapshots.receiving.take() else { return };
-        self.aside.forget(Purpose::Receiving(receiving.number));
+        self.aside.forget(AsidePurpose::Receiving(receiving.number));
         // All snapshots that this server keeps are older, so neither file belongs to one of them.
         let index = receiving.snapshot.index;
         self.remove_aside(

@@ -8,22 +8,22 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::super::Replica;
-use super::super::aside::Purpose;
+use super::super::background_io::AsidePurpose;
 use super::sending::CHUNK_BYTES;
-use super::taking::Frozen;
+use super::taking::FrozenState;
 use crate::disk::{AsideError, AsideErrorKind, AsideOp, AsideOutcome, SnapshotFile};
 use crate::snapshot::Reader;
 use crate::types::{EntryId, LogIndex, NodeId, Time};
 
 /// How long to wait before the first attempt. Each further one waits twice as long.
-const PAUSE: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 
 /// How often that time doubles: up to 256 seconds.
-const DOUBLINGS: u32 = 8;
+const MAX_BACKOFF_DOUBLINGS: u32 = 8;
 
 /// A kept snapshot whose file this server checks, because a follower has refused its content.
 #[derive(Clone)]
-pub(in super::super) struct Checking {
+pub(in super::super) struct SnapshotVerification {
     snapshot: EntryId,
     /// The follower.
     by: NodeId,
@@ -31,16 +31,17 @@ pub(in super::super) struct Checking {
     offset: u64,
 }
 
-impl core::fmt::Debug for Checking {
+impl core::fmt::Debug for SnapshotVerification {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         write!(f, "Checking {{ snapshot: {}, offset: {} }}", self.snapshot, self.offset)
     }
 }
 
-impl super::Marks {
+impl super::SnapshotScheduler {
     /// Plans an attempt to replace a snapshot.
     pub(in super::super) fn replace_later(&mut self, now: Time) {
-        self.replace_at = Some(now + PAUSE * 2_u32.pow(self.replacements.min(DOUBLINGS)));
+        self.replace_at =
+            Some(now + INITIAL_BACKOFF * 2_u32.pow(self.replacements.min(MAX_BACKOFF_DOUBLINGS)));
         self.replacements += 1;
     }
 
@@ -59,7 +60,7 @@ impl Replica {
 
     pub(super) fn may_replace(&self) -> bool {
         let awaits_answers =
-            self.submitted.is_some() || !(self.backlog.is_empty() || self.machine.run_apart());
+            self.submitted.is_some() || !(self.backlog.is_empty() || self.machine.run_independently());
         let is_busy = self.snapshots.is_under_way() || awaits_answers;
         !is_busy && self.handed_out > LogIndex::ZERO && self.machine.takes_snapshots()
     }
@@ -79,7 +80,7 @@ impl Replica {
         self.machine.freeze(self.handed_out);
         self.sessions.freeze();
         let at = EntryId { index: self.handed_out, term };
-        self.snapshots.frozen = Some(Frozen { at, level: self.consensus.level() });
+        self.snapshots.frozen = Some(FrozenState { at, level: self.consensus.level() });
         self.begin_taking();
         Some(at)
     }
@@ -87,7 +88,7 @@ impl Replica {
     /// Notes that the file of a snapshot is complete which this server has taken.
     pub(super) fn file_complete(&mut self, at: EntryId) {
         if !self.consensus.snapshots.contains(&at) {
-            return self.snapshot_whole(at);
+            return self.snapshot_file_complete(at);
         }
         // The file has replaced an unusable one, and the log has its record.
         self.consensus.next_snapshot = None;
@@ -102,14 +103,14 @@ impl Replica {
         let is_kept = self.consensus.snapshots.contains(&snapshot);
         if is_kept && !is_known && self.snapshots.checking.is_none() && self.consensus.leads() {
             let reader = Reader::new(SnapshotFile::Whole(snapshot.index).file_name());
-            self.check_on(Checking { snapshot, by: by.clone(), reader, offset: 0 });
+            self.continue_verification(SnapshotVerification { snapshot, by: by.clone(), reader, offset: 0 });
         }
     }
 
-    fn check_on(&mut self, checking: Checking) {
+    fn continue_verification(&mut self, checking: SnapshotVerification) {
         let file = SnapshotFile::Whole(checking.snapshot.index).file_name();
         let op = AsideOp::Read { file, offset: checking.offset, length: CHUNK_BYTES };
-        self.aside.ask(Purpose::Checking, op);
+        self.aside.ask(AsidePurpose::Checking, op);
         self.snapshots.checking = Some(checking);
     }
 
@@ -120,7 +121,7 @@ impl Replica {
         let by = checking.by.clone();
         match outcome.map_err(|error| error.reason).and_then(|part| checking.read(part)) {
             Ok(true) => self.snapshots.sound = Some(snapshot),
-            Ok(false) => self.check_on(checking),
+            Ok(false) => self.continue_verification(checking),
             Err(reason) => {
                 let error = AsideError { kind: AsideErrorKind::Other, reason };
                 self.consensus.chunk_unreadable(&by, &error);
@@ -141,7 +142,7 @@ impl Replica {
 
     /// Gives up the unusable snapshots before the latest usable one. A start needs the latest one of all, so
     /// that one stays until there is another: perhaps it could only not be read for a moment.
-    pub(super) fn give_up_unusable(&mut self) {
+    pub(super) fn discard_unusable(&mut self) {
         let unusable = &mut self.snapshots.unusable;
         if unusable.is_empty() {
             return;
@@ -156,7 +157,7 @@ impl Replica {
     }
 }
 
-impl Checking {
+impl SnapshotVerification {
     /// Reads the next part of the file. Returns whether it was the last.
     fn read(&mut self, part: bytes::Bytes) -> Result<bool, String> {
         let is_last = part.len() < CHUNK_BYTES as usize;

@@ -8,12 +8,12 @@ use core::fmt;
 use bytes::Bytes;
 
 use super::super::Replica;
-use super::super::aside::Purpose;
+use super::super::background_io::AsidePurpose;
 use super::super::hash_chain::HashChain;
 use super::super::sessions::Sessions;
 use crate::disk::{AsideOp, AsideOutcome, FileName, SnapshotFile};
 use crate::notice::Notice;
-use crate::parts::Parts;
+use crate::parts::CompositeMachine;
 use crate::snapshot::{Header, Piece, Reader};
 use crate::state_machine::PiecesWanted;
 use crate::types::{Applied, EntryId};
@@ -28,25 +28,25 @@ const TURN_BYTES: usize = 64 << 10;
 const READ_BYTES: u32 = 256 << 10;
 
 /// Why the state cannot be restored from a snapshot.
-pub(super) enum Unusable {
+pub(super) enum RestoreFailure {
     /// The file is damaged.
     Damaged(String),
     /// The state machine or the session table refuses the content.
     Refused(String),
 }
 
-impl Unusable {
+impl RestoreFailure {
     pub(super) fn reason(self) -> String {
         match self {
-            Unusable::Damaged(reason) => reason,
-            Unusable::Refused(reason) => format!("the state cannot be made from it: {reason}"),
+            RestoreFailure::Damaged(reason) => reason,
+            RestoreFailure::Refused(reason) => format!("the state cannot be made from it: {reason}"),
         }
     }
 }
 
 /// A snapshot that is being restored.
 #[derive(Clone)]
-pub(in super::super) struct Restoring {
+pub(in super::super) struct SnapshotRestorer {
     reader: Reader,
     /// Whether the bytes fed so far may have another piece.
     has_more: bool,
@@ -56,15 +56,20 @@ pub(in super::super) struct Restoring {
     wanted: PiecesWanted,
 }
 
-impl fmt::Debug for Restoring {
+impl fmt::Debug for SnapshotRestorer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Restoring").field("verified", &self.verified()).finish_non_exhaustive()
     }
 }
 
-impl Restoring {
-    pub(super) fn new(file: FileName) -> Restoring {
-        Restoring { reader: Reader::new(file), has_more: false, may_skip: false, wanted: PiecesWanted::Next }
+impl SnapshotRestorer {
+    pub(super) fn new(file: FileName) -> SnapshotRestorer {
+        SnapshotRestorer {
+            reader: Reader::new(file),
+            has_more: false,
+            may_skip: false,
+            wanted: PiecesWanted::Next,
+        }
     }
 
     pub(super) fn feed(&mut self, bytes: Bytes) {
@@ -73,14 +78,19 @@ impl Restoring {
     }
 
     /// Restores the next few pieces.
-    pub(super) fn work(&mut self, machine: &mut Parts, sessions: &mut Sessions) -> Result<(), Unusable> {
+    pub(super) fn work(
+        &mut self,
+        machine: &mut CompositeMachine,
+        sessions: &mut Sessions,
+    ) -> Result<(), RestoreFailure> {
         let mut bytes = 0;
         for _ in 0..PIECES {
             self.wanted = machine.pieces_wanted();
             if bytes >= TURN_BYTES || self.wanted == PiecesWanted::Later || self.skips_rest() {
                 break;
             }
-            let piece = self.reader.next_piece().map_err(|error| Unusable::Damaged(error.to_string()))?;
+            let piece =
+                self.reader.next_piece().map_err(|error| RestoreFailure::Damaged(error.to_string()))?;
             let taken = match &piece {
                 Some(Piece::Sessions(piece)) => sessions.restore_piece(piece),
                 Some(Piece::Machine(piece)) => machine.restore_piece(piece),
@@ -90,7 +100,7 @@ impl Restoring {
                 }
             };
             bytes += piece.as_ref().map_or(0, |piece| piece.bytes().len());
-            taken.map_err(|error| Unusable::Refused(error.to_string()))?;
+            taken.map_err(|error| RestoreFailure::Refused(error.to_string()))?;
         }
         Ok(())
     }
@@ -144,15 +154,15 @@ impl Restoring {
 
 /// This server's own snapshot, while it is restored after a start.
 #[derive(Clone, Debug)]
-pub(in super::super) struct OwnRestoring {
+pub(in super::super) struct StartupRestore {
     pub(super) snapshot: EntryId,
-    restoring: Restoring,
+    restoring: SnapshotRestorer,
     /// The number of bytes read.
     offset: u64,
     is_read: bool,
 }
 
-impl OwnRestoring {
+impl StartupRestore {
     pub(super) fn can_work(&self) -> bool {
         self.restoring.can_work()
     }
@@ -168,15 +178,15 @@ impl Replica {
     pub(in super::super) fn begin_restoring(&mut self) {
         let Some(snapshot) = self.consensus.snapshots.back().copied() else { return };
         let file = SnapshotFile::Whole(snapshot.index).file_name();
-        let restoring = Restoring { may_skip: true, ..Restoring::new(file) };
-        self.snapshots.own = Some(OwnRestoring { snapshot, restoring, offset: 0, is_read: false });
+        let restoring = SnapshotRestorer { may_skip: true, ..SnapshotRestorer::new(file) };
+        self.snapshots.own = Some(StartupRestore { snapshot, restoring, offset: 0, is_read: false });
         self.read_own(0);
     }
 
     fn read_own(&mut self, offset: u64) {
         let Some(own) = &self.snapshots.own else { return };
         let file = SnapshotFile::Whole(own.snapshot.index).file_name();
-        self.aside.ask(Purpose::Restoring, AsideOp::Read { file, offset, length: READ_BYTES });
+        self.aside.ask(AsidePurpose::Restoring, AsideOp::Read { file, offset, length: READ_BYTES });
     }
 
     /// Handles a part of this server's own snapshot that was read.
@@ -216,7 +226,7 @@ impl Replica {
                 self.snapshots.own = Some(own);
                 return;
             }
-            Some(Ok(header)) => self.put_in_place(&header),
+            Some(Ok(header)) => self.replace_state(&header),
             Some(Err(reason)) => Err(reason),
         };
         if let Err(reason) = restored {
@@ -225,7 +235,7 @@ impl Replica {
     }
 
     /// Replaces this server's state by the restored one.
-    pub(super) fn put_in_place(&mut self, header: &Header) -> Result<(), String> {
+    pub(super) fn replace_state(&mut self, header: &Header) -> Result<(), String> {
         // A snapshot that is being taken has an older state, so it is not needed any more.
         self.abandon_taking();
         self.take_over(header)?;
@@ -238,10 +248,10 @@ impl Replica {
 
     /// Restores the state from a complete file, without notices.
     pub(in super::super) fn restore_whole(&mut self, file: Bytes) -> Result<(), String> {
-        let mut restoring = Restoring::new("the snapshot".into());
+        let mut restoring = SnapshotRestorer::new("the snapshot".into());
         restoring.feed(file);
         while restoring.has_more() {
-            restoring.work(&mut self.machine, &mut self.sessions).map_err(Unusable::reason)?;
+            restoring.work(&mut self.machine, &mut self.sessions).map_err(RestoreFailure::reason)?;
         }
         let header = restoring.reader.finish().map_err(|error| error.to_string())?;
         self.take_over(&header)

@@ -16,8 +16,8 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::super::Replica;
-use super::super::aside::Purpose;
-use super::receiving::Receiving;
+use super::super::background_io::AsidePurpose;
+use super::receiving::IncomingSnapshot;
 use crate::disk::{AsideOp, AsideOutcome, SnapshotFile};
 use crate::entry::{Entry, Payload};
 use crate::notice::Notice;
@@ -86,16 +86,16 @@ pub struct SnapshotPart {
 
 /// How much the log has grown since the last mark.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Growth {
+pub(super) struct LogGrowth {
     bytes: u64,
     entries: u64,
 }
 
 /// Decides when to take a snapshot, and stores the results of earlier ones.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(in super::super) struct Marks {
+pub(in super::super) struct SnapshotScheduler {
     every: SnapshotEvery,
-    growth: Growth,
+    growth: LogGrowth,
     /// A mark that this server has appended as the leader and not applied yet.
     put: Option<EntryId>,
     /// Whether a mark is due now, however little the log has grown.
@@ -115,9 +115,9 @@ pub(in super::super) struct Marks {
     missed: LogIndex,
 }
 
-impl Marks {
-    pub(in super::super) fn new(every: SnapshotEvery) -> Marks {
-        Marks { every, ..Marks::default() }
+impl SnapshotScheduler {
+    pub(in super::super) fn new(every: SnapshotEvery) -> SnapshotScheduler {
+        SnapshotScheduler { every, ..SnapshotScheduler::default() }
     }
 
     /// Makes the next mark due now.
@@ -129,7 +129,7 @@ impl Marks {
     #[inline]
     pub(in super::super) fn applied(&mut self, entry: &Entry) {
         if matches!(entry.payload, Payload::Snapshot) {
-            self.growth = Growth::default();
+            self.growth = LogGrowth::default();
             self.replacements = 0;
         } else {
             self.growth.bytes += entry.cost() as u64;
@@ -143,7 +143,7 @@ impl Marks {
     }
 
     fn is_due(&self) -> bool {
-        let Growth { bytes, entries } = self.growth;
+        let LogGrowth { bytes, entries } = self.growth;
         let has_grown = bytes > self.every.bytes || entries > self.every.entries;
         self.is_wanted || (has_grown && bytes > self.bytes)
     }
@@ -156,18 +156,18 @@ impl Marks {
 
 /// A state that was frozen when a mark was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in super::super) struct Frozen {
+pub(in super::super) struct FrozenState {
     pub(in super::super) at: EntryId,
     pub(in super::super) level: Level,
 }
 
 /// A snapshot that is being taken.
 #[derive(Clone)]
-pub(in super::super) struct Taking {
+pub(in super::super) struct SnapshotBuilder {
     at: EntryId,
     since: Time,
     writer: Writer,
-    source: Source,
+    source: PieceSource,
     /// Whether an operation for this snapshot is in progress.
     is_busy: bool,
     /// Whether the state machine works on the next piece on another thread.
@@ -177,7 +177,7 @@ pub(in super::super) struct Taking {
 
 /// Where the next piece comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Source {
+enum PieceSource {
     Sessions,
     Machine,
     /// There are no more pieces, and the end of the file is ready to be written.
@@ -186,19 +186,19 @@ enum Source {
     Finishing,
 }
 
-impl fmt::Debug for Taking {
+impl fmt::Debug for SnapshotBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Taking { at, writer, source, is_busy, awaits_piece: _, since: _, unflushed: _ } = self;
+        let SnapshotBuilder { at, writer, source, is_busy, awaits_piece: _, since: _, unflushed: _ } = self;
         let taken = writer.taken();
         write!(f, "Taking {{ at: {at}, source: {source:?}, taken: {taken}, is_busy: {is_busy} }}")
     }
 }
 
-impl Taking {
-    fn new(at: EntryId, since: Time, header: &Header) -> Taking {
+impl SnapshotBuilder {
+    fn new(at: EntryId, since: Time, header: &Header) -> SnapshotBuilder {
         let writer = Writer::new(header);
-        let source = Source::Sessions;
-        Taking { at, since, writer, source, is_busy: true, awaits_piece: false, unflushed: 0 }
+        let source = PieceSource::Sessions;
+        SnapshotBuilder { at, since, writer, source, is_busy: true, awaits_piece: false, unflushed: 0 }
     }
 
     fn part(&self) -> SnapshotFile {
@@ -213,12 +213,12 @@ impl Taking {
     /// The next operation, if enough bytes are ready.
     fn operation(&mut self) -> Option<AsideOp> {
         let file = self.part().file_name();
-        if self.source == Source::Collected && self.writer.ready() == 0 {
-            self.source = Source::Finishing;
+        if self.source == PieceSource::Collected && self.writer.ready() == 0 {
+            self.source = PieceSource::Finishing;
             let name = SnapshotFile::Whole(self.at.index).file_name();
             return Some(AsideOp::Finish { file, length: self.writer.taken(), name });
         }
-        if self.source != Source::Collected && self.writer.ready() < WRITE_BYTES {
+        if self.source != PieceSource::Collected && self.writer.ready() < WRITE_BYTES {
             return None;
         }
         let offset = self.writer.taken();
@@ -237,7 +237,7 @@ impl Replica {
     #[inline]
     pub(in super::super) fn mark_snapshot(&mut self) {
         let leads = self.consensus.leads() && !self.consensus.is_transferring();
-        if leads && (self.snapshots.marks.is_due() || self.is_snapshot_asked_for()) {
+        if leads && (self.snapshots.marks.is_due() || self.is_snapshot_requested()) {
             self.put_mark();
         }
     }
@@ -258,7 +258,7 @@ impl Replica {
     }
 
     /// Asks the leader for a mark if this server is a follower and wants one.
-    pub(in super::super) fn ask_leader_for_mark(&mut self) {
+    pub(in super::super) fn request_mark_from_leader(&mut self) {
         let has_room = !self.consensus.disk.is_full();
         if self.snapshots.marks.is_wanted && has_room && self.send_task_to_leader(&Task::Snapshot) {
             self.snapshots.marks.is_wanted = false;
@@ -283,7 +283,8 @@ impl Replica {
     /// Begins to write the frozen state, if its mark has just been settled.
     pub(in super::super) fn begin_taking(&mut self) {
         let settled = self.last_applied();
-        let Some(Frozen { at, level }) = self.snapshots.frozen.take_if(|frozen| frozen.at.index <= settled)
+        let Some(FrozenState { at, level }) =
+            self.snapshots.frozen.take_if(|frozen| frozen.at.index <= settled)
         else {
             return;
         };
@@ -305,11 +306,11 @@ impl Replica {
         let (left, later): (Vec<_>, Vec<_>) = later.partition(|later| later.file.index() <= at.index);
         self.snapshots.later = later;
         self.remove_aside(left.into_iter().map(|left| left.file.file_name()));
-        let taking = Taking::new(at, self.now, &header);
+        let taking = SnapshotBuilder::new(at, self.now, &header);
         let file = taking.part().file_name();
         self.snapshots.taking = Some(taking);
         self.consensus.next_snapshot = Some(at);
-        self.aside.ask(Purpose::Taking(at.index), AsideOp::Create { file });
+        self.aside.ask(AsidePurpose::Taking(at.index), AsideOp::Create { file });
     }
 
     /// Writes the next bytes of the snapshot that is being taken.
@@ -320,7 +321,7 @@ impl Replica {
             && let Some(op) = taking.operation()
         {
             taking.is_busy = true;
-            self.aside.ask(Purpose::Taking(taking.at.index), op);
+            self.aside.ask(AsidePurpose::Taking(taking.at.index), op);
         }
         self.snapshots.taking = Some(taking);
         if let Err(problem) = collected {
@@ -329,29 +330,29 @@ impl Replica {
     }
 
     /// Collects pieces until there are enough for a turn. Fails if the state cannot become a snapshot.
-    fn collect_pieces(&mut self, taking: &mut Taking) -> Result<(), String> {
+    fn collect_pieces(&mut self, taking: &mut SnapshotBuilder) -> Result<(), String> {
         let mut bytes = 0;
         taking.awaits_piece = false;
         while bytes < TURN_BYTES && taking.writer.ready() < WRITE_BYTES {
             let piece = match taking.source {
-                Source::Sessions => self.sessions.next_piece().map(Piece::Sessions),
-                Source::Machine => self.machine.next_piece().map(Piece::Machine),
-                Source::Collected | Source::Finishing => return Ok(()),
+                PieceSource::Sessions => self.sessions.next_piece().map(Piece::Sessions),
+                PieceSource::Machine => self.machine.next_piece().map(Piece::Machine),
+                PieceSource::Collected | PieceSource::Finishing => return Ok(()),
             };
             match piece {
                 // The next piece takes long to find, so the search continues in the next turn.
                 Some(piece) if piece.bytes().is_empty() => {
-                    taking.awaits_piece = taking.source == Source::Machine && self.machine.is_busy();
+                    taking.awaits_piece = taking.source == PieceSource::Machine && self.machine.is_busy();
                     return Ok(());
                 }
                 Some(piece) => {
                     bytes += piece.bytes().len();
                     taking.writer.piece(&piece);
                 }
-                None if taking.source == Source::Sessions => taking.source = Source::Machine,
+                None if taking.source == PieceSource::Sessions => taking.source = PieceSource::Machine,
                 None => {
                     self.machine.snapshot_problem().map_or(Ok(()), Err)?;
-                    taking.source = Source::Collected;
+                    taking.source = PieceSource::Collected;
                     taking.writer.finish();
                     self.thaw();
                 }
@@ -370,7 +371,7 @@ impl Replica {
                 self.taking_failed(error.reason);
                 self.snapshots.marks.replace_later(self.now);
             }
-            Ok(_) if taking.source == Source::Finishing => {
+            Ok(_) if taking.source == PieceSource::Finishing => {
                 let at = taking.at;
                 let bytes = taking.writer.taken();
                 let took = self.now.since(taking.since);
@@ -388,7 +389,7 @@ impl Replica {
     }
 
     fn taking_failed(&mut self, reason: String) {
-        let Some(Taking { at, .. }) = self.snapshots.taking else { return };
+        let Some(SnapshotBuilder { at, .. }) = self.snapshots.taking else { return };
         self.abandon_taking();
         self.snapshot_requests_failed(at, &reason);
         let marks = &mut self.snapshots.marks;
@@ -404,7 +405,7 @@ impl Replica {
         if let Some(taking) = self.snapshots.taking.take() {
             self.thaw();
             self.consensus.next_snapshot = None;
-            self.aside.forget(Purpose::Taking(taking.at.index));
+            self.aside.forget(AsidePurpose::Taking(taking.at.index));
             self.remove_aside([taking.part().file_name()]);
         }
     }
@@ -425,7 +426,7 @@ impl Replica {
             taken: marks.taken,
             took: marks.took,
             problem: marks.problem.clone(),
-            receiving: self.snapshots.receiving.as_ref().map(Receiving::part),
+            receiving: self.snapshots.receiving.as_ref().map(IncomingSnapshot::part),
             missed: marks.missed,
         }
     }

@@ -3,10 +3,10 @@
 mod interrupted;
 mod outcomes;
 mod receiving;
-mod recorded;
+mod replay;
 mod sending;
 mod servers;
-mod starting;
+mod startup;
 mod superseded;
 
 use alloc::boxed::Box;
@@ -17,7 +17,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::super::{Action, Beginning, Event, Notice, Replica, ResumeError, Task, Token};
+use super::super::{Action, CheckpointBase, Event, Notice, Replica, ResumeError, Task, Token};
 use crate::disk::{AsideError, AsideErrorKind, FileName, SnapshotFile};
 use crate::entry::{Command, Entry, Payload};
 use crate::kv::{self, Store};
@@ -297,7 +297,7 @@ fn a_snapshot_that_is_whole_makes_the_log_begin_later() {
     for (nth, index) in [40, 80, 120].into_iter().enumerate() {
         let snapshot = EntryId { index: LogIndex(index), term: Term(1) };
         server.files.insert(SnapshotFile::Whole(snapshot.index).file_name(), vec![1]);
-        server.replica.snapshot_whole(snapshot);
+        server.replica.snapshot_file_complete(snapshot);
         server.drain();
         assert_eq!(server.replica.consensus().latest_snapshot(), Some(snapshot));
         // The log is kept from the second-newest snapshot on.
@@ -323,7 +323,7 @@ fn a_snapshot_that_is_overtaken_before_the_log_says_that_it_is_there_is_removed(
     for index in [40, 80, 80] {
         let snapshot = EntryId { index: LogIndex(index), term: Term(1) };
         server.files.insert(SnapshotFile::Whole(snapshot.index).file_name(), vec![1]);
-        server.replica.snapshot_whole(snapshot);
+        server.replica.snapshot_file_complete(snapshot);
         server.drain();
     }
     let kept: Vec<&FileName> = server.files.keys().filter(|name| name.starts_with("snapshot-")).collect();
@@ -380,7 +380,7 @@ fn a_snapshot_that_is_overtaken_before_it_is_recorded_is_removed() {
     let file = |index: u64| SnapshotFile::Whole(LogIndex(index)).file_name();
     for index in [5, 7, 7] {
         server.files.insert(file(index), vec![1]);
-        server.replica.snapshot_whole(EntryId { index: LogIndex(index), term: Term(1) });
+        server.replica.snapshot_file_complete(EntryId { index: LogIndex(index), term: Term(1) });
         server.drain();
     }
     let there = [5, 7].map(|index| server.files.contains_key(&file(index)));
@@ -430,7 +430,7 @@ fn a_replica_is_resumed_after_a_snapshot() {
     let snapshot = snapshot_file(40, 30_000);
     let server = Server::leader("n1", &snapshot);
     let log = server.replica.consensus().log();
-    let beginning = |file: &[u8]| Beginning {
+    let beginning = |file: &[u8]| CheckpointBase {
         base: log.base(),
         entries: log.range(LogIndex(1)..=log.last_index()).cloned().collect(),
         snapshot: Some(Bytes::copy_from_slice(file)),

@@ -6,9 +6,9 @@ use super::*;
 use crate::state_machine::Committed;
 
 /// Works on another thread, and never finishes its first command.
-struct Slow;
+struct SlowMachine;
 
-impl StateMachine for Slow {
+impl StateMachine for SlowMachine {
     fn apply(&mut self, _: &[Committed<'_>]) -> Vec<Bytes> {
         unreachable!("commands are submitted")
     }
@@ -67,7 +67,7 @@ fn a_follower_acknowledges_new_entries_before_it_applies_many() {
 #[test]
 fn a_follower_hears_at_once_that_its_command_is_committed() {
     let mut replica = leading();
-    replica.machine = Parts::single(Guard::new(Box::new(Slow)));
+    replica.machine = CompositeMachine::single(AccessGuard::new(Box::new(SlowMachine)));
     let command = Command { session: None, data: Bytes::from_static(b"c") };
     let forward = Message::Forward { request: RequestId(1), command };
     happens(&mut replica, at(301), Event::Connected { peer: node("n2") });

@@ -26,7 +26,7 @@ fn machine_pieces(file: &[u8]) -> Vec<Bytes> {
     pieces.filter(|piece| matches!(piece, Piece::Machine(_))).map(|piece| piece.bytes().clone()).collect()
 }
 
-fn restored(parts: Parts, file: &[u8]) -> (Replica, Result<(), String>) {
+fn restored(parts: CompositeMachine, file: &[u8]) -> (Replica, Result<(), String>) {
     let mut replica = Server::start(&["n1"], stored(&["n1"]), parts, Level::LATEST).replica;
     let result = replica.restore_whole(Bytes::copy_from_slice(file));
     (replica, result)
@@ -111,13 +111,16 @@ fn requests_for_an_object_that_hangs_leave_room_for_the_store() {
     let (parts, brake) = braked(&["hits"]);
     let mut server = Server::leading(parts);
     brake.set(true);
-    for _ in 0..Clients::MAX {
+    for _ in 0..PendingRequests::MAX {
         let command = Command { session: None, data: hit("") };
         server.request(|token, deadline| Event::Propose { token, deadline, command });
     }
     let more = server.propose(hit(""));
     assert_eq!(server.reply(more), Some(&Reply::Refused(Refused::Overloaded)));
-    assert_eq!([hit(""), set("k")].map(|data| server.replica.open_requests_for(&data)), [Clients::MAX, 0]);
+    assert_eq!(
+        [hit(""), set("k")].map(|data| server.replica.open_requests_for(&data)),
+        [PendingRequests::MAX, 0]
+    );
     let write = server.propose(set("k"));
     assert!(server.answer(write).is_some());
 }

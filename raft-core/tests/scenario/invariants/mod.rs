@@ -13,7 +13,7 @@
 //! | equal logs applied, equal state hashes | §5.4.3 | [`state_hashes`] |
 //! | durable before it is said or acknowledged | Figure 2, §5.3 | [`durable_first`] |
 
-mod commit_grows;
+mod commit_monotonicity;
 mod durable_first;
 mod election_safety;
 mod leader_append_only;
@@ -40,7 +40,7 @@ pub(crate) struct Invariants {
     state_machine_safety: state_machine_safety::StateMachineSafety,
     state_hashes: state_hashes::StateHashes,
     one_vote: one_vote::OneVote,
-    commit_grows: commit_grows::CommitGrows,
+    commit_grows: commit_monotonicity::CommitMonotonicity,
     durable_first: durable_first::DurableFirst,
 }
 

@@ -17,12 +17,12 @@ pub(crate) struct StateMachineSafety {
     /// The highest log index that a server has applied. `executed` is complete up to here.
     applied: LogIndex,
     /// How much of `executed` each server has done.
-    done: BTreeMap<NodeId, Done>,
+    done: BTreeMap<NodeId, ExecutedCommands>,
 }
 
 /// The commands that a server has executed.
 #[derive(Default)]
-struct Done {
+struct ExecutedCommands {
     /// How often the server has restored its state from a snapshot.
     restored: u64,
     /// The number of commands that the snapshot covers.
@@ -49,7 +49,7 @@ impl StateMachineSafety {
             // the restored state.
             let next = node.memory.executed_since(0).first().map_or(applied.next(), |next| next.index);
             let before = self.executed.partition_point(|executed| executed.index < next);
-            *done = Done { restored: node.memory.restored(), before, since: 0 };
+            *done = ExecutedCommands { restored: node.memory.restored(), before, since: 0 };
         }
         for executed in node.memory.executed_since(done.since) {
             match self.executed.get(done.before + done.since) {

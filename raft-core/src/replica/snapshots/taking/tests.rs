@@ -10,7 +10,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Marks, SnapshotEvery};
+use super::{SnapshotEvery, SnapshotScheduler};
 use crate::consensus::{Configuration, Timing};
 use crate::disk::{AsideError, AsideErrorKind, AsideOp, AsideSeq, FileName, SnapshotFile};
 use crate::entry::{ClientId, Command, Entry, Payload, Sequence, SessionStep};
@@ -18,7 +18,7 @@ use crate::hash;
 use crate::kv::{self, Query, QueryAnswer, Store};
 use crate::log::{Identity, LogOptions, Recovery, create, recover};
 use crate::replica::{
-    Action, Administered, Event, Notice, Options, Outcome, Replica, Reply, Role, Stored, Task, TaskRefused,
+    Action, Event, Notice, Options, Outcome, Replica, Reply, Role, Stored, Task, TaskRefused, TaskResult,
     Token,
 };
 use crate::snapshot::Reader;
@@ -26,7 +26,7 @@ use crate::state_machine::{Committed, StateMachine};
 use crate::types::{Incarnation, LogIndex, NodeId, Term, Time};
 
 mod replacing;
-mod written;
+mod write_limits;
 
 const LOG: LogOptions = LogOptions { segment_size: 4096 };
 
@@ -59,7 +59,7 @@ impl Server {
 
     /// A server whose state machine takes no snapshots.
     fn mute() -> Server {
-        Server::fresh(EVERY, Box::new(Mute))
+        Server::fresh(EVERY, Box::new(NoSnapshotMachine))
     }
 
     fn fresh(every: SnapshotEvery, machine: Box<dyn StateMachine>) -> Server {
@@ -341,9 +341,9 @@ fn half_a_snapshot_is_no_snapshot() {
 }
 
 /// A state machine that gives empty answers and takes no snapshots.
-struct Mute;
+struct NoSnapshotMachine;
 
-impl StateMachine for Mute {
+impl StateMachine for NoSnapshotMachine {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         vec![Bytes::new(); batch.len()]
     }
@@ -363,9 +363,9 @@ fn a_machine_without_snapshots_keeps_its_log() {
 }
 
 /// A state machine without content. It needs three calls to find out that there is no piece.
-struct Slow(u32);
+struct SlowMachine(u32);
 
-impl StateMachine for Slow {
+impl StateMachine for SlowMachine {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         vec![Bytes::new(); batch.len()]
     }
@@ -391,8 +391,8 @@ impl StateMachine for Slow {
 /// The search continues in the next turn, even if no other event happens.
 #[test]
 fn a_piece_that_takes_long_to_find_is_looked_for_on_and_on() {
-    let mut server = Server::fresh(EVERY, Box::new(Slow(0)));
-    server.ask_for_snapshot();
+    let mut server = Server::fresh(EVERY, Box::new(SlowMachine(0)));
+    server.request_snapshot();
     assert_eq!(server.taken(), [2]);
 }
 
@@ -413,7 +413,7 @@ fn a_mark_is_due_once_the_log_has_grown_by_more_than_was_set() {
         (by_bytes(cost), 5 * cost, 6),
     ];
     for (every, last, due) in cases {
-        let mut marks = Marks { bytes: last, ..Marks::new(every) };
+        let mut marks = SnapshotScheduler { bytes: last, ..SnapshotScheduler::new(every) };
         for _ in 0..2 {
             let mut grows = || {
                 marks.applied(&command);
@@ -451,7 +451,7 @@ fn a_large_state_is_not_written_more_often_than_it_changes() {
 }
 
 impl Server {
-    fn ask_for_snapshot(&mut self) {
+    fn request_snapshot(&mut self) {
         self.ask_for_snapshot_within(Duration::from_secs(9));
     }
 
@@ -471,12 +471,12 @@ impl Server {
 fn one_that_is_asked_for_is_taken_at_once() {
     let mut server = Server::new(EVERY);
     server.write(10);
-    server.ask_for_snapshot();
+    server.request_snapshot();
     let index = server.last_index();
     let file = &server.files[&SnapshotFile::Whole(index).file_name()];
     let bytes = file.len() as u64;
     let took = Duration::ZERO;
-    let done = Administered::SnapshotTaken { index, bytes, took };
+    let done = TaskResult::SnapshotTaken { index, bytes, took };
     assert_eq!(server.replies.last(), Some(&Reply::Administered(done)));
     assert_eq!(server.replica.snapshots().index, index);
     let state = server.state();
@@ -488,11 +488,11 @@ fn one_that_is_asked_for_is_taken_at_once() {
 fn one_that_is_being_taken_is_not_the_one_that_is_asked_for() {
     let mut server = Server::new(EVERY);
     server.is_held_up = true;
-    server.ask_for_snapshot();
+    server.request_snapshot();
     let first = server.last_index();
     server.write(10);
     let acknowledged = server.last_index();
-    server.ask_for_snapshot();
+    server.request_snapshot();
     server.now = server.now + Duration::from_millis(70);
     server.happens(Event::Tick);
     assert_eq!(server.replies.len(), 10, "neither is answered");
@@ -500,7 +500,7 @@ fn one_that_is_being_taken_is_not_the_one_that_is_asked_for() {
     server.is_held_up = false;
     server.happens(Event::Tick);
     let told = server.replies[10..].iter().map(|reply| match reply {
-        Reply::Administered(Administered::SnapshotTaken { index, took, .. }) => (*index, took.as_millis()),
+        Reply::Administered(TaskResult::SnapshotTaken { index, took, .. }) => (*index, took.as_millis()),
         other => panic!("{other:?}"),
     });
     assert_eq!(told.collect::<Vec<_>>(), [(first, 70), (acknowledged.next(), 0)]);
@@ -511,7 +511,7 @@ fn one_that_is_being_taken_is_not_the_one_that_is_asked_for() {
 fn one_for_which_nobody_waits_any_more_is_not_taken() {
     let mut server = Server::new(EVERY);
     server.is_held_up = true;
-    server.ask_for_snapshot();
+    server.request_snapshot();
     let mark = server.last_index();
     server.write(1);
     server.ask_for_snapshot_within(Duration::from_millis(10));
@@ -521,7 +521,7 @@ fn one_for_which_nobody_waits_any_more_is_not_taken() {
     server.is_held_up = false;
     server.happens(Event::Tick);
     let last = server.replies.last();
-    assert!(matches!(last, Some(Reply::Administered(Administered::SnapshotTaken { index, .. }))
+    assert!(matches!(last, Some(Reply::Administered(TaskResult::SnapshotTaken { index, .. }))
         if *index == mark));
     assert_eq!(server.taken(), [mark.0]);
 }
@@ -532,7 +532,7 @@ fn one_for_which_nobody_waits_any_more_is_not_taken() {
 fn who_asked_for_one_hears_of_it_once_the_log_says_so() {
     let mut server = Server::new(EVERY);
     server.is_held_up = true;
-    server.ask_for_snapshot();
+    server.request_snapshot();
     loop {
         let (seq, op) = server.aside.pop_front().expect("it is being taken");
         let done = server.aside_done(seq, &op);
@@ -559,17 +559,17 @@ fn who_asked_for_one_hears_of_it_once_the_log_says_so() {
 fn who_asked_for_one_that_cannot_be_written_is_told_why() {
     let mut server = Server::new(EVERY);
     server.failures = [None, Some(AsideErrorKind::NoRoom)].into();
-    server.ask_for_snapshot();
+    server.request_snapshot();
     let reason = TaskRefused::SnapshotFailed { reason: "as the test wants".to_string() };
     assert_eq!(server.replies, [Reply::Declined(reason)]);
-    server.ask_for_snapshot();
+    server.request_snapshot();
     assert!(matches!(server.replies[1], Reply::Administered(_)), "it may be asked for again");
 }
 
 #[test]
 fn a_machine_without_snapshots_declines_to_take_one() {
     let mut server = Server::mute();
-    server.ask_for_snapshot();
+    server.request_snapshot();
     assert_eq!(server.replies, [Reply::Declined(TaskRefused::NoSnapshots)]);
     assert_eq!(server.last_index(), LogIndex(1));
 }

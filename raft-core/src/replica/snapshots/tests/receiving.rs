@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::super::restoring::Restoring;
+use super::super::restoring::SnapshotRestorer;
 use super::interrupted::{Snapshot, follower_with_a_part, restarted};
 use super::noop;
 use super::servers::{Server, connect, elect, node, round, snapshot_file};
@@ -196,9 +196,9 @@ fn a_snapshot_that_ends_too_early_is_refused() {
 #[test]
 fn little_is_taken_in_at_a_time() {
     let (_, file) = snapshot_file(40, 30_000);
-    let mut machine = crate::parts::Parts::new(alloc::boxed::Box::new(Store::new()));
+    let mut machine = crate::parts::CompositeMachine::new(alloc::boxed::Box::new(Store::new()));
     let mut sessions = Sessions::new();
-    let mut restoring = Restoring::new("the snapshot".into());
+    let mut restoring = SnapshotRestorer::new("the snapshot".into());
     restoring.feed(file.into());
     while restoring.has_more() {
         let before = restoring.verified();

@@ -16,7 +16,7 @@ use crate::disk::{AsideOp, DiskBatch, FileName, SnapshotFile};
 use crate::kv::{self, Store};
 use crate::log::{Identity, LogOptions, Record, Recovery, create, read_aside, recover};
 use crate::message::Message;
-use crate::record::{self, Recorder};
+use crate::recording::{self, Recorder};
 use crate::snapshot::{Header, Piece, Writer};
 use crate::state_machine::{Committed, StateMachine};
 use crate::types::{ClusterId, EntryId, HardState, Incarnation, LogIndex, NodeId, StateHash, Term, Time};
@@ -163,7 +163,7 @@ impl Server {
 
     /// Starts a new file of the recording.
     pub(super) fn record(&mut self) {
-        let header = record::Header { program: "1".into(), node_id: self.id.clone(), began_unix_ms: 0 };
+        let header = recording::Header { program: "1".into(), node_id: self.id.clone(), began_unix_ms: 0 };
         let (recorder, files) = self.recording.get_or_insert_default();
         files.push(recorder.begin(&header, &self.replica.checkpoint()).to_vec());
     }

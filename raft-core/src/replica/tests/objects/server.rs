@@ -16,9 +16,9 @@ use crate::state_machine::{Committed, RestoreError};
 
 /// Stops an object's thread while it is set.
 #[derive(Clone, Default)]
-pub(super) struct Brake(Arc<AtomicBool>);
+pub(super) struct PauseSwitch(Arc<AtomicBool>);
 
-impl Brake {
+impl PauseSwitch {
     pub(super) fn set(&self, is_on: bool) {
         self.0.store(is_on, Ordering::Relaxed);
     }
@@ -27,8 +27,8 @@ impl Brake {
 /// Counts its commands in steps of its version, and answers each with the command itself. Its timer sends
 /// `tick` once in each term.
 #[derive(Default)]
-pub(super) struct Tally {
-    pub(super) brake: Brake,
+pub(super) struct CountingObject {
+    pub(super) brake: PauseSwitch,
     pub(super) takes_no_snapshots: bool,
     pub(super) refuses_snapshots: bool,
     pub(super) has_timer: bool,
@@ -40,14 +40,14 @@ pub(super) struct Tally {
     restoring: u64,
 }
 
-impl Tally {
+impl CountingObject {
     fn count_in(&mut self, commands: Vec<Bytes>) -> Vec<Bytes> {
         self.count += commands.len() as u64 * u64::from(self.version.max(1));
         commands
     }
 }
 
-impl StateMachine for Tally {
+impl StateMachine for CountingObject {
     fn apply(&mut self, _: &[Committed<'_>]) -> Vec<Bytes> {
         unreachable!("commands are submitted")
     }
@@ -122,24 +122,24 @@ pub(super) fn address(name: &str) -> Address {
     if name == "bank" { Address::founding(name) } else { Address::shared(name) }.unwrap()
 }
 
-pub(super) fn object(name: &str, version: u32, change: impl FnOnce(&mut Tally)) -> Object {
-    let mut tally = Tally::default();
+pub(super) fn object(name: &str, version: u32, change: impl FnOnce(&mut CountingObject)) -> Object {
+    let mut tally = CountingObject::default();
     change(&mut tally);
     Object { address: address(name), version, machine: Box::new(tally) }
 }
 
-pub(super) fn with(objects: impl IntoIterator<Item = Object>) -> Parts {
-    objects.into_iter().fold(Parts::new(Box::new(Store::new())), Parts::with)
+pub(super) fn with(objects: impl IntoIterator<Item = Object>) -> CompositeMachine {
+    objects.into_iter().fold(CompositeMachine::new(Box::new(Store::new())), CompositeMachine::with)
 }
 
 /// A store and objects that answer at once.
-pub(super) fn quick(names: &[&str]) -> Parts {
+pub(super) fn quick(names: &[&str]) -> CompositeMachine {
     with(names.iter().map(|name| object(name, 1, |_| {})))
 }
 
 /// As [`quick`], with a brake for the first object.
-pub(super) fn braked(names: &[&str]) -> (Parts, Brake) {
-    let brake = Brake::default();
+pub(super) fn braked(names: &[&str]) -> (CompositeMachine, PauseSwitch) {
+    let brake = PauseSwitch::default();
     (quick(&names[1..]).with(object(names[0], 1, |tally| tally.brake = brake.clone())), brake)
 }
 
@@ -160,7 +160,7 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn start(members: &[&str], stored: Stored, parts: Parts, level: Level) -> Server {
+    pub(super) fn start(members: &[&str], stored: Stored, parts: CompositeMachine, level: Level) -> Server {
         let options = Options {
             level,
             configuration: Configuration::new(members.iter().map(|name| node(name))),
@@ -184,14 +184,14 @@ impl Server {
     }
 
     /// The only member of a cluster, once it has raised the level and named its objects.
-    pub(super) fn leading_at(level: Level, parts: Parts) -> Server {
+    pub(super) fn leading_at(level: Level, parts: CompositeMachine) -> Server {
         let mut server = Server::start(&["n1"], stored(&["n1"]), parts, level);
         server.now = at(300);
         server.happens(Event::Tick);
         server
     }
 
-    pub(super) fn leading(parts: Parts) -> Server {
+    pub(super) fn leading(parts: CompositeMachine) -> Server {
         Server::leading_at(Level::LATEST, parts)
     }
 
@@ -203,7 +203,7 @@ impl Server {
     }
 
     /// Lets another server apply this one's log in strict order.
-    pub(super) fn in_strict_order(&self, parts: Parts) -> Server {
+    pub(super) fn in_strict_order(&self, parts: CompositeMachine) -> Server {
         let mut other = self.follower(|stored| Server::start(&["n1"], stored, parts, Level::LATEST).replica);
         other.replica.limit_lead(0);
         other.happens(Event::Tick);

@@ -1,0 +1,126 @@
+//! Why two servers do not talk to each other, and how they tell each other.
+
+use alloc::string::{String, ToString};
+
+use serde::{Deserialize, Serialize};
+
+use super::AdmissionState;
+use crate::consensus::{Consensus, RoleState};
+use crate::message::{HelloRejection, Message};
+use crate::notice::Notice;
+use crate::types::{Incarnation, LogIndex, NodeId};
+
+/// Why two servers do not talk to each other, worded from this server's point of view.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum Refusal {
+    /// The peer's objection to this server, or one that both have to each other.
+    #[error("{0}")]
+    There(HelloRejection),
+    /// The peer has a different incarnation than the recorded one: its data directory was lost or replaced.
+    #[error(
+        "the peer came back with another data directory (incarnation {shown}; the recorded one is {known})"
+    )]
+    Here {
+        /// The recorded incarnation.
+        known: Incarnation,
+        /// The incarnation that the peer has now.
+        shown: Incarnation,
+    },
+}
+
+impl Refusal {
+    /// Turns the reason sent to the peer into the same reason seen from this server.
+    fn here(told: HelloRejection) -> Refusal {
+        match told {
+            HelloRejection::OtherIncarnation { known, shown } => Refusal::Here { known, shown },
+            HelloRejection::OtherCluster { theirs, yours } => {
+                Refusal::There(HelloRejection::OtherCluster { theirs: yours, yours: theirs })
+            }
+            HelloRejection::OtherMembers { theirs, yours } => {
+                Refusal::There(HelloRejection::OtherMembers { theirs: yours, yours: theirs })
+            }
+            HelloRejection::Removed { index } => Refusal::There(HelloRejection::Removed { index }),
+        }
+    }
+}
+
+impl Consensus {
+    /// Answers a message from a peer whose disk this server does not know.
+    pub(super) fn answer_unknown(&mut self, peer: &NodeId) {
+        if self.configurations.index() == LogIndex::ZERO {
+            // The peer has not introduced itself yet, or was refused.
+            return;
+        }
+        if self.configuration().contains(peer) {
+            // The peer may have been welcomed under another configuration, which named its disk. It does not
+            // know that this server's log has changed since, and it may be the leader.
+            self.send(peer, Message::Unwelcome(HelloRejection::INTRODUCE_AGAIN));
+        } else {
+            let address = self.admission.introduced.get(peer).map(|said| said.address.clone());
+            self.notify_of_removal(peer, address.unwrap_or_default());
+        }
+    }
+
+    pub(super) fn notify_of_removal(&mut self, peer: &NodeId, address: String) {
+        self.notify(Notice::FormerMember { peer: peer.clone(), address });
+        let index = self.configurations.index();
+        self.send(peer, Message::Unwelcome(HelloRejection::Removed { index }));
+    }
+
+    /// Handles a peer whose configuration is newer and does not name this server.
+    pub(super) fn handle_removal_notice(&mut self, peer: &NodeId, index: LogIndex) {
+        let known = self.admission.removed_by.as_ref().map_or(self.configurations.index(), |(_, at)| *at);
+        if index <= known || matches!(self.role, RoleState::Leader(_)) {
+            return;
+        }
+        if self.admission.removed_by.replace((peer.clone(), index)).is_none() {
+            self.notify(Notice::Removed { peer: peer.clone() });
+        }
+    }
+
+    pub(super) fn refuse(&mut self, peer: &NodeId, reason: HelloRejection) {
+        self.note_refusal(peer, Refusal::here(reason.clone()));
+        self.send(peer, Message::Unwelcome(reason));
+    }
+
+    /// Remembers why the two servers do not talk to each other, and notifies the operator if the reason is
+    /// new.
+    fn note_refusal(&mut self, peer: &NodeId, refusal: Refusal) {
+        let reason = refusal.to_string();
+        if self.admission.refusals.insert(peer.clone(), refusal.clone()).as_ref() != Some(&refusal) {
+            self.notify(Notice::Unwelcome { peer: peer.clone(), reason });
+        }
+    }
+
+    /// Handles a peer's refusal to talk to this server.
+    pub(crate) fn handle_unwelcome(&mut self, from: &NodeId, reason: HelloRejection) {
+        self.end_membership_idle();
+        if let HelloRejection::Removed { index } = reason {
+            if index <= self.configurations.index() && self.configuration().contains(from) {
+                // The peer asks for that. Or one of the two was removed and added again, and the peer's log
+                // does not show it yet. The stream between them may have stayed open, in which case neither
+                // has introduced itself since.
+                return self.introduce_again(from);
+            }
+            return self.handle_removal_notice(from, index);
+        }
+        let known = match &reason {
+            HelloRejection::OtherIncarnation { known, shown } if *shown == self.incarnation => Some(*known),
+            _ => None,
+        };
+        if known.is_some() {
+            // An introduction from an earlier process of this server may have reached the peer last.
+            self.introduce_again(from);
+        }
+        match (known, &self.admission.standing) {
+            (Some(known), AdmissionState::Waiting { .. }) => {
+                self.admission.refusals.insert(from.clone(), Refusal::There(reason));
+                self.admission.standing = AdmissionState::Wiped { peer: from.clone(), known };
+                if self.admission.suspended.is_none() {
+                    self.notify(Notice::Wiped { peer: from.clone(), known });
+                }
+            }
+            _ => self.note_refusal(from, Refusal::There(reason)),
+        }
+    }
+}

@@ -1,0 +1,395 @@
+//! What happens when a member's disk goes back in time?
+//!
+//! [`rollback_detection`](crate::rollback_detection) describes how the others notice. Each vote and each acknowledgement says how far the
+//! sender's disk has come. The leader passes this on with its heartbeats, and each server stores it with its
+//! next write. If a member's disk lacks something, the others ignore the member and tell it why. The member
+//! then draws a new incarnation. From then on it is treated like a server that lost its disk: it does not
+//! vote until the cluster has made it a learner and it has caught up (`admission.rs`, `membership.rs`). It
+//! keeps its log, so the leader only has to send the rest.
+//!
+//! A server does not wait for the others when it restarts. So a loss is noticed only if a server that knows
+//! of it is running. Until the next heartbeat, only the receiver of the vote or acknowledgement knows.
+//! `forks.rs` handles a rollback that is noticed too late.
+
+use serde::{Deserialize, Serialize};
+
+use super::{AdmissionState, Configuration, Consensus, Member, MemberRole, RoleState, SuspensionReason};
+use crate::hash;
+use crate::lineage::Lineage;
+use crate::log::Record;
+use crate::message::{DurableMessage, Message};
+use crate::notice::Notice;
+use crate::rollback_detection::{DiskRecord, DiskRecords, RecentRuns, Run, RunStart};
+use crate::types::{FrameSeq, Incarnation, Level, NodeId, Time};
+
+/// After this many heartbeats, a leader repeats how far the members' disks have come.
+const RESEND_HEARTBEATS: u32 = 20;
+
+/// How far the disks of this server and of the other members have come.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct RollbackDetector {
+    own: Run,
+    known: DiskRecords,
+    /// Whether the leader has news to pass on.
+    is_news: bool,
+    /// Whether `known` has changed since it was last stored.
+    is_unstored: bool,
+    /// Whether the log names this process as a writer.
+    is_recorded: bool,
+}
+
+impl RollbackDetector {
+    /// Creates the state of a new process, whose log ends with the frame `last`.
+    pub(super) fn new(
+        seed: u64,
+        last: FrameSeq,
+        writers: RecentRuns,
+        known: DiskRecords,
+    ) -> RollbackDetector {
+        let own = Run { id: hash::of_words([seed, last.0]), began: last, durable: last, writers };
+        RollbackDetector { own, known, is_news: false, is_unstored: false, is_recorded: false }
+    }
+
+    /// The servers of which it is known how far their disks have come.
+    pub(super) fn remembered(&self) -> impl Iterator<Item = &NodeId> {
+        self.known.iter().map(|(id, _)| id)
+    }
+
+    /// Records that all frames up to this one are durable.
+    pub(crate) fn durable(&mut self, frame: FrameSeq) {
+        if self.is_recorded {
+            let Run { id, began, .. } = self.own;
+            self.own.writers.add(RunStart { id, began });
+        }
+        self.own.durable = self.own.durable.max(frame);
+    }
+}
+
+impl Consensus {
+    /// This process, and how far its disk has come.
+    #[must_use]
+    pub fn run(&self) -> &Run {
+        &self.disks.own
+    }
+
+    /// Whether a member's disk went back in time, and the member has no new incarnation yet.
+    #[must_use]
+    pub fn is_gone_back(&self, id: &NodeId) -> bool {
+        self.disks.known.of(id).is_some_and(|known| known.went_back)
+    }
+
+    /// Returns how far the disks of all members have come, including this server's.
+    fn all_disks(&self) -> DiskRecords {
+        let mut all = self.disks.known.clone();
+        let own = DiskRecord { incarnation: self.incarnation, run: self.disks.own, went_back: false };
+        all.note(&self.id, own);
+        all
+    }
+
+    /// Whether to add how far this server's disk has come: the message depends on the disk, and the peer
+    /// understands the addition.
+    #[inline]
+    pub(crate) fn needs_durable_run(&self, to: &NodeId, message: &Message) -> bool {
+        message.relies_on_disk() && self.levels.may_send(to, Level::RUNS)
+    }
+
+    /// Adds how far this server's disk has come.
+    #[inline]
+    pub(crate) fn backed(&self, message: Message) -> Message {
+        match message {
+            Message::VoteReply(reply) if reply.refusal.is_none() && !reply.pre_vote => {
+                let disks = self.disks.known.clone();
+                Message::Backed { run: self.disks.own, message: DurableMessage::Vote { reply, disks } }
+            }
+            message => message.backed_by(self.disks.own),
+        }
+    }
+
+    /// Sends a peer the positions of the members' disks and this server's lineage, as far as it understands
+    /// them.
+    pub(super) fn share_disks_with(&mut self, peer: &NodeId) {
+        let lineage = self.levels.may_send(peer, Level::UNIQUE_IDS).then(|| self.lineage());
+        self.send_disks(peer, lineage);
+    }
+
+    fn send_disks(&mut self, peer: &NodeId, lineage: Option<Lineage>) {
+        if self.levels.may_send(peer, Level::RUNS) {
+            let disks = self.all_disks().with_lineage(lineage);
+            // A peer whose disk went back to a low level needs ours to store its new incarnation.
+            self.send(peer, Message::Disks { level: self.levels.known(), disks });
+        }
+    }
+
+    /// Makes the next heartbeat say how far the members' disks have come.
+    pub(super) fn mark_disk_records_changed(&mut self) {
+        self.disks.is_news = true;
+    }
+
+    /// Passes on what the leader has learned since its last heartbeat. It also repeats everything now and
+    /// then, because a message may be lost. This call was due at `due`, and the next one is at `next`.
+    pub(super) fn broadcast_disk_records(&mut self, due: Time, next: Time) {
+        let interval = (self.timing.heartbeat_interval * RESEND_HEARTBEATS).as_micros();
+        let repeats = u128::from(due.as_micros()) / interval < u128::from(next.as_micros()) / interval;
+        let is_news = core::mem::take(&mut self.disks.is_news);
+        if !(is_news || repeats) {
+            return;
+        }
+        self.disks.is_unstored |= is_news;
+        let configuration = self.configurations.current();
+        self.disks.known.retain(|id| configuration.contains(id));
+        let timeout = self.timing.election_timeout_max;
+        for peer in self.others() {
+            let progress = self.leadership().and_then(|leadership| leadership.progress.get(&peer));
+            if repeats && progress.is_some_and(|it| self.now.since(it.last_contact) >= timeout) {
+                // A silent member may be of another history, and need a later commit index to tell.
+                self.share_disks_with(&peer);
+            } else {
+                self.send_disks(&peer, None);
+            }
+        }
+    }
+
+    /// The record that names this process as the writer. It belongs in the first frame that the process
+    /// writes, or in the first one after the level allows it.
+    #[inline]
+    pub(crate) fn take_run_record(&mut self) -> Option<Record> {
+        if self.disks.is_recorded || !self.levels.may_store(Level::RUNS) {
+            return None;
+        }
+        self.disks.is_recorded = true;
+        let Run { id, began, .. } = self.disks.own;
+        Some(Record::Run(RunStart { id, began }))
+    }
+
+    /// Returns the record of how far the members' disks have come, if it must be stored.
+    #[inline]
+    pub(crate) fn take_disk_record(&mut self) -> Option<Record> {
+        let is_due = self.has_disk_record();
+        self.disks.is_unstored &= !is_due;
+        is_due.then(|| Record::Disks(self.disks.known.clone().with_lineage(self.take_lineage_to_store())))
+    }
+
+    /// Whether this record must be stored.
+    pub(crate) fn has_disk_record(&self) -> bool {
+        (self.disks.is_unstored && self.levels.may_store(Level::RUNS)) || self.has_lineage_to_store()
+    }
+
+    /// Handles a member's report of how far its disk and the others' have come. Returns whether to accept
+    /// the message that came with it. If the member's disk went back in time, the message does not count,
+    /// and the member is told why.
+    pub(crate) fn check_disk(
+        &mut self,
+        (from, incarnation): (&NodeId, Incarnation),
+        run: &Run,
+        others: &DiskRecords,
+    ) -> bool {
+        others.iter().filter(|(id, _)| *id != from).for_each(|(id, said)| self.note_disk(id, *said));
+        let is_news = self.disks.known.note(from, DiskRecord { incarnation, run: *run, went_back: false });
+        self.disks.is_news |= is_news;
+        // A leader stores it once it passes it on, because each acknowledgement is news.
+        self.disks.is_unstored |= is_news && !matches!(self.role, RoleState::Leader(_));
+        // A process that has stored nothing since its disk went back in time looks like an earlier one, from
+        // before the lost writes. So only the latest known process counts.
+        let is_latest = |known: &DiskRecord| !known.went_back && known.run.id == run.id;
+        let counts = self.disks.known.of(from).is_some_and(is_latest);
+        if !counts {
+            self.share_disks_with(from);
+        }
+        counts
+    }
+
+    /// Handles a peer's report of how far the members' disks have come. The part about this server counts
+    /// even if the peer is not a member, because this server can compare it with what it knows itself.
+    pub(crate) fn handle_disk_records(
+        &mut self,
+        (from, shown): (&NodeId, Incarnation),
+        level: Level,
+        disks: &DiskRecords,
+    ) {
+        let is_member = self.may_be_the_disk_of(from, shown);
+        if let Some(lineage) = &disks.lineage {
+            self.note_lineage(from, lineage, level);
+            if is_member && lineage.has_forked_from(&self.lineage()) {
+                return;
+            }
+        }
+        for (id, said) in disks.iter() {
+            if *id == self.id {
+                let is_own = said.incarnation == self.incarnation;
+                if is_own && (said.went_back || self.disks.own.lacks(&said.run)) {
+                    self.handle_disk_rollback(from, level);
+                }
+            } else if is_member {
+                self.note_disk(id, *said);
+            }
+        }
+        // This server may have been told before the level allowed it to draw a new incarnation.
+        if matches!(self.admission.standing(), AdmissionState::Suspended { .. }) {
+            self.handle_disk_rollback(from, level);
+        }
+    }
+
+    /// Records a report about another member's disk. If the disk went back in time, the member's vote for
+    /// this server no longer counts. The member is told at once, because the others may not know it.
+    fn note_disk(&mut self, id: &NodeId, said: DiskRecord) {
+        if *id == self.id || !self.may_be_the_disk_of(id, said.incarnation) {
+            return;
+        }
+        let was_gone_back = self.is_gone_back(id);
+        self.disks.is_unstored |= self.disks.known.note(id, said);
+        if !self.is_gone_back(id) {
+            return;
+        }
+        if !was_gone_back {
+            self.share_disks_with(id);
+        }
+        if let RoleState::PreCandidate(votes) | RoleState::Candidate(votes) = &mut self.role {
+            votes.granted.remove(id);
+        }
+    }
+
+    /// Whether a member may use the disk with this incarnation. If this server has just joined, it does not
+    /// know the incarnations of all members yet, and accepts any.
+    fn may_be_the_disk_of(&self, id: &NodeId, shown: Incarnation) -> bool {
+        let known = self.known_incarnation(id);
+        self.configuration().contains(id) && known.is_none_or(|known| known == shown)
+    }
+
+    /// Draws a new incarnation if this server took part with its present disk before, and the new
+    /// configuration `next` takes it as a learner. Meanwhile, the cluster went on without it, perhaps with
+    /// another disk. What this disk lacks no longer matters: a learner receives everything. But a member
+    /// whose own disk went back in time may remember this one from before, and would refuse it for what it
+    /// lacks.
+    pub(super) fn renew_if_readmitted(&mut self, next: &Configuration) {
+        let takes = |configuration: &Configuration| {
+            let is_learner = |member: &Member| member.role == MemberRole::Learner;
+            let member = configuration.member(&self.id).filter(|member| is_learner(member));
+            member.is_some_and(|member| member.incarnation == Some(self.incarnation))
+        };
+        let is_taken_back = self.admission.is_admitted()
+            && self.knows_configuration()
+            && self.levels.may_store(Level::RUNS)
+            && takes(next)
+            && !takes(self.configuration());
+        if is_taken_back {
+            let leader = self.leader().unwrap_or(&self.id).clone();
+            self.suspend(&leader, SuspensionReason::AddedAgain);
+            self.generate_incarnation();
+        }
+    }
+
+    /// Handles the news that this server has forgotten something on which others rely. It takes no part
+    /// until the cluster admits it again.
+    fn handle_disk_rollback(&mut self, told_by: &NodeId, level: Level) {
+        if !matches!(self.admission.standing(), AdmissionState::Suspended { .. }) {
+            self.suspend(told_by, SuspensionReason::WentBack);
+            self.notify(Notice::WentBack { peer: told_by.clone() });
+        }
+        // The log may have gone back to a time before the level was raised, so record the level again.
+        self.level_known(level);
+        self.generate_incarnation();
+    }
+
+    /// Takes no part until the cluster has admitted this server again.
+    fn suspend(&mut self, told_by: &NodeId, why: SuspensionReason) {
+        if !matches!(self.role, RoleState::Follower(_)) {
+            self.step_down(why.reason());
+        }
+        self.admission.suspend(told_by, why);
+    }
+
+    /// Draws a new incarnation, which counts once it is stored. Before the level is raised, older releases
+    /// must be able to read the log, and they do not know renewals.
+    fn generate_incarnation(&mut self) {
+        if self.levels.may_store(Level::RUNS) && self.renewal.is_none() {
+            let Run { id, began, durable, .. } = self.disks.own;
+            let incarnation = Incarnation(hash::of_words([id, began.0, durable.0, self.incarnation.0]));
+            self.record(Record::Renewed(incarnation));
+            self.renewal = Some(incarnation);
+        }
+    }
+
+    /// Switches to the new incarnation, which is stored now. From here on, this server counts as one with
+    /// another disk.
+    pub(crate) fn renew(&mut self) -> Option<Incarnation> {
+        let incarnation = self.renewal.take()?;
+        self.incarnation = incarnation;
+        self.admission.restart_admission();
+        Some(incarnation)
+    }
+
+    /// Whether a new incarnation waits to be stored.
+    pub(crate) fn has_renewal(&self) -> bool {
+        self.renewal.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Start;
+    use super::super::admission::tests::{named, start};
+    use super::*;
+    use crate::types::LogIndex;
+
+    #[test]
+    fn a_leader_repeats_how_far_the_disks_have_come_because_a_message_may_be_lost() {
+        let mut configuration = Configuration::new([named("n2")]);
+        let learner = Member { role: MemberRole::Learner, ..Member::default() };
+        configuration.members.insert(named("n1"), learner);
+        let supported = Level::LATEST;
+        let level = Level::LATEST;
+        let mut leader = Consensus::new(Start { admitted: true, supported, level, ..start(configuration) });
+        leader.peer_connected(&named("n1"));
+        leader.peer_understands(&named("n1"), Level::LATEST);
+        leader.become_leader();
+        let mut told = 0;
+        for _ in 0..3 * RESEND_HEARTBEATS {
+            leader.now = leader.now + leader.timing.heartbeat_interval;
+            leader.outbox.clear();
+            leader.tick_leader();
+            told += leader.outbox.iter().filter(|(_, said)| matches!(said, Message::Disks { .. })).count();
+        }
+        assert_eq!(told, 3);
+    }
+
+    #[test]
+    fn a_restarted_server_reports_its_stored_level_before_it_has_applied_its_log() {
+        let members = Configuration::new(["n1", "n2", "n3"].map(named));
+        let level = Level::LATEST;
+        let mut server = Consensus::new(Start { admitted: true, supported: level, level, ..start(members) });
+        server.peer_connected(&named("n1"));
+        server.peer_understands(&named("n1"), level);
+        assert_eq!(server.level(), Level::FIRST);
+        assert!(matches!(server.outbox.back(), Some((_, Message::Disks { level: Level::LATEST, .. }))));
+    }
+
+    /// The leader may fall silent while a snapshot is being installed, and the server may then stand.
+    #[test]
+    fn a_server_that_is_taken_back_by_a_snapshot_does_not_stand() {
+        let members = ["n1", "n2", "n3"].map(named);
+        let supported = Level::LATEST;
+        let level = Level::LATEST;
+        let mut server = Consensus::new(Start {
+            admitted: true,
+            peers: [(named("n1"), Incarnation(1)), (named("n3"), Incarnation(3))].into(),
+            supported,
+            level,
+            ..start(Configuration::new(members.clone()))
+        });
+        server.peer_connected(&named("n1"));
+        server.now = Time::ZERO + server.timing.election_timeout_max;
+        server.tick();
+        assert!(!matches!(server.role, RoleState::Follower(_)));
+        let mut configuration = Configuration::new(members);
+        let own = configuration.members.get_mut(&named("n2")).unwrap();
+        (own.role, own.incarnation) = (MemberRole::Learner, Some(server.incarnation));
+        server.restore_configuration(LogIndex(9), LogIndex(8), configuration);
+        assert!(matches!(server.role, RoleState::Follower(_)) && server.has_renewal());
+        assert_eq!(
+            server.admission.suspended(),
+            Some(SuspensionReason::AddedAgain),
+            "its disk did not go back"
+        );
+        server.check_invariants();
+    }
+}

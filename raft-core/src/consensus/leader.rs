@@ -1,0 +1,330 @@
+//! What a leader sends, how it handles the answers, and when it steps down (paper §5.3, dissertation §6.2).
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use rand_chacha::rand_core::Rng;
+use serde::{Deserialize, Serialize};
+
+use super::membership::MembershipChanges;
+use super::progress::{Progress, SnapshotTransfer};
+use super::transfer::LeaderTransfer;
+use super::{Consensus, RoleState};
+use crate::entry::{Entry, Genesis, Payload};
+use crate::message::{AppendEntries, AppendReply, AppendResult, InstallSnapshot, Message, Round};
+use crate::notice::{Notice, Role};
+use crate::types::{ClusterId, LogIndex, NodeId, Term, Time};
+
+/// The most bytes of entries in one AppendEntries, unless a single entry is larger.
+const MAX_APPEND_BYTES: usize = 1 << 20;
+
+/// How long a leader keeps a new commit index back. While clients write, the next entries take it along.
+const COMMIT_NOTIFY_DELAY: Duration = Duration::from_millis(1);
+
+/// How long a follower that has forwarded a write learns of each commit at once. Its clients may wait for a
+/// key.
+const CLIENT_ACTIVITY_WINDOW: Duration = Duration::from_secs(60);
+
+/// A leader's volatile state (paper Figure 2).
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Leadership {
+    pub(crate) progress: BTreeMap<NodeId, Progress>,
+    /// Index of the first entry of this term. Once it is committed, all entries before it are committed too.
+    pub(crate) term_start: LogIndex,
+    /// The latest heartbeat round that was begun.
+    pub(crate) round: Round,
+    pub(crate) transfer: Option<LeaderTransfer>,
+    pub(crate) changes: MembershipChanges,
+    /// Index of the entry with which this leader last raised the cluster's level.
+    pub(crate) raise: Option<LogIndex>,
+    /// Next quorum check. Extra heartbeats for reads do not postpone it.
+    pub(crate) quorum_check_at: Time,
+}
+
+impl Leadership {
+    /// The followers' progress.
+    #[must_use]
+    pub fn progress(&self) -> &BTreeMap<NodeId, Progress> {
+        &self.progress
+    }
+
+    #[inline]
+    pub(super) fn deadline(&self) -> Time {
+        let mut soonest = self.transfer.as_ref().map_or(Time::NEVER, |transfer| transfer.deadline);
+        // A leader without followers has no quorum to check.
+        for progress in self.progress.values() {
+            soonest = soonest.min(progress.heartbeat_due).min(self.quorum_check_at);
+        }
+        soonest
+    }
+
+    pub(super) fn reconnected(&mut self, peer: &NodeId, now: Time) {
+        if let Some(progress) = self.progress.get_mut(peer) {
+            progress.reconnected();
+            progress.heartbeat_due = now;
+        }
+    }
+}
+
+impl Consensus {
+    pub(super) fn become_leader(&mut self) {
+        let last = self.log.last_index();
+        let progress = self.others().into_iter().map(|id| (id, Progress::new(last, self.now))).collect();
+        let round = Round::default();
+        let term_start = last.next();
+        let changes = MembershipChanges::new(self.now);
+        let quorum_check_at = self.now + self.timing.heartbeat_interval;
+        let transfer = None;
+        let raise = None;
+        self.role = RoleState::Leader(Leadership {
+            progress,
+            term_start,
+            round,
+            transfer,
+            changes,
+            raise,
+            quorum_check_at,
+        });
+        self.eager_until = None;
+        self.last_refusals.clear();
+        self.notify(Notice::RoleChanged {
+            role: Role::Leader,
+            term: self.term(),
+            reason: "a majority voted for it",
+        });
+        // The cluster's first leader appends an entry with the cluster's id. Every later leader appends an
+        // empty entry first. It cannot commit entries of earlier terms by counting replicas, but commits them
+        // together with this entry (paper §8, §5.4.2).
+        let payload = if last == LogIndex::ZERO {
+            let id = (u128::from(self.rng.next_u64()) << 64) | u128::from(self.rng.next_u64());
+            let configuration = self.configuration().clone();
+            Payload::Genesis(Box::new(Genesis { cluster_id: ClusterId(id), configuration }))
+        } else {
+            Payload::Noop
+        };
+        self.start_term();
+        self.append_own(payload);
+        for peer in self.others() {
+            self.share_lineage_with(&peer);
+        }
+    }
+
+    /// Appends an entry of this leader's term to its log. The next flush sends it.
+    ///
+    /// # Panics
+    /// When this server does not lead.
+    pub(crate) fn append_own(&mut self, payload: Payload) -> LogIndex {
+        assert!(matches!(self.role, RoleState::Leader(_)), "only a leader adds entries of its own");
+        let index = self.log.last_index().next();
+        self.append_to_log(Entry { index, term: self.term(), payload });
+        index
+    }
+
+    /// Sends every follower the entries that it lacks and has room for, and heartbeats when they are due.
+    pub(super) fn replicate(&mut self) {
+        let term = self.term();
+        let now = self.now;
+        let leader_commit = self.commit_index;
+        let unavailable = self.log.unavailable();
+        let to_send = self.snapshot_to_send();
+        let RoleState::Leader(leadership) = &mut self.role else { return };
+        let round = leadership.round;
+        for (peer, progress) in &mut leadership.progress {
+            let next = progress.next_index;
+            if next > self.log.last_index() && now < progress.heartbeat_due {
+                continue;
+            }
+            let is_behind = progress.installing().is_none() && next <= unavailable;
+            if let Some(snapshot) = to_send.filter(|snapshot| is_behind && snapshot.index >= next) {
+                progress.needs_snapshot(snapshot);
+                progress.heartbeat_due = now;
+            }
+            if let Some(SnapshotTransfer { snapshot, next, is_located, .. }) = progress.installing().cloned()
+            {
+                if progress.heartbeat_due <= now {
+                    let sent = if is_located { next } else { 0 };
+                    let install = InstallSnapshot { term, round, snapshot, sent, chunk: None };
+                    self.outbox.push_back((peer.clone(), Message::InstallSnapshot(install)));
+                    progress.heartbeat_due = now + self.timing.heartbeat_interval;
+                }
+                continue;
+            }
+            let mut due = progress.heartbeat_due <= now;
+            loop {
+                let lacks = progress.next_index <= self.log.last_index();
+                let send_entries = lacks && progress.may_send() && self.connected.contains(peer);
+                if !send_entries && !due {
+                    break;
+                }
+                let prev_log_index = progress.next_index.prev();
+                let Some(prev_log_term) = self.log.term_at(prev_log_index) else { break };
+                let entries: Vec<Entry> = if send_entries {
+                    self.levels.readable(peer, self.log.batch(progress.next_index, MAX_APPEND_BYTES))
+                } else {
+                    Vec::new()
+                };
+                if entries.is_empty() && !due {
+                    break;
+                }
+                if let Some(last) = entries.last() {
+                    progress.sent(last.index, entries.iter().map(Entry::cost).sum());
+                }
+                let append =
+                    AppendEntries { term, prev_log_index, prev_log_term, entries, leader_commit, round };
+                self.outbox.push_back((peer.clone(), Message::AppendEntries(append)));
+                progress.heartbeat_due = now + self.timing.heartbeat_interval;
+                due = false;
+            }
+        }
+        self.advance_transfer();
+    }
+
+    /// The followers whose next entry is only on this leader's disk, each with its index.
+    fn lack_cold_entries(&self) -> impl Iterator<Item = (&NodeId, &Progress)> + Clone {
+        let cold = self.log.cold();
+        let unavailable = self.log.unavailable();
+        let followers = self.leadership().into_iter().flat_map(|leadership| &leadership.progress);
+        followers.filter(move |(peer, progress)| {
+            let is_cold = progress.next_index > unavailable && progress.next_index <= cold;
+            is_cold && progress.installing().is_none() && self.connected.contains(*peer)
+        })
+    }
+
+    /// The next entry that a follower has room for and that has to be read from the disk first. Followers
+    /// take turns: those after `last` come first.
+    pub(crate) fn entry_to_recall(&self, last: Option<&NodeId>) -> Option<(NodeId, LogIndex)> {
+        let wanted = self
+            .lack_cold_entries()
+            .filter(|(_, progress)| progress.may_send() && self.log.must_recall(progress.next_index));
+        let is_later = |peer: &NodeId| last.is_none_or(|last| peer > last);
+        let (peer, progress) =
+            wanted.clone().find(|(peer, _)| is_later(peer)).or_else(|| wanted.clone().next())?;
+        Some((peer.clone(), progress.next_index))
+    }
+
+    /// Frees the entries that were read for followers if none needs such entries any more.
+    pub(crate) fn forget_recalled(&mut self) {
+        if self.lack_cold_entries().next().is_none() {
+            self.log.recall(Vec::new());
+        }
+    }
+
+    /// Lets all followers know the commit index soon, unless entries take it along before. If it waited for
+    /// the next heartbeat, clients that watch keys at a follower would learn of each change that much later.
+    /// If there is nothing else to commit, a follower with clients learns of it now.
+    pub(super) fn schedule_commit_notification(&mut self) {
+        let now = self.now;
+        let is_all = self.commit_index == self.log.last_index();
+        let RoleState::Leader(leadership) = &mut self.role else { return };
+        for (peer, progress) in &mut leadership.progress {
+            if self.connected.contains(peer) && progress.installing().is_none() {
+                let due =
+                    if is_all && now < progress.attentive_until { now } else { now + COMMIT_NOTIFY_DELAY };
+                progress.heartbeat_due = progress.heartbeat_due.min(due);
+            }
+        }
+    }
+
+    /// Notes that a follower has forwarded a write.
+    pub(crate) fn has_clients(&mut self, peer: &NodeId) {
+        let until = self.now + CLIENT_ACTIVITY_WINDOW;
+        if let RoleState::Leader(leadership) = &mut self.role
+            && let Some(progress) = leadership.progress.get_mut(peer)
+        {
+            progress.attentive_until = until;
+        }
+    }
+
+    /// Handles a follower's answer to AppendEntries.
+    pub(crate) fn handle_append_reply(&mut self, from: &NodeId, reply: &AppendReply) {
+        let last = self.log.last_index();
+        let base = self.log.base().index;
+        // A follower that refuses a message of an earlier term has not taken part in this term's rounds.
+        let is_stale = reply.result == AppendResult::StaleTerm && reply.term <= self.term();
+        let candidate = match reply.result {
+            // The log no longer has this entry, so the follower will get a snapshot.
+            AppendResult::Conflict { hint_index, .. } if hint_index < base => hint_index,
+            AppendResult::Conflict { hint_index, hint_term, .. } => {
+                self.log.last_index_at_most(hint_index.min(last), hint_term)
+            }
+            _ => LogIndex::ZERO,
+        };
+        if is_stale {
+            // The follower may be waiting to compare histories (`forks.rs`).
+            if self.leads() {
+                self.share_lineage_with(from);
+            }
+            return;
+        }
+        let Some(progress) = self.record_follower_contact(from, reply.term, reply.round) else { return };
+        match reply.result {
+            // No follower can match more than this leader's log holds, so this message breaks the protocol.
+            AppendResult::Matched { match_index } if match_index > last => {}
+            AppendResult::Matched { match_index } => {
+                if progress.matched(match_index) {
+                    self.advance_commit();
+                }
+            }
+            AppendResult::Conflict { rejected, .. } => progress.conflicted(rejected, candidate),
+            AppendResult::StaleTerm => {}
+        }
+    }
+
+    /// Notes that a follower has answered. Returns its progress if the answer belongs to this leader's term.
+    pub(super) fn record_follower_contact(
+        &mut self,
+        from: &NodeId,
+        term: Term,
+        round: Round,
+    ) -> Option<&mut Progress> {
+        if term > self.term() {
+            self.adopt_term(term, None, "a follower is in a later term");
+            return None;
+        }
+        let of_this_term = term == self.term();
+        let now = self.now;
+        let RoleState::Leader(leadership) = &mut self.role else { return None };
+        let progress = leadership.progress.get_mut(from).filter(|_| of_this_term)?;
+        progress.last_contact = now;
+        progress.answered = true;
+        progress.round = progress.round.max(round.min(leadership.round));
+        Some(progress)
+    }
+
+    /// Steps down if a majority has been silent for an election timeout (check-quorum, dissertation §6.2), so
+    /// that clients look for a leader that can answer them.
+    pub(super) fn tick_leader(&mut self) {
+        let RoleState::Leader(leadership) = &mut self.role else { return };
+        let now = self.now;
+        let max_wait = self.timing.election_timeout_max;
+        if leadership.transfer.as_ref().is_some_and(|transfer| transfer.deadline <= now) {
+            leadership.transfer = None;
+        }
+        // The replica also ticks for other reasons, for example if it has more entries to apply.
+        if now < leadership.quorum_check_at {
+            return;
+        }
+        let next = now + self.timing.heartbeat_interval;
+        let due = core::mem::replace(&mut leadership.quorum_check_at, next);
+        let heard = |id: &NodeId| {
+            leadership.progress.get(id).is_none_or(|progress| now.since(progress.last_contact) < max_wait)
+        };
+        if !self.configurations.current().has_majority(heard) {
+            return self.adopt_term(self.term(), None, "a majority was not heard for an election timeout");
+        }
+        self.broadcast_disk_records(due, next);
+        let RoleState::Leader(leadership) = &mut self.role else { return };
+        // A member that was removed and added again ignores this leader if the member's configuration does
+        // not name the leader yet. So the leader introduces itself again. A follower that has answered in
+        // this term knows the leader, and would mistake the introduction for a new connection.
+        let silent = leadership
+            .progress
+            .iter()
+            .filter(|(_, progress)| !progress.answered && now.since(progress.last_contact) >= max_wait);
+        for id in silent.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            self.introduce_again(&id);
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Spares a leader the search for the next change of the members in each turn.
+//!
+//! The members are *at rest* if the search has found nothing, and neither time nor replication can change
+//! that. The rest ends with a new configuration, an introduction or a refusal.
+
+use super::super::{Consensus, MemberRole, Promotion, RoleState};
+
+impl Consensus {
+    /// Whether this server leads, and its members are at rest.
+    pub(super) fn is_membership_idle(&self) -> bool {
+        let rests_at = self.leadership().and_then(|leadership| leadership.changes.rests_at);
+        let is_membership_idle = rests_at == Some(self.configurations.index());
+        debug_assert!(
+            !is_membership_idle || self.next_by_introduction().or(self.next_by_refusal()).is_none()
+        );
+        is_membership_idle
+    }
+
+    /// Notes that the members are at rest, if they are. The search must just have found nothing.
+    pub(super) fn begin_membership_idle(&mut self) {
+        let current = self.configurations.current();
+        let own = current.member(&self.id).map_or(0, |member| member.priority);
+        let nobody_waits = current.members().all(|(_, member)| match member.role {
+            MemberRole::Learner => member.promotion == Promotion::No,
+            MemberRole::Voter | MemberRole::Leaving => member.priority <= own,
+        });
+        let is_settled = nobody_waits
+            && self.has_met_first_members()
+            && !current.members().any(|(id, _)| self.admission.refusals().contains_key(id))
+            && !self.admission.introduced().values().any(|said| said.is_another_disk);
+        if let RoleState::Leader(leadership) = &mut self.role {
+            let is_membership_idle = is_settled && leadership.changes.farewells.is_empty();
+            leadership.changes.rests_at = is_membership_idle.then_some(self.configurations.index());
+        }
+    }
+
+    /// Makes a leader search again, because a peer has said something about itself or about this server.
+    pub(in super::super) fn end_membership_idle(&mut self) {
+        if let RoleState::Leader(leadership) = &mut self.role {
+            leadership.changes.rests_at = None;
+        }
+    }
+}

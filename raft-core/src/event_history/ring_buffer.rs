@@ -1,0 +1,69 @@
+//! Keeps the latest events and samples, and merges repeats.
+
+use alloc::collections::VecDeque;
+
+use super::event::{HistoryEvent, HistoryRecord};
+use super::metrics::MetricsSample;
+use crate::types::Term;
+
+/// How many notes a chronicle keeps.
+pub const MAX_HISTORY_RECORDS: usize = 512;
+/// How many samples it keeps: those of an hour.
+pub const MAX_SAMPLES: usize = 360;
+
+/// How many repeats keep a note of their own. An election that needs a second round shows both.
+const UNMERGED_REPEATS: usize = 2;
+/// How far back to look for a repeat. A round of pre-votes has up to two notes for each peer.
+const MERGE_WINDOW: usize = 128;
+
+#[derive(Clone, Debug)]
+pub(super) struct HistoryBuffer {
+    pub(super) notes: VecDeque<HistoryRecord>,
+    pub(super) samples: VecDeque<MetricsSample>,
+    pub(super) seq: u64,
+    /// An event that comes later than this is no repeat.
+    repeat_within_us: u64,
+}
+
+impl HistoryBuffer {
+    pub(super) fn new(repeat_within_us: u64) -> HistoryBuffer {
+        HistoryBuffer { notes: VecDeque::new(), samples: VecDeque::new(), seq: 0, repeat_within_us }
+    }
+
+    /// Adds an event. The last repeat always keeps its exact time, because it may be the one that succeeds.
+    pub(super) fn add(&mut self, at_us: u64, term: Term, happening: HistoryEvent) {
+        self.seq += 1;
+        let mut note =
+            HistoryRecord { id: self.seq, seq: self.seq, at_us, term, count: 1, first_us: at_us, happening };
+        if let Some(merged) = self.place_to_merge(&note).and_then(|place| self.notes.remove(place)) {
+            note.id = merged.id;
+            note.count += merged.count;
+            note.first_us = merged.first_us;
+        } else if self.notes.len() == MAX_HISTORY_RECORDS {
+            self.notes.pop_front();
+        }
+        self.notes.push_back(note);
+    }
+
+    /// Finds the note that stands for the repeats of this one.
+    fn place_to_merge(&self, note: &HistoryRecord) -> Option<usize> {
+        let mut later_us = note.at_us;
+        let mut series = (self.notes.iter().enumerate().rev().take(MERGE_WINDOW))
+            .filter(|(_, other)| other.term == note.term && note.happening.repeats(&other.happening))
+            .take_while(|(_, other)| {
+                let gap = later_us.saturating_sub(other.at_us);
+                later_us = other.first_us;
+                gap <= self.repeat_within_us
+            });
+        let (place, latest) = series.next()?;
+        (latest.count > 1 || series.count() >= UNMERGED_REPEATS).then_some(place)
+    }
+
+    pub(super) fn add_sample(&mut self, sample: MetricsSample) {
+        self.seq += 1;
+        if self.samples.len() == MAX_SAMPLES {
+            self.samples.pop_front();
+        }
+        self.samples.push_back(MetricsSample { seq: self.seq, ..sample });
+    }
+}

@@ -1,0 +1,217 @@
+//! The size of the store, and whether a command would make it too large.
+//!
+//! A server asks before a command reaches the log. What is in the log is always applied, so that the limits
+//! may differ between servers.
+
+use bytes::Bytes;
+
+use super::command::Command;
+use super::operation::{Effect, Operation, Set};
+use super::request::Request;
+use super::store::Store;
+use super::stored_item::CommandRef;
+use super::transaction::{Block, Transaction};
+
+/// What the store holds for each key besides the key and its value, in bytes.
+const OVERHEAD: u64 = 8;
+/// The longest number that an update stores.
+const MAX_NUMBER_LEN: u64 = 20;
+
+/// How large the store may become.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Quota {
+    /// The most keys.
+    pub keys: u64,
+    /// The most bytes of keys and values.
+    pub bytes: u64,
+}
+
+/// What there is too much of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExceededQuota {
+    /// The store would have too many keys.
+    Keys,
+    /// Its keys and values would have too many bytes.
+    Bytes,
+}
+
+/// What a command adds.
+#[derive(Clone, Copy, Debug, Default)]
+struct SizeIncrease {
+    keys: u64,
+    bytes: u64,
+}
+
+impl Store {
+    /// The number of keys.
+    #[must_use]
+    pub fn keys(&self) -> u64 {
+        self.items.len() as u64
+    }
+
+    /// The size of all keys and values in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns what a command would make too much of; `None` if the store has room for it. There is always
+    /// room to delete keys, and to replace a value by one that is not longer. A transaction counts with all
+    /// that it may set, whatever it deletes.
+    #[must_use]
+    pub fn outgrown_by(&self, command: &Bytes, room: Quota) -> Option<ExceededQuota> {
+        // A quick answer if there is much room: each key takes several bytes of the command that adds it.
+        let most = command.len() as u64;
+        if self.keys() + most <= room.keys && self.bytes + most * (OVERHEAD + MAX_NUMBER_LEN) <= room.bytes {
+            return None;
+        }
+        let growth = self.growth(command);
+        if growth.keys > 0 && self.keys() + growth.keys > room.keys {
+            return Some(ExceededQuota::Keys);
+        }
+        (growth.bytes > 0 && self.bytes + growth.bytes > room.bytes).then_some(ExceededQuota::Bytes)
+    }
+
+    fn growth(&self, command: &Bytes) -> SizeIncrease {
+        match CommandRef::decode(command) {
+            Some(CommandRef::Set { key, .. }) => self.growth_by(key, command.len() as u64),
+            Some(CommandRef::Delete { .. }) => SizeIncrease::default(),
+            None => match (Command::decode(command), Request::decode(command)) {
+                (Some(Command::Transact(transaction)), _) | (_, Some(Request::Transact(transaction))) => {
+                    self.growth_by_all(&transaction)
+                }
+                _ => SizeIncrease::default(),
+            },
+        }
+    }
+
+    fn growth_by_all(&self, transaction: &Transaction) -> SizeIncrease {
+        let of = |operations: &[Operation]| {
+            operations
+                .iter()
+                .map(|operation| self.growth_by_one(operation))
+                .fold(SizeIncrease::default(), SizeIncrease::and)
+        };
+        let larger = |block: &Block| {
+            let then = of(&block.then);
+            let otherwise = of(&block.otherwise);
+            SizeIncrease { keys: then.keys.max(otherwise.keys), bytes: then.bytes.max(otherwise.bytes) }
+        };
+        transaction.blocks.iter().map(larger).fold(SizeIncrease::default(), SizeIncrease::and)
+    }
+
+    fn growth_by_one(&self, operation: &Operation) -> SizeIncrease {
+        match operation.effect() {
+            Effect::Set(Set { key, value: Some(value), .. }) => {
+                self.growth_by(key, (key.len() + value.len()) as u64 + OVERHEAD)
+            }
+            Effect::Update { key, given } => {
+                let empty = key.len() as u64 + OVERHEAD;
+                let before = self.stored(key).map_or(empty, |stored| stored.len() as u64);
+                let joined = before + given.map_or(0, |given| given.len() as u64);
+                self.growth_by(key, joined.max(empty + MAX_NUMBER_LEN))
+            }
+            Effect::Set(_) | Effect::Delete { .. } | Effect::Get(_) | Effect::Transact(_) => {
+                SizeIncrease::default()
+            }
+        }
+    }
+
+    /// What the store grows by if the key takes so many bytes.
+    fn growth_by(&self, key: &[u8], bytes: u64) -> SizeIncrease {
+        match self.items.get(key) {
+            Some(before) => SizeIncrease { keys: 0, bytes: bytes.saturating_sub(before.len() as u64) },
+            None => SizeIncrease { keys: 1, bytes },
+        }
+    }
+}
+
+impl SizeIncrease {
+    fn and(self, other: SizeIncrease) -> SizeIncrease {
+        SizeIncrease { keys: self.keys + other.keys, bytes: self.bytes + other.bytes }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use super::super::operation::Attach;
+    use super::super::value::{Key, Value};
+    use super::*;
+    use crate::state_machine::{Committed, StateMachine as _};
+    use crate::types::{Level, LogIndex};
+
+    const KEYS: Quota = Quota { keys: 2, bytes: u64::MAX };
+
+    fn set(key: &str, value: &str) -> Bytes {
+        Command::Set {
+            key: Key::new(key).unwrap(),
+            value: Value::Bytes(Bytes::copy_from_slice(value.as_bytes())),
+        }
+        .encode()
+    }
+
+    fn transaction(operation: Operation) -> Bytes {
+        let block = Block { then: vec![operation], ..Block::default() };
+        Command::Transact(Transaction { blocks: vec![block] }).encode()
+    }
+
+    fn setting(key: &'static str) -> Operation {
+        let value = Some(Value::Bytes(Bytes::from_static(b"1")));
+        Operation::Set(Set { key: key.into(), value, lease: Attach::Nothing, previous: false })
+    }
+
+    /// A store with the keys a and b, and ten bytes in each.
+    fn store() -> Store {
+        let mut store = Store::new();
+        store.level_raised(Level::LATEST);
+        for (index, key) in (1..).zip(["a", "b"]) {
+            store.apply(&[Committed { index: LogIndex(index), command: &set(key, "0123456789") }]);
+        }
+        store
+    }
+
+    #[test]
+    fn a_full_store_takes_what_adds_no_key() {
+        let store = store();
+        assert_eq!(store.keys(), 2);
+        let delete = Command::Delete { key: Key::new("a").unwrap() }.encode();
+        for command in [set("a", "another, longer value"), delete, transaction(setting("b"))] {
+            assert_eq!(store.outgrown_by(&command, KEYS), None);
+        }
+        let increment = transaction(Operation::Increment { key: "c".into(), by: 1 });
+        let request = Request::Transact(Transaction::new(vec![], vec![setting("c")], vec![])).encode();
+        for command in [set("c", ""), transaction(setting("c")), increment, request] {
+            assert_eq!(store.outgrown_by(&command, KEYS), Some(ExceededQuota::Keys));
+            assert_eq!(store.outgrown_by(&command, Quota { keys: 3, ..KEYS }), None);
+        }
+    }
+
+    #[test]
+    fn a_value_may_shrink_but_not_grow_beyond_the_limit() {
+        let store = store();
+        let room = Quota { keys: u64::MAX, bytes: store.bytes() };
+        assert_eq!(store.outgrown_by(&set("a", "9876543210"), room), None);
+        assert_eq!(store.outgrown_by(&set("a", "9876543210+"), room), Some(ExceededQuota::Bytes));
+        assert_eq!(store.outgrown_by(&set("c", ""), room), Some(ExceededQuota::Bytes));
+        assert_eq!(
+            store.outgrown_by(&set("a", "9876543210+"), Quota { bytes: room.bytes + 1, ..room }),
+            None
+        );
+    }
+
+    #[test]
+    fn the_size_follows_the_changes_and_a_snapshot() {
+        let mut store = store();
+        let one = set("a", "0123456789").len() as u64;
+        assert_eq!(store.bytes(), 2 * one);
+        store.apply(&[Committed { index: LogIndex(3), command: &set("a", "01234") }]);
+        assert_eq!(store.bytes(), 2 * one - 5);
+        let other = store.copied();
+        assert_eq!(other.bytes(), store.bytes());
+        let delete = Command::Delete { key: Key::new("b").unwrap() }.encode();
+        store.apply(&[Committed { index: LogIndex(4), command: &delete }]);
+        assert_eq!(store.bytes(), one - 5);
+    }
+}

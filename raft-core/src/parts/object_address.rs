@@ -1,0 +1,213 @@
+//! How a command or a query names the object that it is for.
+//!
+//! The first byte is one with which no command of the store begins. Numbers are little-endian.
+//!
+//! ```text
+//! ff 00 · command                        for the founding object
+//! ff 01 · version u32 · name             names the founding object, or raises its version
+//! ff 02 · length u8 · name · command     for a shared object
+//! ff 03 · version u32 · name             names a shared object, or raises its version
+//! ff 04 · index u64                      sessions that were last used before the index forget their answers
+//! ff 05 · name                           only a query: it waits for the object, and asks nothing
+//! ```
+
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::access::{self, Caller};
+use crate::types::{LogIndex, is_name};
+
+/// The first byte of everything that is not for the store.
+pub(super) const OBJECTS: u8 = 0xff;
+
+const FOR_FOUNDING: u8 = 0;
+const FOUNDING_VERSION: u8 = 1;
+const FOR_SHARED: u8 = 2;
+const SHARED_VERSION: u8 = 3;
+const FORGET: u8 = 4;
+const NOTHING: u8 = 5;
+
+/// The answer to a command or a query for an object that is not there. It had no effect.
+pub(crate) const UNKNOWN: &[u8] = b"\xff\xac\xce\x55the cluster has no such object";
+
+/// The name of an object, and its kind.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Address {
+    name: Arc<str>,
+    is_founding: bool,
+}
+
+/// A name that breaks the rule of [`Address`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the state machine cannot be named {0:?}: use 1 to 64 letters, digits, dots, underscores and hyphens"
+)]
+pub struct InvalidName(String);
+
+impl Address {
+    /// The address of the object with which a cluster is founded. It works at every level.
+    ///
+    /// # Errors
+    /// Unless the name consists of 1 to 64 letters, digits, `.`, `_` and `-`.
+    pub fn founding(name: &str) -> Result<Address, InvalidName> {
+        Ok(Address { is_founding: true, ..Address::shared(name)? })
+    }
+
+    /// The address of an object that any cluster can get, from [`Level::RIGHTS`](crate::types::Level::RIGHTS)
+    /// on.
+    ///
+    /// # Errors
+    /// As [`Address::founding`].
+    pub fn shared(name: &str) -> Result<Address, InvalidName> {
+        if !is_name(name) {
+            return Err(InvalidName(name.into()));
+        }
+        Ok(Address { name: name.into(), is_founding: false })
+    }
+
+    /// The object's name.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Whether the cluster is founded with the object.
+    #[must_use]
+    pub fn is_founding(&self) -> bool {
+        self.is_founding
+    }
+
+    /// Encodes a command of the object for the log.
+    #[must_use]
+    pub fn command(&self, command: &[u8]) -> Bytes {
+        if self.is_founding {
+            return [&[OBJECTS, FOR_FOUNDING], command].concat().into();
+        }
+        [&[OBJECTS, FOR_SHARED, self.name.len() as u8], self.name.as_bytes(), command].concat().into()
+    }
+
+    /// Encodes a query of the object for the replica.
+    #[must_use]
+    pub fn query(&self, query: &[u8]) -> Bytes {
+        self.command(query)
+    }
+
+    /// A query that every server answers with nothing, without asking the object. It shows that the object
+    /// has caught up.
+    #[must_use]
+    pub fn nothing(&self) -> Bytes {
+        Caller::Member.call(&[&[OBJECTS, NOTHING], self.name.as_bytes()].concat().into())
+    }
+
+    /// Encodes the command that names the object, or raises its version.
+    pub(crate) fn version(&self, version: u32) -> Bytes {
+        let kind = if self.is_founding { FOUNDING_VERSION } else { SHARED_VERSION };
+        [&[OBJECTS, kind][..], &version.to_le_bytes(), self.name.as_bytes()].concat().into()
+    }
+}
+
+/// Encodes the command by which the sessions that were last used before an index forget their answers.
+pub(crate) fn forget(before: LogIndex) -> Bytes {
+    [&[OBJECTS, FORGET][..], &before.0.to_le_bytes()].concat().into()
+}
+
+/// An object as the log or a snapshot names it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ObjectIdentity<'a> {
+    pub(super) name: &'a str,
+    pub(super) is_founding: bool,
+    pub(super) version: u32,
+}
+
+impl<'a> ObjectIdentity<'a> {
+    /// Decodes a version and the name after it.
+    pub(super) fn decode(is_founding: bool, bytes: &'a [u8]) -> Option<ObjectIdentity<'a>> {
+        let (version, name) = bytes.split_first_chunk()?;
+        let name = core::str::from_utf8(name).ok()?;
+        Some(ObjectIdentity { name, is_founding, version: u32::from_le_bytes(*version) })
+    }
+}
+
+/// A command or a query that is not for the store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ObjectRequest<'a> {
+    /// For the shared object of this name. Without a name, for the founding object.
+    To(Option<&'a str>, &'a [u8]),
+    Version(ObjectIdentity<'a>),
+    Forget(LogIndex),
+    Nothing(&'a str),
+    Unreadable,
+}
+
+impl<'a> ObjectRequest<'a> {
+    /// Decodes a command or a query, with or without its caller. Returns `None` if it is for the store or the
+    /// tokens.
+    pub(crate) fn decode(called: &'a [u8]) -> Option<ObjectRequest<'a>> {
+        let [OBJECTS, rest @ ..] = access::after_caller(called) else { return None };
+        Some(ObjectRequest::decode_rest(rest).unwrap_or(ObjectRequest::Unreadable))
+    }
+
+    fn decode_rest(rest: &'a [u8]) -> Option<ObjectRequest<'a>> {
+        let text = |name| core::str::from_utf8(name).ok();
+        match rest {
+            [FOR_FOUNDING, content @ ..] => Some(ObjectRequest::To(None, content)),
+            [FOR_SHARED, length, rest @ ..] => {
+                let (name, content) = rest.split_at_checked(usize::from(*length))?;
+                Some(ObjectRequest::To(Some(text(name)?), content))
+            }
+            [FOUNDING_VERSION, named @ ..] => ObjectIdentity::decode(true, named).map(ObjectRequest::Version),
+            [SHARED_VERSION, named @ ..] => ObjectIdentity::decode(false, named).map(ObjectRequest::Version),
+            [FORGET, index @ ..] => {
+                Some(ObjectRequest::Forget(LogIndex(u64::from_le_bytes(index.try_into().ok()?))))
+            }
+            [NOTHING, name @ ..] => text(name).map(ObjectRequest::Nothing),
+            _ => None,
+        }
+    }
+
+    /// Whether it is about the founding object.
+    pub(super) fn is_of_founding(self) -> bool {
+        matches!(
+            self,
+            ObjectRequest::To(None, _) | ObjectRequest::Version(ObjectIdentity { is_founding: true, .. })
+        )
+    }
+}
+
+/// Whether this is the answer to a command or a query for an object that is not there. It had no effect.
+#[must_use]
+pub fn is_unknown(answer: &[u8]) -> bool {
+    answer == UNKNOWN
+}
+
+/// Whether a command or a query is for the objects, and not for the store or the tokens.
+#[must_use]
+pub fn is_for_object(data: &[u8]) -> bool {
+    ObjectRequest::decode(data).is_some()
+}
+
+/// Whether a command in the log belongs to a founding object.
+#[must_use]
+pub fn is_of_founding(command: &[u8]) -> bool {
+    ObjectRequest::decode(command).is_some_and(ObjectRequest::is_of_founding)
+}
+
+/// Describes a command in the log. `show` describes an object's own bytes. Returns `None` if the command is
+/// for the store or the tokens.
+pub(crate) fn describe_with(command: &Bytes, show: impl Fn(&Bytes) -> String) -> Option<String> {
+    let show = |content| show(&command.slice_ref(content));
+    match ObjectRequest::decode(command)? {
+        ObjectRequest::To(None, content) => Some(format!("command {}", show(content))),
+        ObjectRequest::To(Some(name), content) => Some(format!("command {} for {name}", show(content))),
+        ObjectRequest::Version(ObjectIdentity { name, version, .. }) => {
+            Some(format!("switches {name} to version {version}"))
+        }
+        ObjectRequest::Forget(before) => {
+            Some(format!("forgets the answers of sessions unused since {before}"))
+        }
+        ObjectRequest::Nothing(_) | ObjectRequest::Unreadable => None,
+    }
+}

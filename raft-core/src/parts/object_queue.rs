@@ -1,0 +1,191 @@
+//! An object with the work that waits for it. The object does this work in the order of the log, at its own
+//! pace.
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::object_address::Address;
+use crate::entry::Entry;
+use crate::state_machine::{Committed, StateMachine};
+use crate::types::{Level, LogIndex, Term, Time};
+
+/// What an object has to do at an index of the log.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum ObjectTask {
+    Command(Bytes),
+    Level(Level),
+    Version(u32),
+    Digest,
+    Freeze,
+}
+
+/// What an object has found at an index of the log.
+#[derive(Debug)]
+pub(crate) enum ObjectResult {
+    Answer(Bytes),
+    Digest(u64),
+}
+
+/// An object and its work.
+pub(crate) struct ObjectQueue {
+    pub(crate) address: Address,
+    /// The highest version that this server supports.
+    pub(crate) latest: u32,
+    /// The version after the last entry that was handed out. 0 until the log names the object.
+    pub(crate) version: u32,
+    pub(super) machine: Box<dyn StateMachine>,
+    /// The first of them is always a command: other steps are taken as soon as they are first.
+    steps: VecDeque<(LogIndex, ObjectTask)>,
+    /// On how many of the first steps the object works, on another thread.
+    submitted: usize,
+    /// The number of commands among the steps, and their bytes.
+    waiting: usize,
+    waiting_bytes: usize,
+    pub(super) is_frozen: bool,
+    /// The term in which this server, as the leader, started the object's timers.
+    timers_of: Term,
+}
+
+impl ObjectQueue {
+    pub(super) fn new(address: Address, latest: u32, machine: Box<dyn StateMachine>) -> ObjectQueue {
+        ObjectQueue {
+            address,
+            latest,
+            version: 0,
+            machine,
+            steps: VecDeque::new(),
+            submitted: 0,
+            waiting: 0,
+            waiting_bytes: 0,
+            is_frozen: false,
+            timers_of: Term::default(),
+        }
+    }
+
+    /// Whether the object is a part of the replicated state, and so of its digests and snapshots.
+    pub(crate) fn is_in_use(&self) -> bool {
+        self.address.is_founding() || self.version > 0
+    }
+
+    /// The index up to which the object has done its work, if the log was handed out up to `handed_out`.
+    pub(crate) fn applied(&self, handed_out: LogIndex) -> LogIndex {
+        self.steps.front().map_or(handed_out, |(first, _)| LogIndex(first.0 - 1))
+    }
+
+    /// The last of the commands on which the object works.
+    pub(crate) fn works_on(&self) -> Option<LogIndex> {
+        self.steps.get(self.submitted.checked_sub(1)?).map(|(index, _)| *index)
+    }
+
+    /// The number of commands that the object has not answered, and their bytes.
+    pub(crate) fn waiting(&self) -> (usize, usize) {
+        (self.waiting, self.waiting_bytes)
+    }
+
+    /// Adds a command. [`ObjectQueue::work`] passes it on.
+    pub(super) fn add_command(&mut self, index: LogIndex, command: Bytes) {
+        self.waiting += 1;
+        self.waiting_bytes += Entry::OVERHEAD + command.len();
+        self.steps.push_back((index, ObjectTask::Command(command)));
+    }
+
+    /// Takes a step that is not a command, at once if no command waits. Returns the digest if the step has
+    /// found one.
+    pub(super) fn add(&mut self, index: LogIndex, step: ObjectTask) -> Option<u64> {
+        if self.steps.is_empty() {
+            return self.take(&step);
+        }
+        self.steps.push_back((index, step));
+        None
+    }
+
+    fn take(&mut self, step: &ObjectTask) -> Option<u64> {
+        match step {
+            ObjectTask::Command(_) => unreachable!("commands are applied in batches"),
+            ObjectTask::Level(level) => self.machine.level_raised(*level),
+            ObjectTask::Version(version) => self.machine.version_raised(*version),
+            ObjectTask::Digest => return Some(self.machine.digest()),
+            ObjectTask::Freeze => {
+                self.is_frozen = true;
+                self.machine.freeze();
+            }
+        }
+        None
+    }
+
+    /// Collects the object's answers, and takes steps until the object works on another thread. It gets
+    /// further commands only if it `may_begin`.
+    pub(super) fn work(&mut self, may_begin: bool, found: &mut Vec<(LogIndex, ObjectResult)>) {
+        while !self.steps.is_empty() {
+            let answers = match self.submitted {
+                0 if may_begin => self.submit(),
+                0 => None,
+                _ => self.machine.answers(),
+            };
+            let Some(answers) = answers else { return };
+            let submitted = core::mem::take(&mut self.submitted);
+            assert_eq!(answers.len(), submitted, "the state machine gives one answer for each command");
+            for ((index, step), answer) in self.steps.drain(..submitted).zip(answers) {
+                let ObjectTask::Command(command) = step else { unreachable!("only commands are submitted") };
+                self.waiting -= 1;
+                self.waiting_bytes -= Entry::OVERHEAD + command.len();
+                found.push((index, ObjectResult::Answer(answer)));
+            }
+            let is_no_command =
+                |(_, step): &mut (LogIndex, ObjectTask)| !matches!(step, ObjectTask::Command(_));
+            while let Some((index, step)) = self.steps.pop_front_if(is_no_command) {
+                found.extend(self.take(&step).map(|digest| (index, ObjectResult::Digest(digest))));
+            }
+        }
+    }
+
+    /// Submits the commands before the next other step. A digest is such a step, so no batch extends past it.
+    fn submit(&mut self) -> Option<Vec<Bytes>> {
+        let commands = self.steps.iter().map_while(|(index, step)| match step {
+            ObjectTask::Command(command) => Some(Committed { index: *index, command }),
+            _ => None,
+        });
+        let batch: Vec<Committed<'_>> = commands.collect();
+        self.submitted = batch.len();
+        self.machine.submit(&batch)
+    }
+
+    /// Gives up the snapshot, whether or not the object has reached its mark.
+    pub(super) fn thaw(&mut self) {
+        self.steps.retain(|(_, step)| *step != ObjectTask::Freeze);
+        if core::mem::take(&mut self.is_frozen) {
+            self.machine.thaw();
+        }
+    }
+
+    /// Continues after a snapshot of the object at this version. The snapshot includes the work that waited.
+    pub(super) fn restored(&mut self, version: u32) {
+        self.steps = VecDeque::new();
+        self.submitted = 0;
+        self.waiting = 0;
+        self.waiting_bytes = 0;
+        self.is_frozen = false;
+        self.version = version;
+        if version > 1 {
+            self.machine.version_raised(version);
+        }
+    }
+
+    /// When the next timer is due for the leader of this term.
+    pub(crate) fn next_due(&self, term: Term) -> Option<Time> {
+        (self.timers_of == term).then(|| self.machine.next_due())?
+    }
+
+    /// Returns a command for the log if a timer is due. The first call in a term starts the timers again.
+    pub(crate) fn due(&mut self, term: Term, now: Time) -> Option<Bytes> {
+        if self.timers_of != term {
+            self.timers_of = term;
+            self.machine.restart_timers();
+        }
+        self.machine.next_due().filter(|due| *due <= now)?;
+        self.machine.due().map(|command| self.address.command(&command))
+    }
+}

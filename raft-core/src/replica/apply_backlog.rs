@@ -1,0 +1,235 @@
+//! Lets the store and the objects apply the log at their own pace: execute early, settle in order.
+//!
+//! An entry is *handed out* once the store has applied it, or its object has it in its queue. It is *settled*
+//! once all parts have applied the log up to it, and the state hash includes it. The entries in between are
+//! the backlog. A client gets its answer as soon as its own part has one.
+//!
+//! Nothing that servers compare depends on the pace:
+//!
+//! - Sessions and tokens decide about a command when it is handed out. They need no answer of an object for
+//!   that. A session notes the command at once, and gets the answer when it comes. A repetition waits for it.
+//! - The size of that answer is unknown meanwhile. So sessions do not forget answers by themselves: the
+//!   leader says in the log when they do (`object_registration.rs`).
+//! - Each part gives its digest, and freezes, when it reaches the index. The file of a snapshot begins once
+//!   its mark is settled.
+//!
+//! This needs [`Level::RIGHTS`]. Below it, the log waits for the founding object (`apply/objects.rs`).
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::Replica;
+use super::apply::{MAX_APPLY, settle_entry};
+use crate::access::is_refusal;
+use crate::entry::{Command, Entry, Payload};
+use crate::outcome::{CommandResult, Outcome};
+use crate::parts::{ObjectResult, ObjectStatus};
+#[cfg(doc)]
+use crate::types::Level;
+use crate::types::LogIndex;
+
+/// The most memory that entries and answers may take while they wait for an object that is behind. Beyond
+/// that, the store and the other objects wait for it.
+pub const MAX_LEAD_BYTES: usize = 256 << 20;
+
+/// What an entry of the backlog costs besides its bytes and those of its answer.
+const SLOT_COST: usize = 160;
+
+/// The entries that are handed out and not settled.
+#[derive(Debug)]
+pub(super) struct Backlog {
+    /// The index of the first slot.
+    first: LogIndex,
+    slots: VecDeque<BacklogSlot>,
+    /// For commands without an answer, the indexes at which they are repeated.
+    repetitions: BTreeMap<LogIndex, Vec<LogIndex>>,
+    bytes: usize,
+    max_bytes: usize,
+    /// Whether the next entry cannot be handed out before an object has answered.
+    pub(super) holds_back: bool,
+}
+
+#[derive(Debug)]
+struct BacklogSlot {
+    /// `None` if the entry is no command, or has no answer yet.
+    outcome: Option<Outcome>,
+    /// The sum of the digests that the parts have given so far, where one is due.
+    digest: u64,
+    cost: usize,
+}
+
+impl Default for Backlog {
+    fn default() -> Backlog {
+        Backlog {
+            first: LogIndex::ZERO,
+            slots: VecDeque::new(),
+            repetitions: BTreeMap::new(),
+            bytes: 0,
+            max_bytes: MAX_LEAD_BYTES,
+            holds_back: false,
+        }
+    }
+}
+
+fn length(outcome: &Outcome) -> usize {
+    match &outcome.result {
+        CommandResult::Answer(answer) => answer.len(),
+        _ => 0,
+    }
+}
+
+impl Backlog {
+    pub(super) fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes > self.max_bytes
+    }
+
+    pub(super) fn is_half_full(&self) -> bool {
+        self.bytes > self.max_bytes / 2
+    }
+
+    /// Drops all entries, and frees their memory.
+    pub(super) fn clear(&mut self) {
+        *self = Backlog { max_bytes: self.max_bytes, ..Backlog::default() };
+    }
+
+    /// Adds the entry that was handed out last.
+    pub(super) fn push(&mut self, entry: &Entry, outcome: Option<Outcome>, digest: u64) {
+        if self.slots.is_empty() {
+            self.first = entry.index;
+        }
+        let cost = SLOT_COST + entry.cost() + outcome.as_ref().map_or(0, length);
+        self.bytes += cost;
+        self.slots.push_back(BacklogSlot { outcome, digest, cost });
+    }
+
+    /// Whether the command at this index waits for its answer.
+    pub(super) fn awaits(&self, command: LogIndex) -> bool {
+        let at = command.0.checked_sub(self.first.0).and_then(|at| usize::try_from(at).ok());
+        at.and_then(|at| self.slots.get(at)).is_some_and(|slot| slot.outcome.is_none())
+    }
+
+    /// Notes that the entry at `index` gets the answer for which the command at `original` waits.
+    pub(super) fn repeats(&mut self, index: LogIndex, original: LogIndex) {
+        self.repetitions.entry(original).or_default().push(index);
+    }
+
+    fn slot(&mut self, index: LogIndex) -> &mut BacklogSlot {
+        &mut self.slots[(index.0 - self.first.0) as usize]
+    }
+
+    fn answered(&mut self, index: LogIndex, outcome: &Outcome) {
+        self.bytes += length(outcome);
+        let slot = self.slot(index);
+        slot.cost += length(outcome);
+        slot.outcome = Some(outcome.clone());
+    }
+
+    fn pop(&mut self) -> BacklogSlot {
+        let slot = self.slots.pop_front().expect("every entry that is not settled has a slot");
+        self.first = self.first.next();
+        self.bytes -= slot.cost;
+        if self.slots.is_empty() {
+            self.slots.shrink_to(MAX_APPLY as usize);
+        }
+        slot
+    }
+}
+
+impl Replica {
+    /// Lets the objects work, and settles the next entries that all parts have applied. Returns whether it
+    /// has settled any.
+    pub(super) fn drain_backlog(&mut self) -> bool {
+        for (index, found) in self.machine.work(!self.is_installing()) {
+            match found {
+                ObjectResult::Answer(answer) => self.object_answered(index, answer),
+                ObjectResult::Digest(digest) => {
+                    let slot = self.backlog.slot(index);
+                    slot.digest = slot.digest.wrapping_add(digest);
+                }
+            }
+        }
+        let settled = self.last_applied();
+        let last = self.machine.applied(self.handed_out).min(LogIndex(settled.0 + MAX_APPLY));
+        if last == settled {
+            return false;
+        }
+        let level = self.consensus.level();
+        for entry in self.consensus.log.range(settled.next()..=last) {
+            let BacklogSlot { outcome, digest, .. } = self.backlog.pop();
+            settle_entry(
+                (&mut self.chain, &mut self.sessions),
+                &self.machine,
+                level,
+                entry,
+                outcome.as_ref(),
+                digest,
+            );
+        }
+        self.consensus.applied = self.chain.applied();
+        self.begin_taking();
+        true
+    }
+
+    /// Gives an object's answer to the session, the repetitions, and the clients that wait for it.
+    fn object_answered(&mut self, index: LogIndex, answer: Bytes) {
+        // A session executes a refused command again. Nobody may wait for an answer to decide that.
+        let answer =
+            if is_refusal(&answer) && self.machine.run_independently() { Bytes::new() } else { answer };
+        let payload = self.consensus.log.get(index).map(|entry| &entry.payload);
+        if let Some(Payload::Command(Command { session: Some(step), .. })) = payload {
+            self.sessions.answered(step, index, &answer);
+        }
+        let outcome = Outcome { index, result: CommandResult::Answer(answer) };
+        let repetitions = self.backlog.repetitions.remove(&index).unwrap_or_default();
+        for index in core::iter::once(index).chain(repetitions) {
+            self.backlog.answered(index, &outcome);
+            self.answer_awaited(index, &outcome);
+        }
+    }
+
+    /// Whether entries can be settled without waiting for an object.
+    pub(super) fn can_settle(&self) -> bool {
+        !self.backlog.is_empty() && self.machine.applied(self.handed_out) > self.last_applied()
+    }
+
+    /// The highest log index that the store and the tokens have applied. An object may be behind it.
+    #[must_use]
+    pub fn handed_out(&self) -> LogIndex {
+        self.handed_out
+    }
+
+    /// Whether the store waits, because it is too far ahead of an object.
+    #[must_use]
+    pub fn is_held_back(&self) -> bool {
+        self.backlog.holds_back && self.backlog.is_full()
+    }
+
+    /// Replaces [`MAX_LEAD_BYTES`] on this server. With 0, it applies the log in strict order.
+    pub fn limit_lead(&mut self, bytes: usize) {
+        self.backlog.max_bytes = bytes;
+    }
+
+    /// The objects of this server, in the order of their names.
+    pub fn objects(&self) -> impl Iterator<Item = ObjectStatus<'_>> {
+        self.machine.lanes.iter().map(|lane| ObjectStatus {
+            address: &lane.address,
+            version: lane.version,
+            latest: lane.latest,
+            applied: lane.applied(self.handed_out),
+            waiting: lane.waiting().0,
+        })
+    }
+
+    /// Whether the store takes commands. In a cluster with a founding object, it does once the log has named
+    /// that object and reached [`Level::RIGHTS`].
+    #[must_use]
+    pub fn has_store(&self) -> bool {
+        self.machine.has_store()
+    }
+}

@@ -1,0 +1,135 @@
+//! Keeps the log in memory short, and reads from the disk what a follower needs of the rest.
+
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::Replica;
+use super::background_io::AsidePurpose;
+use crate::disk::{AsideOp, AsideOutcome};
+use crate::entry::Entry;
+use crate::log::StoredEntries;
+use crate::notice::Notice;
+use crate::types::{EntryId, LogIndex, NodeId, Time};
+
+/// How many bytes of entries to read at a time.
+pub(super) const READBACK_BYTES: usize = 4 << 20;
+
+/// When to free more memory, if nothing else happens.
+const FREE_INTERVAL: Duration = Duration::from_millis(2);
+
+/// How long new entries have to use the memory of discarded ones. The rest is freed then.
+const SPARE_CHUNK_LIFETIME: Duration = Duration::from_secs(2);
+
+/// When to try again to read an entry that could not be read.
+const READ_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The entries that are being read for followers.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct LogReadback {
+    /// The first of them. `None` while nothing is being read.
+    reading: Option<EntryId>,
+    /// The follower for which entries were read last.
+    follower: Option<NodeId>,
+    /// When to forget that an entry could not be read.
+    again_at: Option<Time>,
+    /// When to free all discarded entries. Not recorded: no action depends on it.
+    #[serde(skip)]
+    spare_until: Option<Time>,
+}
+
+impl Replica {
+    /// Keeps only the latest entries in memory: those that are not applied yet, and before them as many as
+    /// cost this many bytes. The disk must have all of the log. Without this call, the whole log stays in
+    /// memory.
+    pub fn limit_log_memory(&mut self, bytes: usize) {
+        self.storage.log_room = bytes;
+    }
+
+    /// Where the entry at an index is, if it is only on the disk.
+    #[must_use]
+    pub fn stored_entries(&self, index: LogIndex) -> Option<StoredEntries> {
+        let log = self.consensus.log();
+        let is_cold = index > log.base().index && index <= log.cold();
+        let first = EntryId { index, term: log.term_at(index).filter(|_| is_cold)? };
+        Some(StoredEntries { first, files: self.storage.writer.segments_with(index) })
+    }
+
+    /// Discards the entries up to an index, because a snapshot replaces them.
+    pub(super) fn discard_log(&mut self, up_to: LogIndex) {
+        let applied = self.last_applied();
+        let log = &mut self.consensus.log;
+        let before = log.base();
+        log.compact(up_to);
+        if log.base() != before && log.cold() == log.base().index && applied >= up_to {
+            log.spare_discarded();
+            self.storage.recall.spare_until = Some(self.now + SPARE_CHUNK_LIFETIME);
+        }
+    }
+
+    pub(super) fn free_log(&mut self) {
+        if self.storage.recall.spare_until.take_if(|until| *until <= self.now).is_some() {
+            self.consensus.log.spare_nothing();
+        }
+        let applied = self.last_applied();
+        if self.consensus.log.has_to_free(self.storage.log_room, applied) {
+            self.consensus.log.free_needless(self.storage.log_room, applied);
+        }
+    }
+
+    pub(super) fn free_deadline(&self) -> Option<Time> {
+        let has_more = self.consensus.log.has_to_free(self.storage.log_room, self.last_applied());
+        if has_more { Some(self.now + FREE_INTERVAL) } else { self.storage.recall.spare_until }
+    }
+
+    /// Reads the next entries that a follower needs and that are not in memory.
+    pub(super) fn recall_entries(&mut self) {
+        let recall = &mut self.storage.recall;
+        if recall.again_at.take_if(|at| *at <= self.now).is_some() {
+            self.consensus.log.lose_nothing();
+        }
+        if recall.reading.is_some() || !self.consensus.log.has_cold() {
+            return;
+        }
+        self.consensus.forget_recalled();
+        let Some((follower, index)) = self.consensus.entry_to_recall(recall.follower.as_ref()) else {
+            return;
+        };
+        let Some(StoredEntries { first, files }) = self.stored_entries(index) else { return };
+        let recall = &mut self.storage.recall;
+        (recall.reading, recall.follower) = (Some(first), Some(follower));
+        self.aside
+            .ask(AsidePurpose::Recalling, AsideOp::Entries { files, first, most: READBACK_BYTES as u32 });
+    }
+
+    /// Handles the entries that were read. The next flush sends them.
+    pub(super) fn recalled(&mut self, outcome: AsideOutcome) {
+        let Some(first) = self.storage.recall.reading.take() else { return };
+        let read = outcome.map_err(|error| error.reason).and_then(|bytes| {
+            let entries: Vec<Entry> = postcard::from_bytes(&bytes).map_err(|error| error.to_string())?;
+            let log = self.consensus.log();
+            let is_ours = |entry: &Entry| log.term_at(entry.index) == Some(entry.term);
+            let entries: Vec<Entry> = entries.into_iter().take_while(is_ours).collect();
+            if entries.is_empty() { Err(String::from("the log on the disk lacks it")) } else { Ok(entries) }
+        });
+        match read {
+            Ok(entries) => self.consensus.log.recall(entries),
+            // A snapshot has replaced it meanwhile.
+            Err(_) if first.index <= self.consensus.log().base().index => {}
+            Err(reason) => {
+                let reason = alloc::format!("entry {first} cannot be read: {reason}");
+                if let Some(peer) = self.storage.recall.follower.clone() {
+                    self.consensus.notify(Notice::SnapshotNotSent { peer, reason });
+                }
+                // The follower gets a snapshot that covers the entry, unless the entry can be read later.
+                self.consensus.log.lose(first.index);
+                self.storage.recall.again_at = Some(self.now + READ_RETRY_INTERVAL);
+                if self.consensus.snapshots.back().is_none_or(|kept| kept.index < first.index) {
+                    self.snapshots.marks.replace_later(self.now);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! What a replica finds on its disk when it starts.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+
+use crate::consensus::EntryLog;
+use crate::disk::{FileName, UnrecordedSnapshot};
+use crate::log::{Identity, Recovered, Writer};
+use crate::rollback_detection::{DiskRecords, RecentRuns};
+use crate::types::{EntryId, HardState, Incarnation, Level, LogIndex, NodeId};
+
+/// The content of a disk, from which a replica starts.
+#[derive(Debug)]
+pub struct Stored {
+    pub(super) identity: Identity,
+    pub(super) writer: Writer,
+    pub(super) hard_state: HardState,
+    pub(super) log: EntryLog,
+    pub(super) commit_hint: LogIndex,
+    pub(super) admitted: bool,
+    pub(super) peers: BTreeMap<NodeId, Incarnation>,
+    pub(super) incarnation: Incarnation,
+    pub(super) level: Level,
+    pub(super) disks: DiskRecords,
+    pub(super) writers: RecentRuns,
+    /// The snapshots from which the log can continue, oldest first.
+    pub(super) snapshots: VecDeque<EntryId>,
+    /// Files of newer snapshots that the log does not record.
+    pub(super) later: Vec<UnrecordedSnapshot>,
+    pub(super) leftovers: Vec<FileName>,
+}
+
+impl Stored {
+    /// The content of a new data directory.
+    #[must_use]
+    pub fn fresh(identity: Identity, writer: Writer) -> Stored {
+        Stored {
+            incarnation: identity.incarnation,
+            level: Level::FIRST,
+            disks: DiskRecords::default(),
+            writers: RecentRuns::default(),
+            identity,
+            writer,
+            hard_state: HardState::default(),
+            log: EntryLog::new(Vec::new()),
+            commit_hint: LogIndex::ZERO,
+            admitted: false,
+            peers: BTreeMap::new(),
+            snapshots: VecDeque::new(),
+            later: Vec::new(),
+            leftovers: Vec::new(),
+        }
+    }
+
+    /// The server's incarnation.
+    #[must_use]
+    pub fn incarnation(&self) -> Incarnation {
+        self.incarnation
+    }
+
+    /// The cluster's level, as recorded on the disk.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        self.level
+    }
+}
+
+impl From<Recovered> for Stored {
+    fn from(recovered: Recovered) -> Stored {
+        Stored {
+            identity: recovered.identity,
+            writer: recovered.writer,
+            hard_state: recovered.hard_state,
+            log: EntryLog::after(recovered.base, recovered.entries),
+            commit_hint: recovered.commit_hint,
+            admitted: recovered.admitted,
+            peers: recovered.peers,
+            incarnation: recovered.incarnation,
+            level: recovered.level,
+            disks: recovered.disks,
+            writers: recovered.writers,
+            snapshots: recovered.earlier.into_iter().chain(recovered.snapshot).collect(),
+            later: recovered.later,
+            leftovers: recovered.leftovers,
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Tests of a server that is still reading its own snapshot after a start.
+
+use alloc::boxed::Box;
+use alloc::sync::Arc;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::sync::atomic::{AtomicUsize, Ordering};
+use core::time::Duration;
+
+use bytes::Bytes;
+
+use super::servers::{Server, disk, node, snapshot_file};
+use crate::consensus::Configuration;
+use crate::disk::{AsideOp, AsideSeq, SnapshotFile};
+use crate::entry::{Entry, Payload};
+use crate::log::Record;
+use crate::message::{AppendEntries, Message, Round};
+use crate::replica::{Event, Role};
+use crate::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine};
+use crate::types::{EntryId, LogIndex, Term};
+
+/// A server with a snapshot that it has not begun to read, and with these records in the log after it.
+fn reading(name: &str, (snapshot, file): (EntryId, Vec<u8>), log: &[Record]) -> Server {
+    let id = node(name);
+    let EntryId { index, term } = snapshot;
+    let records: Vec<Record> = [Record::Snapshot { index, term }].iter().chain(log).cloned().collect();
+    let mut files = disk(&id, &records);
+    files.insert(SnapshotFile::Whole(index).file_name(), file);
+    let mut server = Server { answers_aside: false, ..Server::start(&id, files) };
+    server.drain();
+    server
+}
+
+fn reads_on(server: &mut Server) {
+    server.answers_aside = true;
+    let outcome = server.asked.last().expect("a read").carry_out(&mut server.files);
+    server.happens(Event::AsideDone { seq: AsideSeq(1), outcome });
+}
+
+/// The server could not lead without its state. So it stands for election neither after a timeout nor at its
+/// leader's request, even if the log after the snapshot names the voters.
+#[test]
+fn a_server_does_not_stand_before_it_has_its_state() {
+    let (snapshot, file) = snapshot_file(40, 900);
+    let members = Box::new(Configuration::new(["n1", "n2", "n3"].map(node)));
+    let index = snapshot.index.next();
+    let term = snapshot.term;
+    let tells = Record::Entry(Entry { index, term, payload: Payload::Configuration(members) });
+    for log in [vec![], vec![tells]] {
+        let mut server = reading("n1", (snapshot, file.clone()), &log);
+        let role = |server: &Server| server.replica.consensus().role();
+        assert_eq!(server.replica.consensus().knows_configuration(), !log.is_empty());
+        let prev_log_index = LogIndex(snapshot.index.0 + log.len() as u64);
+        let prev_log_term = term;
+        let heard = AppendEntries {
+            term: Term(2),
+            prev_log_index,
+            prev_log_term,
+            entries: vec![],
+            leader_commit: snapshot.index,
+            round: Round(1),
+        };
+        server.receives("n2", Message::AppendEntries(heard));
+        server.receives("n2", Message::TimeoutNow { term: Term(2) });
+        assert_eq!(role(&server), Role::Follower, "its leader wants it to");
+        for _ in 0..3 {
+            server.now = server.now + Duration::from_millis(400);
+            server.happens(Event::Tick);
+            assert_eq!(role(&server), Role::Follower, "no leader is heard");
+        }
+        reads_on(&mut server);
+        assert!(server.replica.consensus().knows_configuration());
+        server.now = server.now + Duration::from_millis(400);
+        server.happens(Event::Tick);
+        assert_eq!(role(&server), Role::PreCandidate);
+    }
+}
+
+/// Takes as many pieces as it is allowed, and then says what it wants instead.
+struct ThrottlingMachine {
+    allowed: Arc<AtomicUsize>,
+    then: PiecesWanted,
+}
+
+impl StateMachine for ThrottlingMachine {
+    fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
+        vec![Bytes::new(); batch.len()]
+    }
+
+    fn query(&self, _: &Bytes) -> Bytes {
+        Bytes::new()
+    }
+
+    fn restore_piece(&mut self, _: &Bytes) -> Result<(), RestoreError> {
+        assert!(self.allowed.fetch_sub(1, Ordering::Relaxed) > 0, "it did not want this piece");
+        Ok(())
+    }
+
+    fn restored(&mut self) -> Result<(), RestoreError> {
+        Ok(())
+    }
+
+    fn pieces_wanted(&self) -> PiecesWanted {
+        if self.allowed.load(Ordering::Relaxed) > 0 { PiecesWanted::Next } else { self.then }
+    }
+}
+
+/// Starts a server from a snapshot that takes three reads, with a state machine that wants one piece.
+fn choosy(then: PiecesWanted) -> (Server, EntryId, Arc<AtomicUsize>) {
+    let id = node("n1");
+    let (snapshot, file) = snapshot_file(60, 10_000);
+    let mut files = disk(&id, &[Record::Snapshot { index: snapshot.index, term: snapshot.term }]);
+    files.insert(SnapshotFile::Whole(snapshot.index).file_name(), file);
+    let allowed = Arc::new(AtomicUsize::new(1));
+    let mut server =
+        Server::start_with(&id, files, Box::new(ThrottlingMachine { allowed: allowed.clone(), then }));
+    server.drain();
+    (server, snapshot, allowed)
+}
+
+fn reads(server: &Server) -> usize {
+    server.asked.iter().filter(|op| matches!(op, AsideOp::Read { .. })).count()
+}
+
+#[test]
+fn a_server_reads_no_further_once_its_state_machine_has_the_state() {
+    let (server, snapshot, _) = choosy(PiecesWanted::None);
+    assert_eq!((server.replica.last_applied(), reads(&server)), (snapshot.index, 1));
+}
+
+#[test]
+fn a_server_waits_for_a_state_machine_that_is_behind() {
+    let (mut server, snapshot, allowed) = choosy(PiecesWanted::Later);
+    assert_eq!((server.replica.last_applied(), reads(&server)), (LogIndex::ZERO, 1));
+    assert!(server.replica.deadline() > server.now, "it does not spin");
+    allowed.store(usize::MAX, Ordering::Relaxed);
+    server.drain();
+    assert_eq!((server.replica.last_applied(), reads(&server)), (snapshot.index, 3));
+}
