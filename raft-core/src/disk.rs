@@ -29,16 +29,15 @@ pub type FileName = String;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct WriteSeq(pub u64);
 
-/// One operation. The operations of a batch are carried out in order.
+/// One operation. The operations of a batch are executed in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DiskOp {
     /// Creates `file` with `size` bytes: `head`, then zeros. The file and its name in the directory become
     /// durable. An existing file of that name is replaced: an interrupted attempt left it, or nothing was
     /// ever written to it.
     ///
-    /// The disk may do this in the background, while it carries out later operations and answers later
-    /// batches. But operations that name `file` must wait for it, and several preparations must keep their
-    /// order.
+    /// The disk may do this in the background, while it executes later operations and answers later batches.
+    /// But operations that name `file` must wait for it, and several preparations must keep their order.
     Prepare {
         /// The new file.
         file: FileName,
@@ -71,7 +70,7 @@ pub enum DiskOp {
 }
 
 impl DiskOp {
-    /// Carries the operation out on a directory in memory, where everything is durable at once.
+    /// Executes the operation on a directory in memory, where everything is durable at once.
     ///
     /// # Panics
     /// When it writes to a file that was not prepared, or beyond its end.

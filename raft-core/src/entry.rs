@@ -95,7 +95,7 @@ pub struct Command {
     pub data: Bytes,
 }
 
-/// Identifies one command of a client, so that servers recognise a repetition.
+/// Identifies one command of a client, so that servers can deduplicate retries.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SessionStep {
     /// The client.
@@ -107,15 +107,15 @@ pub struct SessionStep {
 /// The place of a command among its client's commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Sequence {
-    /// The client id was drawn for this command alone (an `Idempotency-Key` alone).
+    /// The client id was generated for this command alone (an `Idempotency-Key` alone).
     Only,
-    /// Opens the session and does nothing else. It can safely be repeated.
+    /// Opens the session and does nothing else. It can safely be retried.
     Open,
     /// A numbered command of an open session. It is refused, not executed, if the session is unknown.
     Number {
         /// Starts at 1. Each number is used for one command.
         number: u64,
-        /// The client has received all answers below this number, so the servers may forget them.
+        /// The client has received all responses below this number, so the servers may discard them.
         answered_below: u64,
     },
 }
@@ -131,7 +131,7 @@ pub struct ClientId(Bytes);
 pub struct InvalidClientId;
 
 impl ClientId {
-    /// The longest client id, in bytes.
+    /// The maximum length of a client id, in bytes.
     pub const MAX_LEN: usize = 128;
 
     /// Checks a name.

@@ -16,7 +16,7 @@
 //! use raft_core::{entry, kv};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! // A cluster of one, with its disk in memory. Draw the incarnation and the seed at random.
+//! // A cluster of one, with its disk in memory. Generate the incarnation and the seed randomly.
 //! let id = NodeId::new("solo")?;
 //! let identity = Identity::new(id.clone(), Incarnation(1));
 //! let mut files = BTreeMap::new();
@@ -90,15 +90,15 @@
 //! | [`members`] | the members of a cluster, and how they may change |
 //! | [`log`], [`snapshot`] | the files on disk: formats, checksums, recovery after a crash |
 //! | [`disk`] | the operations on these files, as plain data |
-//! | [`rollback_detection`] | how the others notice that a disk went back in time |
+//! | [`rollback_detection`] | how the other members detect that a disk was rolled back |
 //! | [`state_machine`] | the interface to the replicated state |
 //! | [`kv`] | the key-value store: keys, values, commands, transactions, leases |
 //! | [`parts`] | the store and named objects in one replica |
 //! | [`access`] | access tokens |
 //! | [`outcome`], [`task`], [`notice`] | results of commands; operators' tasks; events that operators see |
 //! | [`recording`] | recordings of a replica's events, and their replay |
-//! | [`event_history`] | what a server remembers for its operator: elections, rare events, rates |
-//! | [`describe`] | messages, events, actions and log entries in words |
+//! | [`event_history`] | a server's history for its operator: elections, rare events, metrics |
+//! | [`describe`] | messages, events, actions and log entries as text |
 //! | [`cache`] | loading many commands into the processor's cache at once |
 #![no_std]
 #![forbid(unsafe_code)]

@@ -52,7 +52,7 @@ impl Terms {
         self.0.keys().next_back().copied()
     }
 
-    /// Adds a term, and forgets the oldest if there are too many.
+    /// Adds a term, and evicts the oldest if there are too many.
     pub(crate) fn insert(&mut self, term: Term, start: TermStart) {
         self.0.insert(term, start);
         if self.0.len() > MAX_TERMS {

@@ -34,15 +34,15 @@ pub enum Message {
     Unwelcome(HelloRejection),
     /// Asks for a vote (paper §5.2), or for a pre-vote (dissertation §9.6).
     RequestVote(RequestVote),
-    /// The answer to `RequestVote`.
+    /// The response to `RequestVote`.
     VoteReply(VoteReply),
     /// Replicates entries (paper §5.3). Without entries, it is a heartbeat.
     AppendEntries(AppendEntries),
-    /// The answer to `AppendEntries`.
+    /// The response to `AppendEntries`.
     AppendReply(AppendReply),
     /// Sends a part of a snapshot (paper §7). Without a chunk, it is a heartbeat.
     InstallSnapshot(InstallSnapshot),
-    /// The answer to `InstallSnapshot`.
+    /// The response to `InstallSnapshot`.
     InstallReply(InstallReply),
     /// Transfers leadership (dissertation §3.10): the receiver starts an election at once.
     TimeoutNow {
@@ -54,7 +54,7 @@ pub enum Message {
         /// The follower's number for this request.
         request: RequestId,
     },
-    /// The answer to `ReadIndex`.
+    /// The response to `ReadIndex`.
     ReadIndexReply {
         /// The number of the request.
         request: RequestId,
@@ -69,7 +69,7 @@ pub enum Message {
         /// The client's command.
         command: Command,
     },
-    /// The answer to `Forward`.
+    /// The response to `Forward`.
     ForwardReply {
         /// The number of the request.
         request: RequestId,
@@ -83,7 +83,7 @@ pub enum Message {
         /// The operator's task.
         task: Task,
     },
-    /// The answer to `Administer`.
+    /// The response to `Administer`.
     AdministerReply {
         /// The number of the request.
         request: RequestId,
@@ -107,7 +107,7 @@ pub enum Message {
         /// The message itself.
         message: DurableMessage,
     },
-    /// Reports how far each member's disk has come, as far as the sender knows.
+    /// Reports each member's durable position, as far as the sender knows.
     Disks {
         /// The cluster's level, as far as the sender knows it.
         level: Level,
@@ -127,10 +127,10 @@ pub enum DurableMessage {
     AppendReply(AppendReply),
     /// A voter has given its vote.
     Vote {
-        /// The answer.
+        /// The response.
         reply: VoteReply,
-        /// How far the members' disks have come, as the voter knows it: the vote of a member whose disk
-        /// went back in time does not count.
+        /// The members' durable positions, as the voter knows them: the vote of a member whose disk was
+        /// rolled back does not count.
         disks: DiskRecords,
     },
 }
@@ -290,7 +290,7 @@ pub struct RequestVote {
     pub transfer: bool,
 }
 
-/// The answer to [`RequestVote`].
+/// The response to [`RequestVote`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct VoteReply {
     /// The voter's term. For a granted pre-vote, the term in the request.
@@ -453,7 +453,7 @@ pub enum Received {
     /// The follower has this many bytes, but the chunk that arrived does not continue there. The leader must
     /// resume from this offset.
     From(u64),
-    /// The data was damaged or could not be stored. The leader may send it again from the start, later.
+    /// The data was corrupt or could not be stored. The leader may send it again from the start, later.
     Refused,
 }
 
@@ -492,7 +492,7 @@ pub struct LevelTooLow {
 pub enum TaskOutcome {
     /// The task is done.
     Done(TaskResult),
-    /// The leader did not carry out the task.
+    /// The leader did not execute the task.
     Refused(TaskRefused),
     /// The task was not begun, because the receiver is not the leader.
     NotLeader,

@@ -37,8 +37,8 @@ pub enum Notice {
         /// The incarnation that the peer knows.
         known: Incarnation,
     },
-    /// This server's disk went back in time: a peer knows of frames that are missing here. The server takes
-    /// no part in the cluster until it has been admitted again, like one that lost its disk.
+    /// This server's disk was rolled back: a peer knows of frames that are missing here. The server does not
+    /// participate in the cluster until it has been admitted again, like one that lost its disk.
     WentBack {
         /// The peer.
         peer: NodeId,
@@ -102,7 +102,7 @@ pub enum Notice {
         /// How many bytes of the file this server already has; zero for a new transfer.
         bytes: u64,
     },
-    /// This server rejected a snapshot from a leader: it was damaged, or could not be stored.
+    /// This server rejected a snapshot from a leader: it was corrupt, or could not be stored.
     SnapshotNotReceived {
         /// The log index that the snapshot would have covered.
         index: LogIndex,
@@ -114,15 +114,15 @@ pub enum Notice {
         /// The last log index that the snapshot covers.
         index: LogIndex,
     },
-    /// A member says that this server was removed from the cluster. It no longer stands for election.
+    /// A member says that this server was removed from the cluster. It no longer starts an election.
     Removed {
         /// The member.
         peer: NodeId,
     },
     /// This server's state differs from that of the others, so it must stop. `Failed` follows.
     Diverged(Divergence),
-    /// The disk has not answered for an election timeout. Until it answers, this server does not lead, stand
-    /// for election or vote.
+    /// The disk has not answered for an election timeout. Until it answers, this server does not lead, start
+    /// an election or vote.
     DiskHangs {
         /// How long the server has waited.
         waited: Duration,
@@ -132,13 +132,13 @@ pub enum Notice {
         /// How long the server had to wait.
         waited: Duration,
     },
-    /// The disk has no room for the log's next segment. If this server leads, it tries to transfer
-    /// leadership. It continues as a follower while the current segment has room.
+    /// The disk has no space for the log's next segment. If this server leads, it tries to transfer
+    /// leadership. It continues as a follower while the current segment has space.
     DiskFull {
         /// The reason, as a message for the operator.
         reason: String,
     },
-    /// The disk has room again.
+    /// The disk has space again.
     DiskHasRoom,
     /// The replica cannot continue.
     Failed {
@@ -185,7 +185,7 @@ pub enum Role {
     Follower,
     /// Asks the others whether an election would succeed.
     PreCandidate,
-    /// Stands for election.
+    /// Requests votes in an election.
     Candidate,
     /// Handles all client commands.
     Leader,

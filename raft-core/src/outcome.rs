@@ -8,7 +8,7 @@ use crate::types::LogIndex;
 /// The effect of a committed command.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Outcome {
-    /// The log index at which the command took effect. A repeated command gets the index of its first copy.
+    /// The log index at which the command took effect. A retried command gets the index of its first copy.
     pub index: LogIndex,
     /// The command's result.
     pub result: CommandResult,
@@ -17,7 +17,7 @@ pub struct Outcome {
 /// The result of a committed command.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum CommandResult {
-    /// The state machine's answer.
+    /// The state machine's response.
     Answer(Bytes),
     /// The session was opened.
     SessionOpen,

@@ -1,12 +1,12 @@
-//! Detects when a server's disk went back in time.
+//! Detects that a server's disk was rolled back to an earlier state.
 //!
 //! A restored machine image, a data directory copied back from a backup, or a disk that lied about a flush
-//! gives a server an earlier state of its disk. The server has then forgotten votes and entries that others
-//! rely on, and nothing on its own disk shows it. So the other members remember how far that disk had come.
+//! gives a server an earlier state of its disk. The server has then lost votes and entries that others rely
+//! on, and nothing on its own disk shows it. So the other members record that disk's durable position.
 //!
 //! A *run* is one process that uses a data directory. It begins with the frames that it finds in the log, and
 //! adds more. On a sound disk, each run begins with everything that earlier runs made durable. Suppose two
-//! runs each made frames durable that the other did not begin with. Then the disk went back in time between
+//! runs each made frames durable that the other did not begin with. Then the disk was rolled back between
 //! them, or two copies of the directory are in use.
 //!
 //! `consensus/disk_rollback.rs` spreads this knowledge and acts on it.
@@ -24,10 +24,10 @@ use crate::types::{FrameSeq, Incarnation, NodeId};
 /// The former name, kept for compatibility.
 pub use self::RecentRuns as Writers;
 
-/// A process that uses a data directory, and how far it has come. `began <= durable`.
+/// A process that uses a data directory, and its durable position. `began <= durable`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Run {
-    /// Drawn when the process started.
+    /// Generated when the process started.
     pub id: u64,
     /// The last frame found in the log at the start.
     pub began: FrameSeq,
@@ -48,9 +48,9 @@ pub struct RunStart {
 
 /// The last runs that wrote to a log, the latest first.
 ///
-/// Frame numbers alone do not show every loss. Suppose a disk went back in time, and a process that reached
-/// no other member wrote as many frames as were lost. The next process then finds a log that is long enough.
-/// But another run wrote its last frames.
+/// Frame numbers alone do not show every loss. Suppose a disk was rolled back, and a process that reached no
+/// other member wrote as many frames as were lost. The next process then finds a log that is long enough. But
+/// another run wrote its last frames.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RecentRuns([Option<RunStart>; RecentRuns::KEPT]);
 
@@ -60,7 +60,7 @@ impl RecentRuns {
     /// name their writers, one such restart is enough.
     pub const KEPT: usize = 4;
 
-    /// Adds the latest run, and forgets the oldest if there are too many. Does nothing if the run is known:
+    /// Adds the latest run, and evicts the oldest if there are too many. Does nothing if the run is known:
     /// each segment of a log repeats the runs.
     pub fn add(&mut self, run: RunStart) {
         if !self.iter().any(|known| known.id == run.id) {
@@ -128,7 +128,7 @@ pub struct DiskRecord {
     pub incarnation: Incarnation,
     /// The latest known run.
     pub run: Run,
-    /// Whether the disk went back in time. This stays true until the member has a new incarnation.
+    /// Whether the disk was rolled back. This stays true until the member has a new incarnation.
     pub went_back: bool,
 }
 

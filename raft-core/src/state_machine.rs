@@ -48,23 +48,23 @@ pub struct Committed<'a> {
 /// The node waits for each call, so none should take longer than a few milliseconds, even if the state is
 /// large.
 pub trait StateMachine: Send {
-    /// Applies commands in order and returns one answer for each.
+    /// Applies commands in order and returns one response for each.
     ///
     /// The batches differ from server to server, so their boundaries must not affect the result. No batch
     /// extends past a log index that is a multiple of 64.
     ///
-    /// If the state machine cannot read a command, the command must have no effect, and the answer must say
+    /// If the state machine cannot read a command, the command must have no effect, and the response must say
     /// so. The command is already in the log and must mean the same on every server.
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes>;
 
-    /// Begins to apply commands. Returns the answers at once, or `None` if the state machine works on another
-    /// thread. The node then calls [`answers`](StateMachine::answers) until these are there. Meanwhile it
-    /// submits no further commands, but continues to replicate, to vote and to lead.
+    /// Begins to apply commands. Returns the responses at once, or `None` if the state machine works on
+    /// another thread. The node then calls [`answers`](StateMachine::answers) until these are there.
+    /// Meanwhile it submits no further commands, but continues to replicate, to vote and to lead.
     fn submit(&mut self, batch: &[Committed<'_>]) -> Option<Vec<Bytes>> {
         Some(self.apply(batch))
     }
 
-    /// Returns the answers to the commands that were submitted last, or `None` if they are not there yet.
+    /// Returns the responses to the commands that were submitted last, or `None` if they are not there yet.
     fn answers(&mut self) -> Option<Vec<Bytes>> {
         None
     }
@@ -84,9 +84,9 @@ pub trait StateMachine: Send {
         Level::FIRST
     }
 
-    /// Whether executing this command twice does no harm, and the second answer is as good as the first.
-    /// Other commands may come between the two. Such a command is sent to the next leader if the last one
-    /// does not answer. Without a session, the outcome of any other command would then be unknown.
+    /// Whether executing this command twice is safe, and the second response is as good as the first. Other
+    /// commands may come between the two. Such a command is sent to the next leader if the last one does not
+    /// answer. Without a session, the outcome of any other command would then be unknown.
     fn is_repeatable(&self, command: &Bytes) -> bool {
         let _ = command;
         false
@@ -104,9 +104,9 @@ pub trait StateMachine: Send {
         let _ = version;
     }
 
-    /// Tells the time of this server's clock, before other calls. Each server has its own clock and
-    /// applies commands at its own time. So the state and the answers to commands must not depend on it,
-    /// but answers to queries and the timers below may.
+    /// Passes the time of this server's clock, before other calls. Each server has its own clock and applies
+    /// commands at its own time. So the state and the responses to commands must not depend on it, but
+    /// answers to queries and the timers below may.
     ///
     /// Timers let something happen after a while: when one is due, the leader appends a command to the log.
     fn time_is(&mut self, now: Time) {
@@ -143,13 +143,13 @@ pub trait StateMachine: Send {
     /// computing it here.
     ///
     /// The digest becomes part of the state hash, by which the cluster finds a replica whose state differs
-    /// from the others'. With the default, it finds only differences that show in an answer.
+    /// from the others'. With the default, it finds only differences that show in a response.
     fn digest(&self) -> u64 {
         0
     }
 
-    /// Whether the state machine supports [snapshots](StateMachine#snapshots-paper-7). The answer must be the
-    /// same on every server.
+    /// Whether the state machine supports [snapshots](StateMachine#snapshots-paper-7). The response must be
+    /// the same on every server.
     fn takes_snapshots(&self) -> bool {
         false
     }
@@ -165,8 +165,8 @@ pub trait StateMachine: Send {
         None
     }
 
-    /// Whether another thread is still working on the next piece. The node then does other things until it
-    /// is woken, instead of asking again at once.
+    /// Whether another thread is still working on the next piece. The node then does other things until it is
+    /// woken, instead of polling.
     fn is_busy(&self) -> bool {
         false
     }

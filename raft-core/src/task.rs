@@ -28,7 +28,7 @@ pub enum Task {
 }
 
 impl Task {
-    /// Whether the task can safely be repeated.
+    /// Whether the task can safely be retried.
     #[must_use]
     pub fn is_repeatable(&self) -> bool {
         match self {
@@ -88,7 +88,7 @@ impl fmt::Display for TaskResult {
     }
 }
 
-/// Why a leader did not carry out a task. Nothing has changed, unless the reason says otherwise.
+/// Why a leader did not execute a task. Nothing has changed, unless the reason says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 pub enum TaskRefused {
     /// The cluster has no such member.

@@ -1,4 +1,4 @@
-//! The paper's terms as types, so that the compiler tells a term from an index.
+//! The paper's terms as types, so that the compiler distinguishes a term from an index.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -97,7 +97,7 @@ pub struct InvalidNodeId {
 }
 
 impl NodeId {
-    /// The longest node id, in bytes.
+    /// The maximum length of a node id, in bytes.
     pub const MAX_LEN: usize = 64;
 
     /// Checks a name.
@@ -200,8 +200,8 @@ impl TryFrom<String> for NodeId {
     }
 }
 
-/// A cluster's random id. The first leader draws it and commits it in the first entry. It keeps clusters
-/// apart that have used the same addresses. Shown as 32 hexadecimal digits.
+/// A cluster's random id. The first leader generates it and commits it in the first entry. It distinguishes
+/// clusters that have used the same addresses. Shown as 32 hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub u128);
 
@@ -211,9 +211,9 @@ impl fmt::Display for ClusterId {
     }
 }
 
-/// The random identity of a data directory, drawn when the directory is created. A member whose disk was
-/// wiped returns with a new incarnation. That tells its peers that it may have forgotten a vote, although
-/// votes must be durable (paper §5.2).
+/// The random identity of a data directory, generated when the directory is created. A member whose disk was
+/// wiped returns with a new incarnation. That tells its peers that it may have lost a vote, although votes
+/// must be durable (paper §5.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Incarnation(pub u64);
 
@@ -252,14 +252,14 @@ impl Level {
     /// The level of the first release, and of every new cluster.
     pub const FIRST: Level = Level(1);
 
-    /// Adds the records of how far each member's disk has come (`consensus/disk_rollback.rs`).
+    /// Adds the records of each member's durable position (`consensus/disk_rollback.rs`).
     pub const RUNS: Level = Level(2);
 
     /// Adds transactions and leases to the store, with the properties of each key that they need. Adds access
     /// tokens.
     pub const TRANSACTIONS: Level = Level(3);
 
-    /// Adds objects beside the store, more rights of access tokens, and the store's
+    /// Adds objects beside the store, more permissions for access tokens, and the store's
     /// [`Request`](crate::kv::Request).
     pub const RIGHTS: Level = Level(4);
 
@@ -304,7 +304,7 @@ pub struct Applied {
     pub hash: StateHash,
 }
 
-/// A point in time, measured from an origin that the caller chooses. Time never goes back.
+/// A point in time, measured from an origin that the caller chooses. It is monotonic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Time {
     micros: u64,

@@ -1,4 +1,4 @@
-//! The node as the calls see it.
+//! The interface through which the calls use the node.
 
 use raft_core::kv::{Answer, Changes, Command, Keys, Request, Response};
 use raft_core::replica::Consistency;
@@ -11,7 +11,7 @@ use crate::header::MemberIdentity;
 ///
 /// The calls wait for nothing but these futures. So they need no runtime: the simulator polls them by hand.
 pub trait Backend: Sync {
-    /// The most keys that one query lists. The replica does nothing else while it lists them.
+    /// The maximum number of keys that one query lists. The replica does nothing else while it lists them.
     const PART: u32 = 1024;
 
     /// Returns the member's ids and its term.
@@ -23,7 +23,7 @@ pub trait Backend: Sync {
     /// Returns 64 random bits.
     fn random(&self) -> u64;
 
-    /// Commits a command. Returns its answer and its log index.
+    /// Commits a command. Returns its response and its log index.
     fn commit(&self, command: Command) -> impl Future<Output = Result<(Answer, LogIndex), Error>> + Send;
 
     /// Executes a request: a read as a query with this consistency, any other as a command. Fails with
@@ -35,7 +35,7 @@ pub trait Backend: Sync {
     ) -> impl Future<Output = Result<Response, Error>> + Send;
 
     /// Waits for the first change of these keys after a revision. Fails with [`Error::COMPACTED`] if the
-    /// member has forgotten that revision, and with [`Error::CANCELED`] once the caller has gone.
+    /// member no longer has that revision, and with [`Error::CANCELED`] once the caller has gone.
     fn next_change(&self, keys: Keys, after: LogIndex)
     -> impl Future<Output = Result<Changes, Error>> + Send;
 }

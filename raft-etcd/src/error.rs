@@ -116,7 +116,7 @@ impl Error {
         Error { code, text: text.into() }
     }
 
-    /// The store's answer does not fit the request.
+    /// The store's response does not fit the request.
     pub(crate) fn unexpected(answer: &dyn Debug) -> Error {
         Error::new(Code::Internal, format!("internal error: unexpected answer {answer:?}"))
     }

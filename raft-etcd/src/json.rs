@@ -224,7 +224,7 @@ impl Field for Bytes {
         out.push(b'"');
         let start = out.len();
         out.resize(start + self.len().div_ceil(3) * 4, 0);
-        // The room is exact, so this cannot fail.
+        // The buffer has exactly the needed size, so this cannot fail.
         let _ = STANDARD.encode_slice(self, &mut out[start..]);
         out.push(b'"');
     }

@@ -52,7 +52,7 @@ pub struct PendingWatch {
     pub keys: Keys,
     /// The source must give all changes after this revision. The store has reached it.
     pub since: LogIndex,
-    /// Whether the source must give what the keys held before.
+    /// Whether the source must provide the keys' previous values.
     pub previous: bool,
     current: LogIndex,
     watch: Watch,
@@ -100,7 +100,7 @@ impl Stream {
     /// Handles a request for a new watch. `current` is the store's revision. Returns `None` if the request is
     /// refused. Otherwise call [`Stream::opened`] or [`Stream::refuse`] before the next request.
     pub fn create(&mut self, request: WatchCreateRequest, current: LogIndex) -> Option<PendingWatch> {
-        // The copies let go of the buffer that the request came in.
+        // The copies release the buffer that the request came in.
         let key = Bytes::copy_from_slice(if request.key.is_empty() { &[0] } else { &request.key });
         let keys = convert::keys(&key, &Bytes::copy_from_slice(&request.range_end));
         let refusal = if request.start_revision < 0 {
@@ -156,13 +156,13 @@ impl Stream {
         self.push(WatchResponse { created: true, cancel_reason, ..canceled(NO_WATCH) }, current);
     }
 
-    /// Ends a watch at the client's request. Returns whether it existed.
+    /// Cancels a watch at the client's request. Returns whether it existed.
     pub fn cancel(&mut self, id: i64, current: LogIndex) -> bool {
         self.remove(canceled(id), current)
     }
 
     /// Reports that a watch's source has ended, because the store knows only the changes after `oldest`.
-    /// Returns whether the watch ends too. A watch with a later start goes on: open its source again, since
+    /// Returns whether the watch ends too. A watch with a later start continues: open its source again, since
     /// `oldest`.
     #[must_use]
     pub fn compacted(&mut self, id: i64, oldest: LogIndex, current: LogIndex) -> bool {
@@ -238,8 +238,8 @@ impl Stream {
         self.owed.is_some()
     }
 
-    /// Answers a request for progress, if all watches have come far enough. `reached` returns the revision up
-    /// to which a watch's source has given all changes to [`Stream::add`].
+    /// Answers a request for progress, if all watches have caught up. `reached` returns the revision up to
+    /// which a watch's source has given all changes to [`Stream::add`].
     ///
     /// A client resumes every watch after the reported revision. So that revision may be neither ahead of any
     /// source, nor behind any event or start.
@@ -316,7 +316,7 @@ impl QueuedResponse {
         QueuedResponse::new(WatchResponse { watch_id, ..WatchResponse::default() }, revision)
     }
 
-    /// Whether the response has events of this watch, and room for more.
+    /// Whether the response has events of this watch, and space for more.
     fn takes(&self, id: i64, bytes: usize, most: usize) -> bool {
         self.response.head.watch_id == id && !self.response.events.is_empty() && self.bytes + bytes <= most
     }
@@ -326,7 +326,7 @@ fn canceled(watch_id: i64) -> WatchResponse {
     WatchResponse { watch_id, canceled: true, ..WatchResponse::default() }
 }
 
-/// Writes an error as etcd does in this place: with the words of Go's gRPC before it.
+/// Writes an error as etcd does in this place: with the prefix of Go's gRPC library.
 fn reason(error: &Error) -> String {
     format!("rpc error: code = {:?} desc = {error}", error.code)
 }

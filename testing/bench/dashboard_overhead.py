@@ -5,7 +5,7 @@ One cluster takes the same load with and without pages, in turn (A B, B A …). 
 A page is played by a connection that reads the stream of events and lists the first keys as often as the
 real page does. A browser would take the machine's processors from the nodes. The pages are spread over the
 nodes, so that each node asks all members. The chronicle is always on, so it is part of both runs. Its
-cost shows in a profile of a node, in the functions of `raft_core::chronicle`.
+cost shows in a profile of a node, in the functions of `raft_core::event_history`.
 """
 
 import argparse

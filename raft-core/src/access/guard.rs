@@ -1,4 +1,4 @@
-//! Keeps the tokens beside the state machine, and lets through only what their owners may do.
+//! Wraps a state machine with the access tokens, and passes on only authorized commands and queries.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -14,8 +14,8 @@ use crate::kv;
 use crate::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine};
 use crate::types::{Level, LogIndex, Time};
 
-/// The byte after [`MAGIC`] in the piece of a snapshot that has the tokens. It comes first, and only if there
-/// is something to say.
+/// The byte after [`MAGIC`] in the piece of a snapshot that has the tokens. It comes first, and only if it is
+/// not empty.
 const TOKENS: u8 = 3;
 
 /// Whether this piece of a snapshot has the tokens. Then the next one is the first of the state machine.
@@ -32,11 +32,11 @@ pub struct AccessGuard {
     level: Level,
     /// Zero as long as the tokens are as in a new cluster.
     digest: u64,
-    /// The answers that are known while the state machine works on the other commands of a batch.
+    /// The responses that are known while the state machine works on the other commands of a batch.
     known: Vec<Option<Bytes>>,
-    /// The first piece of the snapshot that is being taken, until it is asked for.
+    /// The first piece of the snapshot that is being taken, until it is requested.
     head: Option<Bytes>,
-    /// The tokens in the snapshot that is being restored, once its first piece has come.
+    /// The tokens in the snapshot that is being restored, once its first piece has arrived.
     restoring: Option<Tokens>,
     /// Whether the state machine is left out of digests and snapshots. Its first command ends that.
     is_dormant: bool,
@@ -49,7 +49,7 @@ pub struct AccessGuard {
 /// The beginning of all keys.
 static ALL_KEYS: [Bytes; 1] = [Bytes::new()];
 
-/// What becomes of a command.
+/// The result of authorizing a command.
 enum AccessDecision {
     /// The state machine gets it.
     Execute(Bytes),
@@ -199,7 +199,7 @@ impl AccessGuard {
     }
 }
 
-/// Puts the state machine's answers into the places that are left.
+/// Puts the state machine's responses into the places that are left.
 fn merge(known: Vec<Option<Bytes>>, given: Vec<Bytes>) -> Vec<Bytes> {
     let mut given = given.into_iter();
     let answers = known.into_iter().filter_map(|answer| answer.or_else(|| given.next())).collect();
@@ -370,7 +370,7 @@ impl StateMachine for AccessGuard {
             self.machine.restored()?;
             self.is_dormant = false;
         }
-        // The new state includes the commands of a batch that was under way.
+        // The new state includes the commands of a batch that was in progress.
         self.known.clear();
         self.head = None;
         let tokens = self.restoring.take().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What the owner of a token may do with the store.
+//! The permissions of a token on the store's keys.
 
 use super::{Change, Token, TokenRole, Tokens};
 use crate::kv::{Command, Effect, Keys, Listing, Operation, Query, Request, Set, Transaction};
@@ -24,8 +24,8 @@ impl Token {
             || self.prefixes.iter().any(|prefix| keys.are_within(&Keys::starting_with(prefix)))
     }
 
-    /// Whether the token's owner may send this command. To end a lease, the owner also needs the keys that
-    /// end with it.
+    /// Whether the token's owner may send this command. To revoke a lease, the owner also needs access to its
+    /// keys.
     #[must_use]
     pub fn allows(&self, command: &Command) -> bool {
         self.role.includes(TokenRole::Write)

@@ -10,7 +10,8 @@
 //! A token never changes once it is there. So these checks need nothing but its [`TokenId`]. The server that
 //! received a command or a query decides alone whether the token allows it ([`Token::allows`]).
 //!
-//! Tokens are stored as hashes. Nobody can find a token from its hash, because tokens are long and random.
+//! Tokens are stored as hashes. A token cannot be recovered from its hash, because tokens are long and
+//! random.
 
 mod guard;
 mod key_permissions;
@@ -42,7 +43,7 @@ const TAG_CHANGE: u8 = 1;
 /// The bytes before a command or query with a caller.
 const CALLER_PREFIX_LEN: usize = MAGIC.len() + 1 + size_of::<u64>();
 
-/// The answer to a command or query whose caller may not use the cluster any more, or had to name itself.
+/// The response to a command or query whose caller may not use the cluster any more, or had to name itself.
 pub(crate) const REFUSED: &[u8] = b"\xfe\xac\xce\x55\x02this caller may not use the cluster";
 
 /// A token's identity: the log index at which it was added.
@@ -82,7 +83,7 @@ impl TokenRole {
 /// A token.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Token {
-    /// What its owner may do.
+    /// The permissions of its owner.
     pub role: TokenRole,
     /// Its owner may only use keys that begin with one of these. Empty for all keys.
     pub prefixes: Vec<Bytes>,
@@ -117,7 +118,7 @@ pub enum Change {
     Require(bool),
 }
 
-/// The answer to a [`Change`].
+/// The response to a [`Change`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Changed {
     /// The tokens were changed.
@@ -136,9 +137,9 @@ pub enum Changed {
 }
 
 impl Tokens {
-    /// The most tokens.
+    /// The maximum number of tokens.
     pub const MOST: usize = 1000;
-    /// The most bytes of all prefixes of a token.
+    /// The maximum total size of a token's prefixes, in bytes.
     pub const MOST_PREFIX_BYTES: usize = 4096;
 
     /// Whether clients need a token.
@@ -220,7 +221,7 @@ impl Change {
 }
 
 impl Changed {
-    /// Decodes an answer; `None` if the bytes are not one.
+    /// Decodes a response; `None` if the bytes are not one.
     #[must_use]
     pub fn decode(answer: &[u8]) -> Option<Changed> {
         decode(answer.strip_prefix(&MAGIC)?.strip_prefix(&[TAG_CHANGE])?)
@@ -259,7 +260,8 @@ impl Caller {
     }
 }
 
-/// Whether this is the answer to a command or a query whose caller may not use the cluster. It had no effect.
+/// Whether this is the response to a command or a query whose caller may not use the cluster. It had no
+/// effect.
 #[must_use]
 pub fn is_refusal(answer: &[u8]) -> bool {
     answer == REFUSED

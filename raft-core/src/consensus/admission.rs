@@ -1,23 +1,23 @@
 //! Decides whether a server with a new disk may vote.
 //!
-//! Votes and entries must survive a restart (paper §5.2). A server whose disk was wiped has forgotten its
-//! votes and acknowledgements, and could contradict them. So each data directory draws a random incarnation,
-//! and every server keeps a durable record of each peer's incarnation. Two rules follow:
+//! Votes and entries must survive a restart (paper §5.2). A server whose disk was wiped has lost its votes
+//! and acknowledgements, and could contradict them. So each data directory has a random incarnation, and
+//! every server keeps a durable record of each peer's incarnation. Two rules follow:
 //!
-//! - A server with a new data directory takes part only once
+//! - A server with a new data directory participates only once
 //!   [`Configuration::witnesses`](super::Configuration::witnesses) other members have recorded its
-//!   incarnation. Any two groups of that size share a member. So if the server took part earlier with another
-//!   disk, at least one member of every such group recognises it.
+//!   incarnation. Any two groups of that size share a member. So if the server participated earlier with
+//!   another disk, at least one member of every such group recognises it.
 //! - A server ignores a peer whose incarnation differs from the recorded one.
 //!
 //! A new cluster therefore forms only once its members have met (`admission/bootstrap.rs`). A member that
 //! returns without its disk stays excluded until the leader makes it a learner, by a configuration that names
 //! its new incarnation (`membership.rs`). An incarnation in the configuration takes precedence over the
-//! records: the change was committed without this member, so nothing that it forgot can decide anything any
-//! more.
+//! records: the change was committed without this member, so the state that it lost can no longer affect a
+//! decision.
 //!
 //! A recorded incarnation can be out of date. For example, a server records the incarnation of a member. Then
-//! the cluster loses its majority, and a recovery makes a new cluster in which that member has another
+//! the cluster loses its quorum, and a recovery makes a new cluster in which that member has another
 //! incarnation. If the server joins the new cluster, its record is wrong. So the first log entry of a
 //! recovered cluster names its members' disks. And if a member refuses the leader because of the leader's
 //! disk, the leader adds the voters' disks to the configuration.
@@ -45,7 +45,7 @@ use crate::message::{Hello, HelloRejection, KnownBy, Message};
 use crate::notice::Notice;
 use crate::types::{Incarnation, LogIndex, NodeId, Time};
 
-/// An unanswered introduction is repeated at this interval.
+/// The retry interval for an unanswered introduction (`Hello`).
 const HELLO_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The incarnations by which servers know each other.
@@ -54,7 +54,7 @@ pub struct Admission {
     standing: AdmissionState,
     /// Recorded incarnations, durable or about to be.
     peers: BTreeMap<NodeId, Incarnation>,
-    /// Connected peers that have not answered our introduction, and when to repeat it.
+    /// Connected peers that have not answered our introduction, and when to retry it.
     unanswered: BTreeMap<NodeId, Time>,
     /// Peers that refuse us or that we refuse, with the reason.
     refusals: BTreeMap<NodeId, Refusal>,
@@ -75,7 +75,8 @@ pub struct Admission {
     expects_others: bool,
     /// Why this process was suspended last, if it was.
     suspended: Option<SuspensionReason>,
-    /// The peer that says this server was removed, and the log index of the configuration that removed it.
+    /// The peer that reported this server was removed, and the log index of the configuration that removed
+    /// it.
     removed_by: Option<(NodeId, LogIndex)>,
 }
 
@@ -92,10 +93,10 @@ pub struct PeerIntroduction {
     pub configuration_index: LogIndex,
 }
 
-/// Whether this server may take part in consensus.
+/// Whether this server may participate in consensus.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdmissionState {
-    /// It may take part.
+    /// It may participate.
     Admitted,
     /// Its data directory is new. It waits until enough members have recorded it.
     Waiting {
@@ -109,7 +110,7 @@ pub enum AdmissionState {
         /// The incarnation that the peer has recorded.
         known: Incarnation,
     },
-    /// It is suspended, for the reason in [`Admission::suspended`]. It draws a new incarnation and then
+    /// It is suspended, for the reason in [`Admission::suspended`]. It generates a new incarnation and then
     /// counts as a server with a new disk.
     Suspended {
         /// The peer that noticed.
@@ -117,12 +118,12 @@ pub enum AdmissionState {
     },
 }
 
-/// Why a server that took part before has to draw a new incarnation and to be admitted again.
+/// Why a server that participated before has to generate a new incarnation and to be admitted again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SuspensionReason {
-    /// Its disk went back in time.
+    /// Its disk was rolled back.
     WentBack,
-    /// The cluster went on without it, and has made it a learner.
+    /// The cluster continued without it, and has added it again as a learner.
     AddedAgain,
 }
 
@@ -160,7 +161,7 @@ impl Admission {
         }
     }
 
-    /// Whether this server may vote, stand and acknowledge.
+    /// Whether this server may vote, campaign and acknowledge entries.
     #[must_use]
     pub fn is_admitted(&self) -> bool {
         matches!(self.standing, AdmissionState::Admitted)
@@ -172,7 +173,7 @@ impl Admission {
         self.suspended
     }
 
-    /// Whether this server may take part, and if not, why.
+    /// Whether this server may participate, and if not, why.
     #[must_use]
     pub fn standing(&self) -> &AdmissionState {
         &self.standing
@@ -219,17 +220,18 @@ impl Admission {
         &self.introduced
     }
 
-    /// The peer that says this server was removed, and the log index of the configuration that removed it.
+    /// The peer that reported this server was removed, and the log index of the configuration that removed
+    /// it.
     pub(super) fn removed_by(&self) -> Option<&(NodeId, LogIndex)> {
         self.removed_by.as_ref()
     }
 
-    /// Notes that a leader sent a message to this server, which is therefore a member.
+    /// Records that a leader sent a message to this server, which is therefore a member.
     pub(super) fn heard_from_leader(&mut self) {
         self.removed_by = None;
     }
 
-    /// Notes that this server takes no part until it is admitted under a new incarnation.
+    /// Records that this server takes no part until it is admitted under a new incarnation.
     pub(super) fn suspend(&mut self, peer: &NodeId, why: SuspensionReason) {
         self.standing = AdmissionState::Suspended { peer: peer.clone() };
         self.suspended = Some(why);
@@ -241,7 +243,7 @@ impl Admission {
         self.listed_by.clear();
     }
 
-    /// Forgets what members said before they were removed and added again, perhaps at other addresses.
+    /// Discards what members reported before they were removed and added again, perhaps at other addresses.
     pub(super) fn forget_added(&mut self, before: &Configuration, next: &Configuration) {
         self.introduced.retain(|id, _| before.contains(id) || !next.contains(id));
     }
@@ -298,7 +300,7 @@ impl Consensus {
         }
     }
 
-    /// Repeats the introduction, because the peer's answer to the last one may be outdated: one of the two
+    /// Resends the introduction, because the peer's response to the last one may be outdated: one of the two
     /// servers has a new configuration since. The delay keeps a flood of messages from causing a flood of
     /// introductions.
     pub(super) fn introduce_again(&mut self, peer: &NodeId) {
@@ -318,7 +320,7 @@ impl Consensus {
                 self.admission.awaited_by.is_some() || self.log.last_index() > LogIndex::ZERO
             }
             AdmissionState::Wiped { .. } => true,
-            // It introduces itself again once it has drawn a new incarnation.
+            // It introduces itself again once it has generated a new incarnation.
             AdmissionState::Suspended { .. } => false,
         };
         Hello {
@@ -330,10 +332,10 @@ impl Consensus {
         }
     }
 
-    /// The incarnation by which a member takes part: the one in the configuration, or else the recorded one.
-    /// A learner takes part only once the configuration names its disk. A member that is being removed still
-    /// counts until the configuration without it is known to be committed, because it may be the leader that
-    /// commits it.
+    /// The incarnation by which a member participates: the one in the configuration, or else the recorded
+    /// one. A learner participates only once the configuration names its disk. A member that is being removed
+    /// still counts until the configuration without it is known to be committed, because it may be the leader
+    /// that commits it.
     pub(super) fn known_incarnation(&self, peer: &NodeId) -> Option<Incarnation> {
         let committed = || self.configurations.at(self.commit_index).1;
         let member = self.configuration().member(peer).or_else(|| committed().member(peer))?;
@@ -537,7 +539,7 @@ impl Consensus {
         self.admit_if_witnessed();
     }
 
-    /// Lets this server take part from now on, even after a restart.
+    /// Lets this server participate from now on, even after a restart.
     pub(super) fn admit(&mut self) {
         self.admission.standing = AdmissionState::Admitted;
         self.records.push(Record::Admitted);

@@ -1,4 +1,4 @@
-//! Decides at which level the cluster runs, and when the level rises.
+//! Decides the cluster version (the *level*), and when to raise it.
 //!
 //! Servers of different releases work together at the highest level that every member understands. The leader
 //! raises the level by appending an entry to the log, once every member has reported that it understands a

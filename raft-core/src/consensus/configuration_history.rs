@@ -1,5 +1,5 @@
-//! Tracks which configuration is in force: the latest one in the log, committed or not (paper §6). When
-//! entries are removed from the log, the latest remaining configuration is in force again.
+//! Tracks which configuration is in effect: the latest one in the log, committed or not (paper §6). When
+//! entries are removed from the log, the latest remaining configuration is in effect again.
 
 use alloc::vec::Vec;
 
@@ -34,7 +34,8 @@ impl ConfigurationHistory {
     }
 
     /// Adopts the configuration from a snapshot that ends at `snapshot`. The configuration's own log index is
-    /// `index`. It replaces what the log said up to there, because the snapshot holds only committed entries.
+    /// `index`. It replaces the log's configurations up to there, because the snapshot holds only committed
+    /// entries.
     pub(crate) fn restore(&mut self, snapshot: LogIndex, index: LogIndex, configuration: Configuration) {
         self.in_log.retain(|(at, _)| *at > snapshot);
         self.base = (index, configuration);
@@ -48,7 +49,7 @@ impl ConfigurationHistory {
         }
     }
 
-    /// Forgets the configurations at and after `from`, because the log was truncated there.
+    /// Removes the configurations at and after `from`, because the log was truncated there.
     pub(crate) fn truncate(&mut self, from: LogIndex) {
         self.in_log.retain(|(index, _)| *index < from);
     }
@@ -66,7 +67,7 @@ impl ConfigurationHistory {
         [&self.base].into_iter().chain(&self.in_log).map(|(_, configuration)| configuration)
     }
 
-    /// The configuration in force.
+    /// The configuration in effect.
     pub(crate) fn current(&self) -> &Configuration {
         &self.in_log.last().unwrap_or(&self.base).1
     }

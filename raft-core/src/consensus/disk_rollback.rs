@@ -1,11 +1,11 @@
-//! What happens when a member's disk goes back in time?
+//! Handles the rollback of a member's disk to an earlier state.
 //!
-//! [`rollback_detection`](crate::rollback_detection) describes how the others notice. Each vote and each acknowledgement says how far the
-//! sender's disk has come. The leader passes this on with its heartbeats, and each server stores it with its
-//! next write. If a member's disk lacks something, the others ignore the member and tell it why. The member
-//! then draws a new incarnation. From then on it is treated like a server that lost its disk: it does not
-//! vote until the cluster has made it a learner and it has caught up (`admission.rs`, `membership.rs`). It
-//! keeps its log, so the leader only has to send the rest.
+//! [`rollback_detection`](crate::rollback_detection) describes how the others detect it. Each vote and each
+//! acknowledgement carries the sender's durable position. The leader forwards this with its heartbeats, and
+//! each server stores it with its next write. If a member's disk lacks something, the others ignore the
+//! member and tell it why. The member then generates a new incarnation. From then on it is treated like a
+//! server that lost its disk: it does not vote until the cluster has made it a learner and it has caught up
+//! (`admission.rs`, `membership.rs`). It keeps its log, so the leader only has to send the rest.
 //!
 //! A server does not wait for the others when it restarts. So a loss is noticed only if a server that knows
 //! of it is running. Until the next heartbeat, only the receiver of the vote or acknowledgement knows.
@@ -22,15 +22,15 @@ use crate::notice::Notice;
 use crate::rollback_detection::{DiskRecord, DiskRecords, RecentRuns, Run, RunStart};
 use crate::types::{FrameSeq, Incarnation, Level, NodeId, Time};
 
-/// After this many heartbeats, a leader repeats how far the members' disks have come.
+/// A leader resends the members' durable positions after this many heartbeats.
 const RESEND_HEARTBEATS: u32 = 20;
 
-/// How far the disks of this server and of the other members have come.
+/// The durable positions of this server's disk and of the other members' disks.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct RollbackDetector {
     own: Run,
     known: DiskRecords,
-    /// Whether the leader has news to pass on.
+    /// Whether the leader has changes to broadcast.
     is_news: bool,
     /// Whether `known` has changed since it was last stored.
     is_unstored: bool,
@@ -50,7 +50,7 @@ impl RollbackDetector {
         RollbackDetector { own, known, is_news: false, is_unstored: false, is_recorded: false }
     }
 
-    /// The servers of which it is known how far their disks have come.
+    /// The servers whose durable positions are known.
     pub(super) fn remembered(&self) -> impl Iterator<Item = &NodeId> {
         self.known.iter().map(|(id, _)| id)
     }
@@ -66,19 +66,19 @@ impl RollbackDetector {
 }
 
 impl Consensus {
-    /// This process, and how far its disk has come.
+    /// This process, and its durable position.
     #[must_use]
     pub fn run(&self) -> &Run {
         &self.disks.own
     }
 
-    /// Whether a member's disk went back in time, and the member has no new incarnation yet.
+    /// Whether a member's disk was rolled back, and the member has no new incarnation yet.
     #[must_use]
     pub fn is_gone_back(&self, id: &NodeId) -> bool {
         self.disks.known.of(id).is_some_and(|known| known.went_back)
     }
 
-    /// Returns how far the disks of all members have come, including this server's.
+    /// Returns the durable positions of all members, including this server's.
     fn all_disks(&self) -> DiskRecords {
         let mut all = self.disks.known.clone();
         let own = DiskRecord { incarnation: self.incarnation, run: self.disks.own, went_back: false };
@@ -86,14 +86,14 @@ impl Consensus {
         all
     }
 
-    /// Whether to add how far this server's disk has come: the message depends on the disk, and the peer
+    /// Whether to add this server's durable position: the message depends on the disk, and the peer
     /// understands the addition.
     #[inline]
     pub(crate) fn needs_durable_run(&self, to: &NodeId, message: &Message) -> bool {
         message.relies_on_disk() && self.levels.may_send(to, Level::RUNS)
     }
 
-    /// Adds how far this server's disk has come.
+    /// Adds this server's durable position.
     #[inline]
     pub(crate) fn backed(&self, message: Message) -> Message {
         match message {
@@ -115,18 +115,19 @@ impl Consensus {
     fn send_disks(&mut self, peer: &NodeId, lineage: Option<Lineage>) {
         if self.levels.may_send(peer, Level::RUNS) {
             let disks = self.all_disks().with_lineage(lineage);
-            // A peer whose disk went back to a low level needs ours to store its new incarnation.
+            // A peer whose disk was rolled back to a low level needs ours to store its new incarnation.
             self.send(peer, Message::Disks { level: self.levels.known(), disks });
         }
     }
 
-    /// Makes the next heartbeat say how far the members' disks have come.
+    /// Makes the next heartbeat carry the members' durable positions.
     pub(super) fn mark_disk_records_changed(&mut self) {
         self.disks.is_news = true;
     }
 
-    /// Passes on what the leader has learned since its last heartbeat. It also repeats everything now and
-    /// then, because a message may be lost. This call was due at `due`, and the next one is at `next`.
+    /// Broadcasts what the leader has learned since its last heartbeat. It also resends everything
+    /// periodically, because a message may be lost. This call was due at `due`, and the next one is at
+    /// `next`.
     pub(super) fn broadcast_disk_records(&mut self, due: Time, next: Time) {
         let interval = (self.timing.heartbeat_interval * RESEND_HEARTBEATS).as_micros();
         let repeats = u128::from(due.as_micros()) / interval < u128::from(next.as_micros()) / interval;
@@ -141,7 +142,8 @@ impl Consensus {
         for peer in self.others() {
             let progress = self.leadership().and_then(|leadership| leadership.progress.get(&peer));
             if repeats && progress.is_some_and(|it| self.now.since(it.last_contact) >= timeout) {
-                // A silent member may be of another history, and need a later commit index to tell.
+                // An unresponsive member may belong to another history, and need a later commit index to
+                // detect that.
                 self.share_disks_with(&peer);
             } else {
                 self.send_disks(&peer, None);
@@ -161,7 +163,7 @@ impl Consensus {
         Some(Record::Run(RunStart { id, began }))
     }
 
-    /// Returns the record of how far the members' disks have come, if it must be stored.
+    /// Returns the record of the members' durable positions, if it must be stored.
     #[inline]
     pub(crate) fn take_disk_record(&mut self) -> Option<Record> {
         let is_due = self.has_disk_record();
@@ -174,9 +176,9 @@ impl Consensus {
         (self.disks.is_unstored && self.levels.may_store(Level::RUNS)) || self.has_lineage_to_store()
     }
 
-    /// Handles a member's report of how far its disk and the others' have come. Returns whether to accept
-    /// the message that came with it. If the member's disk went back in time, the message does not count,
-    /// and the member is told why.
+    /// Handles a member's report of its own and the others' durable positions. Returns whether to accept the
+    /// message that came with it. If the member's disk was rolled back, the message does not count, and the
+    /// member is told why.
     pub(crate) fn check_disk(
         &mut self,
         (from, incarnation): (&NodeId, Incarnation),
@@ -186,9 +188,9 @@ impl Consensus {
         others.iter().filter(|(id, _)| *id != from).for_each(|(id, said)| self.note_disk(id, *said));
         let is_news = self.disks.known.note(from, DiskRecord { incarnation, run: *run, went_back: false });
         self.disks.is_news |= is_news;
-        // A leader stores it once it passes it on, because each acknowledgement is news.
+        // A leader stores it only when it broadcasts it, because each acknowledgement changes it.
         self.disks.is_unstored |= is_news && !matches!(self.role, RoleState::Leader(_));
-        // A process that has stored nothing since its disk went back in time looks like an earlier one, from
+        // A process that has stored nothing since its disk was rolled back looks like an earlier one, from
         // before the lost writes. So only the latest known process counts.
         let is_latest = |known: &DiskRecord| !known.went_back && known.run.id == run.id;
         let counts = self.disks.known.of(from).is_some_and(is_latest);
@@ -198,8 +200,8 @@ impl Consensus {
         counts
     }
 
-    /// Handles a peer's report of how far the members' disks have come. The part about this server counts
-    /// even if the peer is not a member, because this server can compare it with what it knows itself.
+    /// Handles a peer's report of the members' durable positions. The part about this server counts even if
+    /// the peer is not a member, because this server can compare it with what it knows itself.
     pub(crate) fn handle_disk_records(
         &mut self,
         (from, shown): (&NodeId, Incarnation),
@@ -223,14 +225,14 @@ impl Consensus {
                 self.note_disk(id, *said);
             }
         }
-        // This server may have been told before the level allowed it to draw a new incarnation.
+        // This server may have been told before the level allowed it to generate a new incarnation.
         if matches!(self.admission.standing(), AdmissionState::Suspended { .. }) {
             self.handle_disk_rollback(from, level);
         }
     }
 
-    /// Records a report about another member's disk. If the disk went back in time, the member's vote for
-    /// this server no longer counts. The member is told at once, because the others may not know it.
+    /// Records a report about another member's disk. If the disk was rolled back, the member's vote for this
+    /// server no longer counts. The member is told at once, because the others may not know it.
     fn note_disk(&mut self, id: &NodeId, said: DiskRecord) {
         if *id == self.id || !self.may_be_the_disk_of(id, said.incarnation) {
             return;
@@ -255,10 +257,10 @@ impl Consensus {
         self.configuration().contains(id) && known.is_none_or(|known| known == shown)
     }
 
-    /// Draws a new incarnation if this server took part with its present disk before, and the new
-    /// configuration `next` takes it as a learner. Meanwhile, the cluster went on without it, perhaps with
+    /// Generates a new incarnation if this server participated with its present disk before, and the new
+    /// configuration `next` takes it as a learner. Meanwhile, the cluster continued without it, perhaps with
     /// another disk. What this disk lacks no longer matters: a learner receives everything. But a member
-    /// whose own disk went back in time may remember this one from before, and would refuse it for what it
+    /// whose own disk was rolled back may remember this one from before, and would refuse it for what it
     /// lacks.
     pub(super) fn renew_if_readmitted(&mut self, next: &Configuration) {
         let takes = |configuration: &Configuration| {
@@ -278,14 +280,14 @@ impl Consensus {
         }
     }
 
-    /// Handles the news that this server has forgotten something on which others rely. It takes no part
-    /// until the cluster admits it again.
+    /// Handles a report that this server has lost state on which others rely. It does not participate until
+    /// the cluster admits it again.
     fn handle_disk_rollback(&mut self, told_by: &NodeId, level: Level) {
         if !matches!(self.admission.standing(), AdmissionState::Suspended { .. }) {
             self.suspend(told_by, SuspensionReason::WentBack);
             self.notify(Notice::WentBack { peer: told_by.clone() });
         }
-        // The log may have gone back to a time before the level was raised, so record the level again.
+        // The log may have been rolled back to a time before the level was raised, so record the level again.
         self.level_known(level);
         self.generate_incarnation();
     }
@@ -298,8 +300,8 @@ impl Consensus {
         self.admission.suspend(told_by, why);
     }
 
-    /// Draws a new incarnation, which counts once it is stored. Before the level is raised, older releases
-    /// must be able to read the log, and they do not know renewals.
+    /// Generates a new incarnation, which counts once it is stored. Before the level is raised, older
+    /// releases must be able to read the log, and they do not know renewals.
     fn generate_incarnation(&mut self) {
         if self.levels.may_store(Level::RUNS) && self.renewal.is_none() {
             let Run { id, began, durable, .. } = self.disks.own;
@@ -363,7 +365,8 @@ mod tests {
         assert!(matches!(server.outbox.back(), Some((_, Message::Disks { level: Level::LATEST, .. }))));
     }
 
-    /// The leader may fall silent while a snapshot is being installed, and the server may then stand.
+    /// The leader may become unreachable while a snapshot is being installed, and the server may then start
+    /// an election.
     #[test]
     fn a_server_that_is_taken_back_by_a_snapshot_does_not_stand() {
         let members = ["n1", "n2", "n3"].map(named);

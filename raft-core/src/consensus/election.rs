@@ -11,7 +11,7 @@ use crate::message::{Message, RequestVote, VoteReply};
 use crate::notice::{Notice, Role};
 use crate::types::{NodeId, Term, Time};
 
-/// After a leader's process died, the follower with the highest priority and lowest id stands for election at
+/// After a leader's process died, the follower with the highest priority and lowest id starts an election at
 /// once, the next one this much later, and so on. The delay is long enough for the first to win, so that they
 /// do not split the vote.
 const STAGGER: Duration = Duration::from_millis(12);
@@ -23,7 +23,7 @@ impl Consensus {
         self.election_deadline
     }
 
-    /// Draws a new election timeout. It is random so that split votes are rare (paper §5.2).
+    /// Chooses a new election timeout. It is random so that split votes are rare (paper §5.2).
     pub(super) fn reset_election_deadline(&mut self) {
         let min = self.timing.election_timeout_min;
         let max = self.timing.election_timeout_max;
@@ -32,7 +32,7 @@ impl Consensus {
         self.election_deadline = self.now + timeout + self.election_delay();
     }
 
-    /// The extra time that this server waits before it stands for election. A server with a full disk waits
+    /// The extra time that this server waits before it starts an election. A server with a full disk waits
     /// longer, because it should lead only if no other can.
     fn election_delay(&self) -> Duration {
         if self.disk.is_full() { self.timing.election_timeout_max } else { Duration::ZERO }
@@ -70,7 +70,7 @@ impl Consensus {
         }
     }
 
-    /// Forgets the leader. A server that may not stand for election waits for the next leader.
+    /// Clears the leader. A server that may not start an election waits for the next leader.
     pub(super) fn forget_leader(&mut self) {
         self.leader_heard = None;
         match &mut self.role {
@@ -119,7 +119,7 @@ impl Consensus {
         self.count_votes();
     }
 
-    /// Handles a voter's answer.
+    /// Handles a voter's response.
     pub(super) fn handle_vote_reply(&mut self, from: &NodeId, reply: VoteReply) {
         if reply.refusal.is_some() && reply.term > self.term() {
             return self.adopt_term(reply.term, None, "a voter is in a later term");
@@ -129,8 +129,7 @@ impl Consensus {
             RoleState::Candidate(_) => !reply.pre_vote,
             _ => false,
         };
-        // A granted pre-vote repeats the term that was asked about. Every other answer carries the voter's
-        // own term.
+        // A granted pre-vote echoes the proposed term. Every other response carries the voter's own term.
         let expected =
             if reply.pre_vote && reply.refusal.is_none() { self.term().next() } else { self.term() };
         if !asked || (reply.refusal.is_none() && reply.term != expected) {
@@ -185,7 +184,7 @@ impl Consensus {
         }
     }
 
-    /// How many voters stand for election before this one once `leader` is gone: all with a higher priority,
+    /// How many voters start an election before this one once `leader` is gone: all with a higher priority,
     /// and those with the same priority and a lower id.
     fn rank_without(&self, leader: &NodeId) -> usize {
         let current = self.configuration();
@@ -197,7 +196,7 @@ impl Consensus {
         current.voters().filter(|id| *id != leader && place(id) < own).count()
     }
 
-    /// Handles the end of a stream to a peer. If the leader's process died, its followers stand for election
+    /// Handles the end of a stream to a peer. If the leader's process died, its followers start an election
     /// without waiting for the timeout. That is safe, because Raft allows an election at any time.
     pub(crate) fn peer_disconnected(&mut self, peer: &NodeId, process_died: bool) {
         self.connected.remove(peer);

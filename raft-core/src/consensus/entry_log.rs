@@ -18,7 +18,7 @@ use crate::types::{EntryId, LogIndex, Term};
 /// The number of entries in a chunk of memory.
 const CHUNK_ENTRIES: usize = 4096;
 
-/// The most bytes of entries whose memory one call frees.
+/// The maximum bytes of entries that one call frees.
 const MAX_FREED_BYTES: usize = 4 << 20;
 
 /// The entries after a base, and three indexes: `base <= durable <= written <= last`. Entries up to `written`
@@ -88,8 +88,8 @@ impl EntryLog {
         EntryLog { restarted_at: LogIndex::ZERO, ..EntryLog::after(base, Vec::new()) }
     }
 
-    /// Whether the log goes on from a snapshot that ends here. In a replay, the beginning of that part may be
-    /// missing.
+    /// Whether the log continues from a snapshot that ends here. In a replay, the beginning of that part may
+    /// be missing.
     pub(crate) fn follows(&self, snapshot: LogIndex) -> bool {
         snapshot >= self.restarted_at
     }
@@ -201,7 +201,7 @@ impl EntryLog {
         index > self.base.index && index <= self.cold && !is_there
     }
 
-    /// Keeps the cold ones of the entries that were read from the disk, in place of earlier ones. They have
+    /// Caches the cold entries among those that were read from the disk, in place of earlier ones. They have
     /// no gaps. Later entries are not kept: another leader may replace them.
     pub(crate) fn recall(&mut self, mut entries: Vec<Entry>) {
         entries.retain(|entry| entry.index <= self.cold);
@@ -218,12 +218,12 @@ impl EntryLog {
         (self.recalled.clone(), self.lost)
     }
 
-    /// Notes that cold entries up to this index cannot be read from the disk.
+    /// Records that cold entries up to this index cannot be read from the disk.
     pub(crate) fn lose(&mut self, up_to: LogIndex) {
         self.lost = self.lost.max(up_to);
     }
 
-    /// Notes that what could not be read may be readable again.
+    /// Records that what could not be read may be readable again.
     pub(crate) fn lose_nothing(&mut self) {
         self.lost = LogIndex::ZERO;
     }
@@ -407,8 +407,8 @@ impl EntryLog {
         self.written
     }
 
-    /// Notes that the disk has synced all entries up to `up_to`. Entries that were removed in the meantime do
-    /// not count.
+    /// Records that the disk has synced all entries up to `up_to`. Entries that were removed in the meantime
+    /// do not count.
     pub fn note_durable(&mut self, up_to: LogIndex) {
         self.durable = self.durable.max(up_to.min(self.written));
         debug_assert!(self.durable <= self.written && self.written <= self.last_index());
@@ -442,7 +442,7 @@ impl EntryLog {
     }
 }
 
-/// Goes through a range of the log. Adapters that do the same cost more than most work on an entry.
+/// Iterates over a range of the log. Equivalent iterator adapters cost more than most work on an entry.
 #[derive(Clone)]
 struct EntryIter<'a> {
     /// The rest of the range in the current chunk.

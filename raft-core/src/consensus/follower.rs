@@ -7,7 +7,7 @@ use crate::types::{LogIndex, NodeId, Term};
 
 impl Consensus {
     /// Handles a leader's entries or heartbeat. A refusal is sent at once. A success is reported at the next
-    /// flush, so that one answer can cover many messages.
+    /// flush, so that one response can cover many messages.
     pub(crate) fn handle_append_entries(&mut self, from: &NodeId, append: AppendEntries) {
         let round = append.round;
         match self.append_from_leader(from, append) {
@@ -56,7 +56,7 @@ impl Consensus {
         term == self.term() && self.leader().is_some_and(|leader| leader != from)
     }
 
-    /// Notes that the leader of this term or of a later one was heard.
+    /// Records contact with the leader of this term or of a later one.
     pub(super) fn record_leader_contact(&mut self, from: &NodeId, term: Term) {
         if term > self.term() || self.leader() != Some(from) {
             self.adopt_term(term.max(self.term()), Some(from), "a leader was heard");
@@ -122,7 +122,7 @@ impl Consensus {
             || settled.any(|entry| differs(entry.index, entry.term))
     }
 
-    /// Reports the durable entries to the leader if an answer is due.
+    /// Reports the durable entries to the leader if a response is due.
     pub(super) fn report_to_leader(&mut self) {
         let term = self.term();
         let durable = self.log.durable();

@@ -1,14 +1,14 @@
-//! Keeps servers apart whose histories have forked after a disk rollback (`lineage.rs`).
+//! Separates servers whose histories have forked after a disk rollback (`lineage.rs`).
 //!
-//! Servers send their lineage when they connect, stand for election or become leader. A leader's messages and
+//! Servers send their lineage when they connect, start an election or become leader. A leader's messages and
 //! the responses to them carry the id of its term. Four rules follow:
 //!
 //! - A server follows a leader only after comparing their lineages. So it never appends to another history,
 //!   counts towards its quorum, or serves reads under its leader.
 //! - A server does not vote for a candidate that it could not follow.
-//! - If such a leader stays in office, it has a quorum without this server (check-quorum). This server then
-//!   fails and keeps its log, which may have the only copy of acknowledged writes. If membership changes
-//!   have left this server a quorum too, that leader fails instead.
+//! - If such a leader remains leader, it has a quorum without this server (check-quorum). This server then
+//!   fails and keeps its log, which may have the only copy of acknowledged writes. If membership changes have
+//!   left this server a quorum too, that leader fails instead.
 //! - A member of another history cannot report a rollback. That would suspend a voter of the history that
 //!   still has a quorum, and it is too late to prevent the fork.
 
@@ -23,7 +23,7 @@ use crate::lineage::{Lineage, TermId, TermStart, Terms};
 use crate::message::{AppendReply, AppendResult, Message, Round};
 use crate::types::{EntryId, Level, LogIndex, NodeId, Term, Time};
 
-/// A leader that stays in office for this many maximum election timeouts has a quorum.
+/// A leader that remains leader for this many maximum election timeouts has a quorum.
 const QUORUM_TIMEOUTS: u32 = 4;
 
 /// What this server knows of its own history and of its peers'.
@@ -35,7 +35,7 @@ pub(crate) struct Lineages {
     pub(super) is_unstored: bool,
     /// What each peer sent last, with the cluster's level as that peer knew it.
     pub(super) peers: BTreeMap<NodeId, (Lineage, Level)>,
-    /// The leaders that this server cannot follow, each with its term's id and when it was first heard.
+    /// The leaders that this server cannot follow, each with its term's id and the time of its first message.
     pub(super) rejected: BTreeMap<NodeId, (TermId, Time)>,
     pub(super) fork: Option<Fork>,
 }
@@ -112,7 +112,7 @@ impl Consensus {
         })
     }
 
-    /// Draws the id of the term that this server has won. Its first entry comes next.
+    /// Generates the id of the term that this server has won. Its first entry comes next.
     pub(super) fn start_term(&mut self) {
         if self.supported_level() >= Level::UNIQUE_IDS {
             let id = TermId::from_random(hash::of_words([self.run().id, self.term().0]));
@@ -230,8 +230,8 @@ impl Consensus {
         self.send(leader, Message::AppendReply(reply));
     }
 
-    /// Looks at a rejected message for a quorum of another history. Its sender need not be a member here,
-    /// because each history may have changed its members.
+    /// Checks whether a rejected message proves a quorum of another history. Its sender need not be a member
+    /// here, because each history may have changed its members.
     pub(crate) fn detect_fork(&mut self, from: &NodeId, mut message: Message) {
         if let Message::Diverged { term, .. } = message
             && term == self.term()

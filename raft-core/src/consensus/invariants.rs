@@ -33,7 +33,7 @@ impl Consensus {
         }
         assert!(
             self.admission.is_admitted() || matches!(self.role, RoleState::Follower(_)),
-            "a server that may not vote does not stand"
+            "a server that may not vote does not campaign"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! What a leader sends, how it handles the answers, and when it steps down (paper §5.3, dissertation §6.2).
+//! What a leader sends, how it handles the responses, and when it steps down (paper §5.3, dissertation §6.2).
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -17,10 +17,11 @@ use crate::message::{AppendEntries, AppendReply, AppendResult, InstallSnapshot, 
 use crate::notice::{Notice, Role};
 use crate::types::{ClusterId, LogIndex, NodeId, Term, Time};
 
-/// The most bytes of entries in one AppendEntries, unless a single entry is larger.
+/// The maximum bytes of entries in one AppendEntries, unless a single entry is larger.
 const MAX_APPEND_BYTES: usize = 1 << 20;
 
-/// How long a leader keeps a new commit index back. While clients write, the next entries take it along.
+/// How long a leader delays sending a new commit index. While clients write, it is piggybacked on the next
+/// entries.
 const COMMIT_NOTIFY_DELAY: Duration = Duration::from_millis(1);
 
 /// How long a follower that has forwarded a write learns of each commit at once. Its clients may wait for a
@@ -122,7 +123,8 @@ impl Consensus {
         index
     }
 
-    /// Sends every follower the entries that it lacks and has room for, and heartbeats when they are due.
+    /// Sends every follower the entries that it lacks and that fit its in-flight window, and heartbeats when
+    /// they are due.
     pub(super) fn replicate(&mut self) {
         let term = self.term();
         let now = self.now;
@@ -192,8 +194,8 @@ impl Consensus {
         })
     }
 
-    /// The next entry that a follower has room for and that has to be read from the disk first. Followers
-    /// take turns: those after `last` come first.
+    /// The next entry that fits a follower's in-flight window and has to be read from the disk first.
+    /// Followers are served round-robin: those after `last` come first.
     pub(crate) fn entry_to_recall(&self, last: Option<&NodeId>) -> Option<(NodeId, LogIndex)> {
         let wanted = self
             .lack_cold_entries()
@@ -211,7 +213,7 @@ impl Consensus {
         }
     }
 
-    /// Lets all followers know the commit index soon, unless entries take it along before. If it waited for
+    /// Sends all followers the commit index soon, unless it is piggybacked on entries first. If it waited for
     /// the next heartbeat, clients that watch keys at a follower would learn of each change that much later.
     /// If there is nothing else to commit, a follower with clients learns of it now.
     pub(super) fn schedule_commit_notification(&mut self) {
@@ -227,7 +229,7 @@ impl Consensus {
         }
     }
 
-    /// Notes that a follower has forwarded a write.
+    /// Records that a follower has forwarded a write.
     pub(crate) fn has_clients(&mut self, peer: &NodeId) {
         let until = self.now + CLIENT_ACTIVITY_WINDOW;
         if let RoleState::Leader(leadership) = &mut self.role
@@ -237,11 +239,11 @@ impl Consensus {
         }
     }
 
-    /// Handles a follower's answer to AppendEntries.
+    /// Handles a follower's response to AppendEntries.
     pub(crate) fn handle_append_reply(&mut self, from: &NodeId, reply: &AppendReply) {
         let last = self.log.last_index();
         let base = self.log.base().index;
-        // A follower that refuses a message of an earlier term has not taken part in this term's rounds.
+        // A follower that refuses a message of an earlier term has not participated in this term's rounds.
         let is_stale = reply.result == AppendResult::StaleTerm && reply.term <= self.term();
         let candidate = match reply.result {
             // The log no longer has this entry, so the follower will get a snapshot.
@@ -272,7 +274,8 @@ impl Consensus {
         }
     }
 
-    /// Notes that a follower has answered. Returns its progress if the answer belongs to this leader's term.
+    /// Records that a follower has answered. Returns its progress if the response belongs to this leader's
+    /// term.
     pub(super) fn record_follower_contact(
         &mut self,
         from: &NodeId,
@@ -293,7 +296,7 @@ impl Consensus {
         Some(progress)
     }
 
-    /// Steps down if a majority has been silent for an election timeout (check-quorum, dissertation §6.2), so
+    /// Steps down if no quorum has responded for an election timeout (check-quorum, dissertation §6.2), so
     /// that clients look for a leader that can answer them.
     pub(super) fn tick_leader(&mut self) {
         let RoleState::Leader(leadership) = &mut self.role else { return };

@@ -1,10 +1,10 @@
-//! Carries out membership changes on the leader, step by step (paper §6, dissertation ch. 4).
+//! Executes membership changes on the leader, step by step (paper §6, dissertation ch. 4).
 //!
 //! Each step is a configuration entry in the log. The leader takes the next step only once the last one is
 //! committed, and once it has committed an entry of its own term. Before that it cannot know what is
 //! committed, and two leaders could continue from different configurations whose majorities do not overlap
 //! (the bug in single-server changes that was found in 2015). Each step follows from the configuration in
-//! force alone, so a new leader can continue a change.
+//! effect alone, so a new leader can continue a change.
 
 mod idle;
 
@@ -23,13 +23,13 @@ use crate::members::{Configuration, Member, MemberRole, Promotion};
 use crate::message::{KnownBy, Round};
 use crate::types::{LogIndex, NodeId, Time};
 
-/// A leader hands over to a voter of higher priority only after it has led for this many maximum election
-/// timeouts. Otherwise a voter that keeps failing and returning would take leadership each time. If the voter
-/// does not take over, perhaps because its disk is full, the time doubles: each attempt delays writes.
-const PRIORITY_TRANSFER_TIMEOUTS: u32 = 10;
+/// A leader transfers leadership to a voter of higher priority only after it has led for this many maximum
+/// election timeouts. Otherwise a voter that keeps failing and returning would take leadership each time. If
+/// the voter does not take over, perhaps because its disk is full, the time doubles: attempts delay writes.
+const STABLE_TIMEOUTS: u32 = 10;
 
 /// The time doubles this often at most.
-const MAX_BACKOFF_DOUBLINGS: u32 = 7;
+const MAX_DOUBLINGS: u32 = 7;
 
 /// A leader keeps sending the log to a removed member for this many maximum election timeouts, so that the
 /// member learns of its removal.
@@ -38,17 +38,17 @@ const REMOVAL_GRACE_TIMEOUTS: u32 = 2;
 /// A leader's volatile state for membership changes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct MembershipChanges {
-    /// When this server became leader, or last tried to hand over to a voter of higher priority.
+    /// When this server became leader, or last tried to transfer leadership to a voter of higher priority.
     steady_since: Time,
-    /// The voters of higher priority that it tried to hand over to, and how often.
+    /// The voters of higher priority that it tried to transfer leadership to, and how often.
     preferred: BTreeMap<NodeId, u32>,
     /// The catch-up rounds of learners that are to become voters.
     rounds: BTreeMap<NodeId, CatchUpRound>,
     /// Removed members that still receive the log, and until when.
     farewells: BTreeMap<NodeId, Time>,
-    /// When this leader steps down, after a change that removed it. Until then it tries to hand over.
+    /// When this leader steps down, after a change that removed it. Until then it attempts a transfer.
     steps_down: Option<Time>,
-    /// The index of the configuration that is at rest (`idle.rs`). Not recorded: looking again is harmless.
+    /// The index of the configuration that is idle (`idle.rs`). Not recorded: searching again is harmless.
     #[serde(skip)]
     rests_at: Option<LogIndex>,
 }
@@ -84,7 +84,7 @@ pub enum Removed {
 }
 
 impl Consensus {
-    /// Begins a membership change. Does nothing if this very change is under way or complete.
+    /// Begins a membership change. Does nothing if this very change is in progress or complete.
     ///
     /// # Errors
     /// When this server does not lead, or the change is not possible now.
@@ -129,12 +129,12 @@ impl Consensus {
         self.leadership().is_some_and(|leadership| leadership.term_start <= self.commit_index)
     }
 
-    /// Whether the configuration in force is committed.
+    /// Whether the configuration in effect is committed.
     fn is_configuration_committed(&self) -> bool {
         self.configurations.index() <= self.commit_index
     }
 
-    /// The reason why a new change has to wait, in words.
+    /// A message that explains why a new change has to wait.
     fn blocking_change(&self, change: &Change) -> Option<alloc::string::String> {
         if !self.is_configuration_committed() {
             return Some("a configuration is in the log and not committed yet".into());
@@ -142,7 +142,7 @@ impl Consensus {
         self.configuration().under_way(change)
     }
 
-    /// Whether the change under way is this very change. Clients ask again when they lose their leader, and
+    /// Whether the change in progress is this very change. Clients retry when they lose their leader, and
     /// then wait for the change that was begun.
     fn is_in_progress(&self, change: &Change) -> bool {
         let current = self.configuration();
@@ -174,7 +174,7 @@ impl Consensus {
         *id == self.id || self.leadership().and_then(|l| l.progress.get(id)).is_some_and(answers)
     }
 
-    /// How far a change has come, judged by this server's log.
+    /// The progress of a change, according to this server's log.
     pub(crate) fn change_state(&self, change: &Change) -> ChangeState {
         if self.configurations.index() > self.commit_index {
             return ChangeState::UnderWay;
@@ -184,9 +184,9 @@ impl Consensus {
 
     /// Takes the next step of a membership change, if one is due.
     pub(super) fn drive_changes(&mut self) {
-        let may_go_on =
+        let may_proceed =
             self.has_committed_in_term() && self.is_configuration_committed() && !self.is_transferring();
-        if !may_go_on || self.is_membership_idle() {
+        if !may_proceed || self.is_membership_idle() {
             return;
         }
         self.drop_removed_members();
@@ -208,7 +208,7 @@ impl Consensus {
         self.next_by_introduction().or_else(|| self.next_by_refusal()).or_else(|| self.next_by_promotion())
     }
 
-    /// Appends a configuration to the log. It is in force from this moment.
+    /// Appends a configuration to the log. It is in effect from this moment.
     fn adopt(&mut self, next: Configuration) {
         debug_assert!(next.is_sound(), "a step leads to a configuration that a cluster can be in");
         let before = self.configuration().clone();
@@ -293,7 +293,7 @@ impl Consensus {
                 update(id, &|member| member.address.clone_from(&said.address));
             }
         }
-        // Nobody introduces this leader to itself.
+        // This leader receives no introduction from itself.
         let has_moved = |own: &Member| !self.address.is_empty() && own.address != self.address;
         if current.member(&self.id).is_some_and(has_moved) && self.has_met_first_members() {
             update(&self.id, &|member| member.address.clone_from(&self.address));
@@ -307,7 +307,7 @@ impl Consensus {
     /// Returns a configuration that names the voters' disks, if a member refuses this leader because it has
     /// recorded a different disk for the leader, perhaps during an earlier cluster. The member accepts a
     /// leader whose disk the configuration names. The new configuration names this leader's disk and the
-    /// disks of the voters that the leader reaches, whose answers it counts already.
+    /// disks of the voters that the leader reaches, whose responses it counts already.
     fn next_by_refusal(&self) -> Option<Configuration> {
         let current = self.configuration();
         let refuses = |id: &NodeId| self.admission.is_refused_for_its_disk(id, self.incarnation);
@@ -394,7 +394,7 @@ impl Consensus {
         }
     }
 
-    /// Hands over leadership, because this leader is not a voter in the committed configuration (dissertation
+    /// Transfers leadership, because this leader is not a voter in the committed configuration (dissertation
     /// §4.2.2).
     fn step_aside(&mut self) {
         let deadline = self.now + self.timing.election_timeout_max;
@@ -412,7 +412,7 @@ impl Consensus {
         }
     }
 
-    /// Hands over to a voter of higher priority that has all committed entries.
+    /// Transfers leadership to a voter of higher priority that has all committed entries.
     fn yield_to_priority(&mut self) {
         let current = self.configuration();
         let own = current.member(&self.id).map_or(0, |member| member.priority);
@@ -420,8 +420,7 @@ impl Consensus {
         let tried = |id: &NodeId| leadership.changes.preferred.get(id).copied().unwrap_or(0);
         let led = self.now.since(leadership.changes.steady_since);
         let is_due = |id: &NodeId| {
-            led >= self.timing.election_timeout_max
-                * (PRIORITY_TRANSFER_TIMEOUTS << tried(id).min(MAX_BACKOFF_DOUBLINGS))
+            led >= self.timing.election_timeout_max * (STABLE_TIMEOUTS << tried(id).min(MAX_DOUBLINGS))
         };
         let has_all = |id: &NodeId| {
             leadership.progress.get(id).is_some_and(|progress| progress.match_index >= self.commit_index)
@@ -439,7 +438,7 @@ impl Consensus {
         let _ = self.begin_transfer(Some(&id), deadline);
     }
 
-    /// Whether this server may stand for election. It must be a voter in its latest configuration, or in the
+    /// Whether this server may start an election. It must be a voter in its latest configuration, or in the
     /// last one that it knows to be committed. The others may need a removed server to commit the
     /// configuration that removes it (dissertation §4.2.2).
     pub(super) fn may_campaign(&self) -> bool {
@@ -541,7 +540,7 @@ mod tests {
         consensus
     }
 
-    /// As in check-quorum, a member that was silent for an election timeout does not count as reachable.
+    /// As in check-quorum, a member that has not responded for an election timeout is unreachable.
     #[test]
     fn a_change_counts_on_those_that_answered_within_an_election_timeout() {
         for (millis, may_begin) in [(309, true), (310, false)] {

@@ -4,26 +4,26 @@
 //! | --- | --- | --- |
 //! | `timing` | how long do servers wait for each other? | paper §5.6, §9.3 |
 //! | [`members`](crate::members) | who is a member, who votes, and how may that change? | paper §5.1, §6 |
-//! | `history` | which configuration is in force? | paper §6 |
-//! | `membership` | how does a leader carry out a membership change? | paper §6, dissertation §4.2 |
+//! | `configuration_history` | which configuration is in effect? | paper §6 |
+//! | `membership` | how does a leader execute a membership change? | paper §6, dissertation §4.2 |
 //! | [`entry_log`] | what does the log hold, and how much of it is durable? | paper §5.3 |
 //! | `admission` | may a server with a new disk vote? | paper §5.2 (votes are durable) |
-//! | `rollback` | what happens when a disk went back in time? | paper §5.2 (votes are durable) |
+//! | `disk_rollback` | what happens when a disk is rolled back? | paper §5.2 (votes are durable) |
 //! | `forks` | what if a rollback has split the history? | paper Figure 3 (log matching) |
-//! | `level` | which messages and entries do all members understand? | |
+//! | `cluster_version` | which messages and entries do all members understand? | |
 //! | `election` | when does an election start, and who wins it? | paper §5.2, dissertation §9.6 |
 //! | `voting` | who gets a vote? | paper §5.2, §5.4.1, dissertation §4.2.3 |
-//! | `following` | what does a follower do with the leader's entries? | paper §5.3 |
-//! | `leading` | what does a leader send, and when does it step down? | paper §5.3, dissertation §6.2 |
+//! | `follower` | what does a follower do with the leader's entries? | paper §5.3 |
+//! | `leader` | what does a leader send, and when does it step down? | paper §5.3, dissertation §6.2 |
 //! | [`progress`] | how far is each follower, and how much may be sent ahead? | dissertation §10.2.1 |
 //! | `commit` | which entries are committed? | paper §5.4.2 |
 //! | `snapshots` | how does a follower catch up when the log no longer has its next entry? | paper §7 |
 //! | `reads` | how is a read linearizable without a log entry? | dissertation §6.4 |
-//! | `transfer` | how does a leader hand over leadership? | dissertation §3.10 |
+//! | `transfer` | how does a leader transfer leadership? | dissertation §3.10 |
 //!
-//! [`Consensus`] holds the state of Figure 2. The replica gives it the time, messages and the disk's answers,
-//! and takes from it the messages to send and the records to store. `Consensus` never blocks and never reads
-//! a clock.
+//! [`Consensus`] holds the state of Figure 2. The replica gives it the time, messages and the disk's
+//! responses, and takes from it the messages to send and the records to store. `Consensus` never blocks and
+//! never reads a clock.
 //!
 //! One rule makes durability simple: **a server sends a message only once the term, the vote and the records
 //! that the message depends on are durable**. The replica holds the outbox back until then. Log entries do
@@ -102,7 +102,7 @@ pub struct Start {
     pub configuration: Configuration,
     /// Election timeouts and heartbeat interval.
     pub timing: Timing,
-    /// Seeds the random generator, which draws the election timeouts and, on a cluster's first leader, the
+    /// Seeds the random generator, which chooses the election timeouts and, on a cluster's first leader, the
     /// cluster's id.
     pub seed: u64,
     /// Term and vote, from the disk.
@@ -149,7 +149,7 @@ pub(crate) struct FollowerState {
     /// The last match index that was reported to the leader.
     pub(crate) reported: LogIndex,
     pub(crate) round: Round,
-    /// Whether the next flush has to send an answer to the leader.
+    /// Whether the next flush has to send a response to the leader.
     pub(crate) reply_due: bool,
 }
 
@@ -186,11 +186,11 @@ pub struct Consensus {
     pub(crate) role: RoleState,
     /// When this server starts an election, unless it hears from a leader first.
     pub(crate) election_deadline: Time,
-    /// When this server last heard from the leader of the current term. For the shortest election timeout
-    /// after that, the server refuses candidates, except those that stand at the leader's request
+    /// When this server last heard from the leader of the current term. For the minimum election timeout
+    /// after that, the server refuses candidates, except those that campaign at the leader's request
     /// (dissertation §4.2.3).
     pub(crate) leader_heard: Option<Time>,
-    /// Until this time, the server repeats failed pre-votes quickly, because the leader's process has died.
+    /// Until this time, the server retries failed pre-votes quickly, because the leader's process has died.
     eager_until: Option<Time>,
     /// Why voters refused this server in the last failed election. For the operator.
     pub(crate) last_refusals: BTreeMap<NodeId, VoteRefusal>,
@@ -204,7 +204,7 @@ pub struct Consensus {
     /// `HOST:PORT` at which others reach this server, as given at its start; empty if none was given.
     address: String,
     /// While the disk hangs, this server neither starts elections nor votes, because it could not store its
-    /// vote. While the disk is full, it lets other servers stand first.
+    /// vote. While the disk is full, it lets other servers campaign first.
     pub(crate) disk: DiskHealth,
     outbox: VecDeque<(NodeId, Message)>,
     /// Always empty in a checkpoint, because every drain takes all notices.
@@ -266,8 +266,8 @@ impl Consensus {
         consensus
     }
 
-    /// The number of this process's first request. The number is random, so that an answer to a request of an
-    /// earlier process does not match a request of this one.
+    /// The number of this process's first request. The number is random, so that a response to a request of
+    /// an earlier process does not match a request of this one.
     pub(crate) fn first_request(&mut self) -> RequestId {
         RequestId(self.rng.next_u64() >> 1)
     }
@@ -372,7 +372,7 @@ impl Consensus {
         records
     }
 
-    /// Notes that all entries up to this index are durable.
+    /// Records that all entries up to this index are durable.
     #[inline]
     pub(crate) fn entries_durable(&mut self, up_to: LogIndex) {
         self.log.note_durable(up_to);
@@ -420,7 +420,7 @@ impl Consensus {
         self.admission.deadline().map_or(role, |introduction| role.min(introduction))
     }
 
-    /// Sends what has accumulated: a leader's entries and heartbeats, or a follower's answer.
+    /// Sends what has accumulated: a leader's entries and heartbeats, or a follower's response.
     #[inline]
     pub(crate) fn flush(&mut self) {
         self.admit_if_named();
@@ -440,12 +440,12 @@ impl Consensus {
         self.adopt_term(self.term(), None, reason);
     }
 
-    /// Becomes a follower for good, because the replica has failed.
+    /// Becomes a follower permanently, because the replica has failed.
     pub(crate) fn step_down_permanently(&mut self) {
         self.role = RoleState::Follower(FollowerState::default());
     }
 
-    /// Whether this server may take part in consensus, and if not, why.
+    /// Whether this server may participate in consensus, and if not, why.
     #[must_use]
     pub fn admission(&self) -> &Admission {
         &self.admission
@@ -508,7 +508,7 @@ impl Consensus {
         self.configurations.at(index)
     }
 
-    /// Notes that the log was compacted: a snapshot replaces all entries up to `up_to`.
+    /// Records that the log was compacted: a snapshot replaces all entries up to `up_to`.
     pub(crate) fn configurations_compacted(&mut self, up_to: LogIndex) {
         self.configurations.compact(up_to);
     }

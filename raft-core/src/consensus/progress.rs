@@ -1,5 +1,4 @@
-//! What a leader knows about one follower (paper Figure 2, "volatile state on leaders"), and how much it may
-//! send to it.
+//! A follower's replication progress (paper Figure 2, "volatile state on leaders"), and its flow control.
 
 use alloc::collections::VecDeque;
 
@@ -26,7 +25,7 @@ pub struct Progress {
     pub answered: bool,
     /// The latest heartbeat round that the follower has confirmed.
     pub round: Round,
-    /// When the next heartbeat or repeated probe is due.
+    /// When the next heartbeat or probe retry is due.
     pub heartbeat_due: Time,
     /// Until then, the follower learns of each commit at once, because it has forwarded a write.
     pub attentive_until: Time,
@@ -38,7 +37,7 @@ pub struct Progress {
 /// What the leader sends to a follower.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicationState {
-    /// The leader looks for the last entry that both logs have. It sends one message at a time and repeats it
+    /// The leader looks for the last entry that both logs have. It sends one message at a time and resends it
     /// with the heartbeat.
     Probe {
         /// Whether a probe was sent and not answered yet.
@@ -64,16 +63,16 @@ pub struct SnapshotTransfer {
     pub is_located: bool,
     /// Whether the last chunk of the file was sent.
     pub is_sent: bool,
-    /// The leader sends nothing before this moment, so that it does not at once repeat what the follower
+    /// The leader sends nothing before this moment, so that it does not immediately resend what the follower
     /// refused.
     pub pause_until: Time,
 }
 
 impl SnapshotTransfer {
-    /// The most bytes that may be unacknowledged by one follower. The last chunk may exceed it.
+    /// The maximum bytes that may be unacknowledged by one follower. The last chunk may exceed it.
     pub const MAX_BYTES: u64 = 4 << 20;
 
-    /// A transfer that waits for the follower to say how much of the snapshot it has.
+    /// A transfer that waits for the follower to report how much of the snapshot it has.
     #[must_use]
     pub fn new(snapshot: EntryId) -> SnapshotTransfer {
         let acknowledged = 0;
@@ -89,13 +88,13 @@ impl SnapshotTransfer {
         self.is_located && !self.is_sent && has_room && now >= self.pause_until
     }
 
-    /// Notes that a chunk of `bytes` bytes was sent.
+    /// Records that a chunk of `bytes` bytes was sent.
     pub fn sent(&mut self, bytes: u64, is_last: bool) {
         self.next += bytes;
         self.is_sent = is_last;
     }
 
-    /// Notes that the first `durable` bytes are durable on the follower.
+    /// Records that the first `durable` bytes are durable on the follower.
     pub fn acknowledged(&mut self, durable: u64) {
         if !self.is_located || durable > self.next {
             return self.go_on_from(durable);
@@ -118,7 +117,7 @@ pub struct InFlight {
 }
 
 impl InFlight {
-    /// The most bytes that may be unacknowledged by one follower. The last batch may exceed it.
+    /// The maximum bytes that may be unacknowledged by one follower. The last batch may exceed it.
     pub const MAX_BYTES: usize = 8 << 20;
 
     /// Whether another batch may be sent.
@@ -170,7 +169,7 @@ impl Progress {
         }
     }
 
-    /// Notes that entries up to `last` were sent.
+    /// Records that entries up to `last` were sent.
     pub fn sent(&mut self, last: LogIndex, bytes: usize) {
         match &mut self.pace {
             ReplicationState::Probe { waiting } => *waiting = true,
@@ -222,7 +221,7 @@ impl Progress {
         }
     }
 
-    /// Notes that the follower's log matches up to `match_index`. Returns whether this is progress. A
+    /// Records that the follower's log matches up to `match_index`. Returns whether this is progress. A
     /// snapshot transfer continues until the log matches up to the snapshot's last entry.
     pub fn matched(&mut self, match_index: LogIndex) -> bool {
         if let ReplicationState::Replicate(in_flight) = &mut self.pace {
@@ -249,7 +248,7 @@ impl Progress {
         news
     }
 
-    /// Notes that the follower refused entries after `rejected`. The logs can agree at most up to
+    /// Records that the follower refused entries after `rejected`. The logs can agree at most up to
     /// `candidate`.
     pub fn conflicted(&mut self, rejected: LogIndex, candidate: LogIndex) {
         let stale = match self.pace {
@@ -257,8 +256,8 @@ impl Progress {
             ReplicationState::Replicate(_) => rejected <= self.match_index,
             ReplicationState::Snapshot(_) => true,
         };
-        // The follower refuses entries that it once acknowledged: its disk went back in time. The leader
-        // sends them again.
+        // The follower refuses entries that it once acknowledged: its disk was rolled back. The leader sends
+        // them again.
         if !stale && rejected <= self.match_index {
             self.match_index = candidate.min(rejected.prev());
         }

@@ -73,8 +73,8 @@ impl Consensus {
         }
     }
 
-    /// The next chunk to read from a file, for a follower that has room for it. Followers take turns: those
-    /// after `last` come first.
+    /// The next chunk to read from a file, for a follower whose in-flight window is not full. Followers are
+    /// served round-robin: those after `last` come first.
     #[inline]
     pub(crate) fn next_chunk(&self, last: Option<&NodeId>) -> Option<ChunkRead> {
         let RoleState::Leader(leadership) = &self.role else { return None };
@@ -114,7 +114,7 @@ impl Consensus {
         self.send(to, Message::InstallSnapshot(InstallSnapshot { term, round, snapshot, sent, chunk }));
     }
 
-    /// Handles a chunk that could not be read, because this leader's file is damaged or gone. The leader
+    /// Handles a chunk that could not be read, because this leader's file is corrupt or gone. The leader
     /// pauses before it tries again.
     pub(crate) fn chunk_unreadable(&mut self, to: &NodeId, error: &AsideError) {
         let pause_until = self.now + self.timing.election_timeout_max * 10;
@@ -163,8 +163,8 @@ impl Consensus {
         } else if reply.received == Received::Refused {
             return;
         } else if was_located {
-            // Either the follower has not heard yet that it must give up the other snapshot, or this is a
-            // late answer from an earlier process. Its next answer will tell.
+            // Either the follower has not learned yet that it must abandon the other snapshot, or this is a
+            // late response from an earlier process. Its next response will tell.
             installing.is_located = false;
             return;
         } else {
@@ -175,7 +175,8 @@ impl Consensus {
                     progress.received(reply.received, pause_until);
                 }
                 SnapshotAvailability::Coming => return,
-                // The follower must give up its part. A chunk from the start of the new file tells it so.
+                // The follower must discard its partial file. A chunk from the start of the new file tells it
+                // so.
                 SnapshotAvailability::Missing => installing.go_on_from(0),
             }
         }

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 /// Election timeout and heartbeat interval. The defaults are the paper's (§9.3): 150–300 ms and 50 ms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timing {
-    /// The shortest time without a message from the leader after which a follower stands for election. A
+    /// The minimum time without a message from the leader after which a follower starts an election. A
     /// follower that has heard from its leader within this time refuses to vote for another server.
     pub election_timeout_min: Duration,
-    /// The longest such time. Each timeout is drawn at random between the two.
+    /// The maximum election timeout. Each timeout is chosen at random between the two.
     pub election_timeout_max: Duration,
     /// How often an idle leader sends a heartbeat.
     pub heartbeat_interval: Duration,

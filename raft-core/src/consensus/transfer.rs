@@ -18,8 +18,8 @@ pub(crate) struct LeaderTransfer {
 
 impl Consensus {
     /// Starts to transfer leadership, and returns the target: the named voter, or else the connected voter
-    /// with the longest matching log. If a server was already told to stand for election, it stays the
-    /// target, because two candidates would split the vote.
+    /// with the longest matching log. If a server was already told to start an election, it stays the target,
+    /// because two candidates would split the vote.
     ///
     /// # Panics
     /// When this server does not lead.
@@ -34,7 +34,7 @@ impl Consensus {
         if let Some(node_id) = to.filter(|to| !self.configuration().is_voter(to)).cloned() {
             return Err(TaskRefused::NotAVoter { node_id });
         }
-        let RoleState::Leader(leadership) = &mut self.role else { unreachable!("only a leader hands over") };
+        let RoleState::Leader(leadership) = &mut self.role else { unreachable!("only a leader transfers") };
         if let Some(told) = leadership.transfer.as_mut().filter(|transfer| transfer.told) {
             told.deadline = deadline;
             return Ok(told.target.clone());
@@ -59,7 +59,7 @@ impl Consensus {
         Ok(target)
     }
 
-    /// Gives up a transfer, so that another can begin.
+    /// Aborts a transfer, so that another can begin.
     pub(crate) fn end_transfer(&mut self) {
         if let RoleState::Leader(leadership) = &mut self.role {
             leadership.transfer = None;
@@ -93,7 +93,7 @@ impl Consensus {
         self.leadership().is_some_and(|leadership| leadership.transfer.is_some())
     }
 
-    /// Tells the target to stand for election once it has the whole log.
+    /// Tells the target to start an election once it has the whole log.
     pub(super) fn advance_transfer(&mut self) {
         let term = self.term();
         let last = self.log.last_index();
@@ -107,7 +107,7 @@ impl Consensus {
         }
     }
 
-    /// Handles the leader's request to stand for election at once, without a pre-vote.
+    /// Handles the leader's request to start an election at once, without a pre-vote.
     pub(super) fn handle_timeout_now(&mut self, from: &NodeId, term: Term) {
         let disk_is_able = !self.disk.is_hung() && !self.disk.is_full();
         let is_able = matches!(self.role, RoleState::Follower(_)) && self.may_campaign() && disk_is_able;

@@ -1,9 +1,8 @@
-//! What may be relied on while the members change.
+//! The voter status that may be relied on during a membership change.
 //!
-//! A configuration is in force as soon as it is in the log (paper §6), but the next leader may still remove
-//! it. While a member is being promoted, decisions also need the outgoing voters. So operators who restart
-//! one machine after the other have to wait until the promotion is committed, and so does a server that
-//! stops.
+//! A configuration is in effect as soon as it is in the log (paper §6), but the next leader may still remove
+//! it. While a member is being promoted, decisions also need the outgoing voters. So operators who perform a
+//! rolling restart have to wait until the promotion is committed, and so does a server that stops.
 
 use super::{AdmissionState, Configuration, Consensus, MemberRole};
 use crate::members::Promotion;
@@ -18,7 +17,7 @@ impl Consensus {
         let current = self.configuration();
         let role = current.member(id)?.role;
         let (index, committed) = self.configurations.at(self.commit_index);
-        // Until this server knows what is committed, it goes by the configuration in force.
+        // Until this server knows what is committed, it uses the configuration in effect.
         let is_settled = votes_throughout(current, id)
             && (index == LogIndex::ZERO || votes_throughout(committed, id))
             && !self.has_lost_its_disk(id);
@@ -40,7 +39,7 @@ impl Consensus {
         is_to_vote && self.role_of(id) == Some(MemberRole::Learner)
     }
 
-    /// Whether the roles of all members are those in the configuration in force.
+    /// Whether the roles of all members are those in the configuration in effect.
     #[must_use]
     pub fn are_roles_settled(&self) -> bool {
         let introduced = self.admission.introduced();
@@ -73,8 +72,8 @@ impl Consensus {
     }
 
     /// Whether the members are changing in such a way that the others can decide without this server once the
-    /// change is complete, but not before. If a member lost its data, and this server stopped for good before
-    /// the member has its vote again, no majority would be left.
+    /// change is complete, but not before. If a member lost its data, and this server stopped permanently
+    /// before the member has its vote again, no quorum would be left.
     #[must_use]
     pub fn is_needed_for_change(&self) -> bool {
         let current = self.configuration();
@@ -89,7 +88,8 @@ impl Consensus {
         can_go_on && self.intended().has_majority(is_there)
     }
 
-    /// The configuration after all changes that are under way. Learners that are not there do not delay any.
+    /// The configuration after all changes that are in progress. Learners that are unreachable do not delay
+    /// any.
     fn intended(&self) -> Configuration {
         let mut next = self.configuration().settled();
         let is_coming = |id: &NodeId| *id == self.id || self.connected.contains(id);

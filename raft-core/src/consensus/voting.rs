@@ -6,7 +6,7 @@ use crate::notice::Role;
 use crate::types::NodeId;
 
 impl Consensus {
-    /// Answers a candidate. The answer is sent only once the vote is durable.
+    /// Answers a candidate. The response is sent only once the vote is durable.
     pub(crate) fn handle_request_vote(&mut self, from: &NodeId, request: &RequestVote) -> VoteReply {
         let refusal = self.reason_to_refuse(from, request);
         if refusal.is_none() && !request.pre_vote {
@@ -75,9 +75,9 @@ impl Consensus {
         None
     }
 
-    /// The leader, if it was heard within the shortest election timeout. A server that cannot hear this
-    /// leader must not depose it (dissertation §4.2.3). A leader counts itself as alive: if it loses its
-    /// majority, check-quorum makes it step down.
+    /// The leader, if it was heard within the minimum election timeout. A server that cannot hear this leader
+    /// must not depose it (dissertation §4.2.3). A leader counts itself as alive: if it loses its quorum,
+    /// check-quorum makes it step down.
     fn active_leader(&self) -> Option<&NodeId> {
         match (&self.role, self.leader_heard) {
             (RoleState::Leader(_), _) => Some(&self.id),

@@ -15,7 +15,7 @@ use crate::kv::{Command, Comparison, Condition, Operand, Operation, Request, Tra
 use crate::members::{Configuration, Member, MemberRole};
 use crate::types::{NodeId, Term};
 
-/// The most parts of a transaction that are shown.
+/// The maximum number of parts of a transaction that are shown.
 const MAX_SHOWN_PARTS: usize = 5;
 
 /// Describes what an entry contains. `before` is the term of the entry before it.

@@ -88,7 +88,7 @@ impl AsideOp {
         }
     }
 
-    /// Carries the operation out on a directory in memory, where everything is durable at once.
+    /// Executes the operation on a directory in memory, where everything is durable at once.
     ///
     /// # Errors
     /// When the file does not exist or is too short, as on a real disk.
@@ -154,7 +154,7 @@ pub struct AsideError {
 pub enum AsideErrorKind {
     /// The file does not exist.
     NotFound,
-    /// The disk is full or a quota is used up. There may be room later.
+    /// The disk is full or a quota is used up. There may be space later.
     NoRoom,
     /// Any other failure.
     Other,

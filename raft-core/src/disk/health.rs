@@ -9,19 +9,19 @@ use crate::types::Time;
 /// The health of a server's disk, as far as its replica can tell.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskHealth {
-    /// When the disk received the batch that it has not answered. Set once the longest election timeout has
+    /// When the disk received the batch that it has not answered. Set once the maximum election timeout has
     /// passed since.
     pub hung_since: Option<Time>,
-    /// Why the disk has no room, as a message for the operator.
+    /// Why the disk has no space, as a message for the operator.
     pub full: Option<String>,
-    /// When a leader with a full disk next tries to make room and to transfer leadership.
+    /// When a leader with a full disk next tries to free space and to transfer leadership.
     pub(crate) make_way_at: Time,
-    /// How many more snapshots the leader may take to make room.
+    /// How many more snapshots the leader may take to free space.
     pub(crate) snapshots_left: u8,
 }
 
 impl DiskHealth {
-    /// The text by which the reason of a full disk says that the log is no longer at its path.
+    /// The text in the reason for a full disk which means that the log is no longer at its path.
     pub const GONE: &str = "it was deleted, moved or replaced while the node ran";
 
     /// Whether the log is no longer at its path. Writes to it still succeed, but a restart would lose them.
@@ -36,7 +36,7 @@ impl DiskHealth {
         self.hung_since.is_some()
     }
 
-    /// Whether the disk has no room for the log's next segment.
+    /// Whether the disk has no space for the log's next segment.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.full.is_some()

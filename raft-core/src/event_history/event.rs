@@ -1,4 +1,4 @@
-//! The events of a chronicle. Their times are microseconds on the replica's clock.
+//! The events of the event history. Their times are microseconds on the replica's clock.
 
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
@@ -10,18 +10,18 @@ use crate::message::{DurableMessage, Message, RequestVote, VoteRefusal, VoteRepl
 use crate::notice::{Notice, Role};
 use crate::types::{Level, LogIndex, NodeId, Term};
 
-/// An event with its time. It may stand for several events that are alike.
+/// An event with its time. It may represent several similar events.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryRecord {
-    /// Identifies the note. It stays when another repeat is merged into the note.
+    /// Identifies the record. It is unchanged when another repeat is merged into the record.
     pub id: u64,
-    /// Grows with each change of the chronicle.
+    /// Grows with each change of the event history.
     pub seq: u64,
     /// When the event happened, or the last of its repeats.
     pub at_us: u64,
     /// The server's term at that time.
     pub term: Term,
-    /// How many events the note stands for.
+    /// How many events the record represents.
     pub count: u64,
     /// When the first of them happened.
     pub first_us: u64,
@@ -101,7 +101,7 @@ pub enum HistoryEvent {
         last_index: LogIndex,
         last_term: Term,
     },
-    /// The answer to such a request. A refusal has a code, `refusal`, and a sentence, `reason`.
+    /// The response to such a request. A refusal has a code, `refusal`, and a sentence, `reason`.
     Answered {
         peer: NodeId,
         sent: bool,
@@ -114,7 +114,7 @@ pub enum HistoryEvent {
     },
     /// The term and the vote are durable. They changed at `since_us`.
     Saved { voted_for: Option<NodeId>, since_us: u64 },
-    /// The leader tells its successor to stand for election at once.
+    /// The leader tells its successor to start an election at once.
     HandOver { peer: NodeId, sent: bool },
     /// The first entries of the term are committed, so writes work.
     Committed { index: LogIndex },
@@ -129,9 +129,9 @@ pub enum HistoryEvent {
     Paused { since_us: u64 },
     /// The server was told to stop.
     Stopping,
-    /// The disk has no room for the log.
+    /// The disk has no space for the log.
     DiskFull { reason: String },
-    /// The disk has room again.
+    /// The disk has space again.
     DiskHasRoom,
     /// The disk has not answered since `since_us`.
     DiskHangs { since_us: u64 },
@@ -187,7 +187,7 @@ impl HistoryEvent {
         })
     }
 
-    /// Returns the event for a notice that says everything by itself.
+    /// Returns the event for a notice that needs no further context.
     pub(super) fn of_notice(notice: &Notice, now_us: u64) -> Option<HistoryEvent> {
         let since = |waited: core::time::Duration| {
             now_us.saturating_sub(u64::try_from(waited.as_micros()).unwrap_or(u64::MAX))
@@ -230,7 +230,7 @@ impl HistoryEvent {
         }
     }
 
-    /// The parts of a request or an answer that its repeats share.
+    /// The parts of a request or a response that its repeats share.
     fn exchange(&self) -> Option<(&NodeId, bool, bool, Term, Option<&str>)> {
         match self {
             HistoryEvent::Asked { peer, sent, pre_vote, for_term, .. } => {

@@ -5,10 +5,11 @@ use alloc::vec::Vec;
 
 use super::event::Heartbeat;
 
-/// Enough to cover the longest election timeout, during which a leader sends in vain, and some time before.
+/// Enough to cover the maximum election timeout, during which a leader gets no response, and some time
+/// before.
 const MAX_HEARTBEATS: usize = 16;
 
-/// About one beat for each heartbeat interval, and the very last one.
+/// About one heartbeat for each heartbeat interval, and the very last one.
 #[derive(Clone, Debug)]
 pub(super) struct RecentHeartbeats {
     kept: VecDeque<Heartbeat>,
@@ -23,7 +24,7 @@ impl RecentHeartbeats {
         RecentHeartbeats { kept: VecDeque::new(), last: None, next_us: 0, apart_us: heartbeat_us / 4 * 3 }
     }
 
-    /// Adds a beat. Returns whether it is kept after the next one has come.
+    /// Adds a heartbeat. Returns whether it is retained after the next one arrives.
     #[inline]
     pub(super) fn add(&mut self, beat: Heartbeat) -> bool {
         self.last = Some(beat);
@@ -38,7 +39,7 @@ impl RecentHeartbeats {
         true
     }
 
-    /// Returns up to `most` of the last beats, oldest first.
+    /// Returns up to `most` of the last heartbeats, oldest first.
     pub(super) fn latest(&self, most: usize) -> Vec<Heartbeat> {
         let before_last = |beat: &&Heartbeat| self.last.is_some_and(|last| beat.at_us < last.at_us);
         let mut beats: Vec<Heartbeat> =

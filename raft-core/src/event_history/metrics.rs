@@ -1,4 +1,4 @@
-//! Measures rates and durations, and sums them up every ten seconds.
+//! Measures rates and durations, and aggregates them every ten seconds.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,12 +8,12 @@ use crate::types::{LogIndex, NodeId, Term};
 /// The time between two samples.
 const SAMPLE_INTERVAL_US: u64 = 10_000_000;
 
-/// A server's work during about ten seconds. Times are in microseconds.
+/// A server's metrics for an interval of about ten seconds. Times are in microseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MetricsSample {
-    /// Grows with each change of the chronicle.
+    /// Grows with each change of the event history.
     pub seq: u64,
-    /// The end of the span.
+    /// The end of the interval.
     pub at_us: u64,
     /// Its length.
     pub span_us: u64,
@@ -60,7 +60,7 @@ impl DurationStats {
     }
 }
 
-/// The figures of the current span.
+/// The metrics of the current interval.
 #[derive(Clone, Debug)]
 pub(super) struct MetricsSampler {
     since_us: u64,
@@ -115,7 +115,7 @@ impl MetricsSampler {
         now_us.saturating_sub(self.since_us) >= SAMPLE_INTERVAL_US
     }
 
-    /// Ends the span, and begins the next.
+    /// Ends the interval, and begins the next.
     pub(super) fn sample(&mut self, now_us: u64, consensus: &Consensus) -> MetricsSample {
         let log = consensus.log();
         // A new leader does not know how far the others are, and its log may begin at a very high index.

@@ -1,8 +1,8 @@
-//! What a server remembers for its operator: elections and other rare events, and the rates of the last hour.
+//! A server's event history: elections and other rare events, and the metrics of the last hour.
 //!
-//! A [`EventHistory`] watches a replica from outside, and never changes it. Show it each event before
+//! An [`EventHistory`] observes a replica from outside, and never changes it. Pass it each event before
 //! [`Replica::step`], and the actions after [`Replica::drain`]. Nodes, the simulator and the replay of a
-//! recording all do that, so they tell the same story. A chronicle holds no keys or values.
+//! recording all do that, so they report the same events. It holds no keys or values.
 //!
 //! Between elections it compares a few numbers in each turn, and allocates only for a sample.
 
@@ -92,7 +92,7 @@ impl ObservedState {
 }
 
 impl EventHistory {
-    /// Begins the chronicle of a replica that has just started.
+    /// Begins the event history of a replica that has just started.
     #[must_use]
     pub fn new(now: Time, replica: &Replica) -> EventHistory {
         let now_us = now.as_micros();
@@ -128,7 +128,7 @@ impl EventHistory {
         }
     }
 
-    /// Looks at an event that the replica is about to get.
+    /// Observes an event that the replica is about to get.
     #[inline]
     pub fn before_step(&mut self, now: Time, replica: &Replica, event: &Event) {
         if now.as_micros() > self.awake_us {
@@ -148,7 +148,7 @@ impl EventHistory {
         }
     }
 
-    /// Looks at the actions that the replica has just returned.
+    /// Observes the actions that the replica has just returned.
     #[inline]
     pub fn after_drain(&mut self, now: Time, replica: &Replica, actions: &[Action]) {
         let now_us = now.as_micros().max(self.awake_us);
@@ -185,7 +185,7 @@ impl EventHistory {
         }
     }
 
-    /// The number of the last change. A report has news only if this has grown.
+    /// The number of the last change. A report has new data only if this has grown.
     #[must_use]
     pub fn seq(&self) -> u64 {
         self.ring.seq

@@ -1,4 +1,4 @@
-//! A chronicle as its readers get it.
+//! The event history as it is reported to clients.
 
 use alloc::borrow::ToOwned;
 use alloc::format;
@@ -19,23 +19,23 @@ use crate::{access, describe};
 
 /// How many log entries a report has.
 const MAX_ENTRIES: u64 = 12;
-/// The longest text of an entry, in characters.
+/// The maximum length of the text of an entry, in characters.
 const MAX_CHARACTERS: usize = 40;
 /// A larger command is not decoded for its text, because the replica waits meanwhile.
 const MAX_DECODED_BYTES: usize = 64 << 10;
 
-/// What a server remembers of one run of its process. Times are microseconds on the replica's clock.
+/// The event history of one run of a server's process. Times are microseconds on the replica's clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     /// The server.
     pub node_id: NodeId,
-    /// Tells the runs of the server apart. The chronicle leaves it 0.
+    /// Distinguishes the runs of the server. The event history leaves it 0.
     pub run: u64,
-    /// The Unix time at which the replica's clock was 0. The chronicle leaves it 0.
+    /// The Unix time at which the replica's clock was 0. The event history leaves it 0.
     pub origin_us: u64,
     /// The time of the report.
     pub now_us: u64,
-    /// The number of the chronicle's last change. Pass it as `since` to get only later changes.
+    /// The number of the event history's last change. Pass it as `since` to get only later changes.
     pub seq: u64,
     /// The server's timing.
     pub timing: Intervals,
@@ -72,7 +72,7 @@ pub struct Intervals {
     pub heartbeat_us: u64,
     /// The shortest election timeout.
     pub timeout_min_us: u64,
-    /// The longest election timeout.
+    /// The maximum election timeout.
     pub timeout_max_us: u64,
 }
 

@@ -6,14 +6,14 @@ use super::event::{HistoryEvent, HistoryRecord};
 use super::metrics::MetricsSample;
 use crate::types::Term;
 
-/// How many notes a chronicle keeps.
+/// The maximum number of records in an event history.
 pub const MAX_HISTORY_RECORDS: usize = 512;
-/// How many samples it keeps: those of an hour.
+/// The maximum number of samples: those of an hour.
 pub const MAX_SAMPLES: usize = 360;
 
-/// How many repeats keep a note of their own. An election that needs a second round shows both.
+/// How many repeats keep a record of their own. An election that needs a second round shows both.
 const UNMERGED_REPEATS: usize = 2;
-/// How far back to look for a repeat. A round of pre-votes has up to two notes for each peer.
+/// How far back to look for a repeat. A round of pre-votes has up to two records for each peer.
 const MERGE_WINDOW: usize = 128;
 
 #[derive(Clone, Debug)]
@@ -45,7 +45,7 @@ impl HistoryBuffer {
         self.notes.push_back(note);
     }
 
-    /// Finds the note that stands for the repeats of this one.
+    /// Finds the record into which repeats of this one are merged.
     fn place_to_merge(&self, note: &HistoryRecord) -> Option<usize> {
         let mut later_us = note.at_us;
         let mut series = (self.notes.iter().enumerate().rev().take(MERGE_WINDOW))

@@ -1,4 +1,4 @@
-//! Three replicas with their chronicles. Each message and each sync takes a millisecond.
+//! Three replicas with their event histories. Each message and each sync takes a millisecond.
 
 use alloc::boxed::Box;
 use alloc::format;

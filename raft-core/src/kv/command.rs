@@ -47,24 +47,24 @@ pub enum Command {
         /// How long it lasts unless it is kept.
         ttl_ms: u64,
     },
-    /// Lets a lease last its full time again.
+    /// Renews a lease for its full TTL.
     Keep {
         /// The lease.
         lease: LeaseId,
     },
-    /// Ends a lease and deletes its keys.
+    /// Revokes a lease and deletes its keys.
     Revoke {
         /// The lease.
         lease: LeaseId,
     },
-    /// Ends leases whose time is over. Only leaders send this.
+    /// Revokes expired leases. Only leaders send this.
     Expire {
         /// The leases, each with the log index at which it was last kept. If it was kept since, it stays.
         leases: Vec<(LeaseId, LogIndex)>,
     },
 }
 
-/// The answer to a [`Command`].
+/// The response to a [`Command`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
     /// The value was set, at a level below
@@ -137,7 +137,7 @@ pub enum Query {
         keys: Keys,
         /// Only changes after this revision.
         after: LogIndex,
-        /// Whether to return what the keys held before.
+        /// Whether to return the keys' previous values.
         previous: bool,
     },
     /// Returns leases, ordered by their ids.
@@ -153,12 +153,12 @@ pub enum Query {
     GetShort {
         /// The key.
         key: Key,
-        /// The most bytes of the value.
+        /// The maximum length of the value, in bytes.
         most: u32,
     },
 }
 
-/// The answer to a [`Query`].
+/// The response to a [`Query`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QueryAnswer {
     /// To `Get` and `GetShort`.
@@ -193,7 +193,7 @@ pub struct LeaseInfo {
     pub ttl_ms: u64,
     /// How long it still lasts, by the clock of the server that answers.
     pub remaining_ms: u64,
-    /// Its keys, if asked for.
+    /// Its keys, if requested.
     pub keys: Vec<Bytes>,
 }
 
@@ -232,7 +232,7 @@ pub struct Excerpt {
     pub revision: LogIndex,
     /// How often the key was set since it was created.
     pub version: u64,
-    /// The lease with which the key ends.
+    /// The lease that the key is attached to.
     pub lease: Option<LeaseId>,
 }
 
@@ -278,7 +278,7 @@ impl Command {
         encode(self, content + 16)
     }
 
-    /// Whether the command may be executed twice: it keeps a lease, or changes nothing. To set a key again
+    /// Whether the command may be executed twice: it renews a lease, or changes nothing. Setting a key again
     /// could undo a later write.
     pub(super) fn is_repeatable(&self) -> bool {
         match self {
@@ -302,7 +302,7 @@ impl Answer {
         encode_answer(self)
     }
 
-    /// Decodes an answer; `Unreadable` if the bytes are not an answer.
+    /// Decodes a response; `Unreadable` if the bytes are not a response.
     #[must_use]
     pub fn decode(data: &[u8]) -> Answer {
         decode(data).unwrap_or(Answer::Unreadable)
@@ -339,7 +339,7 @@ impl QueryAnswer {
         encode(self, hint)
     }
 
-    /// Decodes an answer; `Unreadable` if the bytes are not an answer.
+    /// Decodes a response; `Unreadable` if the bytes are not a response.
     #[must_use]
     pub fn decode(data: &[u8]) -> QueryAnswer {
         decode(data).unwrap_or(QueryAnswer::Unreadable)

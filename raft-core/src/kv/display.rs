@@ -1,4 +1,4 @@
-//! Keys and values as descriptions of the log show them: short, and on one line.
+//! Formats keys and values for descriptions of the log: short, and on one line.
 
 use alloc::borrow::ToOwned;
 use alloc::format;
@@ -7,7 +7,7 @@ use alloc::string::String;
 use super::keys::Keys;
 use super::value::Value;
 
-/// The most characters of a key or value that are shown.
+/// The maximum number of characters of a key or value that are shown.
 const MAX_CHARACTERS: usize = 60;
 
 /// Describes a selection of keys.

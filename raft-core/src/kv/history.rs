@@ -1,6 +1,6 @@
-//! The store's latest changes. They answer watchers, and queries about an earlier revision.
+//! The store's latest changes. They serve watchers, and queries at an earlier revision.
 //!
-//! Each server keeps as many as fit into its own room. They are no part of the replicated state: a server
+//! Each server keeps as many as fit its own size limit. They are not part of the replicated state: a server
 //! that has restored a snapshot begins anew, with the last revision (`history_snapshot.rs`).
 
 use alloc::collections::{BTreeMap, VecDeque};
@@ -79,7 +79,7 @@ impl Change {
         self.stored().command()
     }
 
-    /// Returns the change as watchers see it. `previous` adds what the key held before.
+    /// Returns the change as watchers see it. `previous` adds the key's previous value.
     #[must_use]
     pub fn show(&self, previous: bool) -> Changed {
         let now = match &self.after {
@@ -107,7 +107,7 @@ pub struct Changed {
     pub now: KeyValue,
     /// Whether it was deleted.
     pub deleted: bool,
-    /// The key as it was, if asked for and if it existed.
+    /// The key as it was, if requested and if it existed.
     pub previous: Option<KeyValue>,
 }
 
@@ -120,7 +120,7 @@ impl Changed {
     }
 }
 
-/// The answer to a query for changes.
+/// The response to a query for changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangesPage {
     /// Changes of the selected keys, by revision.
@@ -138,7 +138,7 @@ pub(super) struct ChangeHistory {
     bytes: usize,
     /// All changes after this revision are here.
     begins: LogIndex,
-    /// The most bytes that the history keeps in use.
+    /// The history's size limit, in bytes.
     room: usize,
     leaving: Leaving,
 }
@@ -150,7 +150,7 @@ impl Default for ChangeHistory {
 }
 
 impl ChangeHistory {
-    /// The room that every server has. It is part of the format of snapshots.
+    /// The minimum size limit, which every server has. It is part of the format of snapshots.
     pub(super) const MIN_HISTORY_BYTES: usize = 4 << 20;
 
     pub(super) fn new(room: usize) -> ChangeHistory {
@@ -168,13 +168,13 @@ impl ChangeHistory {
         self.begins
     }
 
-    /// Forgets all changes, because a snapshot has replaced the state.
+    /// Discards all changes, because a snapshot has replaced the state.
     pub(super) fn begin_at(&mut self, revision: LogIndex) {
         *self = ChangeHistory { begins: revision, ..ChangeHistory::new(self.room) };
     }
 
     pub(super) fn add(&mut self, changes: impl IntoIterator<Item = Change>) {
-        // A command can change so much that its first changes are forgotten already.
+        // A command can change so much that its first changes are evicted already.
         for change in changes.into_iter().filter(|change| change.revision > self.begins) {
             self.bytes += change.cost();
             self.changes.push_back(change);
@@ -185,7 +185,7 @@ impl ChangeHistory {
         self.leaving.release();
     }
 
-    /// Forgets the oldest revision.
+    /// Evicts the oldest revision.
     fn forget_oldest(&mut self) {
         let Some(oldest) = self.changes.front().map(|change| change.revision) else { return };
         if oldest.0.is_multiple_of(cache::TOGETHER as u64) {

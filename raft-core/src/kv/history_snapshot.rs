@@ -1,6 +1,6 @@
-//! What a snapshot says about the history: the last compaction, and the changes of the last revision.
+//! The history's part of a snapshot: the last compaction, and the changes of the last revision.
 //!
-//! etcd's clients read keys, and then watch from the revision of the answer itself. A server that has
+//! etcd's clients read keys, and then watch from the revision of the response itself. A server that has
 //! restored a snapshot needs the changes of that revision for them.
 //!
 //! All servers must write the same snapshot, although their histories differ. So a snapshot has the changes

@@ -14,7 +14,7 @@ use super::keys::Bounds;
 use super::stored_item::StoredItem;
 use crate::snapshot::OrderedMap;
 
-/// The longest key that needs no memory of its own.
+/// The maximum length of a key that is stored inline.
 const MAX_INLINE_KEY: usize = 22;
 
 /// A copy of a key, ordered by its bytes.

@@ -8,9 +8,9 @@ pub(super) fn is_space(character: char) -> bool {
     matches!(character, ' ' | '\t' | '\n' | '\r')
 }
 
-/// Compares numbers by their size, strings by their characters, and other values by their text without white
-/// space. Strings with the same beginning are ordered like the words in a dictionary: the shorter one comes
-/// first. It makes no difference which characters are escaped.
+/// Compares numbers by their value, strings by their characters, and other values by their text without white
+/// space. Strings are ordered lexicographically: a prefix comes first. It makes no difference which
+/// characters are escaped.
 pub(super) fn compare(a: &[u8], b: &[u8]) -> Ordering {
     match (number(a), number(b)) {
         (Some(a), Some(b)) => a.compare(b),
@@ -22,7 +22,7 @@ pub(super) fn compare(a: &[u8], b: &[u8]) -> Ordering {
     }
 }
 
-/// A JSON number. Whole numbers of up to 128 bits are compared exactly.
+/// A JSON number. Integers of up to 128 bits are compared exactly.
 #[derive(Clone, Copy)]
 enum Number {
     Whole(i128),
@@ -55,7 +55,7 @@ fn number(text: &[u8]) -> Option<Number> {
     whole.ok().or_else(|| text.parse().ok().map(Number::Other))
 }
 
-/// What a text that is one string has between its quotes.
+/// The text between the quotes, if the JSON text is a single string.
 pub(super) fn string(text: &[u8]) -> Option<&[u8]> {
     text.trim_ascii().strip_prefix(b"\"")?.strip_suffix(b"\"")
 }

@@ -134,7 +134,7 @@ pub enum Show {
 pub struct KeyValue {
     /// The key.
     pub key: Bytes,
-    /// Its value; `None` if only the key was asked for.
+    /// Its value; `None` if only the key was requested.
     pub value: Option<Value>,
     /// The revision at which it last changed.
     pub revision: LogIndex,
@@ -157,9 +157,9 @@ impl KeyValue {
 /// Keys that a listing found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
-    /// In the order that was asked for; empty if only the number was.
+    /// In the order that was requested; empty if only the number was.
     pub items: Vec<KeyValue>,
-    /// The number of selected keys, if asked for; otherwise of those in `items`.
+    /// The number of selected keys, if requested; otherwise of those in `items`.
     pub count: u64,
     /// Whether more keys follow.
     pub more: bool,

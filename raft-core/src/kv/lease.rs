@@ -1,9 +1,9 @@
-//! Leases: keys that end by themselves unless a client keeps them alive.
+//! Leases: keys that expire unless a client keeps them alive.
 //!
-//! What is replicated is the lease and the log index at which it was last kept. Each server measures the time
-//! since it applied that entry. When a lease has lasted its time, the leader appends a command that ends it,
-//! with the index up to which it knew. If the lease was kept after that, the command changes nothing. So a
-//! lease may last longer than its time, but never shorter, whoever leads and whatever the clocks say.
+//! The lease and the log index of its last renewal are replicated. Each server measures the time since it
+//! applied that entry. When the TTL has passed, the leader appends a command that expires the lease, with the
+//! last index that it knew. If the lease was renewed after that, the command changes nothing. So a lease may
+//! outlive its TTL, but never expires early, regardless of the leader and of clock skew.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -21,7 +21,7 @@ use crate::hash;
 use crate::snapshot::{FrozenMap, PIECE_BYTES, ScanControl};
 use crate::types::{LogIndex, Time};
 
-/// The longest time that a node grants to a lease: ten years.
+/// The maximum TTL that a node grants to a lease: ten years.
 pub const MAX_TTL: Duration = Duration::from_secs(10 * 366 * 24 * 3600);
 
 /// The name of a lease: a positive number.
@@ -88,17 +88,17 @@ struct FreeIdCursor {
     free: BTreeSet<u64>,
 }
 
-/// When each lease ends by this server's clock. Not replicated.
+/// When each lease expires by this server's clock. Not replicated.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct LeaseTimers {
     now: Time,
-    /// When every lease last got its full time again. This does not change what follows, because there may be
-    /// millions of leases. See [`Leases::end`].
+    /// When the TTLs of all leases were last restarted. This does not change what follows, because there may
+    /// be millions of leases. See [`Leases::end`].
     restarted: Time,
     ends: BTreeMap<LeaseId, Time>,
     /// The same, ordered by time, without `ending`.
     due: BTreeSet<(Time, LeaseId)>,
-    /// The leases that the last command of [`Leases::due`] ends.
+    /// The leases that the last command of [`Leases::due`] expires.
     ending: BTreeSet<LeaseId>,
 }
 
@@ -123,11 +123,11 @@ impl LeaseTimers {
 }
 
 impl Leases {
-    /// The most leases that one command ends.
+    /// The maximum number of leases that one command expires.
     const MAX_EXPIRED_LEASES: usize = 1024;
-    /// After this many keys, a command ends no further leases.
+    /// After this many keys, a command expires no further leases.
     const MAX_EXPIRED_KEYS: usize = 10_000;
-    /// The most timers that one call looks at.
+    /// The maximum number of timers that one call scans.
     const MAX_SCANNED_TIMERS: usize = 4096;
 
     pub(super) fn contains(&self, id: LeaseId) -> bool {
@@ -151,7 +151,7 @@ impl Leases {
         }
     }
 
-    /// Notes that a lease was kept at this index. Returns its time, or `None` if it does not exist.
+    /// Records that a lease was kept at this index. Returns its time, or `None` if it does not exist.
     pub(super) fn keep(&mut self, id: LeaseId, index: LogIndex) -> Option<u64> {
         let lease = self.change(id, |lease| lease.kept = index)?;
         let (ttl_ms, ttl) = (lease.ttl_ms, lease.ttl());
@@ -310,7 +310,7 @@ impl Leases {
         }
     }
 
-    /// When a lease ends by this server's clock.
+    /// When a lease expires by this server's clock.
     fn end(&self, id: LeaseId) -> Time {
         let end = self.timers.ends.get(&id).copied().unwrap_or_default();
         self.all.get(&id).map_or(end, |lease| end.max(self.timers.restarted + lease.ttl()))
@@ -321,9 +321,9 @@ impl Leases {
         self.timers.due.first().filter(|_| self.timers.ending.is_empty()).map(|(end, _)| *end)
     }
 
-    /// Returns leases whose time is over, with the index at which each was last kept. Then it returns nothing
-    /// until a command has ended these. More of them together could take longer to end than an election
-    /// timeout: after a change of leader, all leases of the same length end at the same time.
+    /// Returns expired leases, with the index at which each was last renewed. Then it returns nothing until a
+    /// command has revoked these. Revoking more of them together could take longer than an election timeout:
+    /// after a change of leader, all leases with the same TTL expire at the same time.
     pub(super) fn due(&mut self) -> Vec<(LeaseId, LogIndex)> {
         let mut over = Vec::new();
         let mut keys = 0;

@@ -1,7 +1,7 @@
-//! Leases of clients that may use only the keys with certain prefixes.
+//! Lease permissions for clients that are restricted to certain key prefixes.
 //!
-//! A lease belongs to whoever may use all its keys. While it has none, it belongs to whoever may use all
-//! keys that its maker could use. To keep a lease, one of its keys is enough.
+//! A lease belongs to whoever may use all its keys. While it has none, it belongs to whoever may use all keys
+//! that its creator could use. To renew a lease, access to one of its keys is enough.
 //!
 //! Commands in the log have no limits: [`AccessGuard`](crate::access::AccessGuard) knows them from the client's token,
 //! and adds them when it applies a command.
@@ -54,8 +54,8 @@ pub(super) fn split(command: &Bytes) -> (Option<AllowedPrefixes>, Bytes) {
 }
 
 impl Leases {
-    /// Whether a client with these limits may end a lease, or give it to a key. `true` if there is no such
-    /// lease.
+    /// Whether a client with these limits may revoke a lease, or attach it to a key. `true` if there is no
+    /// such lease.
     pub(super) fn belongs_to(&self, id: LeaseId, limits: Option<&AllowedPrefixes>) -> bool {
         let Some(prefixes) = limits else { return true };
         let mut next = self.keys_from(id, Bytes::new()).next();
@@ -73,8 +73,8 @@ impl Leases {
         true
     }
 
-    /// Whether a client with these limits may keep a lease: one of its keys is enough. Somebody with more
-    /// rights may have given the lease to a key of others.
+    /// Whether a client with these limits may renew a lease: access to one of its keys is enough. A client
+    /// with more permissions may have attached the lease to other keys.
     pub(super) fn may_be_kept_by(&self, id: LeaseId, limits: Option<&AllowedPrefixes>) -> bool {
         let Some(prefixes) = limits else { return true };
         let has_key = |prefix: &Bytes| {

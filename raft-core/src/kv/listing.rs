@@ -10,7 +10,7 @@ use super::store::Store;
 use super::stored_item::StoredItem;
 use crate::types::LogIndex;
 
-/// The answer to a listing.
+/// The response to a listing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ListingResult {
     /// The keys.

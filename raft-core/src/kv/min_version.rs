@@ -1,5 +1,5 @@
-//! Finds the level that a command needs: members below it could not read the command, and would do something
-//! else than the others.
+//! Finds the minimum cluster version (level) that a command needs: members below it could not decode the
+//! command, and would diverge from the others.
 //!
 //! No `match` here has a wildcard. So whatever is added to commands or answers does not compile until it has
 //! a level. Operations and refusals name theirs in `operation.rs`.
@@ -111,7 +111,7 @@ fn of_value(value: &Value) -> Level {
     }
 }
 
-/// Returns the level that an answer needs. Members keep it in sessions and snapshots, and send it to each
+/// Returns the level that a response needs. Members keep it in sessions and snapshots, and send it to each
 /// other. So it may need no higher level than the command.
 pub(super) fn of_answer(answer: &Answer) -> Level {
     match answer {

@@ -1,6 +1,6 @@
 //! The operations of the store: what each one does, returns and refuses.
 //!
-//! Only this file tells the operations apart. Access rights, size limits and the rule that a transaction
+//! Only this file distinguishes the operations. Access rights, size limits and the rule that a transaction
 //! changes each key once follow from an operation's [`Effect`]. A new operation that computes a key's value
 //! from the old one is an [`Effect::Update`], like `Increment`. The compiler names the arms that it needs.
 
@@ -26,12 +26,12 @@ pub enum Operation {
     Delete {
         /// The keys.
         keys: Keys,
-        /// Whether to return what they held.
+        /// Whether to return their previous values.
         previous: bool,
     },
     /// Returns keys as they are after the earlier operations.
     Get(Listing),
-    /// Adds to a whole number. A missing key counts as zero. The key keeps its lease.
+    /// Adds to an integer. A missing key counts as zero. The key keeps its lease.
     Increment {
         /// The key.
         key: Bytes,
@@ -59,7 +59,7 @@ pub enum Effect<'a> {
     Delete {
         /// The keys.
         keys: &'a Keys,
-        /// Whether it returns what they held.
+        /// Whether it returns their previous values.
         previous: bool,
     },
     /// It reads keys.
@@ -174,7 +174,7 @@ pub struct Set {
     pub value: Option<Value>,
     /// The key's lease from now on.
     pub lease: Attach,
-    /// Whether to return what the key held.
+    /// Whether to return the key's previous value.
     pub previous: bool,
 }
 
@@ -202,14 +202,14 @@ pub enum OperationResult {
     Set {
         /// The key's new properties.
         written: WrittenKey,
-        /// What it held, if asked for and if it existed.
+        /// Its previous value, if requested and if it existed.
         previous: Option<KeyValue>,
     },
     /// To `Delete`.
     Deleted {
         /// The number of removed keys.
         count: u64,
-        /// What they held, if asked for.
+        /// Their previous values, if requested.
         previous: Vec<KeyValue>,
     },
     /// To `Get`.
@@ -247,7 +247,7 @@ pub enum Refusal {
     /// A transaction may change each key only once.
     #[error("the transaction changes the key {} more than once", .0.escape_ascii())]
     ChangedTwice(Bytes),
-    /// The key to increment holds something else than a whole number.
+    /// The key to increment does not hold an integer.
     #[error("the key {} does not hold a whole number: set it to a JSON number, not text", .0.escape_ascii())]
     NoNumber(Bytes),
     /// The sum is too large or too small.

@@ -1,6 +1,6 @@
-//! The size of the store, and whether a command would make it too large.
+//! The store's quota: its size, and whether a command would exceed the limits.
 //!
-//! A server asks before a command reaches the log. What is in the log is always applied, so that the limits
+//! A server checks before a command reaches the log. What is in the log is always applied, so that the limits
 //! may differ between servers.
 
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use super::store::Store;
 use super::stored_item::CommandRef;
 use super::transaction::{Block, Transaction};
 
-/// What the store holds for each key besides the key and its value, in bytes.
+/// The store's overhead for each key, in bytes.
 const OVERHEAD: u64 = 8;
 /// The longest number that an update stores.
 const MAX_NUMBER_LEN: u64 = 20;
@@ -20,13 +20,13 @@ const MAX_NUMBER_LEN: u64 = 20;
 /// How large the store may become.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quota {
-    /// The most keys.
+    /// The maximum number of keys.
     pub keys: u64,
-    /// The most bytes of keys and values.
+    /// The maximum total size of keys and values, in bytes.
     pub bytes: u64,
 }
 
-/// What there is too much of.
+/// The limit that is exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExceededQuota {
     /// The store would have too many keys.
@@ -55,12 +55,12 @@ impl Store {
         self.bytes
     }
 
-    /// Returns what a command would make too much of; `None` if the store has room for it. There is always
-    /// room to delete keys, and to replace a value by one that is not longer. A transaction counts with all
-    /// that it may set, whatever it deletes.
+    /// Returns the limit that a command would exceed, or `None` if it fits the quota. Deleting keys, and
+    /// replacing a value by one that is not longer, are always allowed. A transaction counts with all that it
+    /// may set, whatever it deletes.
     #[must_use]
     pub fn outgrown_by(&self, command: &Bytes, room: Quota) -> Option<ExceededQuota> {
-        // A quick answer if there is much room: each key takes several bytes of the command that adds it.
+        // Fast path far below the quota: each key takes several bytes of the command that adds it.
         let most = command.len() as u64;
         if self.keys() + most <= room.keys && self.bytes + most * (OVERHEAD + MAX_NUMBER_LEN) <= room.bytes {
             return None;

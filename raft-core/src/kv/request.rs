@@ -1,7 +1,7 @@
 //! Requests whose responses have the store's revision, with their encoding.
 //!
-//! Programs match on [`Command`](super::Command), [`Query`] and their answers, so those get no new variants.
-//! [`Request`] and [`Reply`] can grow. A new variant goes last: its position is the format.
+//! Programs match on [`Command`](super::Command), [`Query`] and their responses, so those get no new
+//! variants. [`Request`] and [`Reply`] can grow. A new variant goes last: its position is the format.
 
 use alloc::vec::Vec;
 
@@ -34,12 +34,12 @@ pub enum Request {
         /// How long it lasts unless it is kept.
         ttl_ms: u64,
     },
-    /// Ends a lease and deletes its keys.
+    /// Revokes a lease and deletes its keys.
     Revoke {
         /// The lease.
         lease: LeaseId,
     },
-    /// Lets leases last their full time again.
+    /// Renews leases for their full TTL.
     KeepAll {
         /// The leases.
         leases: Vec<LeaseId>,
@@ -86,7 +86,8 @@ pub enum Reply {
         /// The revision of the last compaction; zero if there was none.
         compacted: LogIndex,
     },
-    /// To `Hash`: the revision is forgotten. To `Compact`: it is not after that of the last compaction.
+    /// To `Hash`: the revision is no longer in the history. To `Compact`: it is not after that of the last
+    /// compaction.
     Compacted {
         /// The oldest revision that can be read.
         oldest: LogIndex,

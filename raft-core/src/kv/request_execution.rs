@@ -1,4 +1,4 @@
-//! Carries out a [`Request`].
+//! Executes a [`Request`].
 
 use super::command::Answer;
 use super::lease_permissions::AllowedPrefixes;

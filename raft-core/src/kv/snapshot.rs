@@ -325,7 +325,7 @@ impl SnapshotRestorer {
         Ok(())
     }
 
-    /// Checks that the restored items are complete and undamaged. The digest reveals changes in memory.
+    /// Checks that the restored items are complete and intact. The digest reveals changes in memory.
     fn check(&self) -> Result<(), RestoreError> {
         let Some(head) = &self.head else {
             return Err(RestoreError::new("the first piece of the store is missing"));

@@ -30,7 +30,7 @@ pub struct Store {
     pub(super) revision: LogIndex,
     /// The wrapping sum of the digests of all items. When an item is replaced or removed, the store computes
     /// the item's digest again and subtracts it. If a bit of the item has flipped in memory, this digest
-    /// differs from the one that was added, and the sum stays wrong. So the sum reveals the damage.
+    /// differs from the one that was added, and the sum stays wrong. So the sum reveals the corruption.
     pub(super) items_digest: u64,
     /// The size of all items in bytes.
     pub(super) bytes: u64,
@@ -332,7 +332,7 @@ impl StateMachine for Store {
     }
 
     fn time_is(&mut self, now: Time) {
-        // Not in `apply`: a server that waits for a snapshot applies nothing, and may give up many.
+        // Not in `apply`: a server that waits for a snapshot applies nothing, and may abandon many.
         self.snapshots.free();
         self.leases.time_is(now);
     }

@@ -72,7 +72,7 @@ impl Condition {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
     /// The transaction itself, followed by all nested ones. Each of these is run by exactly one operation, in
-    /// an earlier block. So bytes that a peer sent cannot make a server recurse without end.
+    /// an earlier block. So bytes that a peer sent cannot make a server recurse without bound.
     pub blocks: Vec<Block>,
 }
 

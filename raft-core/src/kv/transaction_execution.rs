@@ -1,4 +1,4 @@
-//! Carries out transactions on the store.
+//! Executes transactions on the store.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -35,7 +35,7 @@ pub(super) enum MissingKey {
 }
 
 impl Store {
-    /// The most keys that one command deletes. More would delay all other requests for too long.
+    /// The maximum number of keys that one command deletes. More would delay all other requests for too long.
     pub const MOST_DELETED: u64 = 100_000;
 
     pub(super) fn transact(
@@ -208,7 +208,7 @@ impl Store {
         }
     }
 
-    /// `room` is what the answer has left for keys and values, in bytes.
+    /// `room` is the remaining space in the response for keys and values, in bytes.
     fn run_get(&self, listing: &Listing, room: &mut usize) -> OperationResult {
         let page = self.listing(listing, *room);
         *room = room.saturating_sub(page.items.iter().map(KeyValue::size).sum());
@@ -276,7 +276,7 @@ impl Store {
         Answer::Leased { lease: id, ttl_ms }
     }
 
-    /// Lets a lease last its full time again, and returns that time in milliseconds.
+    /// Renews a lease, and returns its TTL in milliseconds.
     pub(super) fn keep(
         &mut self,
         index: LogIndex,
@@ -304,13 +304,13 @@ impl Store {
         Answer::Ended { keys: self.end(index, lease) }
     }
 
-    /// Ends those of the leases that were not kept since.
+    /// Expires those of the leases that were not renewed since.
     pub(super) fn expire(&mut self, index: LogIndex, leases: &[(LeaseId, LogIndex)]) -> Answer {
         let over = self.leases.ended(leases);
         Answer::Ended { keys: over.into_iter().map(|lease| self.end(index, lease)).sum() }
     }
 
-    /// Ends a lease and deletes its keys. Returns their number.
+    /// Revokes a lease and deletes its keys. Returns their number.
     fn end(&mut self, index: LogIndex, lease: LeaseId) -> u64 {
         let keys: Vec<Bytes> = self.leases.keys_of(lease).cloned().collect();
         for key in &keys {

@@ -24,7 +24,7 @@ pub struct InvalidKey {
 }
 
 impl Key {
-    /// The longest key, in bytes.
+    /// The maximum length of a key, in bytes.
     pub const MAX_LEN: usize = 4096;
 
     /// Checks a key.
@@ -96,7 +96,7 @@ impl Value {
         }
     }
 
-    /// The whole number in a JSON value, if it holds one.
+    /// The integer in a JSON value, if it holds one.
     #[must_use]
     pub fn whole_number(&self) -> Option<i64> {
         let Value::Json(text) = self else { return None };

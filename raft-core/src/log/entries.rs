@@ -1,4 +1,4 @@
-//! Collects the entries that recovery reads, and works out where the log begins.
+//! Collects the entries that recovery reads, and determines where the log begins.
 
 use alloc::vec::Vec;
 

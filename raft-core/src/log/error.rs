@@ -18,7 +18,7 @@ pub enum RecoveryError {
     )]
     Read(#[from] ReadError),
 
-    /// The identity file is damaged or has another format version.
+    /// The identity file is corrupt or has another format version.
     #[error("identity: {problem}. {}", advice_for_identity(problem))]
     Identity {
         /// What is wrong with it.

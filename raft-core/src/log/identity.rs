@@ -17,14 +17,14 @@ pub const IDENTITY_FILE: &str = "identity";
 
 const TITLE: &str = "raft data directory: made by the server, not to be edited or copied to another one";
 
-/// The owner of a data directory. The file is text, so that people can tell directories apart.
+/// The owner of a data directory. The file is text, so that people can identify a directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// The server that the directory belongs to.
     pub node_id: NodeId,
     /// The cluster, once the server has learned it from the log.
     pub cluster_id: Option<ClusterId>,
-    /// Drawn at random when the directory was created, and never changed.
+    /// Generated at random when the directory was created, and never changed.
     pub incarnation: Incarnation,
     /// The format version of all files in the directory.
     pub format_version: u32,
@@ -70,7 +70,7 @@ impl Identity {
     /// Reads the text that [`Identity::encode`] wrote, and accepts nothing else.
     ///
     /// # Errors
-    /// When the file is damaged or edited, or has another format version.
+    /// When the file is corrupt or edited, or has another format version.
     pub fn decode(bytes: &[u8]) -> Result<Identity, IdentityError> {
         let text = core::str::from_utf8(bytes).map_err(|_| IdentityError::Damaged("it is not text"))?;
         check_sum(text)?;

@@ -41,8 +41,8 @@ pub fn read_entries(
     Ok(Vec::new())
 }
 
-/// Carries out [`AsideOp::Entries`]. Returns the entries as one sequence in postcard's encoding. Returns
-/// `None` for any other operation.
+/// Executes [`AsideOp::Entries`]. Returns the entries as one sequence in postcard's encoding. Returns `None`
+/// for any other operation.
 pub fn read_aside(disk: &dyn ReadDisk, op: &AsideOp) -> Option<AsideOutcome> {
     let AsideOp::Entries { files, first, most } = op else { return None };
     let stored = StoredEntries { first: *first, files: files.clone() };

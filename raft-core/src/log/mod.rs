@@ -6,7 +6,7 @@
 //! numbers have no gaps, also across segments. Each frame names the last frame known to be durable when it
 //! was encoded.
 //!
-//! That number distinguishes a torn tail from a damaged log. A crash may keep any part of the writes that
+//! That number distinguishes a torn tail from a corrupt log. A crash may keep any part of the writes that
 //! were not yet flushed, so an unreadable frame is harmless while it may have been in flight. If a later
 //! frame shows that it *was* durable, data has been lost, and [`recover`] returns an error.
 //!
@@ -93,10 +93,10 @@ pub enum Record {
     },
     /// The cluster runs at this level. A release that does not understand the level must not use the log.
     Level(Level),
-    /// The server has a new incarnation, because its disk went back in time or has returned. It may not vote
+    /// The server has a new incarnation, because its disk was rolled back or has returned. It may not vote
     /// until it is admitted again. Frames still carry the incarnation of the directory.
     Renewed(Incarnation),
-    /// How far the members' disks have come. Replaces the previous record of this kind.
+    /// The members' durable positions. Replaces the previous record of this kind.
     Disks(DiskRecords),
     /// The process that writes this frame and the following ones. Every process records itself in its first
     /// frame.

@@ -1,4 +1,4 @@
-//! Creates a new cluster from the log of an old cluster that has lost its majority.
+//! Creates a new cluster from the log of an old cluster that has lost its quorum.
 //!
 //! The new log holds the same commands at the same indexes and terms, but belongs to another cluster. Its
 //! first entry names the new cluster and its members, and the old membership changes become no-ops. So a
@@ -29,7 +29,7 @@ const FRAME_TARGET: usize = 1 << 20;
 /// The new cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewCluster {
-    /// Its id, drawn at random. A second cluster created from the same log needs a different one.
+    /// Its id, generated at random. A second cluster created from the same log needs a different one.
     pub cluster_id: ClusterId,
     /// Its members, all of them voters.
     pub configuration: Configuration,

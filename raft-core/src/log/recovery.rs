@@ -35,7 +35,7 @@ pub enum Recovery {
 pub struct Recovered {
     /// The server that the directory belongs to.
     pub identity: Identity,
-    /// Continues the log. Use it only after the repairs have been carried out.
+    /// Continues the log. Use it only after the repairs have been executed.
     pub writer: Writer,
     /// The last hard state stored.
     pub hard_state: HardState,
@@ -56,7 +56,7 @@ pub struct Recovered {
     pub incarnation: Incarnation,
     /// The cluster's level, as recorded in the log.
     pub level: Level,
-    /// How far the members' disks had come.
+    /// The members' durable positions.
     pub disks: DiskRecords,
     /// The processes that wrote the end of the log.
     pub writers: RecentRuns,
@@ -68,8 +68,8 @@ pub struct Recovered {
     pub later: Vec<UnrecordedSnapshot>,
     /// Other snapshot files. They have no use and can be removed at any time.
     pub leftovers: Vec<FileName>,
-    /// What recovery cut off the end of the log, if anything. It held nothing acknowledged, but should be
-    /// logged.
+    /// What recovery truncated from the end of the log, if anything. It held nothing acknowledged, but should
+    /// be logged.
     pub torn: Option<TornTail>,
     /// Operations to run as one synced batch before anything acts on the recovered state. They clear the
     /// cut-off tail. They also rewrite frames that an earlier process wrote but may not have flushed:
@@ -102,7 +102,7 @@ pub struct TornTail {
 /// Reads a data directory. It changes nothing: see [`Recovered::repairs`].
 ///
 /// # Errors
-/// When the directory belongs to another server, or anything in it is missing, damaged or out of place in a
+/// When the directory belongs to another server, or anything in it is missing, corrupt or out of place in a
 /// way that a crash does not explain. The server must not start from such a directory.
 pub fn recover(
     disk: &dyn ReadDisk,
@@ -163,14 +163,13 @@ pub(super) fn read(
         }
         if let Some(end) = end {
             for passed in tail.drain(..) {
-                // Frame 0 counts as durable: all frames found here are durable once the repairs are carried
-                // out.
+                // Frame 0 counts as durable: all frames found here are durable once the repairs are executed.
                 walk.extents.close(passed.number, highest, FrameSeq(0));
             }
             offset = end;
         }
         tail.push(segment);
-        // Check after each segment, so that a log damaged near its start fails before it is all in memory.
+        // Check after each segment, so that a log corrupt near its start fails before it is all in memory.
         search(&tail, offset, walk.last.next())?;
     }
     if tail.is_empty() {

@@ -1,10 +1,10 @@
-//! Classifies what follows the last valid frame, as a torn tail or as damage, and clears a torn tail.
+//! Classifies what follows the last valid frame, as a torn tail or as corruption, and clears a torn tail.
 //!
 //! Let n be the number of the missing frame. Each frame header names the last frame that was durable when it
 //! was written. If a later header names n or higher, frame n was durable and has been lost since. No crash
-//! does that, so the log is damaged. Such a header is proof even if its payload is damaged, because the
+//! does that, so the log is corrupt. Such a header is proof even if its payload is corrupt, because the
 //! header has its own checksum and is bound to its place. If complete frames were required as proof, recovery
-//! would overlook a damaged frame n whose only successor was torn by the next crash. Without such a header,
+//! would overlook a corrupt frame n whose only successor was torn by the next crash. Without such a header,
 //! frame n may have been in flight, and so may everything after it, even complete frames.
 //!
 //! Recovery clears the tail from its end: it removes the later segments, the last one first, and then zeroes
@@ -43,7 +43,7 @@ pub(super) struct TailRepair {
     pub(super) prepared: Option<u64>,
 }
 
-/// Decides whether the tail after frame `last` is torn or damaged, and how to clear it.
+/// Decides whether the tail after frame `last` is torn or corrupt, and how to clear it.
 pub(super) fn settle(tail: &Tail, last: FrameSeq) -> Result<TailRepair, RecoveryError> {
     let missing = last.next();
     let Tail { segments, offset, unmade } = tail;

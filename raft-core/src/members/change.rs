@@ -24,7 +24,7 @@ pub enum Change {
         address: String,
         /// If true, the server stays a learner. Otherwise it becomes a voter once it has caught up.
         learner_only: bool,
-        /// Of the members that could lead, the one with the highest priority stands first.
+        /// Of the members that could lead, the one with the highest priority campaigns first.
         priority: u8,
     },
     /// Makes a learner a voter once it has caught up.
@@ -53,7 +53,7 @@ pub enum Change {
     SetPriority {
         /// The member.
         id: NodeId,
-        /// Of the members that could lead, the one with the highest priority stands first.
+        /// Of the members that could lead, the one with the highest priority campaigns first.
         priority: u8,
     },
     /// Changes the address at which a member is reached.
@@ -127,7 +127,7 @@ pub enum ChangeRefused {
     BadAddress {
         /// The address given.
         address: String,
-        /// The longest address in bytes.
+        /// The maximum length of an address in bytes.
         most: usize,
     },
     /// Another change revoked this one before it was done.
@@ -153,7 +153,7 @@ impl ChangeRefused {
         }
     }
 
-    /// Whether the reason disappears by itself within moments.
+    /// Whether the reason is transient.
     #[must_use]
     pub fn is_passing(&self) -> bool {
         matches!(self, ChangeRefused::TermNotOpen)
@@ -172,7 +172,7 @@ pub enum ChangeState {
 }
 
 impl Change {
-    /// The progress of this change in the configuration in force.
+    /// The progress of this change in the configuration in effect.
     #[must_use]
     pub fn state_in(&self, configuration: &Configuration) -> ChangeState {
         let member = |id: &NodeId| configuration.member(id);

@@ -1,6 +1,6 @@
 //! The cluster's members: which of them vote, and what a majority is (paper §5.1, §6).
 //!
-//! A change of the voters goes through a *joint* configuration (paper §6). While it is in force, every
+//! A change of the voters goes through a *joint* configuration (paper §6). While it is in effect, every
 //! decision needs a majority of the outgoing voters and a majority of the incoming voters. So the old and the
 //! new voters never decide separately, however many of them change at once.
 
@@ -32,7 +32,7 @@ pub struct Member {
     /// cluster met: each peer then records the incarnation itself. Also `None` for a learner that no member
     /// has heard from yet.
     pub incarnation: Option<Incarnation>,
-    /// Of the members that could lead, the one with the highest priority stands first.
+    /// Of the members that could lead, the one with the highest priority campaigns first.
     pub priority: u8,
     /// What happens once the learner has caught up.
     pub promotion: Promotion,
@@ -64,7 +64,7 @@ pub enum Promotion {
 }
 
 impl Member {
-    /// The longest address in bytes: a host name of 253, a colon and a port.
+    /// The maximum length of an address in bytes: a host name of 253, a colon and a port.
     pub const MAX_ADDRESS: usize = 259;
 
     /// Whether this is a learner whose data directory is not known yet.

@@ -5,8 +5,8 @@
 //!
 //! | file | question that it answers |
 //! | --- | --- |
-//! | `address` | how does a command name its object? |
-//! | `lane` | how does an object get its work? |
+//! | `object_address` | how does a command name its object? |
+//! | `object_queue` | how does an object get its work? |
 //! | `snapshot` | how do the parts share a snapshot? |
 //!
 //! A part counts in digests and snapshots only once it is *in use*. So a server with a further object agrees
@@ -67,7 +67,7 @@ pub struct ObjectStatus<'a> {
     pub latest: u32,
     /// The object has applied all its commands up to this log index.
     pub applied: LogIndex,
-    /// The number of its commands that were handed out and have no answer yet.
+    /// The number of its commands that were dispatched and have no response yet.
     pub waiting: usize,
 }
 
@@ -85,13 +85,13 @@ impl Part {
     }
 }
 
-/// What became of a command that is not for the store.
+/// The result of dispatching a command that is not for the store.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum DispatchOutcome {
     /// An object will answer it.
     Waits,
     Answer(Bytes),
-    /// The sessions that were last used before this index have to forget their answers.
+    /// The sessions that were last used before this index have to discard their responses.
     Forget(LogIndex),
 }
 
@@ -222,8 +222,8 @@ impl CompositeMachine {
         self.store.level() >= Level::RIGHTS && self.in_use().next().is_some()
     }
 
-    /// Hands out a command that is not for the store. The store has to have applied the earlier ones, because
-    /// they may change the tokens.
+    /// Dispatches a command that is not for the store. The store has to have applied the earlier ones,
+    /// because they may change the tokens.
     ///
     /// # Errors
     /// Why this server cannot apply the log any further.
@@ -289,7 +289,7 @@ impl CompositeMachine {
         Ok(())
     }
 
-    /// Lets the objects work. Returns what they have found, each object's in the order of the log.
+    /// Runs the objects. Returns their results, each object's in the order of the log.
     pub(crate) fn work(&mut self, may_begin: bool) -> Vec<(LogIndex, ObjectResult)> {
         let mut found = Vec::new();
         self.lanes.iter_mut().for_each(|lane| lane.work(may_begin, &mut found));
@@ -306,7 +306,7 @@ impl CompositeMachine {
         self.lanes.iter().filter_map(ObjectQueue::works_on).min()
     }
 
-    /// Returns the sum of the parts' digests after the entry that was handed out last. An object that is
+    /// Returns the sum of the parts' digests after the entry that was dispatched last. An object that is
     /// behind is left out: [`CompositeMachine::work`] reports its digest when it gets there.
     pub(crate) fn digest(&mut self, index: LogIndex) -> u64 {
         let in_use = self.lanes.iter_mut().filter(|lane| lane.is_in_use());

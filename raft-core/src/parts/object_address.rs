@@ -7,7 +7,7 @@
 //! ff 01 · version u32 · name             names the founding object, or raises its version
 //! ff 02 · length u8 · name · command     for a shared object
 //! ff 03 · version u32 · name             names a shared object, or raises its version
-//! ff 04 · index u64                      sessions that were last used before the index forget their answers
+//! ff 04 · index u64                      sessions that were last used before the index evict their responses
 //! ff 05 · name                           only a query: it waits for the object, and asks nothing
 //! ```
 
@@ -30,7 +30,7 @@ const SHARED_VERSION: u8 = 3;
 const FORGET: u8 = 4;
 const NOTHING: u8 = 5;
 
-/// The answer to a command or a query for an object that is not there. It had no effect.
+/// The response to a command or a query for an object that is not there. It had no effect.
 pub(crate) const UNKNOWN: &[u8] = b"\xff\xac\xce\x55the cluster has no such object";
 
 /// The name of an object, and its kind.
@@ -48,7 +48,7 @@ pub struct Address {
 pub struct InvalidName(String);
 
 impl Address {
-    /// The address of the object with which a cluster is founded. It works at every level.
+    /// The address of the object with which a cluster is bootstrapped. It works at every level.
     ///
     /// # Errors
     /// Unless the name consists of 1 to 64 letters, digits, `.`, `_` and `-`.
@@ -74,7 +74,7 @@ impl Address {
         &self.name
     }
 
-    /// Whether the cluster is founded with the object.
+    /// Whether the cluster is bootstrapped with the object.
     #[must_use]
     pub fn is_founding(&self) -> bool {
         self.is_founding
@@ -109,7 +109,7 @@ impl Address {
     }
 }
 
-/// Encodes the command by which the sessions that were last used before an index forget their answers.
+/// Encodes the command by which the sessions that were last used before an index discard their responses.
 pub(crate) fn forget(before: LogIndex) -> Bytes {
     [&[OBJECTS, FORGET][..], &before.0.to_le_bytes()].concat().into()
 }
@@ -177,7 +177,7 @@ impl<'a> ObjectRequest<'a> {
     }
 }
 
-/// Whether this is the answer to a command or a query for an object that is not there. It had no effect.
+/// Whether this is the response to a command or a query for an object that is not there. It had no effect.
 #[must_use]
 pub fn is_unknown(answer: &[u8]) -> bool {
     answer == UNKNOWN

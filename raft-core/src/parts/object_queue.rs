@@ -1,5 +1,4 @@
-//! An object with the work that waits for it. The object does this work in the order of the log, at its own
-//! pace.
+//! An object with its work queue. The object processes the queue in log order, at its own pace.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -22,19 +21,19 @@ pub(super) enum ObjectTask {
     Freeze,
 }
 
-/// What an object has found at an index of the log.
+/// An object's result at an index of the log.
 #[derive(Debug)]
 pub(crate) enum ObjectResult {
     Answer(Bytes),
     Digest(u64),
 }
 
-/// An object and its work.
+/// An object and its work queue.
 pub(crate) struct ObjectQueue {
     pub(crate) address: Address,
     /// The highest version that this server supports.
     pub(crate) latest: u32,
-    /// The version after the last entry that was handed out. 0 until the log names the object.
+    /// The version after the last entry that was dispatched. 0 until the log names the object.
     pub(crate) version: u32,
     pub(super) machine: Box<dyn StateMachine>,
     /// The first of them is always a command: other steps are taken as soon as they are first.
@@ -70,7 +69,7 @@ impl ObjectQueue {
         self.address.is_founding() || self.version > 0
     }
 
-    /// The index up to which the object has done its work, if the log was handed out up to `handed_out`.
+    /// The index up to which the object has done its work, if the log was dispatched up to `handed_out`.
     pub(crate) fn applied(&self, handed_out: LogIndex) -> LogIndex {
         self.steps.front().map_or(handed_out, |(first, _)| LogIndex(first.0 - 1))
     }
@@ -116,7 +115,7 @@ impl ObjectQueue {
         None
     }
 
-    /// Collects the object's answers, and takes steps until the object works on another thread. It gets
+    /// Collects the object's responses, and takes steps until the object works on another thread. It gets
     /// further commands only if it `may_begin`.
     pub(super) fn work(&mut self, may_begin: bool, found: &mut Vec<(LogIndex, ObjectResult)>) {
         while !self.steps.is_empty() {
@@ -153,7 +152,7 @@ impl ObjectQueue {
         self.machine.submit(&batch)
     }
 
-    /// Gives up the snapshot, whether or not the object has reached its mark.
+    /// Abandons the snapshot, whether or not the object has reached its mark.
     pub(super) fn thaw(&mut self) {
         self.steps.retain(|(_, step)| *step != ObjectTask::Freeze);
         if core::mem::take(&mut self.is_frozen) {

@@ -41,7 +41,7 @@ const LAST: u8 = 2;
 pub(super) struct SnapshotBuilder {
     is_tagged: bool,
     has_store_ended: bool,
-    /// The objects that have further pieces. Each has its head until that is asked for.
+    /// The objects that have further pieces. Each has its head until that is requested.
     objects: VecDeque<(usize, Option<Bytes>)>,
 }
 
@@ -49,9 +49,9 @@ pub(super) struct SnapshotBuilder {
 #[derive(Debug, Default)]
 pub(super) struct SnapshotRestorer {
     is_tagged: bool,
-    /// Whether the last head has come.
+    /// Whether the last head has arrived.
     is_at_last: bool,
-    /// The objects whose heads have come, with their versions.
+    /// The objects whose heads have arrived, with their versions.
     objects: Vec<(usize, u32)>,
 }
 
@@ -68,7 +68,7 @@ impl CompositeMachine {
         self.store.takes_snapshots() && self.in_use().all(|lane| lane.machine.takes_snapshots())
     }
 
-    /// Freezes each part once it has applied the log up to `mark`, which was handed out last.
+    /// Freezes each part once it has applied the log up to `mark`, which was dispatched last.
     pub(crate) fn freeze(&mut self, mark: LogIndex) {
         self.store.freeze();
         let is_tagged = !self.store.is_dormant() || self.in_use().count() > 1;

@@ -43,7 +43,7 @@ impl Recorder {
     /// Records an event. Call this before the replica handles the event.
     pub fn step(&mut self, now: Time, event: &Event) {
         self.open();
-        // The replica ignores a clock that goes back, too.
+        // The replica ignores a clock that goes backwards, too.
         let after = now.as_micros().saturating_sub(self.time.as_micros());
         self.time = self.time.max(now);
         frame::put(&mut self.frame, &TurnItem::Step { after, event });

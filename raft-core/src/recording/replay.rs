@@ -1,4 +1,4 @@
-//! Replays a recording and checks that the replica does the same again.
+//! Replays a recording and checks that the replica behaves identically.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -74,15 +74,15 @@ impl fmt::Display for ReplayStep<'_> {
     }
 }
 
-/// Watches a replay, and may look at the replica.
+/// Observes a replay, and may inspect the replica.
 pub trait Observer {
     /// Receives each step.
     fn tell(&mut self, _now: Time, _told: ReplayStep<'_>) {}
 
-    /// Looks at the replica before it handles an event.
+    /// Inspects the replica before it handles an event.
     fn before_step(&mut self, _now: Time, _replica: &Replica, _event: &Event) {}
 
-    /// Looks at the replica after it has returned the actions of a turn.
+    /// Inspects the replica after it has returned the actions of a turn.
     fn after_drain(&mut self, _now: Time, _replica: &Replica, _actions: &[Action]) {}
 }
 
@@ -121,10 +121,10 @@ pub enum ReplayError {
         /// This program's version.
         ours: String,
     },
-    /// The recording is damaged in a way that no crash explains.
+    /// The recording is corrupt in a way that no crash explains.
     #[error("the recording is damaged at byte {offset}: {why}")]
     Damaged {
-        /// Offset of the damaged frame.
+        /// Offset of the corrupt frame.
         offset: u64,
         /// The reason.
         why: &'static str,
@@ -481,7 +481,7 @@ impl ReplayState {
     }
 
     /// Whether a message refers to what is missing: a snapshot that the recorded leader could continue to
-    /// send, entries that it compared with a follower's answer, or entries up to one that the recorded
+    /// send, entries that it compared with a follower's response, or entries up to one that the recorded
     /// follower compared with its log.
     fn misses_for(&self, event: &Event) -> bool {
         let Event::Received { message, .. } = event else { return false };

@@ -1,9 +1,9 @@
 //! Handles an operator's tasks: leadership transfers, membership changes and snapshots. A task goes to the
-//! leader, as a command does. The operator gets an answer once the task is done or has failed.
+//! leader, as a command does. The operator gets a response once the task is done or has failed.
 //!
 //! Unlike a command, a task is not in the log, and no session keeps it from being done twice. If the
-//! connection to the leader is lost, the task is sent again only if repeating it does no harm. Otherwise the
-//! operator is told that the outcome is unknown.
+//! connection to the leader is lost, the task is sent again only if it is idempotent. Otherwise the operator
+//! is told that the outcome is unknown.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -26,7 +26,7 @@ use crate::types::{NodeId, Term, Time};
 pub(super) struct PendingTasks {
     /// Tasks that wait for a leader.
     pub(super) parked: VecDeque<(Token, Task)>,
-    /// The earliest time to ask the leader of this term again. Set when the server that seemed to lead
+    /// The earliest time to retry with the leader of this term. Set when the server that seemed to lead
     /// answered that it does not.
     pub(super) retry_at: Option<(Time, Term)>,
     pub(super) forwarded: BTreeMap<RequestId, ForwardedTask>,
@@ -55,14 +55,14 @@ pub(super) struct PendingTransfer {
 }
 
 impl PendingTasks {
-    /// The most requests that can wait for one transfer.
+    /// The maximum number of requests that can wait for one transfer.
     const MAX_WAITING: usize = 256;
 
     pub(super) fn new(next_request: RequestId) -> PendingTasks {
         PendingTasks { next_request, ..PendingTasks::default() }
     }
 
-    /// Drops the tasks that were not begun if their clients have an answer already, for example because the
+    /// Drops the tasks that were not begun if their clients have a response already, for example because the
     /// deadline has passed.
     pub(super) fn forget_answered(&mut self, clients: &PendingRequests) {
         self.parked.retain(|(token, _)| clients.is_open(*token));
@@ -109,7 +109,7 @@ impl Replica {
         }
     }
 
-    /// Sends the leader a task whose answer nobody waits for. Returns false if this server leads or cannot
+    /// Sends the leader a task whose response nobody waits for. Returns false if this server leads or cannot
     /// reach the leader.
     pub(super) fn send_task_to_leader(&mut self, task: &Task) -> bool {
         let Some(leader) = self.other_leader() else { return false };
@@ -241,7 +241,7 @@ impl Replica {
         }
     }
 
-    /// Handles the leader's answer about a forwarded task.
+    /// Handles the leader's response about a forwarded task.
     pub(super) fn task_answered(&mut self, from: &NodeId, request: RequestId, outcome: TaskOutcome) {
         if self.administration.forwarded.get(&request).is_none_or(|forwarded| forwarded.to != *from) {
             return;
@@ -274,12 +274,12 @@ impl Replica {
         }
     }
 
-    /// Handles the tasks that were sent to a peer whose stream ended: its answers are lost.
+    /// Handles the tasks that were sent to a peer whose stream ended: its responses are lost.
     pub(super) fn forget_tasks_with(&mut self, peer: &NodeId) {
         self.forget_tasks(|forwarded, _| forwarded.to == *peer);
     }
 
-    /// Takes back the tasks that were sent to a peer which introduces itself, if they can be repeated. The
+    /// Reclaims the tasks that were sent to a peer which introduces itself, if they can be retried. The
     /// reason is that of [`Replica::repeat_forwards_to`].
     pub(super) fn repeat_tasks_sent_to(&mut self, peer: &NodeId) {
         self.forget_tasks(|ForwardedTask { token, to, task }, clients| {
@@ -287,8 +287,8 @@ impl Replica {
         });
     }
 
-    /// Takes back the tasks that were sent to an earlier leader, because it may hang. The present one gets
-    /// those that can be repeated.
+    /// Reclaims the tasks that were sent to an earlier leader, because it may hang. The present one gets
+    /// those that can be retried.
     pub(super) fn reclaim_tasks(&mut self, leader: &NodeId) {
         self.forget_tasks(|ForwardedTask { to, task, .. }, _| to != leader && may_reclaim(task));
     }
@@ -306,7 +306,7 @@ impl Replica {
     }
 }
 
-/// Whether to ask again although the first answer may still come. Once a removal is done, the answer to
+/// Whether to retry although the first response may still arrive. Once a removal is done, the response to
 /// another would be that there is no such member.
 fn may_reclaim(task: &Task) -> bool {
     task.is_repeatable() && !matches!(task, Task::Change(Change::Remove { .. }))

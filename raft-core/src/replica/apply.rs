@@ -1,4 +1,4 @@
-//! Applies committed entries in batches (paper §5.3). `apply_backlog.rs` explains how objects take part.
+//! Applies committed entries in batches (paper §5.3). `apply_backlog.rs` explains how objects participate.
 
 mod objects;
 
@@ -22,26 +22,27 @@ use crate::parts::CompositeMachine;
 use crate::state_machine::{Committed, StateMachine};
 use crate::types::{ClusterId, EntryId, Level, LogIndex, Term};
 
-/// The most entries applied in one turn, so that a long log does not delay heartbeats and timeouts.
+/// The maximum number of entries applied in one turn, so that a long log does not delay heartbeats and
+/// timeouts.
 pub(super) const MAX_APPLY: u64 = 1024;
 
-/// The same while clients wait for outcomes. Answers leave at the end of a turn, so the first clients can go
-/// on while the leader applies the commands of the others.
+/// The same while clients wait for outcomes. Answers leave at the end of a turn, so the first clients can
+/// continue while the leader applies the commands of the others.
 const MAX_ANSWERED: u64 = 256;
 
 /// A follower acknowledges new entries before it applies so many. Fewer are not worth a turn of their own.
 /// The upper bound keeps a follower that is never idle from falling behind.
 const APPLIED_LATER: Range<u64> = 16..MAX_APPLY / 2;
 
-/// The index and term of an entry that was handed out, with the outcome if it is a command that has one.
+/// The index and term of an entry that was dispatched, with the outcome if it is a command that has one.
 type Applied = (LogIndex, Term, Option<Outcome>);
 
-/// Commands on which the state machine works on another thread. They follow the last entry handed out.
+/// Commands on which the state machine works on another thread. They follow the last entry dispatched.
 #[derive(Debug)]
 pub(super) struct SubmittedCommands {
     /// The last of them.
     pub(super) last: LogIndex,
-    /// The outcome of the entry after them, if that is a repeated command, which is not executed again.
+    /// The outcome of the entry after them, if that is a duplicate command, which is not executed again.
     repeated: Option<Outcome>,
 }
 
@@ -55,8 +56,8 @@ enum ClientBatch {
 }
 
 impl ClientBatch {
-    /// Adds the client's next command. Returns `None` if the session table cannot judge it before the
-    /// earlier ones are executed: it may repeat one of them, or report its answer.
+    /// Adds the client's next command. Returns `None` if the session table cannot deduplicate it before the
+    /// earlier ones are executed: it may duplicate one of them, or report its response.
     fn and(earlier: Option<ClientBatch>, sequence: Sequence) -> Option<ClientBatch> {
         match (earlier, sequence) {
             (None, Sequence::Number { number, .. }) => Some(ClientBatch::Numbered(number, number)),
@@ -84,9 +85,9 @@ struct Batch<'a> {
     commands: Vec<Committed<'a>>,
     /// Clients whose sessions this batch changes.
     clients: BTreeMap<&'a ClientId, ClientBatch>,
-    /// The last entry that this batch has handed out.
+    /// The last entry that this batch has dispatched.
     handed_out: Option<LogIndex>,
-    /// All that it has handed out. `None` if nobody waits for an outcome.
+    /// All that it has dispatched. `None` if nobody waits for an outcome.
     applied: Option<Vec<Applied>>,
     /// Whether to freeze the state at the next snapshot mark.
     may_freeze: bool,
@@ -116,7 +117,7 @@ struct ApplyResult {
     failure: Option<String>,
 }
 
-/// Breaks when no further entry can be handed out for now.
+/// Breaks when no further entry can be dispatched for now.
 type Flow = ControlFlow<()>;
 
 /// Adds an entry to the state hash, once all parts have applied it. `digest` counts only where one is due.
@@ -130,7 +131,8 @@ pub(super) fn settle_entry(
     digest: u64,
 ) {
     chain.fold(entry, outcome, || digest);
-    // Every batch ends at such an index, so all servers forget the same. Older releases forget nothing.
+    // Every batch ends at such an index, so all servers evict the same responses. Older releases evict
+    // nothing.
     if HashChain::is_digest_due(entry.index) && level >= Level::RUNS && !parts.run_independently() {
         sessions.forget_old_answers();
     }
@@ -225,7 +227,7 @@ impl<'a> Batch<'a> {
         Flow::Continue(())
     }
 
-    /// Handles the state machine's answers to the commands at these indexes.
+    /// Handles the state machine's responses to the commands at these indexes.
     fn answered(&mut self, indexes: RangeInclusive<LogIndex>, answers: Vec<Bytes>) {
         let entries = self.log.range(indexes);
         assert_eq!(answers.len(), entries.len(), "the state machine gives one answer for each command");
@@ -326,7 +328,7 @@ impl Replica {
         }
     }
 
-    /// Hands out the entries up to `last`, or fewer if one has to wait.
+    /// Dispatches the entries up to `last`, or fewer if one has to wait.
     #[inline(always)]
     fn dispatch_committed(&mut self, last: LogIndex) {
         self.backlog.holds_back = false;
@@ -343,7 +345,7 @@ impl Replica {
         }
     }
 
-    /// Not inlined, because most turns have nothing to hand out.
+    /// Not inlined, because most turns have nothing to dispatch.
     #[inline(never)]
     fn dispatch_range(&mut self, first: LogIndex, last: LogIndex, answers: Option<Vec<Bytes>>) {
         let ApplyResult { applied, genesis, frozen, failure } =
@@ -376,7 +378,7 @@ impl Replica {
     }
 
     /// Applies these entries, or fewer if the state machine works on another thread. `answers` are its
-    /// answers to the commands that were submitted last.
+    /// responses to the commands that were submitted last.
     fn execute(
         &mut self,
         indexes: RangeInclusive<LogIndex>,
@@ -416,7 +418,7 @@ impl Replica {
         }
         let flow = self.consensus.log.range(next..=last).try_for_each(|entry| batch.add(entry));
         if flow.is_continue() {
-            // Ignore whether the answers come later: nothing follows here.
+            // Ignore whether the responses come later: nothing follows here.
             let _ = batch.run();
         }
         let Batch { handed_out, applied, frozen, level, genesis, submitted, failure, .. } = batch;

@@ -1,15 +1,15 @@
 //! Lets the store and the objects apply the log at their own pace: execute early, settle in order.
 //!
-//! An entry is *handed out* once the store has applied it, or its object has it in its queue. It is *settled*
+//! An entry is *dispatched* once the store has applied it, or its object has it in its queue. It is *settled*
 //! once all parts have applied the log up to it, and the state hash includes it. The entries in between are
-//! the backlog. A client gets its answer as soon as its own part has one.
+//! the backlog. A client gets its response as soon as its own part has one.
 //!
 //! Nothing that servers compare depends on the pace:
 //!
-//! - Sessions and tokens decide about a command when it is handed out. They need no answer of an object for
-//!   that. A session notes the command at once, and gets the answer when it comes. A repetition waits for it.
-//! - The size of that answer is unknown meanwhile. So sessions do not forget answers by themselves: the
-//!   leader says in the log when they do (`object_registration.rs`).
+//! - Sessions and tokens decide about a command when it is dispatched. They need no response of an object for
+//!   that. A session records the command at once, and gets the response when it comes. A retry waits for it.
+//! - The size of that answer is unknown meanwhile. So sessions cannot evict responses by size on their own:
+//!   the leader appends a command when they must (`object_registration.rs`).
 //! - Each part gives its digest, and freezes, when it reaches the index. The file of a snapshot begins once
 //!   its mark is settled.
 //!
@@ -30,30 +30,30 @@ use crate::parts::{ObjectResult, ObjectStatus};
 use crate::types::Level;
 use crate::types::LogIndex;
 
-/// The most memory that entries and answers may take while they wait for an object that is behind. Beyond
+/// The maximum memory that entries and answers may take while they wait for an object that is behind. Beyond
 /// that, the store and the other objects wait for it.
 pub const MAX_LEAD_BYTES: usize = 256 << 20;
 
-/// What an entry of the backlog costs besides its bytes and those of its answer.
+/// What an entry of the backlog costs besides its bytes and those of its response.
 const SLOT_COST: usize = 160;
 
-/// The entries that are handed out and not settled.
+/// The entries that are dispatched and not settled.
 #[derive(Debug)]
 pub(super) struct Backlog {
     /// The index of the first slot.
     first: LogIndex,
     slots: VecDeque<BacklogSlot>,
-    /// For commands without an answer, the indexes at which they are repeated.
+    /// For commands without a response, the indexes of their duplicates.
     repetitions: BTreeMap<LogIndex, Vec<LogIndex>>,
     bytes: usize,
     max_bytes: usize,
-    /// Whether the next entry cannot be handed out before an object has answered.
+    /// Whether the next entry cannot be dispatched before an object has answered.
     pub(super) holds_back: bool,
 }
 
 #[derive(Debug)]
 struct BacklogSlot {
-    /// `None` if the entry is no command, or has no answer yet.
+    /// `None` if the entry is no command, or has no response yet.
     outcome: Option<Outcome>,
     /// The sum of the digests that the parts have given so far, where one is due.
     digest: u64,
@@ -98,7 +98,7 @@ impl Backlog {
         *self = Backlog { max_bytes: self.max_bytes, ..Backlog::default() };
     }
 
-    /// Adds the entry that was handed out last.
+    /// Adds the entry that was dispatched last.
     pub(super) fn push(&mut self, entry: &Entry, outcome: Option<Outcome>, digest: u64) {
         if self.slots.is_empty() {
             self.first = entry.index;
@@ -108,13 +108,13 @@ impl Backlog {
         self.slots.push_back(BacklogSlot { outcome, digest, cost });
     }
 
-    /// Whether the command at this index waits for its answer.
+    /// Whether the command at this index waits for its response.
     pub(super) fn awaits(&self, command: LogIndex) -> bool {
         let at = command.0.checked_sub(self.first.0).and_then(|at| usize::try_from(at).ok());
         at.and_then(|at| self.slots.get(at)).is_some_and(|slot| slot.outcome.is_none())
     }
 
-    /// Notes that the entry at `index` gets the answer for which the command at `original` waits.
+    /// Records that the entry at `index` gets the response for which the command at `original` waits.
     pub(super) fn repeats(&mut self, index: LogIndex, original: LogIndex) {
         self.repetitions.entry(original).or_default().push(index);
     }
@@ -142,8 +142,8 @@ impl Backlog {
 }
 
 impl Replica {
-    /// Lets the objects work, and settles the next entries that all parts have applied. Returns whether it
-    /// has settled any.
+    /// Runs the objects, and settles the next entries that all parts have applied. Returns whether it has
+    /// settled any.
     pub(super) fn drain_backlog(&mut self) -> bool {
         for (index, found) in self.machine.work(!self.is_installing()) {
             match found {
@@ -176,9 +176,9 @@ impl Replica {
         true
     }
 
-    /// Gives an object's answer to the session, the repetitions, and the clients that wait for it.
+    /// Gives an object's response to the session, the duplicates, and the clients that wait for it.
     fn object_answered(&mut self, index: LogIndex, answer: Bytes) {
-        // A session executes a refused command again. Nobody may wait for an answer to decide that.
+        // A session executes a refused command again. Nobody may wait for a response to decide that.
         let answer =
             if is_refusal(&answer) && self.machine.run_independently() { Bytes::new() } else { answer };
         let payload = self.consensus.log.get(index).map(|entry| &entry.payload);

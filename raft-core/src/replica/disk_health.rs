@@ -2,21 +2,21 @@
 //!
 //! **Hung.** A disk hangs if it has not answered a batch for an election timeout. Entries appended meanwhile
 //! may still be committed, by the disks of the others. But this server can send nothing that it would have to
-//! store first, and nobody knows whether the disk will ever answer. So a server whose disk hangs
+//! store first, and it is unknown whether the disk will ever answer. So a server whose disk hangs
 //!
 //! - transfers leadership to a follower that has stored every entry which this server's own disk has not
-//!   confirmed (dissertation §3.10: the request to stand needs no new term or vote on disk), and steps down
-//!   if the transfer fails within another election timeout;
-//! - neither stands for election nor votes, because it could store neither a new term nor a vote;
+//!   confirmed (dissertation §3.10: the request to campaign needs no new term or vote on disk), and steps
+//!   down if the transfer fails within another election timeout;
+//! - neither starts an election nor votes, because it could store neither a new term nor a vote;
 //! - still forwards its clients' requests to the leader, because the disk is not needed for that;
 //! - reports the problem, and returns to normal once the disk answers.
 //!
-//! **Full.** If the disk has no room for the log's next segment, no data is lost, and the current segment
-//! still takes entries. As long as that segment has room, the server votes and follows. If it leads, it takes
-//! a snapshot, which may free space, and transfers its leadership. If no other server can take over, it keeps
-//! leading, answers reads and refuses commands. It stands for election only after all other servers had time
-//! to, and does not accept a leadership transfer. If the last snapshot failed, the server takes another as
-//! soon as there is room again.
+//! **Full.** If the disk has no space for the log's next segment, no data is lost, and the current segment
+//! still takes entries. As long as that segment has space, the server votes and follows. If it leads, it
+//! takes a snapshot, which may free space, and transfers its leadership. If no other server can take over, it
+//! keeps leading, answers reads and refuses commands. It starts an election only after all other servers had
+//! time to, and does not accept a leadership transfer. If the last snapshot failed, the server takes another
+//! as soon as there is space again.
 //!
 //! **Gone.** If the log is no longer at its path, the disk counts as full. In addition, the server's copy of
 //! a write does not count towards a quorum (`consensus/commit.rs`). Its memory may hold the last copy of the
@@ -32,7 +32,7 @@ use crate::message::Message;
 use crate::notice::{Notice, Role};
 use crate::types::{LogIndex, NodeId};
 
-/// How long a leader with a full disk waits at least before it tries again to free space and to hand over.
+/// The minimum time before a leader with a full disk tries again to free space and to transfer leadership.
 const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Segments can be deleted only up to the second-newest snapshot, so freeing space can take two.
@@ -46,7 +46,7 @@ impl Replica {
     }
 
     /// How long a disk may take for a batch: the maximum election timeout, which is also how long the others
-    /// wait for a silent leader.
+    /// wait for an unresponsive leader.
     fn disk_timeout(&self) -> Duration {
         self.consensus.timing.election_timeout_max
     }
@@ -81,7 +81,7 @@ impl Replica {
         self.yield_leadership(owed, since + max_wait * 2);
     }
 
-    /// Gives up leadership or candidacy, because the disk hangs. `owed` is the last entry that the disk has
+    /// Steps down as leader or candidate, because the disk hangs. `owed` is the last entry that the disk has
     /// not confirmed.
     fn yield_leadership(&mut self, owed: LogIndex, deadline: Time) {
         let is_alone = self.is_only_voter();
@@ -94,14 +94,14 @@ impl Replica {
         }
     }
 
-    /// Notes that the disk has answered.
+    /// Records that the disk has answered.
     pub(super) fn disk_answered(&mut self) {
         if let Some(since) = self.consensus.disk.hung_since.take() {
             self.consensus.notify(Notice::DiskAnswers { waited: self.now.since(since) });
         }
     }
 
-    /// Notes that the disk has no room for the next segment.
+    /// Records that the disk has no space for the next segment.
     pub(super) fn disk_full(&mut self, reason: String) {
         let disk = &mut self.consensus.disk;
         if disk.full.replace(reason.clone()).is_none() {
@@ -111,7 +111,7 @@ impl Replica {
         }
     }
 
-    /// Notes that the disk has room again.
+    /// Records that the disk has space again.
     pub(super) fn disk_has_space(&mut self) {
         let was_gone = self.consensus.disk.is_gone();
         if self.consensus.disk.full.take().is_some() {
@@ -127,7 +127,7 @@ impl Replica {
     /// enough of the log unnecessary.
     fn free_disk_space(&mut self) {
         let leads = self.consensus.leads() && !self.consensus.is_transferring();
-        // An attempt to hand over may last an election timeout, and the leader takes no requests meanwhile.
+        // A leadership transfer may last an election timeout, and the leader takes no requests meanwhile.
         let pause = FULL_DISK_RETRY_INTERVAL.max(self.disk_timeout() * 3);
         let disk = &mut self.consensus.disk;
         if !leads || !disk.is_full() || disk.is_hung() || disk.make_way_at > self.now {
@@ -162,7 +162,7 @@ impl Storage {
     }
 
     /// Drops waiting messages that a later one to the same peer replaces. Otherwise they would pile up,
-    /// because nobody knows how long the disk will hang.
+    /// because the disk may hang indefinitely.
     pub(super) fn forget_outdated(&mut self, later: &Message, peer: &NodeId) {
         let is_outdated = |message: &Message| {
             matches!(

@@ -1,20 +1,21 @@
-//! Finds a server whose state differs from what the log produces. Causes are a flipped bit in memory, a state
-//! machine that is not deterministic, or a bug in this software.
+//! Detects a server whose state differs from what the log produces. Causes are a flipped bit in memory, a
+//! state machine that is not deterministic, or a bug in this software.
 //!
-//! Every answer of a follower to its leader carries the follower's last applied index and its state hash
+//! Every response of a follower to its leader carries the follower's last applied index and its state hash
 //! there (`hash_chain.rs`). The leader compares that hash with its own at the same index. The majority
 //! decides who is wrong:
 //!
 //! - If a follower differs, and the leader and those that agree with it are a majority, the leader tells the
 //!   follower ([`Message::Diverged`]). The follower checks for itself, and fails.
 //! - If a leader differs from a majority, the leader fails, and one of the others is elected.
-//! - If neither side is a majority within an election timeout, because other servers are away, the smaller
-//!   side fails. In a tie, the follower fails. This may stop the wrong side, because nobody can know which
-//!   side is right. It is still safe: the servers that remain are no majority, so they can neither commit
-//!   writes nor confirm reads. If the follower differs again after a restart, the leader was wrong.
+//! - If neither side is a majority within an election timeout, because other servers are unavailable, the
+//!   smaller side fails. In a tie, the follower fails. This may stop the wrong side, because it is impossible
+//!   to know which side is right. It is still safe: the servers that remain are no majority, so they can
+//!   neither commit writes nor confirm reads. If the follower differs again after a restart, the leader was
+//!   wrong.
 //!
 //! The whole replica fails, as after a disk failure, although its log may be sound and could still count
-//! towards a majority. If a machine has changed data in its memory, its next acknowledgement cannot be
+//! towards a majority. If a host has corrupted data in its memory, its next acknowledgement cannot be
 //! trusted, because the next entries pass through the same memory. The failure does not touch the disk. After
 //! a restart, the server rebuilds its state from the log, whose records carry checksums.
 //!
@@ -23,8 +24,8 @@
 //! own hash with the leader's before it fails. So a message about an earlier process of the follower does no
 //! harm.
 //!
-//! This check cannot find two servers that went wrong in the same way, or damage that neither an answer nor
-//! the state machine's digest shows.
+//! This check cannot find two servers that went wrong in the same way, or corruption that neither a response
+//! nor the state machine's digest shows.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -147,12 +148,13 @@ impl Replica {
         self.consensus.leads() && self.comparison.term == self.consensus.term()
     }
 
-    /// How long to wait for a majority: an election timeout, after which the missing servers count as silent.
+    /// How long to wait for a majority: an election timeout, after which the missing servers count as
+    /// unavailable.
     fn quorum_timeout(&self) -> core::time::Duration {
         self.consensus.timing.election_timeout_max
     }
 
-    /// Forgets what was compared with a peer that has connected again. It may be another process.
+    /// Discards the comparison with a peer that has reconnected. It may be another process.
     pub(super) fn forget_comparison_with(&mut self, peer: &NodeId) {
         self.comparison.peers.remove(peer);
     }

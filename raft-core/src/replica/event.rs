@@ -50,8 +50,8 @@ pub enum Event {
     Disconnected {
         /// The peer.
         peer: NodeId,
-        /// Whether the peer's kernel closed the connection, which it does as soon as the process is gone. A
-        /// silent peer does not cause this event.
+        /// Whether the peer's kernel closed the connection, which it does as soon as the process is gone. An
+        /// unresponsive peer does not cause this event.
         process_died: bool,
     },
     /// An RPC has arrived over HTTP. [`Action::CallReply`] answers it.
@@ -77,19 +77,19 @@ pub enum Event {
         /// The reason, for the operator.
         reason: String,
     },
-    /// The disk has no room to prepare the log's next segment. Nothing is lost: writes continue in segments
-    /// that were prepared before, and the rest waits until there is room.
+    /// The disk has no space to prepare the log's next segment. Nothing is lost: writes continue in segments
+    /// that were prepared before, and the rest waits until there is space.
     DiskFull {
         /// The reason, for the operator.
         reason: String,
     },
-    /// The full disk has room again.
+    /// The full disk has space again.
     DiskHasRoom,
     /// A client sends a command.
     Propose {
         /// Identifies the request.
         token: Token,
-        /// The time by which the client gets an answer.
+        /// The time by which the client gets a response.
         deadline: Time,
         /// The command.
         command: Command,
@@ -98,9 +98,9 @@ pub enum Event {
     Query {
         /// Identifies the request.
         token: Token,
-        /// The time by which the client gets an answer.
+        /// The time by which the client gets a response.
         deadline: Time,
-        /// How fresh the answer must be.
+        /// How fresh the response must be.
         consistency: Consistency,
         /// The query in the state machine's encoding.
         query: Bytes,
@@ -109,7 +109,7 @@ pub enum Event {
     Administer {
         /// Identifies the request.
         token: Token,
-        /// The time by which the operator gets an answer.
+        /// The time by which the operator gets a response.
         deadline: Time,
         /// The task.
         task: Task,
@@ -117,11 +117,11 @@ pub enum Event {
     /// The node is about to stop. The replica accepts no new requests, and a leader transfers its leadership.
     /// [`Action::Stopped`] follows once that is done, or at the deadline.
     Stop {
-        /// When to give up the transfer.
+        /// The deadline of the transfer.
         deadline: Time,
     },
-    /// A call of the state machine takes so long that nobody knows whether it will ever end. Only a state
-    /// machine on another thread can cause this.
+    /// A call of the state machine takes so long that it may never return. Only a state machine on another
+    /// thread can cause this.
     MachineHangs,
     /// That call has ended.
     MachineAnswers,
@@ -147,14 +147,14 @@ pub enum Call {
 /// How fresh a read must be.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Consistency {
-    /// The answer reflects every write that was acknowledged before the read began.
+    /// The response reflects every write that was acknowledged before the read began.
     #[default]
     Linearizable,
-    /// The answer reflects what this server has applied, which may be old.
+    /// The response reflects what this server has applied, which may be old.
     Stale,
 }
 
-/// An output of the replica, to be carried out.
+/// An output of the replica, to be executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Send a message to a peer. It may be dropped if no stream to the peer is open.
@@ -178,14 +178,14 @@ pub enum Action {
     Answer {
         /// The request.
         token: Token,
-        /// The answer.
+        /// The response.
         reply: Reply,
     },
     /// Answer an RPC that arrived over HTTP.
     CallReply {
         /// The call.
         token: Token,
-        /// The answer.
+        /// The response.
         reply: CallReply,
     },
     /// The server has a new incarnation. All streams to peers have to be opened again with it.
@@ -199,12 +199,12 @@ pub enum Action {
     Stopped,
 }
 
-/// The answer to a client.
+/// The response to a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     /// The outcome of a command, which is committed and applied.
     Done(Outcome),
-    /// The answer to a query, in the state machine's encoding.
+    /// The response to a query, in the state machine's encoding.
     Found(Bytes),
     /// The operator's task is done.
     Administered(TaskResult),
@@ -236,7 +236,7 @@ pub enum Refused {
     Failed,
 }
 
-/// The answer to an RPC that arrived over HTTP.
+/// The response to an RPC that arrived over HTTP.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CallReply {
     /// To `RequestVote`.

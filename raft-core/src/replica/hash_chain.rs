@@ -87,7 +87,7 @@ impl HashChain {
     }
 }
 
-/// Where the ring keeps the hash that was put in after `count` others.
+/// Where the ring keeps the hash that was inserted after `count` others.
 fn place(count: u64) -> usize {
     (count % RETAINED_HASHES as u64) as usize
 }

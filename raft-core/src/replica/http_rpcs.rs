@@ -12,15 +12,15 @@ use crate::disk::WriteSeq;
 use crate::message::AppendResult;
 use crate::types::{LogIndex, NodeId, Term};
 
-/// The most that a call's term may be ahead of this server's. Anyone who can reach the port can make calls,
-/// and a term never goes back. Without this limit, a single call could use up all terms.
+/// The maximum by which a call's term may be ahead of this server's. Anyone who can reach the port can make
+/// calls, and a term never decreases. Without this limit, a single call could use up all terms.
 const MAX_TERM_STEP: u64 = 1 << 20;
 
-/// A call whose answer waits for the disk.
+/// A call whose response waits for the disk.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct PendingRpc {
     pub(super) token: Token,
-    /// The answer may leave once this batch is durable. The batch has the term and vote that the answer
+    /// The response may leave once this batch is durable. The batch has the term and vote that the response
     /// depends on.
     needs: WriteSeq,
     answer: PendingReply,
@@ -29,13 +29,13 @@ pub(super) struct PendingRpc {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum PendingReply {
     Ready(CallReply),
-    /// The answer may leave once all entries up to this index are durable. They came from the leader of this
-    /// term.
+    /// The response may leave once all entries up to this index are durable. They came from the leader of
+    /// this term.
     Entries(LogIndex, Term),
 }
 
 impl Replica {
-    /// Handles an RPC. The answer is sent once the state that it depends on is durable.
+    /// Handles an RPC. The response is sent once the state that it depends on is durable.
     pub(super) fn call(&mut self, token: Token, from: &NodeId, call: Call) {
         let term = match &call {
             Call::RequestVote(request) => request.term,
@@ -88,7 +88,7 @@ impl Replica {
             if let PendingReply::Entries(_, taken_in) = call.answer
                 && taken_in != term
             {
-                // The answer contains the later term, which has to be durable as well.
+                // The response contains the later term, which has to be durable as well.
                 let reply = CallReply::Append { term, result: AppendResult::StaleTerm };
                 (call.answer, call.needs) = (PendingReply::Ready(reply), self.state_needed());
             }

@@ -1,4 +1,4 @@
-//! Keeps the log in memory short, and reads from the disk what a follower needs of the rest.
+//! Bounds the log in memory, and reads older entries back from the disk when a follower needs them.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -33,7 +33,7 @@ pub(super) struct LogReadback {
     reading: Option<EntryId>,
     /// The follower for which entries were read last.
     follower: Option<NodeId>,
-    /// When to forget that an entry could not be read.
+    /// When to retry an entry that could not be read.
     again_at: Option<Time>,
     /// When to free all discarded entries. Not recorded: no action depends on it.
     #[serde(skip)]

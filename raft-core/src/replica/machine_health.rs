@@ -1,13 +1,13 @@
 //! How a server behaves while its state machine hangs.
 //!
-//! A state machine on another thread may never come back: its code can wait for itself. The node reports when
-//! a call takes very long, and when it has ended. Meanwhile the log still grows and is committed, but a
-//! leader cannot tell its clients the answers. So it transfers its leadership to a voter that has applied the
-//! commands on which this state machine works, and has been ahead for an election timeout.
+//! A state machine on another thread may never return: its code can deadlock. The node reports when a call
+//! takes very long, and when it has ended. Meanwhile the log still grows and is committed, but a leader
+//! cannot respond to its clients. So it transfers its leadership to a voter that has applied the commands on
+//! which this state machine works, and has been ahead for an election timeout.
 //!
-//! If the same command stops every copy, nobody is ahead. The leader then remains: elections would not help.
-//! Each transfer goes to a server that is further, so even copies that hang at different commands end with a
-//! leader that remains.
+//! If the same command stops every replica, none is ahead. The leader then remains: elections would not help.
+//! Each transfer goes to a server that is further ahead, so even replicas that hang at different commands end
+//! with a leader that remains.
 
 use alloc::collections::BTreeMap;
 
@@ -32,8 +32,8 @@ impl Replica {
         self.hung_machine.get_or_insert_default();
     }
 
-    /// Hands over to a follower that has applied its log up to `applied`, if the state machine here hangs
-    /// before that.
+    /// Transfers leadership to a follower that has applied its log up to `applied`, if the state machine here
+    /// hangs before that.
     pub(super) fn yield_to_follower(&mut self, follower: &NodeId, applied: LogIndex) {
         let now = self.now;
         let max_wait = self.consensus.timing.election_timeout_max;

@@ -31,7 +31,7 @@ impl AwaitedChange {
     }
 }
 
-/// The most requests that can wait for membership changes.
+/// The maximum number of requests that can wait for membership changes.
 const MAX_AWAITED: usize = 256;
 
 impl Replica {

@@ -203,22 +203,22 @@ impl Replica {
         replica
     }
 
-    /// Makes the only member of a new cluster wait at least this long before it founds the cluster. It waits
-    /// for an election timeout in any case. If it has lost its disk, the others can tell it of its cluster
-    /// meanwhile. Call this before the first [`Replica::step`].
+    /// Makes the only member of a new cluster wait at least this long before it bootstraps the cluster. It
+    /// waits for an election timeout in any case. If it has lost its disk, the others can tell it of its
+    /// cluster meanwhile. Call this before the first [`Replica::step`].
     pub fn wait_for_others(&mut self, least: Duration) {
         self.consensus.wait_for_others(least);
     }
 
-    /// Lets the only member of a new cluster found it at once. Call this instead of
+    /// Lets the only member of a new cluster bootstrap it immediately. Call this instead of
     /// [`Replica::wait_for_others`] if no other server can know this one's address.
     pub fn wait_for_nobody(&mut self) {
         self.consensus.wait_for_nobody();
     }
 
-    /// Says that this server was started to join others. If its log has never had another voter, its disk may
-    /// be from before they joined. It then does not lead, until it gets a [`Task::Transfer`] to itself. Call
-    /// this before the first [`Replica::step`].
+    /// Declares that this server was started to join others. If its log has never had another voter, its disk
+    /// may be from before they joined. It then does not lead, until it gets a [`Task::Transfer`] to itself.
+    /// Call this before the first [`Replica::step`].
     pub fn expect_other_voters(&mut self) {
         self.consensus.expect_other_voters(true);
     }
@@ -299,7 +299,7 @@ impl Replica {
             // One batch has everything new. The disk gets it before answers and messages leave.
             self.record_snapshot();
             self.write();
-            // Apply first: the answers depend on it.
+            // Apply first: the responses depend on it.
             self.abandon_superseded();
             if !applies_later {
                 self.apply_committed();
@@ -380,7 +380,7 @@ impl Replica {
         let sender = (from, incarnation);
         match message {
             // Handle these without checking the sender. Three belong to introductions. The fourth may report
-            // that this server's own disk went back in time, so it counts from any sender.
+            // that this server's own disk was rolled back, so it counts from any sender.
             Message::Hello(hello) => {
                 self.consensus.handle_hello(from, incarnation, hello);
                 self.repeat_forwards_to(from);
@@ -400,7 +400,7 @@ impl Replica {
     }
 
     /// Handles the message if it counts: it has to come from a member with the disk that this server knows,
-    /// and that disk must not have gone back in time. `check_sender` and `check_disk` tell the sender if not.
+    /// and that disk must not have been rolled back. `check_sender` and `check_disk` tell the sender if not.
     fn accept(
         &mut self,
         (from, incarnation): (&NodeId, Incarnation),
@@ -412,7 +412,7 @@ impl Replica {
             && match backing {
                 Some((run, disks)) => self.consensus.check_disk((from, incarnation), run, disks),
                 // Only an older release leaves this out, or a peer that has just connected. The cluster has
-                // no such members. But somebody may have restored an old image of a whole machine.
+                // no such members. But somebody may have restored an old image of a whole host.
                 None => !message.relies_on_disk() || self.consensus.level() < Level::RUNS,
             };
         if !counts || !self.consensus.check_term_id(from, &mut message) {
@@ -481,8 +481,8 @@ impl Replica {
         }
     }
 
-    /// Stops the replica for good, because it cannot continue. It reports the reason and answers all clients.
-    /// After that, it sends no messages and refuses every request.
+    /// Stops the replica permanently, because it cannot continue. It reports the reason and answers all
+    /// clients. After that, it sends no messages and refuses every request.
     fn fail(&mut self, reason: String) {
         self.failed = Some(reason.clone());
         self.consensus.step_down_permanently();
@@ -548,7 +548,7 @@ impl Replica {
         self.machine.store.tokens()
     }
 
-    /// The store or the only state machine, if it is of this type and lets itself be read.
+    /// The store or the only state machine, if it is of this type and supports downcasting.
     #[must_use]
     pub fn machine<T: 'static>(&self) -> Option<&T> {
         self.machine.store.as_any()?.downcast_ref()

@@ -175,7 +175,7 @@ fn project_storage(storage: &Storage, names: NodeNumbering<'_>, mut out: &mut dy
     }
 }
 
-/// Hashes the background operations, but not how many were carried out.
+/// Hashes the background operations, but not how many were executed.
 fn project_aside(aside: &Aside, mut out: &mut dyn Hasher) {
     let Aside { last: _, in_flight, waiting } = aside;
     in_flight.hash(&mut out);

@@ -1,5 +1,5 @@
 //! The commands that a leader appends for the objects. It names an object in the log, and raises its version,
-//! once all members support that. It also says when sessions forget answers (`apply_backlog.rs`).
+//! once all members support that. It also decides when sessions evict responses (`apply_backlog.rs`).
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -29,7 +29,7 @@ impl Replica {
             return;
         }
         let Some(leadership) = self.consensus.leadership() else { return };
-        // First hand out the entries that may have done the same.
+        // First dispatch the entries that may have done the same.
         let term = self.consensus.term();
         let appended = self.naming.appended;
         if self.handed_out < leadership.term_start

@@ -1,4 +1,4 @@
-//! The clients that wait for an answer, and their deadlines.
+//! Pending client requests, and their deadlines.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -11,11 +11,11 @@ use crate::outcome::CommandResult;
 use crate::parts::Part;
 use crate::types::Time;
 
-/// The most tokens that may be missing between two requests in the queue.
+/// The maximum number of tokens that may be missing between two requests in the queue.
 const MAX_TOKEN_GAP: usize = 64;
 
-/// This node's client requests that have no answer yet. Most come in the order of their tokens and of their
-/// deadlines. These are in a queue, where finding them needs no search.
+/// This node's client requests that have no response yet. Most arrive in the order of their tokens and of
+/// their deadlines. These are in a queue, where finding them needs no search.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct PendingRequests {
     /// The requests with the tokens from `first` on. The queue never begins with a gap.
@@ -37,7 +37,7 @@ pub(super) struct PendingRequest {
     part: Part,
 }
 
-/// What the client waits for. The answer after a missed deadline depends on this.
+/// What the client waits for. The response after a missed deadline depends on this.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) enum RequestKind {
     /// A command or task that has not left this replica. It has had no effect.
@@ -52,7 +52,7 @@ pub(super) enum RequestKind {
 }
 
 impl PendingRequests {
-    /// The most requests that can be open for one part at one time.
+    /// The maximum number of requests that can be open for one part at one time.
     pub(super) const MAX: usize = 32_768;
 
     pub(super) fn deadline(&self) -> Option<Time> {
@@ -123,7 +123,7 @@ impl PendingRequests {
         (0..gap).for_each(|_| self.queue.push_back(None));
         self.queue.push_back(Some(open));
         self.latest = deadline;
-        // A request that takes long must not keep the places of all later ones.
+        // A slow request must not retain the queue slots of all later ones.
         while self.queue.len() > Self::MAX
             && let Some(oldest) = self.queue[0].take()
         {
@@ -177,7 +177,7 @@ impl Replica {
         self.clients.count(self.machine.part_of(data))
     }
 
-    /// Answers a client, unless the client has an answer already. After an attempt whose outcome was lost, a
+    /// Answers a client, unless the client has a response already. After an attempt whose outcome was lost, a
     /// refusal proves nothing, so the client is told that the outcome is unknown.
     pub(super) fn answer(&mut self, token: Token, reply: Reply) {
         let Some(open) = self.clients.close(token) else { return };

@@ -25,7 +25,7 @@ pub(super) struct PendingReads {
     /// Reads that wait for the leader to send an index.
     pub(super) asked: Option<ReadIndexRequest>,
     pub(super) next_request: RequestId,
-    /// Reads that wait until the log is handed out up to this index.
+    /// Reads that wait until the log is dispatched up to this index.
     pub(super) ready: Vec<(LogIndex, Vec<Read>)>,
     /// Reads that wait until their object has applied the log up to this index, oldest first. There are none
     /// at a checkpoint.
@@ -60,7 +60,7 @@ pub(super) enum Read {
 }
 
 impl PendingReads {
-    /// Drops reads whose clients got an answer already. They wait for a leader, or for this server's state.
+    /// Drops reads whose clients already have a response. They wait for a leader, or for this server's state.
     pub(super) fn forget_answered(&mut self, clients: &PendingRequests) {
         let is_open = |read: &Read| match read {
             Read::Client { token, .. } => clients.is_open(*token),
@@ -175,8 +175,8 @@ impl Replica {
         self.reads.asked = Some(ReadIndexRequest { request, leader, reads, give_up });
     }
 
-    /// Gives up the current round, because this server has lost its leadership and the round proves nothing
-    /// any more. The reads of this server's clients start again. Peers are told to ask again.
+    /// Abandons the current round, because this server has lost its leadership and the round proves nothing
+    /// any more. The reads of this server's clients start again. Peers are told to retry.
     fn leave_round(&mut self) {
         let in_round = self.reads.round.take().map(|in_round| in_round.reads).unwrap_or_default();
         let all = core::mem::take(&mut self.reads.fresh);
@@ -196,14 +196,14 @@ impl Replica {
         }
     }
 
-    /// Repeats the reads that wait for an answer from a peer whose stream ended.
+    /// Retries the reads that wait for a response from a peer whose stream ended.
     pub(super) fn retry_reads_sent_to(&mut self, peer: &NodeId) {
         if self.reads.asked.as_ref().is_some_and(|asked| asked.leader == *peer) {
             self.retry_read_index();
         }
     }
 
-    /// Handles the leader's answer: an index, or `None` if it could not confirm its leadership.
+    /// Handles the leader's response: an index, or `None` if it could not confirm its leadership.
     pub(super) fn read_index_known(&mut self, from: &NodeId, request: RequestId, index: Option<LogIndex>) {
         let answers = |asked: &mut ReadIndexRequest| asked.request == request && asked.leader == *from;
         let Some(asked) = self.reads.asked.take_if(answers) else { return };

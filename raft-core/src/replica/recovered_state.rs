@@ -1,4 +1,4 @@
-//! What a replica finds on its disk when it starts.
+//! The recovered state from which a replica starts.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;

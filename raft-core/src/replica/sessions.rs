@@ -1,9 +1,9 @@
-//! The session table, which makes sure that a repeated command is executed only once (dissertation §6.3).
+//! The session table, which deduplicates retries so that a command is executed only once (dissertation §6.3).
 //!
 //! The table is part of the replicated state. Every server builds it from the log alone, so a new leader
-//! knows which commands its predecessor executed. When the table is full, the session that was used longest
-//! ago by log index is removed; clocks play no part. The commands of a removed session cannot be executed
-//! twice, because numbered commands of an unknown session are refused.
+//! knows which commands its predecessor executed. When the table is full, the least recently used session by
+//! log index is evicted; clocks play no part. The commands of an evicted session cannot be executed twice,
+//! because numbered commands of an unknown session are refused.
 
 mod snapshot;
 
@@ -20,25 +20,25 @@ use crate::types::LogIndex;
 
 use snapshot::SessionSnapshots;
 
-/// The most sessions that are remembered.
+/// The maximum number of sessions.
 pub const MAX_SESSIONS: usize = 262_144;
 
-/// The most answers that are kept for a session whose client does not confirm any.
+/// The maximum number of cached responses for a session whose client does not acknowledge any.
 pub const MAX_ANSWERS: usize = 1024;
 
-/// The most bytes of remembered answers, each with a fixed cost. Beyond that, the cluster forgets the
-/// answers of the sessions that were used longest ago. It still knows that their commands were executed.
+/// The maximum size of all cached responses, each with a fixed overhead. Beyond that, the cluster evicts the
+/// responses of the least recently used sessions. It still knows that their commands were executed.
 pub const MAX_ANSWER_BYTES: usize = 256 << 20;
 
-/// What a remembered answer costs besides its bytes.
+/// The overhead of a cached response, in bytes.
 const ANSWER_COST: usize = 64;
 
-/// The most sessions that forget their answers at one command of a leader.
+/// The maximum number of sessions whose responses one command of a leader evicts.
 const MAX_EVICTIONS: usize = 16_384;
 
 static FINGERPRINT: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_XZ);
 
-/// A command's checksum. It shows whether a repeated command is the same one, also if its caller has a new
+/// A command's checksum. It shows whether a retried command is the same one, also if its caller has a new
 /// token by then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Fingerprint(u64);
@@ -56,7 +56,7 @@ struct ExecutedCommand {
 }
 
 impl ExecutedCommand {
-    /// The memory that the answer takes.
+    /// The memory that the response takes.
     fn cost(&self) -> usize {
         match &self.outcome.result {
             CommandResult::Answer(answer) => answer.len() + ANSWER_COST,
@@ -76,7 +76,7 @@ enum Session {
 }
 
 impl Session {
-    /// The memory that the answers take.
+    /// The memory that the responses take.
     fn cost(&self) -> usize {
         match self {
             Session::Only(executed) => executed.as_ref().map_or(0, ExecutedCommand::cost),
@@ -95,7 +95,7 @@ impl Session {
         }
     }
 
-    /// Fills in the answer to the command at `index`. Returns false if the session has forgotten it.
+    /// Fills in the response to the command at `index`. Returns false if the session has evicted it.
     fn fill_in(&mut self, sequence: Sequence, index: LogIndex, answer: &Bytes) -> bool {
         match self.executed(sequence).map(|executed| &mut executed.outcome) {
             Some(Outcome { index: at, result: CommandResult::Answer(place) }) if *at == index => {
@@ -106,7 +106,7 @@ impl Session {
         }
     }
 
-    /// Forgets the answers, but not that the commands were executed.
+    /// Evicts the responses, but keeps the record that the commands were executed.
     fn forget_answers(&mut self) {
         match self {
             Session::Only(None) => {}
@@ -133,10 +133,10 @@ pub(crate) struct Sessions {
     sessions: BTreeMap<ClientId, SessionByLastUse>,
     by_use: BTreeMap<LogIndex, ClientId>,
     capacity: usize,
-    /// The memory that all answers take, and the most that they may.
+    /// The memory that all cached responses take, and its limit.
     answer_bytes: usize,
     max_answer_bytes: usize,
-    /// Sessions that were last used before this index have no answers.
+    /// Sessions that were last used before this index have no responses.
     forgotten_to: LogIndex,
     snapshots: SessionSnapshots,
 }
@@ -223,14 +223,14 @@ impl Sessions {
         verdict
     }
 
-    /// The index at which a command was executed, if this step repeats one.
+    /// The index at which a command was executed, if this step is a retry.
     pub(crate) fn original_of(&mut self, step: &SessionStep) -> Option<LogIndex> {
         let (_, session) = self.sessions.get_mut(&step.client)?;
         session.executed(step.sequence).map(|executed| executed.outcome.index)
     }
 
-    /// Fills in an object's answer to the command at `index`. A snapshot whose mark follows the command gets
-    /// the answer too.
+    /// Fills in an object's response to the command at `index`. A snapshot whose mark follows the command
+    /// gets the response too.
     pub(crate) fn answered(&mut self, step: &SessionStep, index: LogIndex, answer: &Bytes) {
         if let Some((_, session)) = self.sessions.get_mut(&step.client)
             && session.fill_in(step.sequence, index, answer)
@@ -273,19 +273,19 @@ impl Sessions {
         }
     }
 
-    /// Forgets old answers if all of them take too much memory. Every server must call this after the same
+    /// Evicts old responses if all of them take too much memory. Every server must call this after the same
     /// commands.
     pub(crate) fn forget_old_answers(&mut self) {
         while self.answer_bytes > self.max_answer_bytes && self.forget_next(LogIndex(u64::MAX)) {}
     }
 
-    /// Forgets the answers of the sessions that were last used before an index.
+    /// Evicts the responses of the sessions that were last used before an index.
     pub(crate) fn forget_answers_before(&mut self, index: LogIndex) {
         while self.forget_next(index) {}
     }
 
-    /// If the answers take too much memory, returns an index for [`Sessions::forget_answers_before`] that
-    /// makes room for a while.
+    /// If the responses take too much memory, returns an index for [`Sessions::forget_answers_before`] that
+    /// frees enough for a while.
     pub(crate) fn excess(&self) -> Option<LogIndex> {
         if self.answer_bytes <= self.max_answer_bytes {
             return None;
@@ -303,7 +303,7 @@ impl Sessions {
         before
     }
 
-    /// Forgets the answers of the next session. Returns false if no further one was used before this index.
+    /// Evicts the responses of the next session. Returns false if no further one was used before this index.
     fn forget_next(&mut self, before: LogIndex) -> bool {
         let next = self.by_use.range(self.forgotten_to..).next().filter(|(used, _)| **used < before);
         let Some((used, client)) = next else { return false };
@@ -365,7 +365,7 @@ mod tests {
         Sequence::Number { number, answered_below }
     }
 
-    /// Runs a command the way the replica does; the state machine's answer is the command itself.
+    /// Runs a command the way the replica does; the state machine's response is the command itself.
     fn run(sessions: &mut Sessions, index: u64, step: &SessionStep, command: &'static str) -> Outcome {
         let index = LogIndex(index);
         let command = Bytes::from_static(command.as_bytes());

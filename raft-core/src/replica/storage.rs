@@ -17,7 +17,7 @@ use crate::log::{FrameSeq, Record, Writer};
 use crate::message::Message;
 use crate::types::{Level, LogIndex, NodeId, Time};
 
-/// The most bytes of entries in one batch, unless a single entry is larger.
+/// The maximum bytes of entries in one batch, unless a single entry is larger.
 const MAX_BATCH_BYTES: usize = 4 << 20;
 
 /// How long the disk has to be idle before the commit index is written to it.
@@ -35,7 +35,7 @@ pub(super) struct Storage {
     /// Operations for the next batch.
     pub(super) extra: Vec<DiskOp>,
     /// Messages that wait for the disk, each with the batch that must be durable before the message is sent.
-    /// The batch numbers never fall.
+    /// The batch numbers never decrease.
     pub(super) held: VecDeque<(WriteSeq, NodeId, Message)>,
     pub(super) hinted: LogIndex,
     pub(super) hint_due: Time,
@@ -126,7 +126,7 @@ impl Replica {
     }
 
     /// Writes the commit index once the disk has been idle. The write is not synced, because losing it does
-    /// no harm. The record also names the last durable frame. So recovery notices damage even in the last
+    /// no harm. The record also names the last durable frame. So recovery detects corruption even in the last
     /// batch of the log.
     fn write_hint(&mut self) {
         let storage = &mut self.storage;
@@ -151,7 +151,7 @@ impl Replica {
         (storage.in_flight.is_none() && is_news).then_some(storage.hint_due)
     }
 
-    /// Notes that all batches up to `seq` are durable.
+    /// Records that all batches up to `seq` are durable.
     pub(super) fn persisted(&mut self, seq: WriteSeq) {
         let storage = &mut self.storage;
         let Some(in_flight) = storage.in_flight.take_if(|in_flight| in_flight.seq <= seq) else { return };
@@ -220,7 +220,7 @@ impl Replica {
         }
     }
 
-    /// The batch with the latest term, vote and records. An answer that is given now may leave once this
+    /// The batch with the latest term, vote and records. A response that is given now may leave once this
     /// batch is durable. Entries are tracked separately.
     pub(crate) fn state_needed(&self) -> WriteSeq {
         if self.consensus.has_unwritten_state() { self.storage.next_seq } else { self.storage.state_seq }

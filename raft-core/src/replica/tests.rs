@@ -137,7 +137,7 @@ fn query(token: u64, deadline: Time) -> Event {
     Event::Query { token: Token(token), deadline, consistency: Consistency::Linearizable, query }
 }
 
-/// The answer to a request, if there is one.
+/// The response to a request, if there is one.
 fn told(actions: &[Action], request: u64) -> Option<Reply> {
     actions.iter().find_map(|action| match action {
         Action::Answer { token: Token(token), reply } if *token == request => Some(reply.clone()),
@@ -374,7 +374,7 @@ fn read_indexes(actions: &[Action]) -> Vec<RequestId> {
     asked.collect()
 }
 
-/// Repeating a read does no harm (dissertation §6.4). The replica's deadline says when to ask again.
+/// Retrying a read is safe (dissertation §6.4). The replica's deadline says when to retry.
 #[test]
 fn a_follower_asks_again_where_its_leader_cannot_tell_or_is_silent() {
     let mut replica = following();
@@ -428,7 +428,7 @@ fn a_leader_takes_so_many_reads_of_its_peers_and_no_more() {
     assert_eq!(refused, [(PendingRequests::MAX as u64 + 1, None)]);
 }
 
-/// The answer is lost with the stream, so the follower repeats its question.
+/// The response is lost with the stream, so the follower retries its request.
 #[test]
 fn a_follower_asks_again_over_a_new_stream() {
     let mut replica = following();
@@ -444,7 +444,7 @@ fn a_follower_asks_again_over_a_new_stream() {
     }
 }
 
-/// Its clients' reads go to the new leader, and its peers are told to ask again.
+/// Its clients' reads go to the new leader, and its peers are told to retry.
 #[test]
 fn who_leads_no_more_confirms_no_reads() {
     let mut replica = leading();

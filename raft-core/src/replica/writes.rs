@@ -19,7 +19,7 @@ use crate::outcome::Outcome;
 use crate::parts::{CompositeMachine, Part};
 use crate::types::{Level, LogIndex, NodeId, Term, Time};
 
-/// The most bytes of commands that a leader's log may hold unapplied. What waits for an object counts only
+/// The maximum bytes of commands that a leader's log may hold unapplied. What waits for an object counts only
 /// for that object.
 const MAX_PENDING_BYTES: usize = 64 << 20;
 
@@ -28,7 +28,7 @@ const MAX_PENDING_BYTES: usize = 64 << 20;
 pub(super) struct PendingWrites {
     /// Commands that wait for a leader.
     pub(super) parked: VecDeque<(Token, Command)>,
-    /// The earliest time to ask the leader of this term again. Set when the server that seemed to lead
+    /// The earliest time to retry with the leader of this term. Set when the server that seemed to lead
     /// answered that it does not.
     pub(super) retry_at: Option<(Time, Term)>,
     pub(super) forwarded: BTreeMap<RequestId, ForwardedCommand>,
@@ -41,7 +41,8 @@ pub(super) struct PendingWrites {
     /// index and term.
     pub(super) appended: VecDeque<((LogIndex, Term), AppendedCommand)>,
     pub(super) appended_bytes: usize,
-    /// Those who wait for an object's answer to the command at this index. There are none at a checkpoint.
+    /// The callers that wait for an object's response to the command at this index. There are none at a
+    /// checkpoint.
     #[serde(skip)]
     pub(super) awaited: BTreeMap<LogIndex, AppendedCommand>,
 }
@@ -67,7 +68,7 @@ pub(super) enum CommandOrigin {
 }
 
 impl CommandOrigin {
-    /// Whether the one who asked may still wait. Only the peer knows that of its clients.
+    /// Whether the caller may still wait. Only the peer knows that of its clients.
     pub(super) fn is_open(&self, clients: &PendingRequests) -> bool {
         match self {
             CommandOrigin::Client(token) => clients.is_open(*token),
@@ -77,7 +78,8 @@ impl CommandOrigin {
 }
 
 impl PendingWrites {
-    /// Drops the commands that wait for a leader, or for its answer, if their clients have an answer already.
+    /// Drops the commands that wait for a leader, or for its response, if their clients have a response
+    /// already.
     pub(super) fn forget_answered(&mut self, clients: &PendingRequests) {
         self.forwarded.retain(|_, forwarded| clients.is_open(forwarded.token));
         self.parked.retain(|(token, _)| clients.is_open(*token));
@@ -153,13 +155,13 @@ impl Replica {
         self.consensus.connected.contains(leader).then(|| leader.clone())
     }
 
-    /// The earliest time to ask the leader of the current term again, after the server that seemed to lead
+    /// The earliest time to retry with the leader of the current term, after the server that seemed to lead
     /// answered that it does not.
     pub(super) fn retry_after(&self) -> (Time, Term) {
         (self.now + self.consensus.timing.heartbeat_interval / 4, self.consensus.term())
     }
 
-    /// Whether to ask a leader again. True once the time has come, or if there is a later term, whose leader
+    /// Whether to retry with a leader. True once the time has come, or if there is a later term, whose leader
     /// has not been asked yet.
     pub(super) fn may_retry(&self, retry_at: Option<(Time, Term)>) -> bool {
         retry_at.is_some_and(|(at, term)| at <= self.now || term < self.consensus.term())
@@ -244,7 +246,7 @@ impl Replica {
         self.consensus.send(from, Message::ForwardReply { request, outcome });
     }
 
-    /// Handles the leader's answer about a forwarded command.
+    /// Handles the leader's response about a forwarded command.
     pub(super) fn forward_answered(&mut self, from: &NodeId, request: RequestId, outcome: ForwardOutcome) {
         if self.writes.forwarded.get(&request).is_none_or(|forwarded| forwarded.to != *from) {
             return;
@@ -275,24 +277,24 @@ impl Replica {
     }
 
     /// Handles the commands that this server forwarded to a peer whose stream has ended, because their
-    /// answers are lost. A command that is [safe to repeat](is_repeatable) is sent again. For any other
+    /// responses are lost. A command that is [safe to retry](is_repeatable) is sent again. For any other
     /// command, the client is told that the outcome is unknown.
     pub(super) fn forget_forwards_to(&mut self, peer: &NodeId) {
         self.forget_forwards(|forwarded, _, _| forwarded.to == *peer);
     }
 
-    /// Takes back the repeatable commands that were forwarded to a peer which introduces itself. It does so
-    /// on a new stream, and its answers may be lost with the old one. But it also repeats introductions, so
-    /// each command is taken back only if this was its first attempt.
+    /// Reclaims the repeatable commands that were forwarded to a peer which introduces itself. It does so on
+    /// a new stream, and its responses may be lost with the old one. But it also resends introductions, so
+    /// each command is reclaimed only if this was its first attempt.
     pub(super) fn repeat_forwards_to(&mut self, peer: &NodeId) {
         self.forget_forwards(|ForwardedCommand { token, to, command }, clients, machine| {
             to == peer && !clients.is_uncertain(*token) && is_repeatable(command, machine)
         });
     }
 
-    /// Takes back the repeatable commands that were forwarded to an earlier leader, because it may hang. The
+    /// Reclaims the repeatable commands that were forwarded to an earlier leader, because it may hang. The
     /// present one gets them. If both append them, they are in the log twice. All other commands wait for the
-    /// earlier leader's answer.
+    /// earlier leader's response.
     pub(super) fn reclaim_forwards(&mut self) {
         let term = self.consensus.term();
         if self.writes.taken_back_in == term {
@@ -323,7 +325,7 @@ impl Replica {
         }
     }
 
-    /// Answers the client or peer that waits for the entry at this index, which was just handed out. If an
+    /// Answers the client or peer that waits for the entry at this index, which was just dispatched. If an
     /// object has yet to answer, they continue to wait.
     #[inline]
     pub(super) fn settle(&mut self, index: LogIndex, term: Term, mut outcome: Option<Outcome>) {
@@ -340,7 +342,7 @@ impl Replica {
         }
     }
 
-    /// Answers the client or peer that waits for an object's answer to the command at this index.
+    /// Answers the client or peer that waits for an object's response to the command at this index.
     pub(super) fn answer_awaited(&mut self, index: LogIndex, outcome: &Outcome) {
         if let Some(appended) = self.writes.awaited.remove(&index) {
             self.respond_to_origin(appended, Some(outcome.clone()));

@@ -10,12 +10,12 @@ use crate::types::Level;
 /// Why a snapshot must not be used. Each message names the file, the offset if there is one, and what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
-    /// A part of the file is damaged.
+    /// A part of the file is corrupt.
     #[error("{file} is damaged at offset {offset}: {what}. {ADVICE}")]
     Damaged {
         /// The snapshot.
         file: FileName,
-        /// Offset of the damaged part, in bytes.
+        /// Offset of the corrupt part, in bytes.
         offset: u64,
         /// The reason.
         what: &'static str,

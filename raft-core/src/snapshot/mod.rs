@@ -2,10 +2,10 @@
 //!
 //! | file | what it answers |
 //! | --- | --- |
-//! | `frozen` | how can a map be read as it was, while it changes? |
+//! | `frozen_map` | how can a map be read as it was, while it changes? |
 //! | [`format`] | what do the bytes of a snapshot's file mean? |
 //! | `writer` | how does state become the bytes of a file? |
-//! | `reader` | how do the bytes become state again, and are they undamaged? |
+//! | `reader` | how do the bytes become state again, and are they intact? |
 //!
 //! All servers' snapshots of a log index are identical byte for byte: the header, the sessions, the state
 //! machine's pieces and the division into chunks depend only on the log. So a server can receive a snapshot
@@ -36,7 +36,7 @@ pub const PIECE_BYTES: usize = 64 << 10;
 /// A part of the state in a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Piece {
-    /// A part of the client sessions, which recognise repeated commands.
+    /// A part of the client sessions, which deduplicate retried commands.
     Sessions(Bytes),
     /// A part of the state machine, in its own encoding.
     Machine(Bytes),

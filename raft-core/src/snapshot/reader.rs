@@ -1,4 +1,4 @@
-//! Decodes a snapshot: takes bytes, split anywhere, and returns pieces. It rejects damaged data.
+//! Decodes a snapshot: takes bytes, split anywhere, and returns pieces. It rejects corrupt data.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -18,14 +18,14 @@ use crate::types::Level;
 
 /// Reads a snapshot's file from its first byte on.
 ///
-/// Each returned piece is undamaged. Only [`Reader::finish`] tells whether the snapshot was complete.
+/// Each returned piece is intact. Only [`Reader::finish`] tells whether the snapshot was complete.
 #[derive(Clone)]
 pub struct Reader {
     file: FileName,
     /// Bytes received but not read yet.
     fed: VecDeque<Bytes>,
     fed_length: usize,
-    /// The file offset of `fed`. Everything before it was read and undamaged.
+    /// The file offset of `fed`. Everything before it was read and intact.
     offset: u64,
     header: Option<(Header, u32)>,
     /// The number of the next chunk.
@@ -70,7 +70,7 @@ impl Reader {
     /// reads little more than that piece.
     ///
     /// # Errors
-    /// When the bytes are damaged.
+    /// When the bytes are corrupt.
     pub fn next_piece(&mut self) -> Result<Option<Piece>, SnapshotError> {
         loop {
             if let Some(piece) = self.take_piece()? {
@@ -85,7 +85,7 @@ impl Reader {
     /// Returns the snapshot's header once enough bytes were added.
     ///
     /// # Errors
-    /// When the bytes are damaged.
+    /// When the bytes are corrupt.
     pub fn header(&mut self) -> Result<Option<&Header>, SnapshotError> {
         if self.header.is_none() {
             self.read_header()?;
@@ -93,7 +93,7 @@ impl Reader {
         Ok(self.header.as_ref().map(|(header, _)| header))
     }
 
-    /// The file offset up to which the bytes were read and undamaged.
+    /// The file offset up to which the bytes were read and intact.
     #[must_use]
     pub fn verified(&self) -> u64 {
         self.offset
@@ -105,7 +105,7 @@ impl Reader {
         self.fed_length = 0;
     }
 
-    /// Whether the reader has reached the end mark, so that the snapshot is complete and undamaged.
+    /// Whether the reader has reached the end mark, so that the snapshot is complete and intact.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         self.is_whole
@@ -114,7 +114,7 @@ impl Reader {
     /// Reads the remaining pieces and checks that the snapshot is complete.
     ///
     /// # Errors
-    /// When the end is missing or the bytes are damaged.
+    /// When the end is missing or the bytes are corrupt.
     pub fn finish(mut self) -> Result<Header, SnapshotError> {
         while self.next_piece()?.is_some() {}
         match self.header {

@@ -1,4 +1,4 @@
-//! Encodes and decodes snapshots, with every split of the bytes and with damage that must be noticed.
+//! Encodes and decodes snapshots, with every split of the bytes and with corruption that must be detected.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -187,7 +187,7 @@ fn chunks_of_another_snapshot_or_place_are_refused() {
     }
 }
 
-/// Lengths come before their checksum, so a damaged length must not make the reader allocate much memory.
+/// Lengths come before their checksum, so a corrupt length must not make the reader allocate much memory.
 #[test]
 fn impossible_lengths_are_refused_before_what_they_tell_of_is_there() {
     let told = |bytes: &[u8]| {

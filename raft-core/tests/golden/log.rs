@@ -240,7 +240,7 @@ fn go_on(log: &mut Log) {
     log.frame(&[Record::CommitHint(log.last.index)]);
 }
 
-/// Commands that the log already contains. A server must recognise each as a repetition.
+/// Commands that the log already contains. A server must recognise each as a duplicate.
 pub(crate) fn repeated() -> [(&'static str, Command); 3] {
     let number = step("client", Sequence::Number { number: 2, answered_below: 2 });
     let open = Command { session: step("client", Sequence::Open), data: Bytes::new() };

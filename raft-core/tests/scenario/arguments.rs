@@ -1,11 +1,11 @@
-//! Parses the words of a command.
+//! Parses the arguments of a scenario's command.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft_core::types::{LogIndex, NodeId, Term};
 
-/// The words of a command: plain ones in order, and `name=value` pairs.
+/// The arguments of a command: positional ones in order, and `name=value` pairs.
 pub(crate) struct Arguments<'a> {
     pub(crate) plain: Vec<&'a str>,
     pub(crate) named: BTreeMap<&'a str, &'a str>,

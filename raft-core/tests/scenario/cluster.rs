@@ -27,7 +27,7 @@ pub(crate) struct Node {
     /// The address that the server gives to others; empty if it gives none.
     pub(crate) address: String,
     pub(crate) disk: Disk,
-    /// How long the server waits before it founds a cluster alone.
+    /// How long the server waits before it bootstraps a cluster alone.
     pub(crate) waits: Duration,
     /// Whether the disk answers at once.
     pub(crate) disk_answers: bool,
@@ -195,7 +195,7 @@ impl Cluster {
         self.drain(id);
     }
 
-    /// Ends the server's process without telling the others. Its messages are still under way.
+    /// Ends the server's process without telling the others. Its messages are still in flight.
     pub(crate) fn crash(&mut self, id: &NodeId, unanswered: UnsyncedWrites) {
         self.invariants.before_crash(&self.nodes[id]);
         let mut rng = self.rng.clone();
@@ -241,7 +241,7 @@ impl Cluster {
         }
     }
 
-    /// Carries out the server's actions.
+    /// Executes the server's actions.
     pub(crate) fn drain(&mut self, id: &NodeId) {
         loop {
             let Some(replica) = &mut self.node(id).replica else { return };
@@ -273,7 +273,7 @@ impl Cluster {
         self.drain(id);
     }
 
-    /// Makes the server's state machine hang at the next command, or come back.
+    /// Makes the server's state machine hang at the next command, or resume.
     pub(crate) fn machine_hangs(&mut self, id: &NodeId, hangs: bool) {
         self.node(id).memory.hang(hangs);
         self.step(id, if hangs { Event::MachineHangs } else { Event::MachineAnswers });
@@ -346,7 +346,7 @@ impl Cluster {
         }
     }
 
-    /// Closes the connections between two servers, and drops the messages that are under way there.
+    /// Closes the connections between two servers, and drops the messages that are in flight there.
     pub(crate) fn disconnect(&mut self, a: &NodeId, b: &NodeId, process_died: bool) {
         for (from, to) in [(a, b), (b, a)] {
             let link = self.network.link(from, to);
@@ -393,7 +393,7 @@ impl Cluster {
         self.step_without_draining(&to, Event::Received { from, incarnation: packet.incarnation, message });
     }
 
-    /// Delivers one message from each queue in turn until none are under way.
+    /// Delivers one message from each queue in turn until none are in flight.
     pub(crate) fn settle(&mut self) {
         for _ in 0..2000 {
             let ready = self.network.ready();
@@ -435,7 +435,7 @@ impl Cluster {
         panic!("a server wants to be woken without end: {:?}", self.next_tick());
     }
 
-    /// Moves the clock for one server alone until it stands for election.
+    /// Moves the clock for one server alone until it starts an election.
     pub(crate) fn time_out(&mut self, id: &NodeId) {
         for _ in 0..100 {
             let Some(replica) = self.replica(id) else { panic!("{id} is down") };

@@ -53,7 +53,7 @@ impl Disk {
         self.waiting.push_back(batch);
     }
 
-    /// Whether a batch waits whose answer the replica needs.
+    /// Whether a batch waits whose response the replica needs.
     pub(crate) fn is_busy(&self) -> bool {
         self.waiting.iter().any(|batch| batch.sync)
     }
@@ -72,7 +72,7 @@ impl Disk {
         self.aside = Some((seq, op));
     }
 
-    /// Carries out the waiting background operation, if any.
+    /// Executes the waiting background operation, if any.
     pub(crate) fn finish_aside(&mut self) -> Option<(AsideSeq, AsideOutcome)> {
         let (seq, op) = self.aside.take()?;
         self.version += 1;

@@ -13,7 +13,7 @@ use raft_core::replica::{CommandResult, Consistency, Refused, Reply, Token};
 
 use super::machine::Executed;
 
-/// A client's request. Repeated attempts of a write with the same key count as one operation.
+/// A client's request. Retries of a write with the same key count as one operation.
 #[derive(Debug)]
 struct Operation {
     kind: OperationKind,
@@ -75,7 +75,7 @@ impl History {
         }
     }
 
-    /// The writes that a client can safely repeat.
+    /// The writes that a client can safely retry.
     pub(crate) fn repeatable(&self) -> &[usize] {
         &self.repeatable
     }

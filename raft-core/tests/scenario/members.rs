@@ -102,7 +102,7 @@ pub(crate) fn look(verb: &str, replica: &Replica) -> String {
     if verb == "roles" { roles(replica) } else { of(replica) }
 }
 
-/// Shows the configuration in force on a server, and whether it is committed.
+/// Shows the configuration in effect on a server, and whether it is committed.
 fn of(replica: &Replica) -> String {
     let consensus = replica.consensus();
     let is_committed = consensus.configuration_index() <= consensus.commit_index();

@@ -55,12 +55,12 @@ impl Network {
         self.links.iter().filter(|(_, link)| waits(link)).map(|(pair, _)| pair.clone()).collect()
     }
 
-    /// Ends all partitions.
+    /// Heals all partitions.
     pub(crate) fn heal(&mut self) {
         self.links.values_mut().for_each(|link| link.cut = false);
     }
 
-    /// Cuts every direction between servers that share no group, and drops the messages that are under way
+    /// Cuts every direction between servers that share no group, and drops the messages that are in flight
     /// there.
     pub(crate) fn partition(&mut self, groups: &[Vec<NodeId>]) {
         let groups_of = |id: &NodeId| groups.iter().filter(|group| group.contains(id)).count();

@@ -1,7 +1,7 @@
 //! Runs a cluster through random events in an order that depends on a seed. Messages are reordered, lost and
-//! repeated. Disks are slow. Servers crash in the middle of a write and lose what was not durable, and one
-//! loses its disk. The network splits, and members join and leave. Clients write and read all the time. At
-//! the end everything works again, and the cluster must agree.
+//! duplicated. Disks are slow. Servers crash in the middle of a write and lose what was not durable, and one
+//! loses its disk. The network is partitioned, and members join and leave. Clients write and read all the
+//! time. At the end everything works again, and the cluster must agree.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub(crate) struct RandomRun {
     ids: Vec<NodeId>,
     history: History,
     /// The unanswered requests, with the server that received each. If its process ends, a request gets no
-    /// answer.
+    /// response.
     open: BTreeMap<Token, NodeId>,
     /// The requests that are operators' tasks, not reads or writes.
     tasks: BTreeSet<Token>,
@@ -336,8 +336,8 @@ impl RandomRun {
 
     /// Checks that all voters follow one leader and have applied the same entries, and that no membership
     /// change is unfinished. There are two exceptions. A member that knows the wiped one with its lost disk
-    /// may not take part, even if others have admitted the new disk. And if too few members still have their
-    /// disks, the cluster cannot decide anything.
+    /// may not participate, even if others have admitted the new disk. And if too few members still have
+    /// their disks, the cluster cannot decide anything.
     fn check_agreement(&self) {
         let replicas = || self.ids.iter().filter_map(|id| self.cluster.replica(id)).map(Replica::consensus);
         let latest = replicas().max_by_key(|c| (c.log().last_term(), c.configuration_index()));

@@ -1,4 +1,4 @@
-//! The calls of the service Lease. etcd counts a lease's time in seconds, the store in milliseconds.
+//! The calls of the Lease service. etcd counts a TTL in seconds, the store in milliseconds.
 
 use raft_core::kv::{
     Answer, Command, LeaseId, LeaseInfo, MAX_TTL, Query, QueryAnswer, Refusal, Reply, Request,
@@ -21,9 +21,9 @@ const MIN_TTL_SECONDS: i64 = 2;
 const MAX_TTL_SECONDS: i64 = MAX_TTL.as_secs().cast_signed();
 /// etcd refuses longer leases.
 const MAX_REQUESTED_TTL: i64 = 9_000_000_000;
-/// This bit keeps random ids apart from those that the store generates.
+/// This bit separates random ids from those that the store generates.
 const ABOVE_GENERATED: u64 = 1 << 62;
-/// The most leases that one query lists.
+/// The maximum number of leases that one query lists.
 const LEASES_PER_PAGE: u32 = 1 << 16;
 
 /// Creates a lease. The response has the time that it really got.
@@ -43,7 +43,7 @@ pub async fn lease_grant(
     Ok(LeaseGrantResponse { header: backend.origin().header(revision), id, ttl })
 }
 
-/// Ends a lease, and deletes its keys.
+/// Revokes a lease, and deletes its keys.
 pub async fn lease_revoke(
     backend: &impl Backend,
     request: LeaseRevokeRequest,
@@ -53,10 +53,10 @@ pub async fn lease_revoke(
     Ok(HeaderResponse { header: backend.origin().header(revision) })
 }
 
-/// Lets leases last their full time again, with one log entry. Returns a result for each, in order. A lease
-/// that does not exist is no error: its time is 0.
+/// Renews leases, with one log entry. Returns a result for each, in order. A lease that does not exist is no
+/// error: its TTL is 0.
 ///
-/// Below [`Level::RIGHTS`], this keeps one lease after the other.
+/// Below [`Level::RIGHTS`], this renews the leases sequentially.
 pub async fn lease_keep_alive(
     backend: &impl Backend,
     ids: &[i64],

@@ -1,4 +1,4 @@
-//! The services Lock and Election.
+//! The Lock and Election services.
 //!
 //! Each contender creates the key `NAME/LEASE`, with its lease in hexadecimal. The oldest key wins. Go's
 //! package `concurrency` does the same through KV and Watch, so both kinds of clients exclude each other.
@@ -25,7 +25,7 @@ use crate::messages::{
     TxnResponse, UnlockRequest,
 };
 
-/// A contender without a lease gets one of so many seconds, which nobody keeps.
+/// A contender without a lease gets one with this TTL in seconds, which is never renewed.
 const DEFAULT_TTL: i64 = 60;
 
 /// Waits for a lock. If the waiting fails, this tries to delete the caller's key.
@@ -63,7 +63,7 @@ pub async fn proclaim(backend: &impl Backend, request: ProclaimRequest) -> Resul
     }
 }
 
-/// Gives up leadership. Does nothing if the caller has lost it already.
+/// Resigns. Does nothing if the caller has lost it already.
 pub async fn resign(backend: &impl Backend, request: ResignRequest) -> Result<HeaderResponse, Error> {
     let own = request.leader.ok_or(Error::LEADER_KEY_MISSING)?;
     Ok(HeaderResponse { header: if_created(backend, &own, vec![delete(&own)], Vec::new()).await?.header })
@@ -164,7 +164,7 @@ async fn enter(
 async fn win(backend: &impl Backend, own: &LeaderKey, written: i64) -> Result<Option<LogIndex>, Error> {
     let won = wait_for_predecessors(backend, own).await;
     if won.is_err() {
-        // If this fails too, the key ends with its lease.
+        // If this fails too, the key expires with its lease.
         drop(withdraw(backend, own, written).await);
     }
     won

@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::header::FIRST;
 use crate::messages::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
 
-/// How often a read begins if the store forgets its revision before the last part.
+/// The maximum number of attempts of a read whose revision leaves the history before its last page.
 const MAX_ATTEMPTS: u32 = 4;
 /// How much larger the parts are in each further attempt.
 const PAGE_GROWTH_FACTOR: u32 = 16;

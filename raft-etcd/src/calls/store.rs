@@ -1,4 +1,4 @@
-//! Asks the store, at any level of the cluster, and learns its revision.
+//! Sends requests to the store, at any cluster version, and returns its revision.
 
 use raft_core::kv::{
     Answer, Attach, Command, Operation, OperationResult, Query, QueryAnswer, Reply, Request, Response, Set,
@@ -16,7 +16,7 @@ pub async fn revision(backend: &impl Backend, consistency: Consistency) -> Resul
     Ok(revision)
 }
 
-/// Returns the answer to a query, and the store's revision.
+/// Returns the response to a query, and the store's revision.
 pub(super) async fn query(
     backend: &impl Backend,
     query: Query,
@@ -40,7 +40,7 @@ pub(super) async fn transact(
     }
 }
 
-/// Executes a transaction, a grant or a revocation. Returns its answer, and the store's revision after it.
+/// Executes a transaction, a grant or a revocation. Returns its response, and the store's revision after it.
 pub(super) async fn answer(
     backend: &impl Backend,
     request: Request,
@@ -71,7 +71,7 @@ fn keeps_lease(transaction: &Transaction) -> bool {
         .any(|operation| matches!(operation, Operation::Set(Set { lease: Attach::Same, .. })))
 }
 
-/// Commits a command whose answer lacks the store's revision.
+/// Commits a command whose response lacks the store's revision.
 async fn commit_older(backend: &impl Backend, command: Command) -> Result<(Answer, LogIndex), Error> {
     let (answer, index) = backend.commit(command).await?;
     let has_changed = match &answer {

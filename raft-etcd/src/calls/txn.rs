@@ -1,4 +1,4 @@
-//! `Txn`: a transaction becomes one of the store. If it has no writes, it needs no log entry.
+//! `Txn`: translates a transaction into one of the store. If it has no writes, it needs no log entry.
 
 use raft_core::kv::{
     Block, Comparison, Condition, Keys, Listing, Operand, Operation, OperationResult, Page, Show,
@@ -234,8 +234,8 @@ impl TxnResponseBuilder<'_> {
         Ok(RangeResult { items: page.items, count })
     }
 
-    /// Reads a range that was too long for the answer to a command. A transaction changes a key only once. So
-    /// the range saw each key either as it was before the transaction, or as it is after it.
+    /// Reads a range that was too long for the response to a command. A transaction changes a key only once.
+    /// So the range saw each key either as it was before the transaction, or as it is after it.
     async fn read_again(&self, backend: &impl Backend, listing: &Listing) -> Result<RangeResult, Error> {
         let read =
             |listing, revision| range::read(backend, listing, Some(revision), Consistency::Linearizable);

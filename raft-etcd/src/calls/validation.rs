@@ -1,4 +1,4 @@
-//! Refuses the requests that etcd refuses before it looks at any key.
+//! Validates requests as etcd does before it reads any key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -10,7 +10,7 @@ use crate::messages::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, SortOrder, SortTarget, TxnRequest,
 };
 
-/// The most conditions, and the most operations in a branch. Nested transactions get what is left.
+/// The maximum number of conditions, and of operations in a branch. Nested transactions get what is left.
 const MAX_TXN_OPS: usize = 128;
 
 /// The choice that a [`RequestOp`] holds.

@@ -90,7 +90,7 @@ messages! {
     TxnRequest { 1 compare: Vec<Compare>, 2 success: Vec<RequestOp>, 3 failure: Vec<RequestOp>, }
     /// The results of the branch that ran.
     TxnResponse { 1 header: Option<ResponseHeader>, 2 succeeded: bool, 3 responses: Vec<ResponseOp>, }
-    /// Forgets the revisions below this one.
+    /// Compacts the revisions below this one.
     CompactionRequest { 1 revision: i64, 2 physical: bool, }
 }
 
@@ -106,7 +106,7 @@ messages! {
         1 key: Bytes, 2 range_end: Bytes, 3 start_revision: i64, 4 progress_notify: bool,
         5 filters: enums FilterType, 6 prev_kv: bool, 7 watch_id: i64, 8 fragment: bool,
     }
-    /// Ends a watch.
+    /// Cancels a watch.
     WatchCancelRequest { 1 watch_id: i64, }
     /// Reports the beginning, the events, the progress or the end of a watch.
     WatchResponse {
@@ -123,9 +123,9 @@ messages! {
     LeaseGrantRequest { 1 ttl as "TTL": i64, 2 id as "ID": i64, }
     /// The new lease.
     LeaseGrantResponse { 1 header: Option<ResponseHeader>, 2 id as "ID": i64, 3 ttl as "TTL": i64, }
-    /// Ends a lease, and deletes its keys.
+    /// Revokes a lease, and deletes its keys.
     LeaseRevokeRequest { 1 id as "ID": i64, }
-    /// Lets a lease last its full time again.
+    /// Renews a lease.
     LeaseKeepAliveRequest { 1 id as "ID": i64, }
     /// The lease's time; 0 if it does not exist.
     LeaseKeepAliveResponse { 1 header: Option<ResponseHeader>, 2 id as "ID": i64, 3 ttl as "TTL": i64, }
@@ -212,6 +212,6 @@ messages! {
     LeaderResponse { 1 header: Option<ResponseHeader>, 2 kv: Option<KeyValue>, }
     /// Changes the leader's value.
     ProclaimRequest { 1 leader: Option<LeaderKey>, 2 value: Bytes, }
-    /// Gives up leadership.
+    /// Resigns the leadership of an election.
     ResignRequest { 1 leader: Option<LeaderKey>, }
 }

@@ -111,7 +111,7 @@ impl Backend for SingleNodeBackend {
     }
 }
 
-/// Lets a call go as far as it can. A server needs futures that can move between threads.
+/// Polls a call until it blocks. A server needs futures that can move between threads.
 fn poll<T>(call: Pin<&mut (impl Future<Output = T> + Send)>) -> Option<T> {
     match call.poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(result) => Some(result),

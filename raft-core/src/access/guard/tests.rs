@@ -133,7 +133,7 @@ fn a_cluster_without_tokens_stores_and_compares_what_older_releases_do() {
         assert_eq!(guard.next_piece(), Some(piece));
     }
     assert_eq!(guard.next_piece(), None);
-    // As it does again when it has given up its tokens.
+    // As it does again when it has removed its tokens.
     change(&mut guard, 2, &add("app"));
     assert_ne!(guard.digest(), store.digest());
     change(&mut guard, 3, &revoke("app"));

@@ -1,13 +1,14 @@
-//! Decides when the first members form a new cluster, and when they must not, because one exists already.
+//! Bootstrap: decides when the initial members form a new cluster, and when they must not, because one exists
+//! already.
 //!
 //! A first member with a new disk needs witnesses that would know its earlier disk. Only the other first
 //! members are such witnesses, and only until the cluster changes its members. A server that was added later
 //! has not met the earlier disks. So once the members have changed, a new disk of a first member that no
 //! server knows counts as another disk, and the leader has to admit it.
 //!
-//! The only first member has no witnesses. If it loses its disk after others have joined, nothing on its
-//! machine shows that its cluster exists. So it waits before it founds one. The others try to connect all the
-//! time, and tell it. If they cannot reach it in that time, there are two clusters.
+//! A sole initial member has no witnesses. If it loses its disk after others have joined, nothing on its host
+//! shows that its cluster exists. So it waits before it bootstraps one. The others keep trying to connect,
+//! and inform it. If they cannot reach it in that time, there are two clusters.
 
 use core::time::Duration;
 
@@ -42,8 +43,8 @@ impl Consensus {
         self.is_first_member_without_log() || has_first_log
     }
 
-    /// Lets the members of an existing cluster find this server before it founds one alone: for `least`, but
-    /// at least for an election timeout.
+    /// Lets the members of an existing cluster find this server before it bootstraps one alone: for `least`,
+    /// but at least for an election timeout.
     pub(crate) fn wait_for_others(&mut self, least: Duration) {
         if !self.admission.is_admitted() {
             self.admission.alone_until = self.now + least.max(self.timing.election_timeout_min);
@@ -51,7 +52,8 @@ impl Consensus {
         }
     }
 
-    /// Founds a cluster alone without waiting, because no member of an existing one could find this server.
+    /// Bootstraps a cluster alone without waiting, because no member of an existing one could find this
+    /// server.
     pub(crate) fn wait_for_nobody(&mut self) {
         self.admission.alone_until = self.now;
         if self.knows_configuration() && self.configuration().has_majority(|id| *id == self.id) {
@@ -66,8 +68,8 @@ impl Consensus {
         !self.is_first_member_without_log() || self.voters_met() > self.configuration().witnesses()
     }
 
-    /// Whether this server has met all first members. They vouch for each other only until the configuration
-    /// changes, so no leader changes it by itself before.
+    /// Whether this server has met all initial members. They vouch for each other only until the
+    /// configuration changes, so no leader changes it by itself before.
     pub(in super::super) fn has_met_first_members(&self) -> bool {
         self.configurations.index() > LogIndex(1) || self.voters_met() == self.configuration().voter_count()
     }

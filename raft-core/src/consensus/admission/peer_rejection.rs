@@ -1,4 +1,4 @@
-//! Why two servers do not talk to each other, and how they tell each other.
+//! Why two servers reject each other's messages, and how they report the reason.
 
 use alloc::string::{String, ToString};
 

@@ -1,8 +1,8 @@
-//! Keeps the first member of a cluster from leading alone after a disk rollback.
+//! Keeps the bootstrap member of a cluster from leading alone after a disk rollback.
 //!
-//! If its disk is restored from before the others joined, its log names it as the only voter, and it needs
-//! nobody's vote. Only its settings show that there are others: it was started to join them. So it does not
-//! stand for election until it is told that no later cluster exists.
+//! If its disk is restored from before the others joined, its log names it as the only voter, and it needs no
+//! other vote. Only its settings show that there are others: it was started to join them. So it does not
+//! start an election until it is told that no later cluster exists.
 //!
 //! The last voter of a cluster that has shrunk may have the same settings, and nobody left to ask. It knows
 //! that it has had other voters, and leads.
@@ -11,7 +11,7 @@ use super::super::{Configuration, Consensus};
 use crate::log::Record;
 
 impl Consensus {
-    /// Whether this server is the only voter in its log, and does not stand for election because its cluster
+    /// Whether this server is the only voter in its log, and does not start an election because its cluster
     /// may have grown since.
     #[must_use]
     pub fn is_waiting_for_its_cluster(&self) -> bool {

@@ -59,8 +59,8 @@ pub(in super::super) fn start_with(index: u64, configuration: Configuration) -> 
     Start { cluster_id: Some(ClusterId(7)), log, commit_index, ..start(two()) }
 }
 
-/// `n2` may take part and knows `n1` by its disk 1. Its log has this configuration at this index; with index
-/// 0, it was started with it.
+/// `n2` may participate and knows `n1` by its disk 1. Its log has this configuration at this index; with
+/// index 0, it was started with it.
 fn member(index: u64, configuration: Configuration) -> Consensus {
     let start = if index == 0 { start(configuration) } else { start_with(index, configuration) };
     let peers = [(named("n1"), Incarnation(1))].into();
@@ -88,7 +88,7 @@ fn hello(index: u64, members: &[&str]) -> Hello {
     }
 }
 
-/// The answer to a peer that introduces itself with disk 7.
+/// The response to a peer that introduces itself with disk 7.
 fn answer(consensus: &mut Consensus, from: &str, hello: Hello) -> Option<Message> {
     consensus.handle_hello(&named(from), Incarnation(7), hello);
     core::iter::from_fn(|| consensus.next_message()).last().map(|(_, message)| message)
@@ -118,7 +118,7 @@ fn who_shows_a_later_configuration_or_may_have_to_name_a_learner_is_introduced_t
     assert!(introduces_itself_again(unnamed, hello(0)));
 }
 
-/// A member with another disk can only take part after a configuration change, and this server may not have
+/// A member with another disk can only participate after a configuration change, and this server may not have
 /// that change yet.
 #[test]
 fn another_disk_is_heard_where_a_later_configuration_may_name_it() {
@@ -235,7 +235,8 @@ fn a_peer_cannot_make_this_server_keep_more_unlisted_peers_than_members() {
     assert!(is_welcome(0), "it is one of them already");
 }
 
-/// Checks that `n2` drops a message of `n1`, and hears it again once `n1` has followed the answer.
+/// Checks that `n2` drops a message of `n1`, and accepts its messages again once `n1` has followed the
+/// response.
 fn is_heard_after_a_new_introduction(n2: &mut Consensus) {
     assert!(!n2.check_sender(&named("n1"), Incarnation(1)));
     let Some((_, Message::Unwelcome(reason))) = n2.next_message() else { panic!("n1 is not told") };

@@ -1,12 +1,12 @@
-//! Spares a leader the search for the next change of the members in each turn.
+//! Lets a leader skip the search for the next membership change in each turn.
 //!
-//! The members are *at rest* if the search has found nothing, and neither time nor replication can change
-//! that. The rest ends with a new configuration, an introduction or a refusal.
+//! The membership is *idle* if the search has found nothing, and neither time nor replication can change
+//! that. It stays idle until there is a new configuration, an introduction or a refusal.
 
 use super::super::{Consensus, MemberRole, Promotion, RoleState};
 
 impl Consensus {
-    /// Whether this server leads, and its members are at rest.
+    /// Whether this server leads, and the membership is idle.
     pub(super) fn is_membership_idle(&self) -> bool {
         let rests_at = self.leadership().and_then(|leadership| leadership.changes.rests_at);
         let is_membership_idle = rests_at == Some(self.configurations.index());
@@ -16,7 +16,7 @@ impl Consensus {
         is_membership_idle
     }
 
-    /// Notes that the members are at rest, if they are. The search must just have found nothing.
+    /// Marks the membership as idle, if it is. The search must just have found nothing.
     pub(super) fn begin_membership_idle(&mut self) {
         let current = self.configurations.current();
         let own = current.member(&self.id).map_or(0, |member| member.priority);

@@ -1,4 +1,5 @@
-//! Damage to a flushed log. Recovery must refuse the log, unless the damage hits only its last frame.
+//! Corruption of a flushed log. Recovery must refuse the log, unless the corruption affects only its last
+//! frame.
 
 use alloc::format;
 use alloc::string::String;
@@ -52,7 +53,7 @@ impl FlushedLog {
         self.disk.names().into_iter().filter(|name| name.starts_with("log-")).collect()
     }
 
-    /// Recovers a damaged log. It must be refused, lose only its last frame, or have lost nothing.
+    /// Recovers a corrupt log. It must be refused, lose only its last frame, or have lost nothing.
     fn check(&self, disk: &TornDisk, what: &str) -> Outcome {
         let found = match recover_any(disk) {
             Ok(Recovery::Found(found)) => *found,

@@ -125,7 +125,7 @@ impl CrashTest {
         (flushed.index > LogIndex::ZERO).then(|| self.writer.oldest_dispensable(flushed.index))?
     }
 
-    /// Returns the operations of a step, to be carried out by the caller.
+    /// Returns the operations of a step, to be executed by the caller.
     fn step(&mut self, step: &CrashTestStep) -> Vec<DiskOp> {
         match step {
             CrashTestStep::Append(drafts) => {

@@ -103,7 +103,7 @@ impl TornDisk {
         self.files.keys().cloned().collect()
     }
 
-    /// The file's bytes, for tests to inspect or damage.
+    /// The file's bytes, for tests to inspect or corrupt.
     pub(super) fn bytes(&mut self, file: &str) -> &mut Vec<u8> {
         &mut self.files.get_mut(file).expect("no such file").seen
     }

@@ -1,4 +1,4 @@
-//! Single cases: what recovery refuses and with which message, and where the writer puts what.
+//! Edge cases: what recovery refuses and with which message, and where the writer places records.
 
 use alloc::format;
 use alloc::string::ToString;
@@ -385,7 +385,7 @@ fn a_frame_that_skips_a_number_is_refused() {
     assert_eq!((found_at, found, expected), (*offset, FrameSeq(3), FrameSeq(2)));
 }
 
-/// In every version the checksum is checked first, so an edited file is reported as damaged, not as another
+/// In every version the checksum is checked first, so an edited file is reported as corrupt, not as another
 /// version.
 #[test]
 fn an_identity_that_was_edited_is_damaged_and_says_what_to_do() {

@@ -109,8 +109,8 @@ fn a_priority_or_an_address_is_as_asked_for_or_not() {
     }
 }
 
-/// If a leader dies during a change, clients request the change again. Steps already done are not repeated. A
-/// request that only resembles the earlier one is refused.
+/// If a leader dies during a change, clients retry the change. Steps already done are not repeated. A request
+/// that only resembles the earlier one is refused.
 #[test]
 fn what_is_there_already_is_not_begun_again() {
     let member = |name| Err(ChangeRefused::AlreadyMember { id: id(name) });

@@ -1,4 +1,4 @@
-//! Hands out the commands that are not for the store, and decides when the log has to wait for an object.
+//! Dispatches the commands that are not for the store, and decides when the log has to wait for an object.
 
 use bytes::Bytes;
 
@@ -19,15 +19,15 @@ impl Batch<'_> {
         if self.machine.run_independently() {
             return false;
         }
-        // Do what older releases do. Their sessions forget answers where a digest is due, and look at the
-        // answer to a command when it is repeated.
+        // Do what older releases do. Their sessions evict responses where a digest is due, and look at the
+        // response to a command when it is retried.
         let Payload::Command(command) = &entry.payload else { return true };
         let original = command.session.as_deref().and_then(|step| self.sessions.original_of(step));
         HashChain::is_digest_due(LogIndex(entry.index.0 - 1))
             || original.is_some_and(|original| self.backlog.awaits(original))
     }
 
-    /// Hands out a command that is not for the store.
+    /// Dispatches a command that is not for the store.
     pub(super) fn add_addressed(
         &mut self,
         entry: &Entry,
@@ -69,8 +69,8 @@ impl Batch<'_> {
         Flow::Continue(())
     }
 
-    /// Completes a command that its session has answered. If it repeats one that an object has not answered
-    /// yet, it gets that answer later.
+    /// Completes a command that its session has answered. If it duplicates one that an object has not
+    /// answered yet, it gets that answer later.
     pub(super) fn not_executed(&mut self, entry: &Entry, outcome: Outcome) {
         if matches!(outcome.result, CommandResult::Answer(_)) && self.backlog.awaits(outcome.index) {
             self.backlog.repeats(entry.index, outcome.index);

@@ -21,7 +21,7 @@ use crate::types::LogIndex;
 /// The encoding's version: the first byte of every piece.
 const VERSION: u8 = 1;
 
-/// The most sessions that one call looks at, and the most that one call frees.
+/// The maximum number of sessions that one call scans, and that one call frees.
 const MAX_SCANNED_SESSIONS: usize = 4096;
 const MAX_FREED_SESSIONS: usize = 1024;
 

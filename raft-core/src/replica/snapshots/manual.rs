@@ -1,4 +1,4 @@
-//! Answers the operators that ask for a snapshot.
+//! Manual snapshots: responds to operators that request one.
 //!
 //! Such a snapshot holds every write that was acknowledged before the request. So the leader first finishes
 //! its previous snapshot, and then appends a new mark. An existing mark may be too old: a deposed leader that
@@ -32,7 +32,7 @@ enum RequestStage {
     Whole { at: EntryId, since: Time, bytes: u64 },
 }
 
-/// The most requests that can wait for snapshots.
+/// The maximum number of requests that can wait for snapshots.
 const MAX_AWAITED: usize = 256;
 
 impl AwaitedSnapshot {
@@ -80,7 +80,7 @@ impl Replica {
         }
     }
 
-    /// Notes that the file of a snapshot is complete.
+    /// Records that the file of a snapshot is complete.
     pub(super) fn snapshot_requests_complete(&mut self, whole: EntryId, bytes: u64) {
         for awaited in &mut self.administration.snapshots {
             if let RequestStage::Marked { at, since } = awaited.stage

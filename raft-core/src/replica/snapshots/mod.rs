@@ -3,7 +3,7 @@
 //! | file | question that it answers |
 //! | --- | --- |
 //! | `taking` | when does a server take a snapshot, and how is it written? |
-//! | `asked` | when does an operator who asked for a snapshot get an answer? |
+//! | `manual` | when does an operator who requested a snapshot get a response? |
 //! | `restoring` | how is the state restored from a snapshot? |
 //! | `sending` | how does a leader read what it sends? |
 //! | `replacing` | what if a snapshot cannot be written or read? |
@@ -53,7 +53,7 @@ pub use taking::{SnapshotEvery, SnapshotPart, SnapshotProgress};
 /// The number of snapshots that a server keeps.
 const RETAINED_SNAPSHOTS: usize = 2;
 
-/// The most snapshots that a leader keeps while a follower needs the oldest.
+/// The maximum number of snapshots that a leader keeps while a follower needs the oldest.
 const MAX_RETAINED_SNAPSHOTS: usize = 8;
 
 /// How long to wait after a segment could not be removed.
@@ -78,9 +78,9 @@ pub(super) struct Snapshots {
     pub(super) is_removing: bool,
     /// When to try again to remove a segment, if the last attempt has failed.
     pub(super) stuck_until: Option<Time>,
-    /// Kept snapshots whose files are damaged or gone.
+    /// Kept snapshots whose files are corrupt or gone.
     pub(super) unusable: Vec<EntryId>,
-    /// The snapshot whose file was checked last, and is undamaged.
+    /// The snapshot whose file was checked last, and is intact.
     pub(super) sound: Option<EntryId>,
     /// The snapshot whose file is being checked.
     #[serde(skip)]
@@ -128,7 +128,7 @@ impl Snapshots {
 }
 
 impl Replica {
-    /// Notes that the file of a snapshot is complete and durable.
+    /// Records that the file of a snapshot is complete and durable.
     pub(super) fn snapshot_file_complete(&mut self, snapshot: EntryId) {
         if let Some(before) = self.snapshots.whole.replace(snapshot)
             && before.index != snapshot.index

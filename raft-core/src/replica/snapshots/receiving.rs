@@ -70,7 +70,7 @@ impl IncomingSnapshot {
         self.is_last && self.durable == self.received && self.writes.is_empty() && !self.restoring.has_more()
     }
 
-    /// Continues the transfer after the undamaged part of the file that an earlier process left.
+    /// Continues the transfer after the intact part of the file that an earlier process left.
     fn continue_from_found(&mut self, file: SnapshotFile) {
         self.restoring.forget_unread();
         self.received = self.restoring.verified();
@@ -197,7 +197,7 @@ impl Replica {
     }
 
     /// Tells the leader how much of the snapshot has arrived. `sent` is how far the leader has sent. If that
-    /// is less than what has arrived, the answer includes the bytes that are not durable yet, so that the
+    /// is less than what has arrived, the response includes the bytes that are not durable yet, so that the
     /// leader does not send them again.
     fn report_received(&mut self, sent: Option<u64>) {
         let Some(receiving) = &mut self.snapshots.receiving else { return };
@@ -283,7 +283,7 @@ impl Replica {
             let taken = receiving.restoring.work(&mut self.machine, &mut self.sessions);
             match (taken, receiving.stage) {
                 (Ok(()), _) => {}
-                // After a power failure, the end of an earlier process's file may be damaged. The part before
+                // After a power failure, the end of an earlier process's file may be corrupt. The part before
                 // it is still good.
                 (Err(RestoreFailure::Damaged(_)), ReceiveStage::Found { file, .. }) => {
                     receiving.continue_from_found(file);

@@ -1,7 +1,7 @@
 //! Replaces a snapshot that is missing: the last one could not be written, or the file of a kept one is
-//! damaged or gone. The server has the whole state in memory, so it takes another snapshot of what it has
-//! applied. It needs no mark in the log for that, and so no majority: the servers that a majority lacks may
-//! be those that wait for the snapshot.
+//! corrupt or gone. The server has the whole state in memory, so it takes another snapshot of what it has
+//! applied. It needs no mark in the log for that, and so no quorum: the servers that are missing from the
+//! quorum may be those that wait for the snapshot.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -45,7 +45,7 @@ impl super::SnapshotScheduler {
         self.replacements += 1;
     }
 
-    /// Plans an attempt for now, because the reason of the failure is gone.
+    /// Schedules an immediate retry, because the cause of the failure is gone.
     pub(in super::super) fn replace_now(&mut self, now: Time) {
         self.replace_at = self.replace_at.map(|_| now);
     }
@@ -85,7 +85,7 @@ impl Replica {
         Some(at)
     }
 
-    /// Notes that the file of a snapshot is complete which this server has taken.
+    /// Records that the file of a snapshot is complete which this server has taken.
     pub(super) fn file_complete(&mut self, at: EntryId) {
         if !self.consensus.snapshots.contains(&at) {
             return self.snapshot_file_complete(at);
@@ -96,7 +96,7 @@ impl Replica {
         self.snapshots.sound = Some(at);
     }
 
-    /// Notes that a follower has refused the content of a snapshot. Either side may be the cause, so this
+    /// Records that a follower has refused the content of a snapshot. Either side may be the cause, so this
     /// server reads its file once.
     pub(in super::super) fn snapshot_refused(&mut self, by: &NodeId, snapshot: EntryId) {
         let is_known = self.snapshots.unusable.contains(&snapshot) || self.snapshots.sound == Some(snapshot);
@@ -130,7 +130,7 @@ impl Replica {
         }
     }
 
-    /// Notes that the file of a snapshot is damaged or gone.
+    /// Records that the file of a snapshot is corrupt or gone.
     pub(super) fn snapshot_unusable(&mut self, snapshot: EntryId) {
         let unusable = &mut self.snapshots.unusable;
         if self.consensus.snapshots.contains(&snapshot) && !unusable.contains(&snapshot) {
@@ -140,8 +140,8 @@ impl Replica {
         }
     }
 
-    /// Gives up the unusable snapshots before the latest usable one. A start needs the latest one of all, so
-    /// that one stays until there is another: perhaps it could only not be read for a moment.
+    /// Discards the unusable snapshots before the latest usable one. A start needs the latest one of all, so
+    /// that one stays until there is another: perhaps the read error was transient.
     pub(super) fn discard_unusable(&mut self) {
         let unusable = &mut self.snapshots.unusable;
         if unusable.is_empty() {

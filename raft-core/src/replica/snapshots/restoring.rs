@@ -18,9 +18,9 @@ use crate::snapshot::{Header, Piece, Reader};
 use crate::state_machine::PiecesWanted;
 use crate::types::{Applied, EntryId};
 
-/// The most pieces restored in one turn, and the number of bytes after which a turn begins no further piece.
-/// Without these limits, other events would have to wait: this many bytes of small values take as long as a
-/// few hundred writes.
+/// The maximum number of pieces restored in one turn, and the number of bytes after which a turn begins no
+/// further piece. Without these limits, other events would have to wait: this many bytes of small values take
+/// as long as a few hundred writes.
 const PIECES: usize = 4;
 const TURN_BYTES: usize = 64 << 10;
 
@@ -29,7 +29,7 @@ const READ_BYTES: u32 = 256 << 10;
 
 /// Why the state cannot be restored from a snapshot.
 pub(super) enum RestoreFailure {
-    /// The file is damaged.
+    /// The file is corrupt.
     Damaged(String),
     /// The state machine or the session table refuses the content.
     Refused(String),
@@ -52,7 +52,7 @@ pub(in super::super) struct SnapshotRestorer {
     has_more: bool,
     /// Whether the rest of the file may stay unread if the state machine does not need it.
     may_skip: bool,
-    /// What the state machine said before the last piece, or in place of it.
+    /// What the state machine requested before the last piece, or in place of it.
     wanted: PiecesWanted,
 }
 
@@ -120,7 +120,7 @@ impl SnapshotRestorer {
         self.may_skip && self.wanted == PiecesWanted::None
     }
 
-    /// The number of bytes from the start that are known to be undamaged.
+    /// The number of bytes from the start that are known to be intact.
     pub(super) fn verified(&self) -> u64 {
         self.reader.verified()
     }

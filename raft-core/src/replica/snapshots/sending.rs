@@ -9,7 +9,7 @@ use crate::disk::{AsideOp, AsideOutcome, SnapshotFile};
 pub(super) const CHUNK_BYTES: u32 = 256 << 10;
 
 impl Replica {
-    /// Reads the next chunk if a follower has room for one.
+    /// Reads the next chunk if a follower's in-flight window allows one.
     pub(in super::super) fn send_snapshots(&mut self) {
         if self.snapshots.reading.is_some() {
             return;

@@ -6,7 +6,7 @@
 //! writes them to the disk in the background.
 //!
 //! A server that is still busy with its previous snapshot skips a mark. A server that cannot write a snapshot
-//! drops it, keeps the log, and tries again after a while (`replacing`).
+//! drops it, keeps the log, and retries with backoff (`replacing`).
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -25,10 +25,10 @@ use crate::snapshot::{Header, Piece, Writer};
 use crate::task::Task;
 use crate::types::{EntryId, Level, LogIndex, Term, Time};
 
-/// The most bytes of pieces collected in one turn, unless a single piece is longer.
+/// The maximum bytes of pieces collected in one turn, unless a single piece is longer.
 const TURN_BYTES: usize = 128 << 10;
 
-/// The least bytes in one write, except for the last.
+/// The minimum bytes in one write, except for the last.
 const WRITE_BYTES: usize = 64 << 10;
 
 /// The file is synced after this many bytes, because a sync of the log may have to wait for all unsynced
@@ -137,7 +137,7 @@ impl SnapshotScheduler {
         }
     }
 
-    /// Notes that the state was not frozen at this mark.
+    /// Records that the state was not frozen at this mark.
     pub(in super::super) fn skipped(&mut self, mark: LogIndex) {
         self.missed = mark;
     }

@@ -453,7 +453,7 @@ fn a_replica_is_resumed_after_a_snapshot() {
     assert!(matches!(damaged, Some(ResumeError::Snapshot { .. })), "{damaged:?}");
 }
 
-/// The follower asks its leader for another mark once there is room.
+/// The follower asks its leader for another mark once there is space.
 #[test]
 fn a_follower_takes_the_snapshot_that_had_no_room_once_there_is() {
     let snapshot = snapshot_file(20, 1000);

@@ -43,8 +43,8 @@ fn grants(incarnation: u64, pre_vote: bool) -> Event {
     Event::Received { from: node("n2"), incarnation: Incarnation(incarnation), message }
 }
 
-/// Somebody may restore an image of a whole machine, with an older release. That release cannot tell how far
-/// its disk has come, so nobody would notice what it has forgotten.
+/// Somebody may restore an image of a whole host, with an older release. That release cannot report its
+/// durable position, so its lost state would go undetected.
 #[test]
 fn once_all_members_tell_of_their_disks_a_vote_without_that_does_not_count() {
     let mut replica = start(&MEMBERS, stored(&MEMBERS));

@@ -316,7 +316,7 @@ fn sessions_forget_answers_where_the_leader_says_so() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
-    /// Below the latest level, only the founding object is in use, and sessions forget by themselves.
+    /// Below the latest level, only the founding object is in use, and sessions evict responses on their own.
     #[test]
     fn hashes_and_snapshots_are_those_of_strict_order(
         level in prop_oneof![Just(Level::TRANSACTIONS), Just(Level::LATEST)],

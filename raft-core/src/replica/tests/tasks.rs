@@ -1,4 +1,4 @@
-//! The answers to operators' tasks.
+//! The responses to operators' tasks.
 
 use super::*;
 use crate::consensus::{Change, ChangeRefused};
@@ -24,7 +24,7 @@ fn forwarded(actions: &[Action]) -> Vec<RequestId> {
     asked.collect()
 }
 
-/// The answers to tasks that peers forwarded.
+/// The responses to tasks that peers forwarded.
 fn task_replies(actions: &[Action]) -> Vec<(u64, TaskOutcome)> {
     let told = actions.iter().filter_map(|action| match action {
         Action::Send { message: Message::AdministerReply { request, outcome }, .. } => {
@@ -150,7 +150,7 @@ fn a_change_whose_leader_is_deposed_is_asked_of_the_next() {
     }
 }
 
-/// Programs depend on these words: they are the `reason` in the HTTP API.
+/// Programs depend on these strings: they are the `reason` in the HTTP API.
 #[test]
 fn the_words_for_refusals_stay() {
     let node_id = node("n2");

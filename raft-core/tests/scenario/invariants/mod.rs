@@ -59,7 +59,7 @@ impl Invariants {
         self.durable_first.before_wipe(node);
     }
 
-    /// Call this when a server has handled an event, before its actions are carried out.
+    /// Call this when a server has handled an event, before its actions are executed.
     pub(crate) fn after_step(&mut self, nodes: &BTreeMap<NodeId, Node>, id: &NodeId) {
         let node = &nodes[id];
         let Some(replica) = &node.replica else { return };
@@ -104,7 +104,7 @@ impl Invariants {
         self.durable_first.call_answered(node, reply);
     }
 
-    /// The commands that the log executes, as far as any server has come.
+    /// The commands that the log executes, as far as any server has applied it.
     pub(crate) fn executed(&self) -> &[super::machine::Executed] {
         self.state_machine_safety.executed()
     }

@@ -1,6 +1,6 @@
 //! Servers that have applied the same entries have the same state hash, whatever restarts came before. No
-//! server with undamaged memory is considered diverged. This is how the servers themselves check State
-//! Machine Safety (paper §5.4.3).
+//! server with intact memory is considered diverged. This is how the servers themselves check State Machine
+//! Safety (paper §5.4.3).
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::super::cluster::Node;
 #[derive(Default)]
 pub(crate) struct StateHashes {
     known: BTreeMap<LogIndex, StateHash>,
-    /// Whether a server may consider itself diverged. A server with damaged memory can outvote the others.
+    /// Whether a server may consider itself diverged. A server with corrupt memory can outvote the others.
     expected: bool,
 }
 

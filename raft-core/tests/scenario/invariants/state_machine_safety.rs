@@ -1,7 +1,7 @@
 //! State Machine Safety: if a server has applied a log entry at a given index to its state machine, no other
 //! server will ever apply a different log entry for the same index (paper §5.4.3). This check also requires
-//! that all servers give the same answer and execute the same commands, because the sessions must recognise
-//! repetitions alike everywhere (dissertation §6.3).
+//! that all servers give the same answer and execute the same commands, because the sessions must detect
+//! duplicates alike everywhere (dissertation §6.3).
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::super::machine::Executed;
 
 #[derive(Default)]
 pub(crate) struct StateMachineSafety {
-    /// The commands that the log executes, in order, as far as any server has come.
+    /// The commands that the log executes, in order, as far as any server has applied it.
     executed: Vec<Executed>,
     /// The highest log index that a server has applied. `executed` is complete up to here.
     applied: LogIndex,

@@ -113,7 +113,7 @@ impl Server {
         Server::start(files, (*found).into(), EVERY, Box::new(Store::new()))
     }
 
-    /// Feeds in an event and carries out all actions, until the replica only waits for time to pass.
+    /// Feeds in an event and executes all actions, until the replica only waits for time to pass.
     fn happens(&mut self, event: Event) {
         self.replica.step(self.now, event);
         loop {
@@ -506,7 +506,7 @@ fn one_that_is_being_taken_is_not_the_one_that_is_asked_for() {
     assert_eq!(told.collect::<Vec<_>>(), [(first, 70), (acknowledged.next(), 0)]);
 }
 
-/// The second request has expired. The first still gets its answer.
+/// The second request has expired. The first still gets its response.
 #[test]
 fn one_for_which_nobody_waits_any_more_is_not_taken() {
     let mut server = Server::new(EVERY);
@@ -574,7 +574,7 @@ fn a_machine_without_snapshots_declines_to_take_one() {
     assert_eq!(server.last_index(), LogIndex(1));
 }
 
-/// The server takes the snapshot as soon as there is room, without waiting for the log to grow.
+/// The server takes the snapshot as soon as there is space, without waiting for the log to grow.
 #[test]
 fn one_that_had_no_room_is_taken_once_there_is() {
     let mut server = Server::new(EVERY);

@@ -1,4 +1,4 @@
-//! How a follower receives a snapshot: what it accepts, what it reports, and when it gives up.
+//! How a follower receives a snapshot: what it accepts, what it reports, and when it aborts.
 
 use alloc::vec;
 use alloc::vec::Vec;

@@ -84,8 +84,8 @@ fn a_chunk_that_nobody_wants_any_more_is_not_sent() {
     }
 }
 
-/// The leader has the whole state in memory. Nothing can be committed meanwhile: one of the others is away,
-/// and the other one waits for the snapshot.
+/// The leader has the whole state in memory. Nothing can be committed meanwhile: one of the others is
+/// unavailable, and the other one waits for the snapshot.
 #[test]
 fn a_snapshot_whose_file_is_gone_or_damaged_is_taken_again() {
     let snapshot = snapshot_file(40, 30_000);
@@ -111,7 +111,7 @@ fn a_snapshot_whose_file_is_gone_or_damaged_is_taken_again() {
     }
 }
 
-/// The follower's disk may be the reason, so the leader keeps a file that it finds undamaged.
+/// The follower's disk may be the reason, so the leader keeps a file that it finds intact.
 #[test]
 fn a_snapshot_that_a_follower_refuses_is_checked_and_sent_again_after_ten_election_timeouts() {
     let snapshot = snapshot_file(40, 30_000);

@@ -72,7 +72,7 @@ pub(super) struct Server {
     pub(super) id: NodeId,
     pub(super) replica: Replica,
     pub(super) files: BTreeMap<FileName, Vec<u8>>,
-    /// Whether the disk carries out background operations.
+    /// Whether the disk executes background operations.
     pub(super) answers_aside: bool,
     /// Whether the disk writes the log. If not, the batches are kept for later.
     pub(super) writes_log: bool,
@@ -216,13 +216,13 @@ impl Server {
         self.drain();
     }
 
-    /// Carries out the latest background operation.
+    /// Executes the latest background operation.
     pub(super) fn aside_is_done(&mut self) {
         let outcome = self.asked.last().expect("it was asked for something").carry_out(&mut self.files);
         self.happens(Event::AsideDone { seq: self.replica.aside.last, outcome });
     }
 
-    /// Lets the disk carry out background operations again.
+    /// Lets the disk execute background operations again.
     pub(super) fn answers_aside_again(&mut self) {
         self.answers_aside = true;
         self.aside_is_done();

@@ -37,7 +37,7 @@ fn reads_on(server: &mut Server) {
     server.happens(Event::AsideDone { seq: AsideSeq(1), outcome });
 }
 
-/// The server could not lead without its state. So it stands for election neither after a timeout nor at its
+/// The server could not lead without its state. So it starts an election neither after a timeout nor at its
 /// leader's request, even if the log after the snapshot names the voters.
 #[test]
 fn a_server_does_not_stand_before_it_has_its_state() {

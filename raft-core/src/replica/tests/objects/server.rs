@@ -210,7 +210,7 @@ impl Server {
         other
     }
 
-    /// Feeds in an event, and carries out all that follows.
+    /// Feeds in an event, and executes all that follows.
     pub(super) fn happens(&mut self, event: Event) {
         self.replica.step(self.now, event);
         let mut quiet = 0;
@@ -237,7 +237,7 @@ impl Server {
         }
     }
 
-    /// Makes a request, without carrying out what follows.
+    /// Makes a request, without executing what follows.
     pub(super) fn request(&mut self, event: impl FnOnce(Token, Time) -> Event) -> Token {
         self.requests += 1;
         self.replica.step(self.now, event(Token(self.requests), at(60_000)));
@@ -281,7 +281,7 @@ impl Server {
         self.replies.get(&token)
     }
 
-    /// The answer of a part to a command or a query, if it has come.
+    /// The response of a part to a command or a query, if it has arrived.
     pub(super) fn answer(&self, token: Token) -> Option<&[u8]> {
         match self.reply(token)? {
             Reply::Done(Outcome { result: CommandResult::Answer(answer), .. }) | Reply::Found(answer) => {

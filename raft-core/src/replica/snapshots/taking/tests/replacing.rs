@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Nothing is written meanwhile, so no mark is due. The pauses double.
+/// Nothing is written meanwhile, so no mark is due. The backoff doubles.
 #[test]
 fn a_snapshot_that_could_not_be_written_is_taken_once_the_fault_is_over() {
     let mut server = Server::new(EVERY);

@@ -12,7 +12,7 @@ use super::*;
 
 const PIECE: usize = TURN_BYTES / 16;
 
-/// What the state machine was asked for.
+/// What the state machine was requested.
 #[derive(Default)]
 struct MachineCalls {
     is_frozen: AtomicBool,
