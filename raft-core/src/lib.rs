@@ -11,7 +11,7 @@
 //!
 //! use raft_core::consensus::{Configuration, Timing};
 //! use raft_core::log::{self, Identity, LogOptions};
-//! use raft_core::replica::{Action, Event, Options, Replica, Reply, SnapshotEvery, Stored, Token};
+//! use raft_core::replica::{Action, Event, Options, RecoveredState, Replica, Reply, SnapshotEvery, Token};
 //! use raft_core::types::{Incarnation, Level, NodeId, Time};
 //! use raft_core::{entry, kv};
 //!
@@ -31,7 +31,8 @@
 //!     level: Level::LATEST,
 //!     now,
 //! };
-//! let mut replica = Replica::new(Stored::fresh(identity, writer), Box::new(kv::Store::new()), options);
+//! let state = RecoveredState::fresh(identity, writer);
+//! let mut replica = Replica::new(state, Box::new(kv::Store::new()), options);
 //!
 //! let set = kv::Command::Set { key: kv::Key::new("name")?, value: kv::Value::Bytes("Raft".into()) };
 //! let command = entry::Command { session: None, data: set.encode() };
@@ -70,7 +71,8 @@
 //! | clients | `Answer` | `Propose`, `Query`, `Administer` |
 //!
 //! The crate decides the bytes of the files, with their checksums. You decide where they are kept. After a
-//! restart, [`log::recover`] reads them, and [`Stored`](replica::Stored) is made from its result.
+//! restart, [`log::recover`] reads them, and [`RecoveredState`](replica::RecoveredState) is made from its
+//! result.
 //!
 //! `testing/bench/core/src/replicas.rs` in the repository is a whole example: three replicas on one thread, which
 //! pass their messages by calls.

@@ -15,7 +15,10 @@ use crate::task::{Task, TaskRefused, TaskResult};
 use crate::types::{Applied, ClusterId, EntryId, Incarnation, Level, LogIndex, NodeId, Term};
 
 /// Former names, kept for compatibility.
-pub use self::{DurableMessage as BackedMessage, HelloRejection as Unwelcome};
+pub use self::{
+    DurableMessage as BackedMessage, HelloRejection as Unwelcome, IncarnationSource as KnownBy,
+    SnapshotReceipt as Received,
+};
 
 /// A message to another server. The connection identifies the sender.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -28,7 +31,7 @@ pub enum Message {
         /// meant for an earlier data directory.
         known: Incarnation,
         /// How the sender knows this incarnation.
-        by: KnownBy,
+        by: IncarnationSource,
     },
     /// Rejects the receiver's introduction.
     Unwelcome(HelloRejection),
@@ -204,7 +207,7 @@ pub struct RequestId(pub u64);
 
 /// How a server knows another one's incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum KnownBy {
+pub enum IncarnationSource {
     /// The sender has a durable record of the incarnation, so it is a witness.
     Record,
     /// The configuration in the sender's log names the incarnation. The receiver may follow the sender
@@ -438,12 +441,12 @@ pub struct InstallReply {
     /// that one and prefers to continue it.
     pub snapshot: EntryId,
     /// How much of the file the follower has.
-    pub received: Received,
+    pub received: SnapshotReceipt,
 }
 
 /// How much of a snapshot's file a follower has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Received {
+pub enum SnapshotReceipt {
     /// The follower does not know yet. After a restart it first has to read the part that it received
     /// earlier.
     Unknown,
@@ -531,7 +534,7 @@ mod tests {
         };
         let snapshot = EntryId { index, term: Term(2) };
         let install = InstallSnapshot { term, round, snapshot, sent: 0, chunk: None };
-        let installed = InstallReply { term, round, snapshot, received: Received::Unknown };
+        let installed = InstallReply { term, round, snapshot, received: SnapshotReceipt::Unknown };
         for message in [
             Message::InstallSnapshot(install),
             Message::InstallReply(installed),
@@ -544,6 +547,6 @@ mod tests {
         ] {
             assert_eq!(message.term(), Some(term), "{message:?}");
         }
-        assert_eq!(Message::Welcome { known: Incarnation(7), by: KnownBy::Record }.term(), None);
+        assert_eq!(Message::Welcome { known: Incarnation(7), by: IncarnationSource::Record }.term(), None);
     }
 }

@@ -243,7 +243,8 @@ impl fmt::Display for FrameSeq {
 
 /// The version of the protocol: it determines which messages, log entries, records and snapshot contents a
 /// cluster uses. All servers of a cluster run at the same level. The level rises once every member
-/// understands a higher one (`consensus/cluster_version.rs`), so a cluster can be upgraded one server at a time.
+/// understands a higher one (`consensus/cluster_version.rs`), so a cluster can be upgraded one server at a
+/// time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Level(pub u32);

@@ -8,7 +8,7 @@ use core::any::Any;
 
 use bytes::Bytes;
 
-use super::{Caller, Change, Changed, MAGIC, REFUSED, TAG_CHANGE, Token, Tokens, decode, marked};
+use super::{Caller, Change, MAGIC, REFUSED, TAG_CHANGE, Token, TokenChangeResult, Tokens, decode, marked};
 use crate::hash;
 use crate::kv;
 use crate::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine};
@@ -178,17 +178,17 @@ impl AccessGuard {
             Some(change)
                 if self.token_of(called).is_some_and(|owner| !self.tokens.may_change(owner, &change)) =>
             {
-                Changed::Forbidden
+                TokenChangeResult::Forbidden
             }
             Some(change) => {
                 let mut tokens = Tokens::clone(&self.tokens);
                 let changed = tokens.change(index, change);
-                if changed == Changed::Yes {
+                if changed == TokenChangeResult::Yes {
                     self.set_tokens(tokens);
                 }
                 changed
             }
-            None => Changed::Invalid,
+            None => TokenChangeResult::Invalid,
         };
         AccessDecision::Answer(changed.encode())
     }

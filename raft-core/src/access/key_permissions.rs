@@ -108,7 +108,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::kv::{Attach, Condition, Key, LeaseId, Show, Value};
+    use crate::kv::{Attach, Condition, Key, LeaseId, ListingContent, Value};
 
     fn token(role: TokenRole, prefixes: &[&'static str]) -> Token {
         let prefixes = prefixes.iter().map(|prefix| Bytes::from_static(prefix.as_bytes())).collect();
@@ -123,7 +123,8 @@ mod tests {
         let named = Key::new(key).unwrap();
         let value = Value::Json("1".into());
         let set = Set { key: key.into(), value: None, lease: Attach::Nothing, previous: false };
-        let listing = Listing { keys: Keys::One(key.into()), descending: false, limit: 1, show: Show::Keys };
+        let listing =
+            Listing { keys: Keys::One(key.into()), descending: false, limit: 1, show: ListingContent::Keys };
         let transact = |operation| Command::Transact(Transaction::new(vec![], vec![], vec![operation]));
         vec![
             Command::Set { key: named.clone(), value },
@@ -138,7 +139,8 @@ mod tests {
 
     fn queries(key: &'static str) -> Vec<Query> {
         let keys = Keys::One(key.into());
-        let listing = Listing { keys: keys.clone(), descending: false, limit: 1, show: Show::Count };
+        let listing =
+            Listing { keys: keys.clone(), descending: false, limit: 1, show: ListingContent::Count };
         vec![
             Query::Get { key: Key::new(key).unwrap() },
             Query::GetShort { key: Key::new(key).unwrap(), most: 1 },

@@ -25,8 +25,8 @@ use serde::{Deserialize, Serialize};
 
 pub use guard::{AccessGuard, has_tokens};
 
-/// The former name, kept for compatibility.
-pub use self::AccessGuard as Guard;
+/// Former names, kept for compatibility.
+pub use self::{AccessGuard as Guard, TokenChangeResult as Changed};
 
 use crate::encoding;
 use crate::types::{Level, LogIndex, is_name};
@@ -120,7 +120,7 @@ pub enum Change {
 
 /// The response to a [`Change`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Changed {
+pub enum TokenChangeResult {
     /// The tokens were changed.
     Yes,
     /// Nothing had to be changed.
@@ -172,22 +172,22 @@ impl Tokens {
         self.by_name.values().find(|(known, _)| *known == id).map(|(_, token)| token)
     }
 
-    fn change(&mut self, index: LogIndex, change: Change) -> Changed {
+    fn change(&mut self, index: LogIndex, change: Change) -> TokenChangeResult {
         match change {
             Change::Add { name, token } => {
                 let prefixes: usize = token.prefixes.iter().map(Bytes::len).sum();
                 let lacks_keys = token.role == TokenRole::Backup && !token.has_all_keys();
                 if !is_name(&name) || prefixes > Self::MOST_PREFIX_BYTES || lacks_keys {
-                    return Changed::Invalid;
+                    return TokenChangeResult::Invalid;
                 }
                 if self.by_name.contains_key(&name) {
-                    return Changed::NameTaken;
+                    return TokenChangeResult::NameTaken;
                 }
                 if self.by_name.len() >= Self::MOST {
-                    return Changed::TooMany;
+                    return TokenChangeResult::TooMany;
                 }
                 self.by_name.insert(name, (TokenId(index), token));
-                Changed::Yes
+                TokenChangeResult::Yes
             }
             Change::Revoke { name } => changed(self.by_name.remove(&name).is_some()),
             Change::Require(is_required) => {
@@ -197,8 +197,8 @@ impl Tokens {
     }
 }
 
-fn changed(is_changed: bool) -> Changed {
-    if is_changed { Changed::Yes } else { Changed::No }
+fn changed(is_changed: bool) -> TokenChangeResult {
+    if is_changed { TokenChangeResult::Yes } else { TokenChangeResult::No }
 }
 
 impl Change {
@@ -220,10 +220,10 @@ impl Change {
     }
 }
 
-impl Changed {
+impl TokenChangeResult {
     /// Decodes a response; `None` if the bytes are not one.
     #[must_use]
-    pub fn decode(answer: &[u8]) -> Option<Changed> {
+    pub fn decode(answer: &[u8]) -> Option<TokenChangeResult> {
         decode(answer.strip_prefix(&MAGIC)?.strip_prefix(&[TAG_CHANGE])?)
     }
 

@@ -41,7 +41,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Configuration, Consensus, Member, MemberRole};
 use crate::log::Record;
-use crate::message::{Hello, HelloRejection, KnownBy, Message};
+use crate::message::{Hello, HelloRejection, IncarnationSource, Message};
 use crate::notice::Notice;
 use crate::types::{Incarnation, LogIndex, NodeId, Time};
 
@@ -63,7 +63,7 @@ pub struct Admission {
     /// Peers that introduced themselves as members of a newer configuration than ours.
     unlisted: BTreeMap<NodeId, PeerIntroduction>,
     /// Welcomes to members that were lost, because there was no stream to the member yet.
-    unheard: BTreeMap<NodeId, (Incarnation, KnownBy)>,
+    unheard: BTreeMap<NodeId, (Incarnation, IncarnationSource)>,
     /// Peers whose configuration names this server with this disk.
     listed_by: BTreeSet<NodeId>,
     /// A member of a cluster that has this server as a member, and has changed its members since its start.
@@ -194,8 +194,10 @@ impl Admission {
 
     /// Whether a peer refuses this server because it recorded a different disk.
     pub(super) fn is_refused_for_its_disk(&self, by: &NodeId, own: Incarnation) -> bool {
-        let refusal = self.refusals.get(by);
-        matches!(refusal, Some(Refusal::There(HelloRejection::OtherIncarnation { shown, .. })) if *shown == own)
+        matches!(
+            self.refusals.get(by),
+            Some(Refusal::There(HelloRejection::OtherIncarnation { shown, .. })) if *shown == own
+        )
     }
 
     /// The recorded incarnation of a peer.
@@ -451,7 +453,7 @@ impl Consensus {
             return self.refuse(from, HelloRejection::OtherIncarnation { known, shown });
         }
         let by = match member.role {
-            _ if member.incarnation.is_some() => KnownBy::Configuration,
+            _ if member.incarnation.is_some() => IncarnationSource::Configuration,
             // This server's configuration does not name the learner's disk yet. The peer's newer one may, and
             // may even have made the learner a voter.
             MemberRole::Learner if hello.configuration_index > self.configurations.index() => {
@@ -465,13 +467,13 @@ impl Consensus {
                     self.admission.peers.insert(from.clone(), shown);
                     self.records.push(Record::Peer { node_id: from.clone(), incarnation: shown });
                 }
-                KnownBy::Record
+                IncarnationSource::Record
             }
         };
         self.welcome(from, shown, by);
     }
 
-    pub(super) fn welcome(&mut self, peer: &NodeId, known: Incarnation, by: KnownBy) {
+    pub(super) fn welcome(&mut self, peer: &NodeId, known: Incarnation, by: IncarnationSource) {
         self.admission.refusals.remove(peer);
         if !self.connected.contains(peer) && self.configuration().contains(peer) {
             self.admission.unheard.insert(peer.clone(), (known, by));
@@ -497,7 +499,7 @@ impl Consensus {
                     configuration_index: theirs,
                 };
                 unlisted.insert(from.clone(), introduced);
-                self.welcome(from, shown, KnownBy::Introduction);
+                self.welcome(from, shown, IncarnationSource::Introduction);
             }
         } else if theirs > ours
             && hello.cluster_id.is_some()
@@ -520,19 +522,19 @@ impl Consensus {
     }
 
     /// Handles a peer's welcome. Ignores a welcome that was meant for an earlier data directory.
-    pub(crate) fn handle_welcome(&mut self, from: &NodeId, known: Incarnation, by: KnownBy) {
+    pub(crate) fn handle_welcome(&mut self, from: &NodeId, known: Incarnation, by: IncarnationSource) {
         if known != self.incarnation {
             return;
         }
         self.admission.unanswered.remove(from);
         self.admission.refusals.remove(from);
-        if by == KnownBy::Configuration {
+        if by == IncarnationSource::Configuration {
             self.admission.listed_by.insert(from.clone());
         } else {
             self.admission.listed_by.remove(from);
         }
         if let AdmissionState::Waiting { witnesses } = &mut self.admission.standing
-            && by == KnownBy::Record
+            && by == IncarnationSource::Record
         {
             witnesses.insert(from.clone());
         }

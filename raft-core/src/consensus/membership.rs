@@ -20,7 +20,7 @@ use super::{AdmissionState, Consensus, RoleState};
 use crate::entry::Payload;
 use crate::members::{Change, ChangeRefused, ChangeState};
 use crate::members::{Configuration, Member, MemberRole, Promotion};
-use crate::message::{KnownBy, Round};
+use crate::message::{IncarnationSource, Round};
 use crate::types::{LogIndex, NodeId, Time};
 
 /// A leader transfers leadership to a voter of higher priority only after it has led for this many maximum
@@ -239,7 +239,7 @@ impl Consensus {
         }
         for (id, known) in welcomed {
             if self.connected.contains(&id) {
-                self.welcome(&id, known, KnownBy::Configuration);
+                self.welcome(&id, known, IncarnationSource::Configuration);
             }
         }
     }

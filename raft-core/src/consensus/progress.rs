@@ -4,7 +4,7 @@ use alloc::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use crate::message::{Received, Round};
+use crate::message::{Round, SnapshotReceipt};
 use crate::types::{EntryId, LogIndex, Time};
 
 /// Former names, kept for compatibility.
@@ -196,14 +196,14 @@ impl Progress {
     }
 
     /// Notes how much of the snapshot the follower has.
-    pub fn received(&mut self, received: Received, pause_until: Time) {
+    pub fn received(&mut self, received: SnapshotReceipt, pause_until: Time) {
         let ReplicationState::Snapshot(installing) = &mut self.pace else { return };
         let before = installing.acknowledged;
         match received {
-            Received::Unknown => {}
-            Received::UpTo(durable) => installing.acknowledged(durable),
-            Received::From(durable) => installing.go_on_from(durable),
-            Received::Refused => {
+            SnapshotReceipt::Unknown => {}
+            SnapshotReceipt::UpTo(durable) => installing.acknowledged(durable),
+            SnapshotReceipt::From(durable) => installing.go_on_from(durable),
+            SnapshotReceipt::Refused => {
                 installing.go_on_from(0);
                 installing.pause_until = pause_until;
             }
@@ -403,13 +403,13 @@ mod tests {
     fn what_a_follower_had_before_is_no_progress() {
         let mut progress = replicating(5, 9);
         progress.needs_snapshot(SNAPSHOT);
-        progress.received(Received::From(1000), Time::ZERO);
+        progress.received(SnapshotReceipt::From(1000), Time::ZERO);
         progress.idle_snapshots = 2;
-        for received in [Received::UpTo(1000), Received::UpTo(500), Received::Unknown] {
+        for received in [SnapshotReceipt::UpTo(1000), SnapshotReceipt::UpTo(500), SnapshotReceipt::Unknown] {
             progress.received(received, Time::ZERO);
             assert_eq!(progress.idle_snapshots, 2, "{received:?}");
         }
-        progress.received(Received::UpTo(1001), Time::ZERO);
+        progress.received(SnapshotReceipt::UpTo(1001), Time::ZERO);
         assert_eq!(progress.idle_snapshots, 0);
     }
 

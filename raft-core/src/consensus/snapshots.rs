@@ -12,7 +12,7 @@ use super::progress::{Progress, SnapshotTransfer};
 use super::{Consensus, RoleState};
 use crate::checksum::checksum;
 use crate::disk::AsideError;
-use crate::message::{InstallReply, InstallSnapshot, Message, Received, Round, SnapshotChunk};
+use crate::message::{InstallReply, InstallSnapshot, Message, Round, SnapshotChunk, SnapshotReceipt};
 use crate::notice::Notice;
 use crate::types::{EntryId, LogIndex, NodeId};
 
@@ -160,7 +160,7 @@ impl Consensus {
         let was_located = installing.is_located;
         if installing.snapshot == reply.snapshot {
             progress.received(reply.received, pause_until);
-        } else if reply.received == Received::Refused {
+        } else if reply.received == SnapshotReceipt::Refused {
             return;
         } else if was_located {
             // Either the follower has not learned yet that it must abandon the other snapshot, or this is a
@@ -222,7 +222,7 @@ impl Consensus {
     }
 
     /// Tells the leader how much of a snapshot this server has.
-    pub(crate) fn report_received(&mut self, leader: &NodeId, snapshot: EntryId, received: Received) {
+    pub(crate) fn report_received(&mut self, leader: &NodeId, snapshot: EntryId, received: SnapshotReceipt) {
         let round = match &self.role {
             RoleState::Follower(following) => following.round,
             _ => Round::default(),

@@ -19,13 +19,14 @@ use core::time::Duration;
 
 pub use event::{Heartbeat, HistoryEvent, HistoryRecord, SnapshotStep};
 pub use metrics::MetricsSample;
-pub use report::{EntryKind, Intervals, LogEntry, Report};
+pub use report::{EntryKind, LogEntry, Report, TimingSettings};
 pub use ring_buffer::{MAX_HISTORY_RECORDS, MAX_SAMPLES};
 
 /// Former names, kept for compatibility.
 pub use self::{
     EventHistory as Chronicle, Heartbeat as Beat, HistoryEvent as Happening, HistoryRecord as Note,
     MAX_HISTORY_RECORDS as MOST_NOTES, MAX_SAMPLES as MOST_SAMPLES, MetricsSample as Sample,
+    TimingSettings as Intervals,
 };
 
 use crate::consensus::Consensus;
@@ -52,7 +53,7 @@ pub struct EventHistory {
     ring: HistoryBuffer,
     meter: MetricsSampler,
     beats: RecentHeartbeats,
-    timing: Intervals,
+    timing: TimingSettings,
     /// When the replica last ran.
     awake_us: u64,
     seen: ObservedState,
@@ -111,7 +112,7 @@ impl EventHistory {
             ring,
             meter: MetricsSampler::new(now_us, consensus),
             beats: RecentHeartbeats::new(micros(timing.heartbeat_interval)),
-            timing: Intervals {
+            timing: TimingSettings {
                 heartbeat_us: micros(timing.heartbeat_interval),
                 timeout_min_us: micros(timing.election_timeout_min),
                 timeout_max_us: micros(timing.election_timeout_max),

@@ -38,7 +38,7 @@ pub struct Report {
     /// The number of the event history's last change. Pass it as `since` to get only later changes.
     pub seq: u64,
     /// The server's timing.
-    pub timing: Intervals,
+    pub timing: TimingSettings,
     /// Its role.
     pub role: Role,
     /// Its term.
@@ -67,7 +67,7 @@ pub struct Report {
 
 /// A server's timing, in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Intervals {
+pub struct TimingSettings {
     /// The heartbeat interval.
     pub heartbeat_us: u64,
     /// The shortest election timeout.

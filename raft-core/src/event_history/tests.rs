@@ -10,7 +10,7 @@ use crate::consensus::{Configuration, Timing};
 use crate::entry::Command;
 use crate::kv::{self, Store};
 use crate::log::{Identity, LogOptions, create};
-use crate::replica::{Options, SnapshotEvery, Stored, Token};
+use crate::replica::{Options, RecoveredState, SnapshotEvery, Token};
 use crate::types::Level;
 
 struct Server {
@@ -41,7 +41,7 @@ fn server(at: usize, incarnation: u64, now: Time) -> Server {
         level: Level::LATEST,
         now,
     };
-    let replica = Replica::new(Stored::fresh(identity, writer), Box::new(Store::new()), options);
+    let replica = Replica::new(RecoveredState::fresh(identity, writer), Box::new(Store::new()), options);
     let chronicle = EventHistory::new(now, &replica);
     Server { replica, chronicle, inbox: Vec::new(), is_cut: false, is_paused: false }
 }

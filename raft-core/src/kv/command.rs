@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::history::ChangesPage;
-use super::keys::{Keys, Listing, Show};
+use super::keys::{Keys, Listing, ListingContent};
 use super::lease::LeaseId;
 use super::listing::ListingResult;
 use super::operation::{Refusal, WrittenKey};
@@ -315,7 +315,7 @@ impl Query {
     pub fn revision() -> Query {
         let zero = Bytes::from_static(&[0]);
         let keys = Keys::Range { from: zero.clone(), to: Some(zero) };
-        let listing = Listing { keys, descending: false, limit: 1, show: Show::Count };
+        let listing = Listing { keys, descending: false, limit: 1, show: ListingContent::Count };
         Query::Range { listing, revision: None }
     }
 

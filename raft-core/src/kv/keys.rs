@@ -114,12 +114,12 @@ pub struct Listing {
     /// The maximum number of keys.
     pub limit: u32,
     /// What to return of them.
-    pub show: Show,
+    pub show: ListingContent,
 }
 
 /// What a listing returns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Show {
+pub enum ListingContent {
     /// Keys with their values.
     #[default]
     Values,

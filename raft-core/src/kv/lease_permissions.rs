@@ -3,8 +3,8 @@
 //! A lease belongs to whoever may use all its keys. While it has none, it belongs to whoever may use all keys
 //! that its creator could use. To renew a lease, access to one of its keys is enough.
 //!
-//! Commands in the log have no limits: [`AccessGuard`](crate::access::AccessGuard) knows them from the client's token,
-//! and adds them when it applies a command.
+//! Commands in the log have no limits: [`AccessGuard`](crate::access::AccessGuard) knows them from the
+//! client's token, and adds them when it applies a command.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::keys::{Keys, Listing, Page, Show};
+use super::keys::{Keys, Listing, ListingContent, Page};
 use super::store::Store;
 use super::stored_item::StoredItem;
 use crate::types::LogIndex;
@@ -50,7 +50,7 @@ impl Store {
 
     /// Lists keys. The page ends after about `most` bytes.
     pub(super) fn listing(&self, listing: &Listing, most: usize) -> Page {
-        if listing.show == Show::Count && listing.keys == Keys::all() {
+        if listing.show == ListingContent::Count && listing.keys == Keys::all() {
             return Page { count: self.items.len() as u64, ..Page::default() };
         }
         fill(self.select(&listing.keys), listing, most)
@@ -78,14 +78,14 @@ impl Store {
     }
 
     fn earlier(&self, listing: &Listing, revision: LogIndex) -> Page {
-        if listing.show == Show::Count {
+        if listing.show == ListingContent::Count {
             return self.earlier_count(&listing.keys, revision);
         }
         let mut left = listing.keys.clone();
         loop {
             // The current page shows how far to look for changes. It has other keys than the earlier one,
             // so the result may be shorter than the limit although more keys follow.
-            let now = Listing { show: Show::Keys, keys: left.clone(), ..listing.clone() };
+            let now = Listing { show: ListingContent::Keys, keys: left.clone(), ..listing.clone() };
             let now = self.listing(&now, Self::PAGE_BYTES);
             let (near, rest) = match now.items.last().filter(|_| now.more) {
                 Some(end) => {
@@ -126,7 +126,7 @@ fn fill<'a>(
     listing: &Listing,
     most: usize,
 ) -> Page {
-    if listing.show == Show::Count {
+    if listing.show == ListingContent::Count {
         return Page { count: items.count() as u64, ..Page::default() };
     }
     let items = if listing.descending { Box::new(items.rev()) } else { items };
@@ -137,7 +137,8 @@ fn fill<'a>(
             page.more = true;
             break;
         }
-        let item = if listing.show == Show::Keys { stored.without_value() } else { stored.key_value() };
+        let item =
+            if listing.show == ListingContent::Keys { stored.without_value() } else { stored.key_value() };
         bytes += item.size();
         page.items.push(item);
         page.count += 1;

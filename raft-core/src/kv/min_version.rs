@@ -5,7 +5,7 @@
 //! a level. Operations and refusals name theirs in `operation.rs`.
 
 use super::command::{Answer, Command};
-use super::keys::{Keys, Listing, Show};
+use super::keys::{Keys, Listing, ListingContent};
 use super::lease_permissions::LIMITED;
 use super::operation::{Attach, Effect, Operation, Set};
 use super::request::Request;
@@ -89,7 +89,7 @@ fn of_operation(operation: &Operation) -> Level {
         Effect::Delete { keys, previous: _ } => of_keys(keys),
         Effect::Get(Listing { keys, descending: _, limit: _, show }) => {
             let show = match show {
-                Show::Values | Show::Keys | Show::Count => Level::TRANSACTIONS,
+                ListingContent::Values | ListingContent::Keys | ListingContent::Count => Level::TRANSACTIONS,
             };
             show.max(of_keys(keys))
         }

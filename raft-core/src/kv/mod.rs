@@ -28,7 +28,7 @@ mod value;
 
 pub use command::{Answer, Command, Excerpt, ExcerptPage, LeaseInfo, ListPage, Query, QueryAnswer};
 pub use history::{Change, Changed, Changes, ChangesPage};
-pub use keys::{KeyValue, Keys, Listing, Page, Show};
+pub use keys::{KeyValue, Keys, Listing, ListingContent, Page};
 pub use lease::{LeaseId, MAX_TTL};
 pub(crate) use lease_permissions::{grants_lease, limited, may_use_leases};
 pub use listing::ListingResult;
@@ -42,6 +42,6 @@ pub use value::{InvalidKey, Item, Key, Value};
 
 /// Former names, kept for compatibility.
 pub use self::{
-    ExceededQuota as Outgrown, ListingResult as Listed, MAX_TTL as LONGEST_TTL, Quota as Room,
-    TransactionResult as Transacted, WrittenKey as Written,
+    ExceededQuota as Outgrown, ListingContent as Show, ListingResult as Listed, MAX_TTL as LONGEST_TTL,
+    Quota as Room, TransactionResult as Transacted, WrittenKey as Written,
 };

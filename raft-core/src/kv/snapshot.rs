@@ -14,8 +14,8 @@
 //! other pieces   version u8 · 4 u8 · keys with their items, in the order of the keys
 //! ```
 //!
-//! If a lease was made by a client with limits (`lease_permissions.rs`), there are pieces of another kind in place of
-//! those with leases. Each lease is followed by the prefixes of the keys for which it was made.
+//! If a lease was made by a client with limits (`lease_permissions.rs`), there are pieces of another kind in
+//! place of those with leases. Each lease is followed by the prefixes of the keys for which it was made.
 //!
 //! ```text
 //! then           version u8 · 5 u8 · leases with their limits, in the order of their ids

@@ -62,7 +62,7 @@ fn get(key: &str) -> Operation {
 }
 
 fn listing(keys: Keys) -> Listing {
-    Listing { keys, descending: false, limit: u32::MAX, show: Show::Values }
+    Listing { keys, descending: false, limit: u32::MAX, show: ListingContent::Values }
 }
 
 fn condition(key: &str, is: Comparison, operand: Operand) -> Condition {
@@ -530,7 +530,7 @@ fn paged(store: &Store, revision: u64, limit: u32, descending: bool) -> Vec<(Str
     let mut keys = Keys::all();
     let mut all = Vec::new();
     loop {
-        let listing = Listing { keys: keys.clone(), descending, limit, show: Show::Values };
+        let listing = Listing { keys: keys.clone(), descending, limit, show: ListingContent::Values };
         let answer = ask(store, &Query::Range { listing, revision: Some(LogIndex(revision)) });
         let QueryAnswer::Listed(ListingResult::Page { page, .. }) = answer else { panic!("{answer:?}") };
         all.extend(page.items.iter().map(pair));

@@ -14,7 +14,7 @@ use crate::entry::{Command, Entry, Payload};
 use crate::kv::{self, Key, Store, Value};
 use crate::log::{Identity, LogOptions, create};
 use crate::replica::{
-    Action, CheckpointBase, Event, Options, Replica, ResumeError, SnapshotEvery, Stored, Task, Token,
+    Action, CheckpointBase, Event, Options, RecoveredState, Replica, ResumeError, SnapshotEvery, Task, Token,
 };
 use crate::types::{Incarnation, Time};
 
@@ -46,7 +46,7 @@ impl RecordedServer {
             snapshot_every: SnapshotEvery::default(),
             now: Time::ZERO,
         };
-        let replica = Replica::new(Stored::fresh(identity, writer), Box::new(Store::new()), options);
+        let replica = Replica::new(RecoveredState::fresh(identity, writer), Box::new(Store::new()), options);
         let mut alone = RecordedServer {
             replica,
             recorder: Recorder::new(),

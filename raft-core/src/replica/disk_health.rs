@@ -201,7 +201,7 @@ mod tests {
     use crate::entry::{Command, Payload};
     use crate::kv::Store;
     use crate::log::{Identity, LogOptions, create};
-    use crate::replica::{Event, Options, Refused, Reply, SnapshotEvery, Stored, Token};
+    use crate::replica::{Event, Options, RecoveredState, Refused, Reply, SnapshotEvery, Token};
     use crate::types::Incarnation;
 
     /// The only server of a cluster, which leads it.
@@ -217,7 +217,8 @@ mod tests {
             snapshot_every: SnapshotEvery::default(),
             now: Time::ZERO,
         };
-        let mut replica = Replica::new(Stored::fresh(identity, writer), Box::new(Store::new()), options);
+        let mut replica =
+            Replica::new(RecoveredState::fresh(identity, writer), Box::new(Store::new()), options);
         settle(&mut replica);
         while replica.consensus.role() != Role::Leader {
             let due = replica.deadline();

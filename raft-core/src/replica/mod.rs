@@ -49,17 +49,17 @@ pub use apply_backlog::MAX_LEAD_BYTES;
 pub use checkpoint::{Checkpoint, CheckpointBase, ResumeError};
 pub use event::*;
 pub use hash_chain::DIGEST_EVERY;
-pub use recovered_state::Stored;
+pub use recovered_state::RecoveredState;
 pub use sessions::{MAX_ANSWER_BYTES, MAX_ANSWERS, MAX_SESSIONS};
 pub use snapshots::{SnapshotEvery, SnapshotPart, SnapshotProgress};
 
 /// Former names, kept for compatibility.
-pub use self::{CheckpointBase as Beginning, TaskResult as Administered};
+pub use self::{CheckpointBase as Beginning, RecoveredState as Stored, TaskResult as Administered};
 
 use crate::access::{AccessGuard, Tokens};
 use crate::consensus::{Configuration, Consensus, Start, Timing};
 use crate::log::Identity;
-use crate::message::{DurableMessage, Message, Received};
+use crate::message::{DurableMessage, Message, SnapshotReceipt};
 use crate::parts::CompositeMachine;
 use crate::rollback_detection::{DiskRecords, Run};
 use crate::state_machine::StateMachine;
@@ -137,7 +137,7 @@ impl Replica {
     /// # Panics
     /// When the disk's identity is not in the configuration.
     #[must_use]
-    pub fn new(stored: Stored, machine: Box<dyn StateMachine>, options: Options) -> Replica {
+    pub fn new(stored: RecoveredState, machine: Box<dyn StateMachine>, options: Options) -> Replica {
         Replica::with_parts(stored, CompositeMachine::single(AccessGuard::new(machine)), options)
     }
 
@@ -146,7 +146,7 @@ impl Replica {
     /// # Panics
     /// When the disk's identity is not in the configuration.
     #[must_use]
-    pub fn with_parts(stored: Stored, parts: CompositeMachine, options: Options) -> Replica {
+    pub fn with_parts(stored: RecoveredState, parts: CompositeMachine, options: Options) -> Replica {
         let mut consensus = Consensus::new(Start {
             id: stored.identity.node_id.clone(),
             incarnation: stored.incarnation,
@@ -436,7 +436,7 @@ impl Replica {
                 self.yield_to_follower(from, reply.applied.index);
             }
             Message::InstallReply(reply) => {
-                let refused = (reply.received == Received::Refused).then_some(reply.snapshot);
+                let refused = (reply.received == SnapshotReceipt::Refused).then_some(reply.snapshot);
                 self.consensus.receive(from, Message::InstallReply(reply));
                 if let Some(snapshot) = refused {
                     self.snapshot_refused(from, snapshot);

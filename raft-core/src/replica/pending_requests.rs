@@ -244,7 +244,7 @@ mod tests {
     use crate::consensus::{Configuration, Timing};
     use crate::kv::Store;
     use crate::log::{Identity, LogOptions, create};
-    use crate::replica::{Options, Outcome, SnapshotEvery, Stored};
+    use crate::replica::{Options, Outcome, RecoveredState, SnapshotEvery};
     use crate::types::{Incarnation, LogIndex, NodeId};
 
     fn replica() -> Replica {
@@ -259,7 +259,7 @@ mod tests {
             snapshot_every: SnapshotEvery::default(),
             now: Time::from_micros(0),
         };
-        Replica::new(Stored::fresh(identity, writer), Box::new(Store::new()), options)
+        Replica::new(RecoveredState::fresh(identity, writer), Box::new(Store::new()), options)
     }
 
     fn told(kind: RequestKind, reply: Reply) -> Reply {

@@ -11,7 +11,7 @@ use crate::types::{EntryId, HardState, Incarnation, Level, LogIndex, NodeId};
 
 /// The content of a disk, from which a replica starts.
 #[derive(Debug)]
-pub struct Stored {
+pub struct RecoveredState {
     pub(super) identity: Identity,
     pub(super) writer: Writer,
     pub(super) hard_state: HardState,
@@ -30,11 +30,11 @@ pub struct Stored {
     pub(super) leftovers: Vec<FileName>,
 }
 
-impl Stored {
+impl RecoveredState {
     /// The content of a new data directory.
     #[must_use]
-    pub fn fresh(identity: Identity, writer: Writer) -> Stored {
-        Stored {
+    pub fn fresh(identity: Identity, writer: Writer) -> RecoveredState {
+        RecoveredState {
             incarnation: identity.incarnation,
             level: Level::FIRST,
             disks: DiskRecords::default(),
@@ -65,9 +65,9 @@ impl Stored {
     }
 }
 
-impl From<Recovered> for Stored {
-    fn from(recovered: Recovered) -> Stored {
-        Stored {
+impl From<Recovered> for RecoveredState {
+    fn from(recovered: Recovered) -> RecoveredState {
+        RecoveredState {
             identity: recovered.identity,
             writer: recovered.writer,
             hard_state: recovered.hard_state,

@@ -13,8 +13,8 @@ use crate::entry::{Command, Entry, Payload};
 use crate::kv::{self, Store};
 use crate::log::{LogOptions, create};
 use crate::message::{
-    AppendEntries, AppendReply, AppendResult, ForwardOutcome, Hello, HelloRejection, KnownBy, RequestId,
-    RequestVote, Round, VoteRefusal, VoteReply,
+    AppendEntries, AppendReply, AppendResult, ForwardOutcome, Hello, HelloRejection, IncarnationSource,
+    RequestId, RequestVote, Round, VoteRefusal, VoteReply,
 };
 use crate::types::{Applied, EntryId, HardState, StateHash};
 
@@ -37,14 +37,14 @@ fn at(millis: u64) -> Time {
 }
 
 /// The disk of the first of these members, which has already met the others.
-fn stored(members: &[&str]) -> Stored {
+fn stored(members: &[&str]) -> RecoveredState {
     let identity = Identity::new(node("n1"), Incarnation(1));
     let (writer, _) = create(&identity, LogOptions::default());
     let peers = members[1..].iter().map(|name| (node(name), Incarnation(1))).collect();
-    Stored { admitted: true, peers, ..Stored::fresh(identity, writer) }
+    RecoveredState { admitted: true, peers, ..RecoveredState::fresh(identity, writer) }
 }
 
-fn start(members: &[&str], stored: Stored) -> Replica {
+fn start(members: &[&str], stored: RecoveredState) -> Replica {
     let configuration = Configuration::new(members.iter().map(|name| node(name)));
     let options = Options {
         level: crate::types::Level::FIRST,
@@ -237,7 +237,7 @@ fn the_state_machine_can_be_asked_past_the_log() {
 #[test]
 fn a_refusal_of_another_directory_is_not_of_this_one() {
     for (shown, is_wiped) in [(Incarnation(1), true), (Incarnation(99), false)] {
-        let mut replica = start(&MEMBERS, Stored { admitted: false, ..stored(&MEMBERS) });
+        let mut replica = start(&MEMBERS, RecoveredState { admitted: false, ..stored(&MEMBERS) });
         let reason = HelloRejection::OtherIncarnation { known: Incarnation(7), shown };
         happens(&mut replica, at(1), received("n2", Message::Unwelcome(reason)));
         let standing = replica.consensus().admission().standing();
@@ -382,7 +382,7 @@ fn a_follower_asks_again_where_its_leader_cannot_tell_or_is_silent() {
     happens(
         &mut replica,
         at(2),
-        received("n2", Message::Welcome { known: Incarnation(1), by: KnownBy::Record }),
+        received("n2", Message::Welcome { known: Incarnation(1), by: IncarnationSource::Record }),
     );
     happens(&mut replica, at(101), Event::Tick);
     let asked = read_indexes(&happens(&mut replica, at(101), query(1, at(900))));
@@ -502,7 +502,7 @@ fn a_write_is_handed_on_again_where_its_leader_does_not_lead() {
     happens(
         &mut replica,
         at(2),
-        received("n2", Message::Welcome { known: Incarnation(1), by: KnownBy::Record }),
+        received("n2", Message::Welcome { known: Incarnation(1), by: IncarnationSource::Record }),
     );
     happens(&mut replica, at(101), Event::Tick);
     let asked = forwards(&happens(&mut replica, at(101), propose(1, at(900))));
@@ -577,7 +577,7 @@ fn aside(actions: &[Action]) -> Vec<(AsideSeq, AsideOp)> {
 fn what_is_left_over_is_removed_one_file_after_the_other() {
     let names = ["snapshot-1", "snapshot-2"].map(String::from);
     let leftovers = names.to_vec();
-    let mut replica = start(&MEMBERS, Stored { leftovers, ..stored(&MEMBERS) });
+    let mut replica = start(&MEMBERS, RecoveredState { leftovers, ..stored(&MEMBERS) });
     let done = |seq| Event::AsideDone { seq: AsideSeq(seq), outcome: Ok(Bytes::new()) };
     let failed = Err(AsideError { kind: AsideErrorKind::Other, reason: "as the test wants".into() });
     let asked = |n: u64| {

@@ -192,7 +192,7 @@ fn changes_of_the_store() -> Vec<kv::Command> {
         keys: kv::Keys::starting_with(b"name"),
         descending: true,
         limit: 2,
-        show: kv::Show::Keys,
+        show: kv::ListingContent::Keys,
     };
     let first = kv::Block {
         conditions: vec![

@@ -10,7 +10,7 @@ use raft_core::entry::{Payload, Sequence};
 use raft_core::kv::Store;
 use raft_core::log::{Record, Recovery, recover};
 use raft_core::parts::{Address, CompositeMachine, Object};
-use raft_core::replica::{Action, Event, Options, Replica, SnapshotEvery, Stored};
+use raft_core::replica::{Action, Event, Options, RecoveredState, Replica, SnapshotEvery};
 use raft_core::snapshot::{Piece, Reader};
 use raft_core::state_machine::{Committed, StateMachine};
 use raft_core::types::{Level, LogIndex, Time};
@@ -102,7 +102,7 @@ fn applied(mut files: Files) -> (Vec<u8>, String) {
         snapshot_every: SnapshotEvery::default(),
         now: Time::ZERO,
     };
-    let mut replica = Replica::with_parts(Stored::from(*found), parts, options);
+    let mut replica = Replica::with_parts(RecoveredState::from(*found), parts, options);
     for _ in 0..20 {
         for action in replica.drain() {
             if let Action::Aside { seq, op } = action {

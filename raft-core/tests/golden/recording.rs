@@ -8,7 +8,9 @@ use raft_core::entry::Command;
 use raft_core::kv::Store;
 use raft_core::log::{Identity, create};
 use raft_core::recording::{FORMAT_VERSION, Header, Recorder, ReplayError, replay};
-use raft_core::replica::{Action, Consistency, Event, Options, Replica, SnapshotEvery, Stored, Token};
+use raft_core::replica::{
+    Action, Consistency, Event, Options, RecoveredState, Replica, SnapshotEvery, Token,
+};
 use raft_core::types::{Incarnation, Time};
 
 use super::files::{CONTENT, Files, Golden};
@@ -39,7 +41,8 @@ impl RecordedServer {
             snapshot_every: SnapshotEvery::default(),
             now: Time::ZERO,
         };
-        let mut replica = Replica::new(Stored::fresh(identity, writer), Box::new(Store::new()), options);
+        let mut replica =
+            Replica::new(RecoveredState::fresh(identity, writer), Box::new(Store::new()), options);
         let actions = replica.drain();
         let mut recorder = Recorder::new();
         let header = Header { program: PROGRAM.to_owned(), node_id: node(0), began_unix_ms: 1 };

@@ -8,7 +8,7 @@ use raft_core::consensus::{Configuration, Timing};
 use raft_core::log::{Identity, Record, create};
 use raft_core::message::Message;
 use raft_core::replica::{
-    Action, CallReply, Event, Notice, Options, Replica, Reply, Role, SnapshotEvery, Stored, Token,
+    Action, CallReply, Event, Notice, Options, RecoveredState, Replica, Reply, Role, SnapshotEvery, Token,
 };
 use raft_core::types::{Incarnation, Level, NodeId, Time};
 
@@ -167,13 +167,13 @@ impl Cluster {
             Some(recovered) => {
                 node.disk.apply_all(&recovered.repairs);
                 node.incarnation = recovered.incarnation;
-                Stored::from(recovered)
+                RecoveredState::from(recovered)
             }
             None => {
                 let identity = Identity::new(id.clone(), node.incarnation);
                 let (writer, ops) = create(&identity, LOG);
                 node.disk.apply_all(&ops);
-                Stored::fresh(identity, writer)
+                RecoveredState::fresh(identity, writer)
             }
         };
         node.life += 1;

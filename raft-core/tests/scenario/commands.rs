@@ -53,7 +53,7 @@ use raft_core::entry::{ClientId, Command, Entry, Genesis, Payload, Sequence, Ses
 use raft_core::kv;
 use raft_core::log::{Identity, Record};
 use raft_core::message::{
-    AppendEntries, InstallReply, KnownBy, Message, Received, RequestId, RequestVote, Round,
+    AppendEntries, IncarnationSource, InstallReply, Message, RequestId, RequestVote, Round, SnapshotReceipt,
 };
 use raft_core::replica::{Call, Consistency, Event, Role, Task, Token};
 use raft_core::types::{Applied, ClusterId, EntryId, HardState, Level, LogIndex, NodeId, Term};
@@ -469,7 +469,7 @@ impl Scenario {
         }
         if words.plain.contains(&"received") {
             let (index, its_term) = words.position("snapshot")?;
-            let received = Received::UpTo(words.number("bytes")?.unwrap_or_default());
+            let received = SnapshotReceipt::UpTo(words.number("bytes")?.unwrap_or_default());
             let round = Round::default();
             let snapshot = EntryId { index, term: its_term };
             return Ok(Message::InstallReply(InstallReply { term, round, snapshot, received }));
@@ -477,7 +477,7 @@ impl Scenario {
         if words.plain.contains(&"welcome") {
             let to = words.node(2)?;
             let known = self.cluster()?.node(&to).incarnation;
-            return Ok(Message::Welcome { known, by: KnownBy::Record });
+            return Ok(Message::Welcome { known, by: IncarnationSource::Record });
         }
         if words.plain.contains(&"diverged") {
             let from = words.node(1)?;

@@ -7,8 +7,8 @@ use raft_core::entry::{Command, Entry, Payload, Sequence};
 use raft_core::kv;
 use raft_core::log::Recovered;
 use raft_core::message::{
-    AppendEntries, AppendResult, ForwardOutcome, KnownBy, Message, RequestVote, TaskOutcome, VoteRefusal,
-    VoteReply,
+    AppendEntries, AppendResult, ForwardOutcome, IncarnationSource, Message, RequestVote, TaskOutcome,
+    VoteRefusal, VoteReply,
 };
 use raft_core::replica::{CallReply, CommandResult, Notice, Outcome, Replica, Reply, Role, Token};
 use raft_core::rollback_detection::DiskRecord;
@@ -47,9 +47,11 @@ pub(crate) fn message(message: &Message) -> String {
             let at = if index > LogIndex(1) { format!(" at={index}") } else { String::new() };
             format!("Hello members={}{at}{cluster}{wiped}", members.join(","))
         }
-        Message::Welcome { by: KnownBy::Record, .. } => "Welcome".into(),
-        Message::Welcome { by: KnownBy::Configuration, .. } => "Welcome, as the configuration says".into(),
-        Message::Welcome { by: KnownBy::Introduction, .. } => "Welcome, whoever it is".into(),
+        Message::Welcome { by: IncarnationSource::Record, .. } => "Welcome".into(),
+        Message::Welcome { by: IncarnationSource::Configuration, .. } => {
+            "Welcome, as the configuration says".into()
+        }
+        Message::Welcome { by: IncarnationSource::Introduction, .. } => "Welcome, whoever it is".into(),
         Message::Unwelcome(_) => raft_core::describe::message(message),
         Message::RequestVote(request) => request_vote(request),
         Message::VoteReply(reply) => vote_reply(reply),

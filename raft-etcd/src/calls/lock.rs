@@ -7,7 +7,7 @@
 //! abandoned one can fail at any later time. See `withdraw`.
 
 use bytes::Bytes;
-use raft_core::kv::{Keys, Listing, Show};
+use raft_core::kv::{Keys, Listing, ListingContent};
 use raft_core::replica::Consistency;
 use raft_core::types::LogIndex;
 
@@ -71,7 +71,7 @@ pub async fn resign(backend: &impl Backend, request: ResignRequest) -> Result<He
 
 /// Returns the leader of an election.
 pub async fn leader(backend: &impl Backend, request: LeaderRequest) -> Result<LeaderResponse, Error> {
-    let (contenders, revision) = contenders(backend, &request.name, Show::Values).await?;
+    let (contenders, revision) = contenders(backend, &request.name, ListingContent::Values).await?;
     let kv = contenders.into_iter().next().ok_or(Error::ELECTION_NO_LEADER)?;
     Ok(LeaderResponse { header: backend.origin().header(revision), kv: Some(kv) })
 }
@@ -116,7 +116,7 @@ impl ElectionObserver {
 
     async fn next_leader(&self, backend: &impl Backend) -> Result<(KeyValue, LogIndex), Error> {
         loop {
-            let (contenders, revision) = contenders(backend, &self.name, Show::Values).await?;
+            let (contenders, revision) = contenders(backend, &self.name, ListingContent::Values).await?;
             let is_new = |first: &KeyValue| self.known.as_ref().is_none_or(|(known, _)| known != first);
             if let Some(first) = contenders.into_iter().next().filter(is_new) {
                 return Ok((first, revision));
@@ -199,7 +199,7 @@ async fn withdraw(backend: &impl Backend, own: &LeaderKey, written: i64) -> Resu
 
 async fn wait_for_predecessors(backend: &impl Backend, own: &LeaderKey) -> Result<Option<LogIndex>, Error> {
     loop {
-        let (contenders, revision) = contenders(backend, &own.name, Show::Keys).await?;
+        let (contenders, revision) = contenders(backend, &own.name, ListingContent::Keys).await?;
         let is_own = |kv: &KeyValue| kv.key == own.key && kv.create_revision == own.rev;
         match contenders.iter().position(is_own) {
             None => return Ok(None),
@@ -227,7 +227,7 @@ fn delete(own: &LeaderKey) -> RequestOp {
 async fn contenders(
     backend: &impl Backend,
     name: &[u8],
-    show: Show,
+    show: ListingContent,
 ) -> Result<(Vec<KeyValue>, LogIndex), Error> {
     let listing = Listing { keys: keys_of(name), descending: false, limit: u32::MAX, show };
     let (found, revision) = read(backend, &listing, None, Consistency::Linearizable).await?;

@@ -5,7 +5,7 @@
 
 use std::cmp::Ordering;
 
-use raft_core::kv::{self, Listing, ListingResult, Page, Query, QueryAnswer, Show};
+use raft_core::kv::{self, Listing, ListingContent, ListingResult, Page, Query, QueryAnswer};
 use raft_core::replica::Consistency;
 use raft_core::types::LogIndex;
 
@@ -54,11 +54,11 @@ fn is_plain(request: &RangeRequest) -> bool {
 /// Returns what the store must list for a request.
 pub(super) fn listing(request: &RangeRequest) -> Listing {
     let show = if request.count_only {
-        Show::Count
+        ListingContent::Count
     } else if request.keys_only && request.sort_target != SortTarget::VALUE {
-        Show::Keys
+        ListingContent::Keys
     } else {
-        Show::Values
+        ListingContent::Values
     };
     let limit = u32::try_from(request.limit).ok().filter(|limit| *limit > 0 && is_plain(request));
     Listing {
@@ -144,7 +144,7 @@ async fn rest(
         let count = items.len() as u64;
         let limit = u64::from(listing.limit).saturating_sub(count).min(part.into()) as u32;
         // Beyond the limit, only the number of the keys matters.
-        let show = if limit == 0 { Show::Count } else { listing.show };
+        let show = if limit == 0 { ListingContent::Count } else { listing.show };
         let next = Listing { keys, descending: listing.descending, limit, show };
         let (next, _) = page(backend, next, Some(revision), Consistency::Stale).await?;
         items.extend(next.items);

@@ -1,7 +1,7 @@
 //! `Txn`: translates a transaction into one of the store. If it has no writes, it needs no log entry.
 
 use raft_core::kv::{
-    Block, Comparison, Condition, Keys, Listing, Operand, Operation, OperationResult, Page, Show,
+    Block, Comparison, Condition, Keys, Listing, ListingContent, Operand, Operation, OperationResult, Page,
     Transaction, Value,
 };
 use raft_core::replica::Consistency;
@@ -102,7 +102,7 @@ impl<'a> TxnPlan<'a> {
             return self.earlier.push(request);
         }
         let listing = range::listing(request);
-        let count = needs_count(&listing).then(|| Listing { show: Show::Count, ..listing.clone() });
+        let count = needs_count(&listing).then(|| Listing { show: ListingContent::Count, ..listing.clone() });
         operations.push(Operation::Get(listing));
         operations.extend(count.map(Operation::Get));
     }
@@ -110,7 +110,7 @@ impl<'a> TxnPlan<'a> {
 
 /// Whether the limit may hide keys, so that a second operation must count them.
 fn needs_count(listing: &Listing) -> bool {
-    listing.limit < u32::MAX && listing.show != Show::Count && !matches!(listing.keys, Keys::One(_))
+    listing.limit < u32::MAX && listing.show != ListingContent::Count && !matches!(listing.keys, Keys::One(_))
 }
 
 /// Returns the store's form of a condition, or `None` if it always holds.

@@ -23,8 +23,8 @@ fn run(guard: &mut AccessGuard, index: u64, command: &Bytes) -> Bytes {
     answers[0].clone()
 }
 
-fn change(guard: &mut AccessGuard, index: u64, change: &Change) -> Changed {
-    Changed::decode(&run(guard, index, &Caller::Member.call(&change.encode()))).unwrap()
+fn change(guard: &mut AccessGuard, index: u64, change: &Change) -> TokenChangeResult {
+    TokenChangeResult::decode(&run(guard, index, &Caller::Member.call(&change.encode()))).unwrap()
 }
 
 fn token(hash: u8) -> Token {
@@ -62,17 +62,17 @@ fn token_id(guard: &AccessGuard, name: &str) -> Option<Caller> {
 fn a_revoked_token_has_no_effect_from_there_on() {
     let mut guard = guard();
     run(&mut guard, 1, &set(1));
-    assert_eq!(change(&mut guard, 2, &add("app")), Changed::Yes);
+    assert_eq!(change(&mut guard, 2, &add("app")), TokenChangeResult::Yes);
     let app = token_id(&guard, "app").unwrap();
     assert_eq!(app, Caller::Token(TokenId(LogIndex(2))));
     assert!(!is_refusal(&run(&mut guard, 3, &app.call(&set(3)))));
     assert_eq!(get(&guard, Some(app)), Some(3));
-    assert_eq!(change(&mut guard, 4, &revoke("app")), Changed::Yes);
+    assert_eq!(change(&mut guard, 4, &revoke("app")), TokenChangeResult::Yes);
     assert!(is_refusal(&run(&mut guard, 5, &app.call(&set(5)))));
     assert!(is_refusal(&run(&mut guard, 6, &app.call(&add("another").encode()))));
     assert_eq!((get(&guard, Some(app)), get(&guard, None)), (None, Some(3)));
     // A new token of the same name is another one.
-    assert_eq!(change(&mut guard, 7, &add("app")), Changed::Yes);
+    assert_eq!(change(&mut guard, 7, &add("app")), TokenChangeResult::Yes);
     assert!(is_refusal(&run(&mut guard, 8, &app.call(&set(8)))));
 }
 
@@ -80,43 +80,43 @@ fn a_revoked_token_has_no_effect_from_there_on() {
 fn once_clients_need_a_token_nothing_comes_without_a_caller() {
     let mut guard = guard();
     run(&mut guard, 1, &set(1));
-    assert_eq!(change(&mut guard, 2, &Change::Require(true)), Changed::Yes);
-    assert_eq!(change(&mut guard, 3, &Change::Require(true)), Changed::No);
+    assert_eq!(change(&mut guard, 2, &Change::Require(true)), TokenChangeResult::Yes);
+    assert_eq!(change(&mut guard, 3, &Change::Require(true)), TokenChangeResult::No);
     assert!(is_refusal(&run(&mut guard, 4, &set(4))));
     assert!(is_refusal(&run(&mut guard, 5, &add("app").encode())));
     assert_eq!((get(&guard, None), get(&guard, Some(Caller::Member))), (None, Some(1)));
     run(&mut guard, 6, &Caller::Member.call(&set(6)));
     assert_eq!(get(&guard, Some(Caller::Member)), Some(6));
-    assert_eq!(change(&mut guard, 7, &Change::Require(false)), Changed::Yes);
+    assert_eq!(change(&mut guard, 7, &Change::Require(false)), TokenChangeResult::Yes);
     assert_eq!(get(&guard, None), Some(6));
 }
 
 #[test]
 fn changes_that_break_a_rule_change_nothing() {
     let mut guard = guard();
-    assert_eq!(change(&mut guard, 1, &add("app")), Changed::Yes);
+    assert_eq!(change(&mut guard, 1, &add("app")), TokenChangeResult::Yes);
     let before = guard.tokens().clone();
-    assert_eq!(change(&mut guard, 2, &add("app")), Changed::NameTaken);
-    assert_eq!(change(&mut guard, 3, &revoke("nobody")), Changed::No);
+    assert_eq!(change(&mut guard, 2, &add("app")), TokenChangeResult::NameTaken);
+    assert_eq!(change(&mut guard, 3, &revoke("nobody")), TokenChangeResult::No);
     for name in ["", "a b", "ä"] {
-        assert_eq!(change(&mut guard, 4, &add(name)), Changed::Invalid, "{name:?}");
+        assert_eq!(change(&mut guard, 4, &add(name)), TokenChangeResult::Invalid, "{name:?}");
     }
     let long = |length| Change::Add {
         name: "long".to_string(),
         token: Token { prefixes: vec![vec![b'x'; length].into()], ..token(2) },
     };
-    assert_eq!(change(&mut guard, 5, &long(Tokens::MOST_PREFIX_BYTES + 1)), Changed::Invalid);
+    assert_eq!(change(&mut guard, 5, &long(Tokens::MOST_PREFIX_BYTES + 1)), TokenChangeResult::Invalid);
     let whole = add("b").encode();
     for cut in MAGIC.len()..whole.len() {
         let answer = run(&mut guard, 6, &whole.slice(..cut));
-        assert_eq!(Changed::decode(&answer), Some(Changed::Invalid), "cut at {cut}");
+        assert_eq!(TokenChangeResult::decode(&answer), Some(TokenChangeResult::Invalid), "cut at {cut}");
     }
     assert_eq!(guard.tokens(), &before);
-    assert_eq!(change(&mut guard, 7, &long(Tokens::MOST_PREFIX_BYTES)), Changed::Yes);
+    assert_eq!(change(&mut guard, 7, &long(Tokens::MOST_PREFIX_BYTES)), TokenChangeResult::Yes);
     for n in 2..Tokens::MOST {
-        assert_eq!(change(&mut guard, 8 + n as u64, &add(n)), Changed::Yes);
+        assert_eq!(change(&mut guard, 8 + n as u64, &add(n)), TokenChangeResult::Yes);
     }
-    assert_eq!(change(&mut guard, 5000, &add("one-more")), Changed::TooMany);
+    assert_eq!(change(&mut guard, 5000, &add("one-more")), TokenChangeResult::TooMany);
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn answers_that_come_later_get_their_places() {
         (1..).zip(&commands).map(|(index, command)| Committed { index: LogIndex(index), command }).collect();
     assert_eq!(guard.submit(&batch), None);
     let answers = guard.answers().unwrap();
-    assert_eq!(Changed::decode(&answers[0]), Some(Changed::Yes));
+    assert_eq!(TokenChangeResult::decode(&answers[0]), Some(TokenChangeResult::Yes));
     assert_eq!((&answers[1][..], is_refusal(&answers[2]), &answers[3][..]), (&b"a"[..], true, &b"c"[..]));
     assert_eq!(guard.submit(&batch[1..2]), None);
     assert_eq!(guard.answers().unwrap(), ["a"]);
@@ -302,7 +302,7 @@ fn teams(level: Level) -> (AccessGuard, Caller, Caller) {
     guard.level_raised(level);
     for (index, name, prefix) in [(1, "jobs", "jobs/"), (2, "app", "app/")] {
         let add = Change::Add { name: name.to_string(), token: with_prefix(TokenRole::Write, prefix) };
-        assert_eq!(change(&mut guard, index, &add), Changed::Yes);
+        assert_eq!(change(&mut guard, index, &add), TokenChangeResult::Yes);
     }
     let [jobs, app] = ["jobs", "app"].map(|name| token_id(&guard, name).unwrap());
     (guard, jobs, app)
@@ -400,8 +400,8 @@ fn below_its_level_the_rule_for_leases_does_not_hold() {
 fn an_admin_manages_only_tokens_for_its_own_keys() {
     let mut guard = guard();
     let boss = Change::Add { name: "boss".into(), token: with_prefix(TokenRole::Admin, "app/") };
-    assert_eq!(change(&mut guard, 1, &boss), Changed::Yes);
-    assert_eq!(change(&mut guard, 2, &add("all")), Changed::Yes);
+    assert_eq!(change(&mut guard, 1, &boss), TokenChangeResult::Yes);
+    assert_eq!(change(&mut guard, 2, &add("all")), TokenChangeResult::Yes);
     let caller = token_id(&guard, "boss").unwrap();
     let backup = Change::Add { name: "b".into(), token: Token { role: TokenRole::Backup, ..token(1) } };
     let own = Change::Add { name: "own".into(), token: with_prefix(TokenRole::Admin, "app/a") };
@@ -409,18 +409,18 @@ fn an_admin_manages_only_tokens_for_its_own_keys() {
     let everything = Change::Add { name: "wide".into(), token: with_prefix(TokenRole::Read, "") };
     guard.level_raised(Level::RIGHTS);
     for (index, tried, expected) in [
-        (3, &add("more"), Changed::Forbidden),
-        (4, &revoke("all"), Changed::Forbidden),
-        (5, &backup, Changed::Forbidden),
-        (6, &wider, Changed::Forbidden),
-        (7, &everything, Changed::Forbidden),
-        (8, &Change::Require(true), Changed::Forbidden),
-        (9, &own, Changed::Yes),
-        (10, &revoke("own"), Changed::Yes),
-        (11, &revoke("nobody"), Changed::No),
+        (3, &add("more"), TokenChangeResult::Forbidden),
+        (4, &revoke("all"), TokenChangeResult::Forbidden),
+        (5, &backup, TokenChangeResult::Forbidden),
+        (6, &wider, TokenChangeResult::Forbidden),
+        (7, &everything, TokenChangeResult::Forbidden),
+        (8, &Change::Require(true), TokenChangeResult::Forbidden),
+        (9, &own, TokenChangeResult::Yes),
+        (10, &revoke("own"), TokenChangeResult::Yes),
+        (11, &revoke("nobody"), TokenChangeResult::No),
     ] {
         let answer = run(&mut guard, index, &caller.call(&tried.encode()));
-        assert_eq!(Changed::decode(&answer), Some(expected), "{tried:?}");
+        assert_eq!(TokenChangeResult::decode(&answer), Some(expected), "{tried:?}");
     }
 }
 
@@ -432,8 +432,8 @@ fn a_token_for_backups_is_for_all_keys_and_needs_its_level() {
     assert_eq!(guard.level_of(&backup.encode()), Level::RIGHTS);
     assert_eq!(guard.level_of(&Caller::Member.call(&backup.encode())), Level::RIGHTS);
     assert_eq!(guard.level_of(&add("a").encode()), Level::TRANSACTIONS);
-    assert_eq!(change(&mut guard, 1, &limited), Changed::Invalid);
-    assert_eq!(change(&mut guard, 2, &backup), Changed::Yes);
+    assert_eq!(change(&mut guard, 1, &limited), TokenChangeResult::Invalid);
+    assert_eq!(change(&mut guard, 2, &backup), TokenChangeResult::Yes);
     let roles = [TokenRole::Read, TokenRole::Write, TokenRole::Admin, TokenRole::Backup];
     let included = roles.map(|role| roles.map(|other| u8::from(role.includes(other))));
     assert_eq!(included, [[1, 0, 0, 0], [1, 1, 0, 0], [1, 1, 1, 1], [1, 0, 0, 1]]);

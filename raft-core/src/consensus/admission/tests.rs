@@ -95,14 +95,14 @@ fn answer(consensus: &mut Consensus, from: &str, hello: Hello) -> Option<Message
 }
 
 fn welcome_unlisted() -> Message {
-    Message::Welcome { known: Incarnation(7), by: KnownBy::Introduction }
+    Message::Welcome { known: Incarnation(7), by: IncarnationSource::Introduction }
 }
 
 /// Whether `n2`, already welcomed by `n1`, introduces itself again when `n1` introduces itself.
 fn introduces_itself_again(configuration: Configuration, hello: Hello) -> bool {
     let mut consensus = member(0, configuration);
     consensus.peer_connected(&named("n1"));
-    consensus.handle_welcome(&named("n1"), Incarnation(2), KnownBy::Record);
+    consensus.handle_welcome(&named("n1"), Incarnation(2), IncarnationSource::Record);
     assert_eq!(consensus.admission.deadline(), None);
     consensus.handle_hello(&named("n1"), Incarnation(1), hello);
     consensus.admission.deadline() == Some(Time::ZERO + HELLO_RETRY_INTERVAL)
@@ -155,7 +155,7 @@ fn once_this_server_has_that_configuration_it_says_which_disk_is_heard() {
 /// It shows no configuration until it has read its snapshot, and then this one has a record of it.
 #[test]
 fn a_first_member_that_still_reads_its_snapshot_is_not_taken_for_a_new_disk() {
-    let welcome = Message::Welcome { known: Incarnation(7), by: KnownBy::Record };
+    let welcome = Message::Welcome { known: Incarnation(7), by: IncarnationSource::Record };
     let new = Hello { cluster_id: None, ..hello(0, &["n1", "n2"]) };
     for (introduction, answered) in [(hello(0, &["n1", "n2"]), Some(welcome)), (new, None)] {
         let mut consensus = Consensus::new(Start { admitted: true, ..start_with(3, two()) });
@@ -245,7 +245,7 @@ fn is_heard_after_a_new_introduction(n2: &mut Consensus) {
     let n1_at = |index| {
         let mut n1 = Consensus::new(Start { id: named("n1"), admitted: true, ..start_with(index, two()) });
         n1.peer_connected(&named("n2"));
-        n1.handle_welcome(&named("n2"), Incarnation(2), KnownBy::Record);
+        n1.handle_welcome(&named("n2"), Incarnation(2), IncarnationSource::Record);
         n1.handle_unwelcome(&named("n2"), reason.clone());
         assert_eq!(
             (n1.admission.deadline(), n1.removed()),

@@ -93,7 +93,8 @@ impl Replica {
 
     /// Answers the operators whose snapshot could not be written.
     pub(super) fn snapshot_requests_failed(&mut self, failed: EntryId, reason: &str) {
-        let is_it = |awaited: &mut AwaitedSnapshot| matches!(awaited.stage, RequestStage::Marked { at, .. } if at == failed);
+        let is_it =
+            |it: &mut AwaitedSnapshot| matches!(it.stage, RequestStage::Marked { at, .. } if at == failed);
         let over: alloc::vec::Vec<_> = self.administration.snapshots.extract_if(.., is_it).collect();
         for AwaitedSnapshot { origin, .. } in over {
             let reason = TaskRefused::SnapshotFailed { reason: reason.to_string() };

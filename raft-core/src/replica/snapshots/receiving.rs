@@ -14,7 +14,7 @@ use super::taking::SnapshotPart;
 use crate::checksum::checksum;
 use crate::consensus::SnapshotOfferResponse;
 use crate::disk::{AsideOp, AsideOutcome, SnapshotFile};
-use crate::message::{InstallSnapshot, Received, SnapshotChunk};
+use crate::message::{InstallSnapshot, SnapshotChunk, SnapshotReceipt};
 use crate::notice::Notice;
 use crate::types::{EntryId, NodeId};
 
@@ -102,7 +102,7 @@ impl Replica {
             SnapshotOfferResponse::Wanted if !self.is_restoring() => {}
             // This server restores its own snapshot first.
             SnapshotOfferResponse::Wanted | SnapshotOfferResponse::Refused => {
-                return self.consensus.report_received(from, snapshot, Received::Unknown);
+                return self.consensus.report_received(from, snapshot, SnapshotReceipt::Unknown);
             }
             SnapshotOfferResponse::Superfluous => return,
         }
@@ -204,10 +204,12 @@ impl Replica {
         let is_missing = sent.is_some_and(|sent| sent > receiving.received) && !receiving.is_last;
         let is_asked = sent.is_some_and(|sent| sent < receiving.received);
         let received = match receiving.stage {
-            ReceiveStage::Found { .. } | ReceiveStage::Creating => Received::Unknown,
-            ReceiveStage::Receiving(_) if is_missing => Received::From(receiving.received),
-            ReceiveStage::Receiving(_) if is_asked => Received::UpTo(receiving.received),
-            ReceiveStage::Receiving(_) | ReceiveStage::Finishing => Received::UpTo(receiving.acceptable()),
+            ReceiveStage::Found { .. } | ReceiveStage::Creating => SnapshotReceipt::Unknown,
+            ReceiveStage::Receiving(_) if is_missing => SnapshotReceipt::From(receiving.received),
+            ReceiveStage::Receiving(_) if is_asked => SnapshotReceipt::UpTo(receiving.received),
+            ReceiveStage::Receiving(_) | ReceiveStage::Finishing => {
+                SnapshotReceipt::UpTo(receiving.acceptable())
+            }
         };
         receiving.reported = receiving.acceptable();
         let leader = receiving.leader.clone();
@@ -360,7 +362,7 @@ impl Replica {
             if self.machine.is_torn() {
                 return self.fail(format!("a snapshot has replaced only a part of the state: {reason}"));
             }
-            self.consensus.report_received(&receiving.leader, snapshot, Received::Refused);
+            self.consensus.report_received(&receiving.leader, snapshot, SnapshotReceipt::Refused);
             return self.not_received(snapshot, reason);
         }
         self.forget_outcomes(snapshot.index);
@@ -376,7 +378,7 @@ impl Replica {
         let leader = receiving.leader.clone();
         let snapshot = receiving.snapshot;
         self.abandon_receiving();
-        self.consensus.report_received(&leader, snapshot, Received::Refused);
+        self.consensus.report_received(&leader, snapshot, SnapshotReceipt::Refused);
         self.not_received(snapshot, reason);
     }
 

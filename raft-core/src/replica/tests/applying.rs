@@ -28,7 +28,7 @@ fn a_long_log_is_applied_in_parts_without_a_pause() {
     let log = EntryLog::new(entries(1500));
     let hard_state = HardState { term: Term(1), voted_for: None };
     let mut replica =
-        start(&MEMBERS, Stored { log, hard_state, commit_hint: LogIndex(1500), ..stored(&MEMBERS) });
+        start(&MEMBERS, RecoveredState { log, hard_state, commit_hint: LogIndex(1500), ..stored(&MEMBERS) });
     assert_eq!(replica.deadline(), Time::ZERO);
     replica.drain();
     assert_eq!((replica.last_applied(), replica.deadline()), (LogIndex(1024), Time::ZERO));

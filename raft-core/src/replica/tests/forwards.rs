@@ -10,7 +10,7 @@ use crate::outcome::{CommandResult, Outcome};
 fn follower() -> Replica {
     let mut replica = following();
     happens(&mut replica, at(2), Event::Connected { peer: node("n2") });
-    let welcome = Message::Welcome { known: Incarnation(1), by: KnownBy::Record };
+    let welcome = Message::Welcome { known: Incarnation(1), by: IncarnationSource::Record };
     happens(&mut replica, at(2), received("n2", welcome));
     replica
 }
@@ -72,7 +72,7 @@ fn sent_to_the_next(asked: Event) -> usize {
     }
     assert_eq!(forwarded(&happens(&mut replica, at(3), asked)).len(), 1);
     happens(&mut replica, at(300), Event::Connected { peer: node("n3") });
-    let welcome = Message::Welcome { known: Incarnation(1), by: KnownBy::Record };
+    let welcome = Message::Welcome { known: Incarnation(1), by: IncarnationSource::Record };
     happens(&mut replica, at(300), received("n3", welcome));
     let append = AppendEntries {
         term: Term(2),
@@ -94,13 +94,17 @@ fn the_next_leader_gets_what_is_safe_to_repeat_if_the_last_one_hangs() {
         |show| kv::Operation::Get(kv::Listing { keys: kv::Keys::all(), descending: false, limit: 9, show });
     let increment = kv::Operation::Increment { key, by: 1 };
     let transact = |operation| {
-        kv::Command::Transact(kv::Transaction::new(Vec::new(), vec![operation], vec![reads(kv::Show::Keys)]))
+        kv::Command::Transact(kv::Transaction::new(
+            Vec::new(),
+            vec![operation],
+            vec![reads(kv::ListingContent::Keys)],
+        ))
     };
     let token = crate::access::Caller::Member;
     for (command, times) in [
         (kv::Command::Keep { lease: kv::LeaseId(9) }.encode(), 1),
         (token.call(&kv::Command::Keep { lease: kv::LeaseId(9) }.encode()), 1),
-        (transact(reads(kv::Show::Count)).encode(), 1),
+        (transact(reads(kv::ListingContent::Count)).encode(), 1),
         (transact(increment).encode(), 0),
         (kv::Command::Revoke { lease: kv::LeaseId(9) }.encode(), 0),
         (token.call(&kv::Command::Revoke { lease: kv::LeaseId(9) }.encode()), 0),

@@ -1,7 +1,7 @@
 //! Which messages a server accepts, depending on the sender and the term.
 
 use super::*;
-use crate::message::{InstallReply, InstallSnapshot, Received};
+use crate::message::{InstallReply, InstallSnapshot, SnapshotReceipt};
 
 fn append(term: u64, (prev, prev_term): (u64, u64), entries: Vec<Entry>) -> Message {
     Message::AppendEntries(AppendEntries {
@@ -52,7 +52,8 @@ fn who_claims_to_lead_in_the_term_of_another_is_refused() {
     let snapshot = EntryId { index: LogIndex(9), term: Term(1) };
     let install = InstallSnapshot { term: Term(1), round: Round(9), snapshot, sent: 0, chunk: None };
     let actions = happens(&mut replica, at(3), received("n3", Message::InstallSnapshot(install)));
-    let unknown = InstallReply { term: Term(1), round: Round(1), snapshot, received: Received::Unknown };
+    let unknown =
+        InstallReply { term: Term(1), round: Round(1), snapshot, received: SnapshotReceipt::Unknown };
     let refusal = Action::Send { to: node("n3"), message: Message::InstallReply(unknown) };
     assert_eq!(actions, [refusal], "nothing is made for it");
     assert_eq!(replica.consensus().leader(), Some(&node("n2")));
@@ -81,7 +82,7 @@ fn entries_from_before_the_log_are_passed_over() {
         let log = EntryLog::new(entries(3));
         let hard_state = HardState { term: Term(1), voted_for: None };
         let mut replica =
-            start(&MEMBERS, Stored { log, hard_state, commit_hint: LogIndex(3), ..stored(&MEMBERS) });
+            start(&MEMBERS, RecoveredState { log, hard_state, commit_hint: LogIndex(3), ..stored(&MEMBERS) });
         replica.consensus.log.compact(LogIndex(2));
         let sent = entries(5).split_off(usize::try_from(prev).unwrap());
         let message = append(1, (prev, prev.min(1)), sent);

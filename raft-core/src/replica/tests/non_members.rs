@@ -11,7 +11,7 @@ fn a_server_is_not_its_own_peer() {
 
 #[test]
 fn who_has_introduced_itself_is_known_by_its_incarnation() {
-    let mut replica = start(&MEMBERS, Stored { peers: BTreeMap::new(), ..stored(&MEMBERS) });
+    let mut replica = start(&MEMBERS, RecoveredState { peers: BTreeMap::new(), ..stored(&MEMBERS) });
     assert_eq!(replica.consensus().admission().known(&node("n2")), None);
     let hello = Message::Hello(Hello { members: MEMBERS.map(node).to_vec(), ..Hello::default() });
     let from_n2 = Event::Received { from: node("n2"), incarnation: Incarnation(5), message: hello };
@@ -31,9 +31,11 @@ fn who_is_no_member_is_not_listened_to() {
         pre_vote: false,
         transfer: false,
     };
-    for message in
-        [hello, Message::Welcome { known: Incarnation(1), by: KnownBy::Record }, Message::RequestVote(vote)]
-    {
+    for message in [
+        hello,
+        Message::Welcome { known: Incarnation(1), by: IncarnationSource::Record },
+        Message::RequestVote(vote),
+    ] {
         let from = Event::Received { from: node("n9"), incarnation: Incarnation(9), message };
         assert_eq!(happens(&mut replica, at(1), from), vec![]);
     }

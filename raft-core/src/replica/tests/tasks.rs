@@ -48,7 +48,7 @@ fn leading_in_touch() -> Replica {
 fn a_task_is_handed_on_again_where_its_leader_does_not_lead() {
     let mut replica = following();
     happens(&mut replica, at(2), Event::Connected { peer: node("n2") });
-    let welcome = Message::Welcome { known: Incarnation(1), by: KnownBy::Record };
+    let welcome = Message::Welcome { known: Incarnation(1), by: IncarnationSource::Record };
     happens(&mut replica, at(2), received("n2", welcome));
     happens(&mut replica, at(101), Event::Tick);
     let asked = forwarded(&happens(&mut replica, at(101), administer(1, at(900), transfer(None))));

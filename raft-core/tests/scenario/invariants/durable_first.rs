@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raft_core::entry::Entry;
 use raft_core::log::Recovered;
-use raft_core::message::{AppendResult, KnownBy, Message};
+use raft_core::message::{AppendResult, IncarnationSource, Message};
 use raft_core::replica::{CallReply, Replica};
 use raft_core::types::{LogIndex, NodeId, Term};
 
@@ -50,7 +50,7 @@ impl DurableFirst {
                 self.vote_is_durable(node, reply.term, to);
             }
             Message::VoteReply(reply) if reply.refusal.is_none() => {}
-            Message::Welcome { by: KnownBy::Record, .. } => {
+            Message::Welcome { by: IncarnationSource::Record, .. } => {
                 let noted = self.durable(node).is_some_and(|durable| durable.peers.contains_key(to));
                 assert!(noted, "{} welcomed {to} before its record of it was durable", node.id);
             }

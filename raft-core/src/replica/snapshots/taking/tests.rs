@@ -18,8 +18,8 @@ use crate::hash;
 use crate::kv::{self, Query, QueryAnswer, Store};
 use crate::log::{Identity, LogOptions, Recovery, create, recover};
 use crate::replica::{
-    Action, Event, Notice, Options, Outcome, Replica, Reply, Role, Stored, Task, TaskRefused, TaskResult,
-    Token,
+    Action, Event, Notice, Options, Outcome, RecoveredState, Replica, Reply, Role, Task, TaskRefused,
+    TaskResult, Token,
 };
 use crate::snapshot::Reader;
 use crate::state_machine::{Committed, StateMachine};
@@ -67,12 +67,12 @@ impl Server {
         let (writer, ops) = create(&identity, LOG);
         let mut files = BTreeMap::new();
         ops.iter().for_each(|op| op.carry_out(&mut files));
-        Server::start(files, Stored::fresh(identity, writer), every, machine)
+        Server::start(files, RecoveredState::fresh(identity, writer), every, machine)
     }
 
     fn start(
         files: BTreeMap<FileName, Vec<u8>>,
-        stored: Stored,
+        stored: RecoveredState,
         snapshot_every: SnapshotEvery,
         machine: Box<dyn StateMachine>,
     ) -> Server {

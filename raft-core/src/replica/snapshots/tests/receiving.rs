@@ -12,7 +12,7 @@ use super::servers::{Server, connect, elect, node, round, snapshot_file};
 use crate::checksum::checksum;
 use crate::disk::{AsideError, AsideErrorKind, AsideOp, SnapshotFile};
 use crate::kv::Store;
-use crate::message::{AppendEntries, InstallSnapshot, Message, Received, Round, SnapshotChunk};
+use crate::message::{AppendEntries, InstallSnapshot, Message, Round, SnapshotChunk, SnapshotReceipt};
 use crate::replica::sessions::Sessions;
 use crate::replica::{Action, Event, Notice};
 use crate::types::{EntryId, Incarnation, LogIndex, Term};
@@ -71,7 +71,7 @@ fn a_server_reads_its_own_snapshot_before_it_receives_one() {
     server.receives("n1", offer(2, offered, 0));
     let answers = server.takes(&node("n1"));
     let [Message::InstallReply(answer)] = &answers[..] else { panic!("{answers:?}") };
-    assert_eq!((answer.received, part(&server)), (Received::Unknown, None));
+    assert_eq!((answer.received, part(&server)), (SnapshotReceipt::Unknown, None));
     server.answers_aside_again();
     server.receives("n1", offer(2, offered, 0));
     assert_eq!(part(&server), Some((offered.index, 0)));
@@ -164,14 +164,14 @@ fn a_leader_hears_of_what_the_state_machine_keeps_up_with() {
         Action::Send { message: Message::InstallReply(reply), .. } => Some(reply.received),
         _ => None,
     });
-    let Some(Received::UpTo(told)) = said else { panic!("{said:?}") };
+    let Some(SnapshotReceipt::UpTo(told)) = said else { panic!("{said:?}") };
     assert!((3 << 20..5 << 20).contains(&told), "{told} of {sent} bytes");
     follower.drain();
     follower.sent.clear();
     follower.receives("n1", offer(2, snapshot.0, sent));
     let answers = follower.takes(&node("n1"));
     let [Message::InstallReply(answer)] = &answers[..] else { panic!("{answers:?}") };
-    assert_eq!(answer.received, Received::UpTo(sent));
+    assert_eq!(answer.received, SnapshotReceipt::UpTo(sent));
 }
 
 /// The file never gets the name of a complete snapshot.

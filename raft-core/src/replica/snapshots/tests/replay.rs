@@ -8,7 +8,7 @@ use super::servers::{Server, connect, elect, exchange, node, set, snapshot_file}
 use crate::disk::SnapshotFile;
 use crate::entry::Command;
 use crate::kv::Store;
-use crate::message::{InstallReply, Message, Received, Round};
+use crate::message::{InstallReply, Message, Round, SnapshotReceipt};
 use crate::recording::{Summary, replay};
 use crate::types::EntryId;
 
@@ -92,7 +92,7 @@ fn done_again(what: &SecondFollower) -> Summary {
     };
     if let Some(snapshot) = part {
         let term = cluster.leader.replica.consensus().term();
-        let reply = InstallReply { term, round: Round(0), snapshot, received: Received::Unknown };
+        let reply = InstallReply { term, round: Round(0), snapshot, received: SnapshotReceipt::Unknown };
         cluster.leader.receives("n3", Message::InstallReply(reply));
     }
     cluster.take_snapshot();

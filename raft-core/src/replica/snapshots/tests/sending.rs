@@ -7,12 +7,12 @@ use super::servers::{Server, connect, elect, exchange, node, round, set, snapsho
 use crate::consensus::Timing;
 use crate::disk::{AsideOp, SnapshotFile};
 use crate::entry::Command;
-use crate::message::{AppendReply, AppendResult, InstallReply, Message, Received, Round};
+use crate::message::{AppendReply, AppendResult, InstallReply, Message, Round, SnapshotReceipt};
 use crate::replica::{Event, Notice, Token};
 use crate::types::{Applied, EntryId, LogIndex, NodeId, Term};
 
 /// Delivers a follower's report of how much of a snapshot it has.
-fn says(leader: &mut Server, peer: &str, snapshot: EntryId, received: Received) {
+fn says(leader: &mut Server, peer: &str, snapshot: EntryId, received: SnapshotReceipt) {
     let term = leader.replica.consensus().term();
     let reply = InstallReply { term, round: Round(0), snapshot, received };
     leader.receives(peer, Message::InstallReply(reply));
@@ -26,7 +26,7 @@ fn begins(leader: &mut Server, peer: &str, snapshot: EntryId) {
     let result = AppendResult::Conflict { rejected, hint_index: LogIndex(0), hint_term: Term(0) };
     let refusal = AppendReply { term, round: Round(0), result, applied: Applied::default() };
     leader.receives(peer, Message::AppendReply(refusal));
-    says(leader, peer, snapshot, Received::UpTo(0));
+    says(leader, peer, snapshot, SnapshotReceipt::UpTo(0));
 }
 
 /// The chunks that were sent, each with its receiver and offset.
@@ -68,8 +68,8 @@ fn a_chunk_that_nobody_wants_any_more_is_not_sent() {
     let is_gone = || Event::Disconnected { peer: node("n2"), process_died: false };
     type Meanwhile<'a> = &'a dyn Fn(&mut Server);
     let cases: [(&str, Meanwhile<'_>); 4] = [
-        ("another part is wanted", &|leader| says(leader, "n2", snapshot.0, Received::From(100))),
-        ("all is refused", &|leader| says(leader, "n2", snapshot.0, Received::Refused)),
+        ("another part is wanted", &|leader| says(leader, "n2", snapshot.0, SnapshotReceipt::From(100))),
+        ("all is refused", &|leader| says(leader, "n2", snapshot.0, SnapshotReceipt::Refused)),
         ("the stream ends", &|leader| leader.happens(is_gone())),
         ("another stream begins", &|leader| {
             leader.happens(is_gone());
@@ -121,13 +121,13 @@ fn a_snapshot_that_a_follower_refuses_is_checked_and_sent_again_after_ten_electi
     let sent = chunks(&leader).len();
     for nth in 1..=2 {
         let asked = leader.asked.len();
-        says(&mut leader, "n2", snapshot.0, Received::Refused);
+        says(&mut leader, "n2", snapshot.0, SnapshotReceipt::Refused);
         let reads = leader.asked.len() - asked;
         assert_eq!(reads, if nth == 1 { sent } else { 0 }, "it reads the file once");
         let since = leader.now;
         while chunks(&leader).len() == nth * sent {
             leader.now = leader.now + Timing::default().election_timeout_max / 2;
-            says(&mut leader, "n2", snapshot.0, Received::UpTo(0));
+            says(&mut leader, "n2", snapshot.0, SnapshotReceipt::UpTo(0));
         }
         assert_eq!(leader.now.since(since), Timing::default().election_timeout_max * 10);
     }

@@ -9,7 +9,7 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::super::super::{
-    Action, Event, Notice, Options, Replica, Reply, Role, SnapshotEvery, Stored, Token,
+    Action, Event, Notice, Options, RecoveredState, Replica, Reply, Role, SnapshotEvery, Token,
 };
 use crate::consensus::{Configuration, Timing};
 use crate::disk::{AsideOp, DiskBatch, FileName, SnapshotFile};
@@ -114,7 +114,7 @@ impl Server {
             snapshot_every: SnapshotEvery::default(),
             now: Time::ZERO,
         };
-        let replica = Replica::new(Stored::from(*found), machine, options);
+        let replica = Replica::new(RecoveredState::from(*found), machine, options);
         Server {
             id: id.clone(),
             replica,

@@ -160,7 +160,12 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn start(members: &[&str], stored: Stored, parts: CompositeMachine, level: Level) -> Server {
+    pub(super) fn start(
+        members: &[&str],
+        stored: RecoveredState,
+        parts: CompositeMachine,
+        level: Level,
+    ) -> Server {
         let options = Options {
             level,
             configuration: Configuration::new(members.iter().map(|name| node(name))),
@@ -196,10 +201,15 @@ impl Server {
     }
 
     /// Another server that has this one's log as committed, and has not applied it yet.
-    pub(super) fn follower(&self, start: impl FnOnce(Stored) -> Replica) -> Server {
+    pub(super) fn follower(&self, start: impl FnOnce(RecoveredState) -> Replica) -> Server {
         let log = EntryLog::new(self.log.clone());
         let hard_state = HardState { term: Term(1), voted_for: None };
-        Server::of(start(Stored { commit_hint: log.last_index(), log, hard_state, ..stored(&["n1"]) }))
+        Server::of(start(RecoveredState {
+            commit_hint: log.last_index(),
+            log,
+            hard_state,
+            ..stored(&["n1"])
+        }))
     }
 
     /// Lets another server apply this one's log in strict order.
