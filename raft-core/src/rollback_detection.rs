@@ -21,9 +21,6 @@ use serde::{Deserialize, Serialize};
 use crate::lineage::Lineage;
 use crate::types::{FrameSeq, Incarnation, NodeId};
 
-/// The former name, kept for compatibility.
-pub use self::RecentRuns as Writers;
-
 /// A process that uses a data directory, and its durable position. `began <= durable`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Run {
@@ -34,7 +31,7 @@ pub struct Run {
     /// The last frame known to be durable.
     pub durable: FrameSeq,
     /// Which runs wrote the durable frames.
-    pub writers: RecentRuns,
+    pub writers: Writers,
 }
 
 /// A run that wrote to a log, as the log records it in that run's first frame.
@@ -52,9 +49,9 @@ pub struct RunStart {
 /// other member wrote as many frames as were lost. The next process then finds a log that is long enough. But
 /// another run wrote its last frames.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct RecentRuns([Option<RunStart>; RecentRuns::KEPT]);
+pub struct Writers([Option<RunStart>; Writers::KEPT]);
 
-impl RecentRuns {
+impl Writers {
     /// How many runs a log remembers. A loss stays unnoticed if the member restarts this often without
     /// reaching any other member, and writes to its log each time. Before the cluster's level allows logs to
     /// name their writers, one such restart is enough.
@@ -80,7 +77,7 @@ impl RecentRuns {
     }
 
     /// Whether a log with these writers may contain the frame that `theirs` wrote.
-    fn may_share(&self, theirs: &RecentRuns, frame: FrameSeq) -> bool {
+    fn may_share(&self, theirs: &Writers, frame: FrameSeq) -> bool {
         let is_forgotten = self.0.iter().all(Option::is_some);
         match (self.of(frame), theirs.of(frame)) {
             (Some(ours), Some(theirs)) => ours == theirs,
@@ -204,7 +201,7 @@ mod tests {
     use super::*;
 
     fn run(id: u64, began: u64, durable: u64) -> Run {
-        Run { id, began: FrameSeq(began), durable: FrameSeq(durable), writers: RecentRuns::default() }
+        Run { id, began: FrameSeq(began), durable: FrameSeq(durable), writers: Writers::default() }
     }
 
     fn said(incarnation: u64, run: Run) -> DiskRecord {

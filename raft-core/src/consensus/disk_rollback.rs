@@ -19,7 +19,7 @@ use crate::lineage::Lineage;
 use crate::log::Record;
 use crate::message::{DurableMessage, Message};
 use crate::notice::Notice;
-use crate::rollback_detection::{DiskRecord, DiskRecords, RecentRuns, Run, RunStart};
+use crate::rollback_detection::{DiskRecord, DiskRecords, Run, RunStart, Writers};
 use crate::types::{FrameSeq, Incarnation, Level, NodeId, Time};
 
 /// A leader resends the members' durable positions after this many heartbeats.
@@ -40,12 +40,7 @@ pub(crate) struct RollbackDetector {
 
 impl RollbackDetector {
     /// Creates the state of a new process, whose log ends with the frame `last`.
-    pub(super) fn new(
-        seed: u64,
-        last: FrameSeq,
-        writers: RecentRuns,
-        known: DiskRecords,
-    ) -> RollbackDetector {
+    pub(super) fn new(seed: u64, last: FrameSeq, writers: Writers, known: DiskRecords) -> RollbackDetector {
         let own = Run { id: hash::of_words([seed, last.0]), began: last, durable: last, writers };
         RollbackDetector { own, known, is_news: false, is_unstored: false, is_recorded: false }
     }

@@ -81,7 +81,7 @@ use crate::log::Record;
 pub use crate::members::{Change, ChangeRefused, ChangeState, Configuration, Member, MemberRole, Promotion};
 use crate::message::{Message, RequestId, Round, VoteRefusal};
 use crate::notice::{Notice, Role};
-use crate::rollback_detection::{DiskRecords, RecentRuns};
+use crate::rollback_detection::{DiskRecords, Writers};
 use crate::types::{
     Applied, ClusterId, EntryId, FrameSeq, HardState, Incarnation, Level, LogIndex, NodeId, Term, Time,
 };
@@ -126,7 +126,7 @@ pub struct Start {
     /// The last known state of each member's disk, from this server's disk.
     pub disks: DiskRecords,
     /// The processes that wrote the end of the log file.
-    pub writers: RecentRuns,
+    pub writers: Writers,
     /// The current time.
     pub now: Time,
 }

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::Record;
-use crate::rollback_detection::{DiskRecords, RecentRuns};
+use crate::rollback_detection::{DiskRecords, Writers};
 use crate::types::{EntryId, HardState, Incarnation, Level, LogIndex, NodeId};
 
 /// The latest record of each kind that replaces its predecessor.
@@ -22,7 +22,7 @@ pub(super) struct Preamble {
     /// Replaces the directory's incarnation, if set.
     pub(super) incarnation: Option<Incarnation>,
     pub(super) disks: DiskRecords,
-    pub(super) writers: RecentRuns,
+    pub(super) writers: Writers,
 }
 
 impl Preamble {

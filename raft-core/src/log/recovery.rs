@@ -16,7 +16,7 @@ use super::writer::{LogEnd, SegmentExtents, Writer};
 use super::{LogOptions, Record, segments_among};
 use crate::disk::{DiskOp, FileName, ReadDisk, SnapshotFile, UnrecordedSnapshot};
 use crate::entry::Entry;
-use crate::rollback_detection::{DiskRecords, RecentRuns};
+use crate::rollback_detection::{DiskRecords, Writers};
 use crate::snapshot::{self, Reader};
 use crate::types::{ClusterId, EntryId, HardState, Incarnation, Level, LogIndex, NodeId, Term};
 
@@ -59,7 +59,7 @@ pub struct Recovered {
     /// The members' durable positions.
     pub disks: DiskRecords,
     /// The processes that wrote the end of the log.
-    pub writers: RecentRuns,
+    pub writers: Writers,
     /// Older complete snapshots from which the log can also continue, the oldest first. A follower may
     /// still be receiving one of them.
     pub earlier: Vec<EntryId>,

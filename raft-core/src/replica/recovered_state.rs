@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use crate::consensus::EntryLog;
 use crate::disk::{FileName, UnrecordedSnapshot};
 use crate::log::{Identity, Recovered, Writer};
-use crate::rollback_detection::{DiskRecords, RecentRuns};
+use crate::rollback_detection::{DiskRecords, Writers};
 use crate::types::{EntryId, HardState, Incarnation, Level, LogIndex, NodeId};
 
 /// The content of a disk, from which a replica starts.
@@ -22,7 +22,7 @@ pub struct RecoveredState {
     pub(super) incarnation: Incarnation,
     pub(super) level: Level,
     pub(super) disks: DiskRecords,
-    pub(super) writers: RecentRuns,
+    pub(super) writers: Writers,
     /// The snapshots from which the log can continue, oldest first.
     pub(super) snapshots: VecDeque<EntryId>,
     /// Files of newer snapshots that the log does not record.
@@ -38,7 +38,7 @@ impl RecoveredState {
             incarnation: identity.incarnation,
             level: Level::FIRST,
             disks: DiskRecords::default(),
-            writers: RecentRuns::default(),
+            writers: Writers::default(),
             identity,
             writer,
             hard_state: HardState::default(),

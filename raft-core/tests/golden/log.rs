@@ -9,7 +9,7 @@ use raft_core::disk::{DiskOp, FileName};
 use raft_core::entry::{ClientId, Command, Entry, Genesis, Payload, Sequence, SessionStep};
 use raft_core::kv::{self, Key, Value};
 use raft_core::log::{Identity, LogOptions, Record, Writer, create};
-use raft_core::rollback_detection::{DiskRecord, DiskRecords, RecentRuns, Run, RunStart};
+use raft_core::rollback_detection::{DiskRecord, DiskRecords, Run, RunStart, Writers};
 use raft_core::types::{ClusterId, EntryId, FrameSeq, HardState, Level, LogIndex, Term};
 
 use super::members::{changes, configuration, incarnation, member, node};
@@ -140,7 +140,7 @@ pub(crate) fn whole() -> Log {
 /// Raises the cluster's level, and adds the records that only exist at that level.
 pub(crate) fn raise(log: &mut Log) {
     log.entry(3, Payload::Level(Level::LATEST));
-    let mut writers = RecentRuns::default();
+    let mut writers = Writers::default();
     writers.add(RunStart { id: 6, began: FrameSeq(1) });
     writers.add(RunStart { id: 7, began: FrameSeq(3) });
     let run = Run { id: 7, began: FrameSeq(3), durable: FrameSeq(9), writers };

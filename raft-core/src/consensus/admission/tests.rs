@@ -8,7 +8,7 @@ use alloc::vec;
 use super::super::{EntryLog, Removed, Start, Timing};
 use super::*;
 use crate::entry::{Entry, Genesis, Payload};
-use crate::rollback_detection::{DiskRecords, RecentRuns};
+use crate::rollback_detection::{DiskRecords, Writers};
 use crate::types::{ClusterId, FrameSeq, HardState, Level, Term};
 
 pub(in super::super) fn named(name: &str) -> NodeId {
@@ -42,7 +42,7 @@ pub(in super::super) fn start(configuration: Configuration) -> Start {
         level: Level::FIRST,
         last_frame: FrameSeq(0),
         disks: DiskRecords::default(),
-        writers: RecentRuns::default(),
+        writers: Writers::default(),
         now: Time::ZERO,
     }
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::recovery::read;
 use super::{Identity, LogOptions, Record, Recovered, Recovery, RecoveryError};
 use crate::entry::{Command, Entry, Payload};
-use crate::rollback_detection::{DiskRecords, RecentRuns};
+use crate::rollback_detection::{DiskRecords, Writers};
 use crate::types::{EntryId, HardState, Incarnation, Level, LogIndex, NodeId, Term};
 
 mod compaction;
@@ -65,7 +65,7 @@ struct Model {
     level: Level,
     incarnation: Option<Incarnation>,
     disks: DiskRecords,
-    writers: RecentRuns,
+    writers: Writers,
 }
 
 impl Model {
