@@ -21,7 +21,7 @@ mod writer;
 
 pub use error::SnapshotError;
 pub use format::{FORMAT_VERSION, Header, MAX_HEADER_BYTES};
-pub(crate) use frozen_map::{Discarded, Frozen, Ordered, Wants};
+pub(crate) use frozen_map::{DiscardedMaps, FrozenMap, OrderedMap, ScanControl};
 pub use reader::Reader;
 pub use writer::Writer;
 
