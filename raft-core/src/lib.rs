@@ -74,8 +74,8 @@
 //! restart, [`log::recover`] reads them, and [`RecoveredState`](replica::RecoveredState) is made from its
 //! result.
 //!
-//! `testing/bench/core/src/replicas.rs` in the repository is a whole example: three replicas on one thread, which
-//! pass their messages by calls.
+//! `testing/bench/core/src/replicas.rs` in the repository is a whole example: three replicas on one thread,
+//! which pass their messages by calls.
 //!
 //! # Reading the code
 //!
