@@ -212,14 +212,18 @@ mod tests {
             assert_eq!(authentication(authenticator, &format!("Bearer {token}")), "app.1");
             assert_eq!(authentication(authenticator, &format!("bearer  {token}")), "app.1");
             for wrong in ["x", "app.1", "app.1.", &token[..token.len() - 1], &token[1..]] {
-                assert_eq!(authentication(authenticator, &format!("Bearer {wrong}")), "Stranger", "{wrong}");
+                assert_eq!(
+                    authentication(authenticator, &format!("Bearer {wrong}")),
+                    "UnknownToken",
+                    "{wrong}"
+                );
             }
             for scheme in ["Basic", "Raft", "Bearer"] {
                 assert_eq!(authentication(authenticator, scheme), "NeedsToken");
             }
         }
         assert_eq!(authentication(&closed, "Bearer 0123456789abcdef"), "Known(Member)");
-        assert_eq!(authentication(&open, "Bearer 0123456789abcdef"), "Stranger");
+        assert_eq!(authentication(&open, "Bearer 0123456789abcdef"), "UnknownToken");
     }
 
     #[test]

@@ -32,7 +32,7 @@ struct NodeToken {
 
 impl std::fmt::Debug for NodeTokens {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Badge")
+        f.write_str("NodeTokens")
     }
 }
 
