@@ -7,7 +7,7 @@ pub(crate) mod describe;
 pub(crate) mod disk;
 pub(crate) mod history;
 pub(crate) mod invariants;
-/// The simulator's state machine, so that both damage memory in the same way.
+/// The simulator's state machine, so that both corrupt memory in the same way.
 #[path = "../../../raft-sim/src/recorded_store.rs"]
 #[allow(dead_code, reason = "the simulator asks it for more")]
 pub(crate) mod machine;
