@@ -1,7 +1,9 @@
 """The incident diagram with synthetic histories, for cases that are hard to cause in real nodes."""
 
+import json
 import re
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -27,6 +29,20 @@ SHOW = """async ({ members, now, more, live }) => {
   window.scene = { ...new Scenes().of(members, now), ...more };
   picture.show(scene);
 }"""
+DIAGNOSE = """async (histories) => {
+  const { Scenes } = await import("./picture/scene.js");
+  const { pastOf } = await import("./picture/past.js");
+  const { incidentsOf } = await import("./picture/incidents.js");
+  const memberOf = (id) => {
+    const runs = histories.filter(({ node_id }) => node_id === id);
+    return { id, state: runs[0]?.role ?? "down", term: runs[0]?.term ?? 0, voter: true, runs };
+  };
+  const { nodes } = new Scenes().of(histories[0].voters.map(memberOf), 0);
+  return incidentsOf(pastOf(nodes))
+    .filter(({ isElection, old }) => isElection && old !== null)
+    .map(({ cause, began, won }) => ({ cause, down_us: (won.committed - began) * 1000 }));
+}"""
+OUTAGE_HISTORIES = sorted((REPOSITORY / "raft-server/tests/outage-histories").iterdir())
 ORIGIN_MS = 1_800_000_000_000
 TRIP = 0.2
 SAVE = 1.0
@@ -141,6 +157,16 @@ def show(
     return read_incident(page)
 
 
+@pytest.mark.parametrize("path", OUTAGE_HISTORIES, ids=lambda path: path.stem)
+def test_it_diagnoses_outages_as_the_cli_does(page: Page, path: Path) -> None:
+    """The CLI's unit tests expect the same of these files."""
+    case = json.loads(path.read_text())
+    [outage] = page.evaluate(DIAGNOSE, case["histories"])
+    assert outage["cause"] == case["cause"]
+    if case["down_us"] is not None:
+        assert outage["down_us"] == pytest.approx(case["down_us"], abs=5000)
+
+
 def test_a_split_vote_of_seven_with_long_names(page: Page) -> None:
     old, a, b, c, d, e, f = ids = [f"<b>storage-server-in-the-north-{n}" for n in range(7)]
     past = HistoryBuilder(*ids)
@@ -233,7 +259,7 @@ def test_a_lost_majority_is_one_incident(page: Page) -> None:
     answered = {"b": 4_950_000, "c": 5_000_000}
     ends = {"commit_index": 2, "last_index": 2, "unconfirmed_us": None}
     past.note("a", 5400, 1, "sent", beats=beats, answered=answered, **ends)
-    past.note("a", 5400, 1, "role", role="follower", reason="a majority was not heard for a timeout")
+    past.note("a", 5400, 1, "role", role="follower", reason="no quorum responded", cause="quorum_lost")
     for node, back in (("b", 15_000), ("c", 20_000)):
         past.events[node] = []
         past.note(node, back, 1, "started", empty=False)
@@ -256,18 +282,18 @@ def test_a_lost_majority_is_one_incident(page: Page) -> None:
 
 
 @pytest.mark.parametrize(
-    ("reason", "title"),
+    ("cause", "title"),
     [
-        ("No space left on device", "b’s disk filled up"),
-        ("it was deleted, moved or replaced while the node ran", "b’s data directory was deleted"),
+        (None, "b’s disk filled up"),
+        ("data_gone", "b’s data directory was deleted"),
     ],
 )
-def test_files_that_are_gone_are_no_full_disk(page: Page, reason: str, title: str) -> None:
+def test_files_that_are_gone_are_no_full_disk(page: Page, cause: str | None, title: str) -> None:
     past = HistoryBuilder("a", "b", "c")
-    past.note("b", 5000, 1, "disk_full", reason=reason)
+    past.note("b", 5000, 1, "disk_full", reason="any text", cause=cause)
     story = show(page, past, 9000)
     assert story.title.startswith(title)
-    assert ("disk is full" in story.steps[0]) == ("space" in reason)
+    assert ("disk is full" in story.steps[0]) == (cause is None)
 
 
 def test_a_leader_that_answered_first_is_not_behind(page: Page) -> None:
@@ -284,9 +310,7 @@ def test_a_transfer_and_a_server_on_its_own(page: Page) -> None:
     past.note("a", 5000, 1, "hand_over", peer="b", sent=True)
     past.note("b", 5000.2, 1, "hand_over", peer="a", sent=False)
     won = past.request_votes("b", 5000.2, 2, {"c": None, "a": None}, pre=False)
-    next(event for event in past.events["b"] if event.get("role") == "candidate")["reason"] = (
-        "the leader hands over"
-    )
+    next(event for event in past.events["b"] if event.get("role") == "candidate")["cause"] = "transfer"
     past.note("b", won, 2, "role", role="leader", reason="a majority voted for it")
     past.states |= {"a": "follower", "b": "leader"}
     story = show(page, past, 9000)

@@ -9,6 +9,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::{Incarnation, Level, LogIndex, NodeId, StateHash, Term};
 
+/// The reasons of role changes that a history classifies. Released nodes send these texts, so they must not
+/// change.
+pub(crate) mod role_reason {
+    pub(crate) const DISK_HANGS: &str = "its disk hangs";
+    pub(crate) const REMOVED: &str = "it is no longer a member";
+    pub(crate) const QUORUM_LOST: &str = "a majority was not heard for an election timeout";
+    pub(crate) const LATER_TERM_OF_VOTER: &str = "a voter is in a later term";
+    pub(crate) const LATER_TERM_OF_FOLLOWER: &str = "a follower is in a later term";
+    pub(crate) const LATER_TERM_OF_CANDIDATE: &str = "a candidate is in a later term";
+    pub(crate) const LEADER_HEARD: &str = "a leader was heard";
+    pub(crate) const TRANSFER: &str = "the leader hands over";
+}
+
 /// An event that an operator should know about.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {

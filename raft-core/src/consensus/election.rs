@@ -8,7 +8,7 @@ use rand_chacha::rand_core::Rng;
 
 use super::{Consensus, FollowerState, RoleState, Votes};
 use crate::message::{Message, RequestVote, VoteReply};
-use crate::notice::{Notice, Role};
+use crate::notice::{Notice, Role, role_reason};
 use crate::types::{NodeId, Term, Time};
 
 /// After a leader's process died, the follower with the highest priority and lowest id starts an election at
@@ -96,7 +96,7 @@ impl Consensus {
             self.role = RoleState::PreCandidate(votes);
         }
         let reason = match role {
-            Role::Candidate if transfer => "the leader hands over",
+            Role::Candidate if transfer => role_reason::TRANSFER,
             Role::Candidate => "a majority would vote for it",
             _ => "no leader was heard",
         };
@@ -122,7 +122,7 @@ impl Consensus {
     /// Handles a voter's response.
     pub(super) fn handle_vote_reply(&mut self, from: &NodeId, reply: VoteReply) {
         if reply.refusal.is_some() && reply.term > self.term() {
-            return self.adopt_term(reply.term, None, "a voter is in a later term");
+            return self.adopt_term(reply.term, None, role_reason::LATER_TERM_OF_VOTER);
         }
         let asked = match self.role {
             RoleState::PreCandidate(_) => reply.pre_vote,

@@ -3,6 +3,7 @@
 use super::configuration_history::configuration_in;
 use super::{Configuration, Consensus, RoleState};
 use crate::message::{AppendEntries, AppendReply, AppendResult, Message};
+use crate::notice::role_reason;
 use crate::types::{LogIndex, NodeId, Term};
 
 impl Consensus {
@@ -59,7 +60,7 @@ impl Consensus {
     /// Records contact with the leader of this term or of a later one.
     pub(super) fn record_leader_contact(&mut self, from: &NodeId, term: Term) {
         if term > self.term() || self.leader() != Some(from) {
-            self.adopt_term(term.max(self.term()), Some(from), "a leader was heard");
+            self.adopt_term(term.max(self.term()), Some(from), role_reason::LEADER_HEARD);
         }
         self.leader_heard = Some(self.now);
         self.admission.heard_from_leader();

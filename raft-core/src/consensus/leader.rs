@@ -14,7 +14,7 @@ use super::transfer::LeaderTransfer;
 use super::{Consensus, RoleState};
 use crate::entry::{Entry, Genesis, Payload};
 use crate::message::{AppendEntries, AppendReply, AppendResult, InstallSnapshot, Message, Round};
-use crate::notice::{Notice, Role};
+use crate::notice::{Notice, Role, role_reason};
 use crate::types::{ClusterId, LogIndex, NodeId, Term, Time};
 
 /// The maximum bytes of entries in one AppendEntries, unless a single entry is larger.
@@ -283,7 +283,7 @@ impl Consensus {
         round: Round,
     ) -> Option<&mut Progress> {
         if term > self.term() {
-            self.adopt_term(term, None, "a follower is in a later term");
+            self.adopt_term(term, None, role_reason::LATER_TERM_OF_FOLLOWER);
             return None;
         }
         let of_this_term = term == self.term();
@@ -315,7 +315,7 @@ impl Consensus {
             leadership.progress.get(id).is_none_or(|progress| now.since(progress.last_contact) < max_wait)
         };
         if !self.configurations.current().has_majority(heard) {
-            return self.adopt_term(self.term(), None, "a majority was not heard for an election timeout");
+            return self.adopt_term(self.term(), None, role_reason::QUORUM_LOST);
         }
         self.broadcast_disk_records(due, next);
         let RoleState::Leader(leadership) = &mut self.role else { return };

@@ -21,6 +21,7 @@ use crate::entry::Payload;
 use crate::members::{Change, ChangeRefused, ChangeState};
 use crate::members::{Configuration, Member, MemberRole, Promotion};
 use crate::message::{IncarnationSource, Round};
+use crate::notice::role_reason;
 use crate::types::{LogIndex, NodeId, Time};
 
 /// A leader transfers leadership to a voter of higher priority only after it has led for this many maximum
@@ -401,7 +402,7 @@ impl Consensus {
         let RoleState::Leader(leadership) = &mut self.role else { return };
         match leadership.changes.steps_down {
             Some(at) if at <= self.now => {
-                self.adopt_term(self.term(), None, "it is no longer a member");
+                self.adopt_term(self.term(), None, role_reason::REMOVED);
             }
             Some(_) => {}
             None => {

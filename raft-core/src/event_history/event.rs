@@ -11,7 +11,7 @@ use crate::notice::{Notice, Role};
 use crate::types::{Level, LogIndex, NodeId, Term};
 
 /// An event with its time. It may represent several similar events.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct HistoryRecord {
     /// Identifies the record. It is unchanged when another repeat is merged into the record.
     pub id: u64,

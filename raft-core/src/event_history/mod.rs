@@ -6,6 +6,7 @@
 //!
 //! Between elections it compares a few numbers in each turn, and allocates only for a sample.
 
+mod cause;
 mod event;
 mod heartbeats;
 mod metrics;
@@ -17,6 +18,7 @@ mod tests;
 use alloc::collections::{BTreeMap, VecDeque};
 use core::time::Duration;
 
+pub use cause::EventCause;
 pub use event::{Heartbeat, HistoryEvent, HistoryRecord, SnapshotStep};
 pub use metrics::MetricsSample;
 pub use report::{EntryKind, LogEntry, Report, TimingSettings};

@@ -1,7 +1,11 @@
 //! `raft-server client history`: merges what the members remember into one account.
 
+mod causes;
+mod event_text;
 mod outages;
-mod sentences;
+#[cfg(test)]
+mod tests;
+mod timeline;
 
 use std::fmt::Write as _;
 use std::time::{Duration, UNIX_EPOCH};
@@ -15,8 +19,10 @@ use super::args::Output;
 use super::show;
 use crate::failure::{Failure, UNAVAILABLE};
 use crate::table::aligned;
-use outages::{Outage, Told};
-use sentences::{detail, duration, fits_several, list, notable};
+use causes::OutageCause;
+use event_text::{detail, duration, fits_several, list, notable};
+use outages::Outage;
+use timeline::MemberEvent;
 
 /// Members that say the same within this time share a line.
 const TOGETHER_US: u64 = 1_000_000;
@@ -45,12 +51,12 @@ pub(super) fn show(histories: &[MemberHistory], all: bool, output: Output) -> Re
     else {
         return Err(Failure::new(UNAVAILABLE, missing.join("; ")));
     };
-    let events = outages::merged(&reports);
+    let events = timeline::merge(&reports);
     let outages = outages::find(&reports, &events);
     let mut lines = lines(&events, all);
     lines.extend(outages.iter().map(|outage| conclusion(outage, now_us)));
     lines.sort_by_key(|line| line.at_us);
-    let known_from_us = events.first().map_or(now_us, |told| told.at_us);
+    let known_from_us = events.first().map_or(now_us, |event| event.at_us);
     if output == Output::Json {
         return Ok(show::line(document(histories, &lines, &outages, known_from_us, now_us)));
     }
@@ -67,9 +73,9 @@ pub(super) fn show(histories: &[MemberHistory], all: bool, output: Output) -> Re
     Ok(text.into_bytes())
 }
 
-fn lines(events: &[Told<'_>], all: bool) -> Vec<Line> {
+fn lines(events: &[MemberEvent<'_>], all: bool) -> Vec<Line> {
     let mut lines: Vec<Line> = Vec::new();
-    for Told { at_us, by, note } in events {
+    for MemberEvent { at_us, by, note } in events {
         let Some(mut text) = notable(note).or_else(|| detail(note).filter(|_| all)) else { continue };
         if note.count > 1 {
             let during = duration(note.at_us.saturating_sub(note.first_us));
@@ -93,7 +99,11 @@ fn down_us(outage: &Outage<'_>, now_us: u64) -> Option<u64> {
 }
 
 fn conclusion(outage: &Outage<'_>, now_us: u64) -> Line {
-    let mut text = outage.old.map_or(String::new(), |old| format!("The leader {old} {}. ", outage.cause));
+    let cause = outage.cause.description();
+    let mut text = outage.old.map_or(String::new(), |old| format!("The leader {old} {cause}. "));
+    if outage.cause == OutageCause::Unanswered {
+        text.push_str("Its followers stopped responding. ");
+    }
     let down = down_us(outage, now_us).map(duration);
     let at_us = match outage.new {
         Some(new) => {
@@ -178,7 +188,8 @@ fn document(
     let line = |line: &Line| json!({ "at_us": line.at_us, "members": line.members, "text": line.text });
     let outage = |outage: &Outage<'_>| {
         json!({
-            "old_leader": outage.old, "cause": outage.cause, "from_us": outage.from_us,
+            "old_leader": outage.old, "cause": outage.cause.description(), "cause_code": outage.cause,
+            "from_us": outage.from_us,
             "new_leader": outage.new.map(|new| new.leader), "term": outage.new.map(|new| new.term),
             "down_us": down_us(outage, now_us),
         })

@@ -107,4 +107,8 @@ pub(crate) struct HistoryEvent {
     /// `went_back`, `new_disk`, `admitted`, `snapshot`. Of the cluster: `members`, `removed`, `unwelcome`,
     /// `level`. Later releases may add kinds.
     kind: String,
+    /// The `reason` as a code, if it has one. For `role`: `disk_hangs`, `removed`, `quorum_lost`,
+    /// `later_term` or `transfer`. For `disk_full`: `data_gone`. Later releases may add codes.
+    #[schema(nullable = false)]
+    cause: Option<String>,
 }

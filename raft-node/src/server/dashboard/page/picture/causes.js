@@ -1,5 +1,6 @@
 // Finds out when and why a leader lost its cluster. It names a cause only if an event shows it: otherwise the
-// cause is "silent", which says only that the heartbeats ended.
+// cause is "silent", which says only that the heartbeats ended. The CLI applies the same rules, and
+// both are tested against the histories in raft-server/tests/outage-histories.
 
 import { roundsIn, SLACK } from "./past.js";
 import { majorityOf } from "./words.js";
@@ -36,9 +37,8 @@ function ailing(signs, at, begins, ends) {
   return last?.sign === begins ? last : undefined;
 }
 
-/** A node treats a data directory that is gone like a full disk. Only the reason tells them apart. */
-export const isDataGone = ({ sign, reason }) =>
-  sign === "disk_full" && reason?.includes("deleted, moved or replaced") === true;
+/** A node treats a data directory that is gone like a full disk. Only the cause tells them apart. */
+export const isDataGone = ({ sign, cause }) => sign === "disk_full" && cause === "data_gone";
 
 /** The cause that a sign stands for. */
 export const causeOf = (sign) => (isDataGone(sign) ? "data_gone" : sign.sign);
@@ -86,23 +86,26 @@ function wasPaused(past, node, from, to) {
 }
 
 /** The cause if the leader's process lived on. `first` is the first attempt to replace it. */
-function fellSilent(past, reign, heard, first) {
+function fellSilent(past, reign, signs, heard, first) {
   const { leader, resigned } = reign;
   const isOwn = ({ kind, node, at }) => kind === "sent" && node === leader && at >= reign.from;
   const sent = resigned === null ? undefined : past.events.find(isOwn);
   const missed = first?.at ?? resigned?.at;
   if (heard !== null && wasPaused(past, leader, heard, missed))
     return { cause: "paused", began: heard, sent };
-  if (resigned?.reason === "its disk hangs") return { cause: "disk_hangs", began: resigned.at, sent };
-  if (resigned?.reason === "it is no longer a member") return { cause: "removed", began: resigned.at, sent };
-  if (sent !== undefined && resigned.reason.startsWith("a majority was not heard")) {
+  if (resigned?.cause === "disk_hangs") {
+    const evidence = ailing(signs, resigned.at, "disk_full", "disk_has_room");
+    return { cause: evidence ? causeOf(evidence) : "disk_hangs", began: resigned.at, evidence, sent };
+  }
+  if (resigned?.cause === "removed") return { cause: "removed", began: resigned.at, sent };
+  const wasListening = heard === null || first === undefined || !wasPaused(past, first.node, heard, missed);
+  if (sent !== undefined && resigned.cause === "quorum_lost") {
     const answered = lastMajority(sent.answered, past.voters) ?? reign.from;
     const isOneWay = heard === null || Math.abs(heard - answered) > (resigned.at - answered) / 2;
-    if (isOneWay) return { cause: "unanswered", began: answered, sent };
+    if (isOneWay || !wasListening) return { cause: "unanswered", began: answered, sent };
   }
   if (heard === null) return { cause: "unknown", began: missed ?? null, sent };
   const wasSending = sent?.beats.filter(({ at }) => at > heard + LATER_MS).length > 1;
-  const wasListening = first === undefined || !wasPaused(past, first.node, heard, missed);
   return { cause: wasSending && wasListening ? "cut" : "silent", began: heard, sent };
 }
 
@@ -127,5 +130,5 @@ export function endOf(past, reign, attempts, end) {
     const isStart = attempts.length > 0 && haveStarted(past, attempts, reign.from, end);
     return { cause: isStart ? "start" : "unknown", began: restart.at };
   }
-  return fellSilent(past, reign, heard, first);
+  return fellSilent(past, reign, signs, heard, first);
 }

@@ -74,7 +74,7 @@ function notedRounds(events) {
     if (kind !== "role" || !["pre_candidate", "candidate"].includes(role)) continue;
     const isPre = role === "pre_candidate";
     const waited = orphans.delete(node) ? "death" : "timer";
-    const trigger = event.reason === "the leader hands over" ? "transfer" : waited;
+    const trigger = event.cause === "transfer" ? "transfer" : waited;
     const term = event.term + Number(isPre);
     rounds.push({ node, at, isPre, term, trigger, count: event.count ?? 1, requests: [], answers: [] });
   }

@@ -50,12 +50,11 @@ function undone({ subject, from, to, writes, leader }) {
   return `${subject} drops its uncommitted ${entries}, because the log of the leader ${leader} differs.${lost}`;
 }
 
-function resigned({ subject, reason }) {
-  if (reason.startsWith("a majority was not heard")) {
+function resigned({ subject, reason, cause }) {
+  if (cause === "quorum_lost") {
     return `${subject} has not heard from a majority for an election timeout, and steps down.`;
   }
-  const isOutdated = reason.includes("later term") || reason === "a leader was heard";
-  return isOutdated
+  return cause === "later_term"
     ? `${subject} learns of a later term, and steps down.`
     : `${subject} steps down: ${reason}.`;
 }

@@ -1,6 +1,6 @@
 //! Says in a sentence what an event means. The member that noted it is the subject.
 
-use raft_node::core::chronicle::{Happening, Note, SnapshotStep};
+use raft_node::core::chronicle::{EventCause, Happening, Note, SnapshotStep};
 use raft_node::core::notice::Role;
 use raft_node::core::types::NodeId;
 
@@ -14,11 +14,6 @@ pub(super) fn duration(micros: u64) -> String {
         120_000_000..7_200_000_000 => format!("{} min", seconds / 60),
         _ => format!("{} h {} min", seconds / 3600, seconds / 60 % 60),
     }
-}
-
-/// A node treats a data directory that is gone like a full disk. Only the reason tells them apart.
-pub(super) fn is_data_gone(reason: &str) -> bool {
-    reason.contains("deleted, moved or replaced")
 }
 
 /// Whether the sentence for an event also fits several members as its subject.
@@ -51,7 +46,9 @@ pub(super) fn notable(note: &Note) -> Option<String> {
         }
         Happening::Paused { since_us } => format!("was paused or busy for {}", lasted(since_us)),
         Happening::Stopping => "was told to stop".to_owned(),
-        Happening::DiskFull { reason } if is_data_gone(reason) => format!("has lost its files: {reason}"),
+        Happening::DiskFull { reason } if note.cause() == Some(EventCause::DataGone) => {
+            format!("has lost its files: {reason}")
+        }
         Happening::DiskFull { reason } => format!("has a full disk: {reason}"),
         Happening::DiskHasRoom => "can write to its disk again".to_owned(),
         Happening::DiskHangs { since_us } => format!("has waited {} for its disk", lasted(since_us)),
