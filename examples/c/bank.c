@@ -1,5 +1,5 @@
 /*
- * A bank with ten accounts, which every node of the cluster has a copy of.
+ * A bank with ten accounts, replicated on every node of the cluster.
  *
  *   cc bank.c $(pkg-config --cflags --libs raft) -o bank
  *   ./bank node_0 12000              one of node_0, node_1 and node_2; start them all
@@ -15,24 +15,24 @@
 
 enum { ACCOUNTS = 10 };
 
-/* Carries out transfers. It uses only the commands and the balances, so all nodes get the same result. */
+/* Applies transfers. It is deterministic: it uses only the commands and the balances. */
 static void apply(void *user_data, const raft_command *commands, size_t count)
 {
     long *balance = (long *)user_data;
     for (size_t n = 0; n < count; n++) {
         unsigned from, to;
         long amount;
-        const char *answer = "moved";
+        const char *result = "moved";
         if (sscanf((const char *)commands[n].data, "%u %u %ld", &from, &to, &amount) != 3 || from >= ACCOUNTS
             || to >= ACCOUNTS || amount < 0) {
-            answer = "not a transfer: write FROM TO AMOUNT";
+            result = "not a transfer: write FROM TO AMOUNT";
         } else if (balance[from] < amount) {
-            answer = "not enough money";
+            result = "not enough money";
         } else {
             balance[from] -= amount;
             balance[to] += amount;
         }
-        raft_reply_write(commands[n].reply, answer, strlen(answer));
+        raft_reply_write(commands[n].reply, result, strlen(result));
     }
 }
 
@@ -55,10 +55,10 @@ static void restore(void *user_data, const void *state, size_t size, raft_reply 
         memcpy(user_data, balance, sizeof balance);
 }
 
-/* The only question is for all balances. */
-static void query(void *user_data, const void *question, size_t size, raft_reply *reply)
+/* The only query returns all balances. */
+static void query(void *user_data, const void *request, size_t size, raft_reply *reply)
 {
-    (void)question, (void)size;
+    (void)request, (void)size;
     snapshot(user_data, reply);
 }
 
@@ -86,14 +86,14 @@ int main(int argc, char **argv)
 
     char line[100];
     while (!status && fgets(line, sizeof line, stdin)) {
-        raft_value *answer;
-        if (*line == '\n' ? raft_node_query(node, NULL, 0, RAFT_CONSISTENCY_DEFAULT, 0, &answer)
-                          : raft_node_propose(node, line, strlen(line), 0, &answer))
+        raft_value *result;
+        if (*line == '\n' ? raft_node_query(node, NULL, 0, RAFT_CONSISTENCY_DEFAULT, 0, &result)
+                          : raft_node_propose(node, line, strlen(line), 0, &result))
             printf("error: %s\n", raft_last_error_message());
         else
-            puts(raft_value_data(answer));
+            puts(raft_value_data(result));
         fflush(stdout);
-        raft_value_free(answer);
+        raft_value_free(result);
     }
     raft_node_free(node); /* stops it */
     raft_node_config_free(config);

@@ -1,8 +1,8 @@
 /*
- * A client of a cluster, and all that it can do.
+ * A tour of the client API.
  *
  *   cc client.c $(pkg-config --cflags --libs raft) -o client
- *   ./client                          of the documented cluster
+ *   ./client                          connects to the default cluster
  */
 #include <stdio.h>
 #include <stdlib.h>
@@ -68,7 +68,7 @@ int main(void)
     uint64_t index, bytes;
     TRY(raft_client_snapshot(client, 0, &index, &bytes, NULL));
     printf("a snapshot of %d bytes or more: %d\n", 100, index > 0 && bytes >= 100);
-    // What cannot be: the members stay as they are.
+    // Invalid membership changes are rejected, and change nothing.
     status = raft_client_replace_member(client, "nobody", "node_3", "127.0.0.1:12003", 0);
     printf("%s: %s\n", raft_status_name(status), raft_last_error_message());
     TRY(raft_client_transfer(client, NULL, 0, &json));

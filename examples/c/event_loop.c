@@ -1,6 +1,6 @@
 /*
- * Every 10 ms, adds AMOUNT to a replicated sum, in turn through its own node and through a client. It prints
- * each new sum, and ends with its input. Start `./event_loop 1 node_0 12000`, and two more like it.
+ * Every 10 ms, adds AMOUNT to a replicated sum, alternating between its own node and a client. It prints
+ * each new sum, and exits at the end of stdin. Start `./event_loop 1 node_0 12000`, and two more like it.
  */
 #define _POSIX_C_SOURCE 200809L
 #include <poll.h>
@@ -23,9 +23,9 @@ static void restore(void *sum, const void *text, size_t size, raft_reply *reply)
         raft_reply_fail(reply, "the snapshot is no number");
 }
 
-static void query(void *sum, const void *question, size_t size, raft_reply *reply)
+static void query(void *sum, const void *request, size_t size, raft_reply *reply)
 {
-    (void)question, (void)size;
+    (void)request, (void)size;
     snapshot(sum, reply);
 }
 

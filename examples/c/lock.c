@@ -3,7 +3,7 @@
  * longer write.
  *
  *   cc lock.c $(pkg-config --cflags --libs raft) -o lock
- *   ./lock                            with the documented cluster
+ *   ./lock                            with the default cluster
  */
 #include <stdio.h>
 #include <stdlib.h>

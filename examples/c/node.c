@@ -4,7 +4,7 @@
  *   cc node.c $(pkg-config --cflags --libs raft) -o node
  *   ./node NODE_ID PORT PEERS DATA_DIR
  *
- * It runs until SIGTERM or SIGINT. Meanwhile it does what it reads on stdin, a command a line, and answers each
+ * It runs until SIGTERM or SIGINT. Meanwhile it reads one command per line from stdin, and responds to each
  * with a line on stdout:
  *
  *   set KEY JSON     ok REVISION
@@ -31,15 +31,15 @@
 
 enum { LINE = 1 << 16 };
 
-static volatile sig_atomic_t told_to_stop;
+static volatile sig_atomic_t stop_requested;
 
 static void on_signal(int number)
 {
     (void)number;
-    told_to_stop = 1;
+    stop_requested = 1;
 }
 
-static void answer_error(raft_status status)
+static void print_error(raft_status status)
 {
     const char *maybe = raft_status_maybe_happened(status) ? "maybe" : "no";
     printf("error %s %s %s\n", raft_status_name(status), maybe, raft_last_error_message());
@@ -52,7 +52,7 @@ static void set(raft_node *node, const char *key, const char *json)
     if (status == RAFT_OK)
         printf("ok %" PRIu64 "\n", revision);
     else
-        answer_error(status);
+        print_error(status);
 }
 
 static void get(raft_node *node, const char *key)
@@ -64,7 +64,7 @@ static void get(raft_node *node, const char *key)
     else if (status == RAFT_NOT_FOUND)
         puts("none");
     else
-        answer_error(status);
+        print_error(status);
     raft_value_free(value);
 }
 
@@ -74,7 +74,7 @@ static void delete_key(raft_node *node, const char *key)
     uint64_t revision;
     raft_status status = raft_node_delete(node, key, 0, &deleted, &revision);
     if (status != RAFT_OK)
-        answer_error(status);
+        print_error(status);
     else if (deleted)
         printf("ok %" PRIu64 "\n", revision);
     else
@@ -86,7 +86,7 @@ static void list(raft_node *node)
     raft_keys *keys;
     raft_status status = raft_node_keys(node, "", RAFT_CONSISTENCY_LINEARIZABLE, 0, &keys);
     if (status != RAFT_OK) {
-        answer_error(status);
+        print_error(status);
         return;
     }
     printf("keys %zu", raft_keys_count(keys));
@@ -104,7 +104,7 @@ static void document(raft_node *node, const char *name,
     if (status == RAFT_OK)
         printf("%s %s\n", name, json);
     else
-        answer_error(status);
+        print_error(status);
     raft_string_free(json);
 }
 
@@ -132,7 +132,7 @@ static void command(raft_node *node, char *line)
     fflush(stdout);
 }
 
-/* Does every whole line of the buffer; returns how much of it is left. */
+/* Executes each complete line in the buffer, and returns the number of bytes left. */
 static size_t commands(raft_node *node, char *buffer, size_t length)
 {
     char *line = buffer, *end;
@@ -146,13 +146,13 @@ static size_t commands(raft_node *node, char *buffer, size_t length)
     return length;
 }
 
-/* Reads commands until it is told to stop. Signals are let in only while it waits, so that none is missed. */
+/* Reads commands until a signal arrives. Signals are unblocked only while it waits, so that none is missed. */
 static void serve(raft_node *node, const sigset_t *while_waiting)
 {
     static char buffer[LINE];
     size_t length = 0;
     int nothing_to_read = 0;
-    while (!told_to_stop) {
+    while (!stop_requested) {
         fd_set input;
         FD_ZERO(&input);
         if (!nothing_to_read)
@@ -191,7 +191,7 @@ int main(int argc, char **argv)
         return 2;
     }
 
-    /* Before the node starts threads: they inherit the mask, and the signals come to this one. */
+    /* Before the node starts threads: they inherit the mask, and the signals are delivered to this thread. */
     sigset_t stopping, before;
     sigemptyset(&stopping);
     sigaddset(&stopping, SIGTERM);

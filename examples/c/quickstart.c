@@ -2,8 +2,8 @@
  * The quick start in C.
  *
  *   cc quickstart.c $(pkg-config --cflags --libs raft) -o quickstart
- *   ./quickstart                      a cluster of its own, of one node on port 12000, in memory
- *   ./quickstart node_0 12000         node_0 of the documented cluster; start node_1 and node_2 as well
+ *   ./quickstart                      a single-node cluster on port 12000, in memory
+ *   ./quickstart node_0 12000         node_0 of the default cluster; start node_1 and node_2 as well
  *   ./quickstart ID PORT PEERS        a member of a cluster, such as node_0=127.0.0.1:12000,node_1=127.0.0.1:12001
  */
 #include <inttypes.h>
@@ -12,14 +12,14 @@
 
 #include <raft.h>
 
-/* What a call had to say that did not return RAFT_OK. */
+/* Prints the error of a failed call. */
 static raft_status failed(const char *what, raft_status status)
 {
     fprintf(stderr, "%s: %s (%s)\n", what, raft_last_error_message(), raft_status_name(status));
     return status;
 }
 
-/* The documented defaults, and what the command line says. */
+/* Overrides the defaults with the command-line arguments. */
 static raft_status configure(raft_node_config *config, int argc, char **argv)
 {
     if (argc > 3)
@@ -51,7 +51,7 @@ static raft_status start(int argc, char **argv, raft_node **node)
 
 static raft_status use(raft_node *node)
 {
-    /* Nobody may lead yet: a call waits for a leader, here for 30 seconds at most. */
+    /* There may be no leader yet. A call waits for one, here for up to 30 seconds. */
     uint64_t revision;
     raft_status status = raft_node_set_text(node, "name", "Raft Cluster", 30000, &revision);
     if (status != RAFT_OK)
@@ -99,7 +99,7 @@ int main(int argc, char **argv)
     else
         status = use(node);
 
-    /* Stopping hands leadership over; freeing would stop the node as well. */
+    /* Stopping transfers leadership; freeing would stop the node as well. */
     if (status == RAFT_OK) {
         status = raft_node_stop(node, 0);
         if (status != RAFT_OK)

@@ -1,8 +1,8 @@
 /*
- * Conditions, sums, leases, listings and watches, on a node in this program and through a client.
+ * Conditional writes, counters, leases, ranges and watches, on an embedded node and through a client.
  *
  *   cc stock.c $(pkg-config --cflags --libs raft) -o stock
- *   ./stock                           a cluster of its own, of one node on port 7000
+ *   ./stock                           a single-node cluster on port 7000
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -31,7 +31,7 @@ static raft_node *start(void)
     return node;
 }
 
-static raft_client *connect_to_it(void)
+static raft_client *connect_client(void)
 {
     raft_client_config *config;
     raft_client *client;
@@ -51,7 +51,7 @@ static void print(char *json)
 int main(void)
 {
     raft_node *node = start();
-    raft_client *client = connect_to_it();
+    raft_client *client = connect_client();
     raft_watch *here, *there;
     TRY(raft_node_watch(node, "key=tea", 0, &here));
     TRY(raft_client_watch(client, "prefix=t", 0, &there));
@@ -74,7 +74,7 @@ int main(void)
     raft_watch_free(here);
     raft_watch_free(there);
 
-    /* These keys last for a minute, unless the lease is kept or revoked. */
+    /* These keys expire after a minute, unless the lease is renewed or revoked. */
     uint64_t lease, ended;
     TRY(raft_node_lease_grant(node, 60000, 0, &lease));
     raft_write_options leased = {.size = sizeof leased, .lease = lease};

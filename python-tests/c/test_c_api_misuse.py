@@ -23,7 +23,7 @@ from raft_harness.process import PYTHON_TESTS
 
 pytestmark = pytest.mark.deadline(300)
 
-REQUEST = Expectation(optional=frozenset({"command", "question", "user_data"}))
+REQUEST = Expectation(optional=frozenset({"command", "query", "user_data"}))
 OTHER_STATE_MACHINE = 31
 
 
@@ -58,7 +58,7 @@ c_api_misuse.ROWS.update({**SETTERS, **REQUESTS, **REPLIES})
 
 def _queued(text: str = "", empty: int = BAD) -> Expectation:
     """A call of a queue that has at most one text."""
-    optional = frozenset({"on", "data", "command", "question", "user_data"})
+    optional = frozenset({"on", "data", "command", "query", "user_data"})
     return Expectation(optional=optional, empty={text: empty}, too_long={text: BAD}, not_utf8={text: UTF8})
 
 

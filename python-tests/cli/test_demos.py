@@ -108,7 +108,7 @@ def test_consistency(scratch: Path) -> None:
         r"\n   set balance = 200 +50[34] (timeout|no_leader)\n",
         r"\n   get balance +50[34] (timeout|no_leader)\n",
         r"\n   get balance\?consistency=stale +200: 100, which may be old",
-        r"acknowledged \S+ ms after the cut",
+        r"acknowledged \S+ ms after the partition",
         r"set balance = 300 through node_\d: 200",
         r"entries of term 1 that it cannot commit",
     ):
@@ -122,7 +122,7 @@ def test_it_waits_for_the_user(scratch: Path) -> None:
     done = demo(scratch, "failover", "--rounds", "1", "--step")
     assert (done.code, done.err) == (0, ""), done
     assert len(re.findall(r"^   node_\d  http://127\.0\.0\.1:\d+$", done.out, re.MULTILINE)) == 3
-    assert done.out.count("\nPress Enter to go on.\n") == 4
+    assert done.out.count("\nPress Enter to continue.\n") == 4
 
 
 def test_the_users_settings_are_not_for_the_servers_of_a_demo(scratch: Path) -> None:

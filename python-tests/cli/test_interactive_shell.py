@@ -87,7 +87,7 @@ def piped(endpoints: str, lines: str, *arguments: str) -> CommandResult:
 def test_a_session(terminal: MakeTerminal) -> None:
     shell = terminal()
     assert "leads in term" in shell.welcome
-    assert "3 of 3 endpoints answer" in shell.welcome
+    assert "3 of 3 endpoints respond" in shell.welcome
     assert shell.line("set greeting 'hello, world'").startswith("set, revision ")
     assert shell.line("get greeting") == "hello, world\n"
     assert shell.line("""set config '{"nodes": 3}' --json""").startswith("set, revision ")
@@ -175,7 +175,7 @@ def test_more_keys_than_are_offered_fill_nothing_in(shared_cluster: Cluster, ter
 def test_completion_does_not_hang_with_the_cluster(terminal: MakeTerminal, timed: bool) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         shell = terminal(endpoints=f"127.0.0.1:{silent.getsockname()[1]}")
-        assert "no endpoint answers" in shell.welcome
+        assert "no endpoint responds" in shell.welcome
         began = time.monotonic()
         shell.types("get x" + TAB).types(CTRL_C).says(PROMPT)
         if timed:

@@ -126,7 +126,7 @@ def test_a_copy_has_the_keys_and_the_leases(make_cluster: MakeCluster) -> None:
 
     done = run_import(source, target, "--prefix", "lock/")
     assert (done.code, done.out.partition(",")[0]) == (0, "Copied 3 keys and 3 leases"), done
-    assert "Revisions begin anew" in done.err
+    assert "Revisions restart" in done.err
     created = {item["key"]: item["created"] for item in target[0].http.get("/api/keys").ok()["items"]}
     assert created["lock/c"] < created["lock/a"] < created["lock/b"], "the lock has the same holder"
     assert len(created) == 3

@@ -65,7 +65,7 @@ def test_one_of_three_continues_alone(make_cluster: MakeCluster) -> None:
     bytes_before = files(survivor.data)
     shown = recover(survivor).out
     assert f"Cluster {before} of 3 members." in shown
-    assert "These are no majority. Missing: node_1, node_2." in shown
+    assert "These are not a quorum. Missing: node_1, node_2." in shown
     assert f"keeps all its entries, 1 to {last}." in shown
     assert re.search(rf"MAY BE LOST: .* acknowledged after entry {last}, which was written at 20", shown)
     assert "Nothing was changed." in shown

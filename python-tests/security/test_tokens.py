@@ -324,7 +324,7 @@ def test_members_need_the_same_file(make_cluster: MakeCluster, tmp_path: Path) -
 
 def test_a_mode_without_a_file_is_no_protection(make_cluster: MakeCluster) -> None:
     node = make_cluster(1, arguments=["--token-mode", "required"]).start()[0]
-    assert "everybody may use this node" in node.log_text()
+    assert "anyone can use this node" in node.log_text()
 
 
 def test_a_member_without_the_file_is_missed(make_cluster: MakeCluster, tmp_path: Path) -> None:

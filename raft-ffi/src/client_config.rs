@@ -6,11 +6,11 @@ use raft_fork::sync::Mutex;
 use raft_node::blocking::{Client, Failure};
 use raft_node::client::{ClientConfig, ClientTls, Credentials, split_endpoints};
 
+use crate::arguments::{CStrArg, DisplayName, HandlePtr, setting};
 use crate::consistency;
-use crate::exported::exported;
-use crate::input::{Named, Object, Text, setting};
-use crate::output::{Out, free};
-use crate::problem::Outcome;
+use crate::error::CallResult;
+use crate::export_to_c::export_to_c;
+use crate::out_params::{OutParam, free};
 
 /// The configuration of a client. raft_client_open() copies it. Free it with raft_client_config_free().
 ///
@@ -27,7 +27,7 @@ struct Settings {
     credentials: Credentials,
 }
 
-impl Named for raft_client_config {
+impl DisplayName for raft_client_config {
     const NAME: &'static str = "the configuration";
 }
 
@@ -40,12 +40,12 @@ impl raft_client_config {
 }
 
 /// Changes a configuration. Any thread may do so at any time.
-fn change(config: &Object<raft_client_config>, apply: impl FnOnce(&mut Settings)) -> Outcome {
+fn change(config: &HandlePtr<raft_client_config>, apply: impl FnOnce(&mut Settings)) -> CallResult {
     apply(&mut config.get()?.settings.lock());
     Ok(())
 }
 
-exported!(
+export_to_c!(
     /// Creates a configuration with all defaults.
     ///
     /// `*config` receives the configuration, or NULL on failure.
@@ -54,34 +54,39 @@ exported!(
     ///
     /// # Safety
     /// `config` is NULL or may be written to.
-    fn raft_client_config_new(config: Out<*mut raft_client_config>) -> Outcome {
+    fn raft_client_config_new(config: OutParam<*mut raft_client_config>) -> CallResult {
         config.require(raft_client_config::NAME)?;
-        config.give(raft_client_config { settings: Mutex::default() });
+        config.set_boxed(raft_client_config { settings: Mutex::default() });
         Ok(())
     }
 
     /// Sets the addresses of the nodes: "HOST:PORT,HOST:PORT". Some of the nodes may be down.
     ///
-    /// Without this call, the variable RAFT_ENDPOINTS has them. raft_client_config_new() reads it.
+    /// By default, they come from the environment variable RAFT_ENDPOINTS. raft_client_config_new() reads it.
     ///
     /// Threads: any, at any time.
     ///
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed; `endpoints` is NULL or a NUL-terminated
-    /// text.
-    fn raft_client_config_set_endpoints(config: Object<raft_client_config>, endpoints: Text) -> Outcome {
+    /// string.
+    fn raft_client_config_set_endpoints(
+        config: HandlePtr<raft_client_config>,
+        endpoints: CStrArg,
+    ) -> CallResult {
         let endpoints = split_endpoints(endpoints.read(setting("the list of endpoints"))?);
         change(&config, |settings| settings.config.endpoints = endpoints)
     }
 
-    /// Sets the longest time, in milliseconds, that a call without a timeout of its own may take in all; by
-    /// default 5000.
+    /// Sets the default timeout of a call in milliseconds, including retries; by default 5000.
     ///
     /// Threads: any, at any time.
     ///
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed.
-    fn raft_client_config_set_timeout_ms(config: Object<raft_client_config>, timeout_ms: u32) -> Outcome {
+    fn raft_client_config_set_timeout_ms(
+        config: HandlePtr<raft_client_config>,
+        timeout_ms: u32,
+    ) -> CallResult {
         change(&config, |settings| settings.config.timeout = Duration::from_millis(timeout_ms.into()))
     }
 
@@ -92,29 +97,32 @@ exported!(
     ///
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed.
-    fn raft_client_config_set_consistency(config: Object<raft_client_config>, consistency: u32) -> Outcome {
+    fn raft_client_config_set_consistency(
+        config: HandlePtr<raft_client_config>,
+        consistency: u32,
+    ) -> CallResult {
         let consistency = consistency::read(consistency)?.unwrap_or_default();
         change(&config, |settings| settings.config.consistency = consistency)
     }
 
-    /// Lets the client speak TLS with all endpoints that do not begin with http://. `ca_path` is the file
-    /// with the certificate of the authority that has signed those of the nodes, in PEM format. `cert_path`
-    /// and `key_path` are the client's own, or NULL if the nodes need none.
+    /// Enables TLS for all endpoints that do not begin with http://. `ca_path` is the file with the CA
+    /// certificate that has signed the nodes' certificates, in PEM format. `cert_path` and `key_path` are the
+    /// client's certificate and key for mutual TLS, or NULL if the nodes require none.
     ///
-    /// Without this call, the variables RAFT_TLS_CA, RAFT_TLS_CERT and RAFT_TLS_KEY have these paths.
+    /// By default, the paths come from the environment variables RAFT_TLS_CA, RAFT_TLS_CERT and RAFT_TLS_KEY.
     ///
     /// Threads: any, at any time.
     ///
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed; each other argument is NULL or a
-    /// NUL-terminated text.
+    /// NUL-terminated string.
     fn raft_client_config_set_tls(
-        config: Object<raft_client_config>,
-        ca_path: Text,
-        cert_path: Text,
-        key_path: Text,
-    ) -> Outcome {
-        let ca = ca_path.path("the path of the authority's certificate")?;
+        config: HandlePtr<raft_client_config>,
+        ca_path: CStrArg,
+        cert_path: CStrArg,
+        key_path: CStrArg,
+    ) -> CallResult {
+        let ca = ca_path.path("the path of the CA certificate")?;
         let identity = if cert_path.is_null() && key_path.is_null() {
             None
         } else {
@@ -125,15 +133,15 @@ exported!(
 
     /// Sets the access token, which the client sends with every request.
     ///
-    /// Without this call, the variable RAFT_TOKEN has the token, or RAFT_TOKEN_FILE the path of a file with
-    /// it. The address https://TOKEN@HOST:PORT also sets it.
+    /// By default, the token comes from the environment variable RAFT_TOKEN, or from the file that
+    /// RAFT_TOKEN_FILE names. The address https://TOKEN@HOST:PORT also sets it.
     ///
     /// Threads: any, at any time.
     ///
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed; `token` is NULL or a NUL-terminated
-    /// text.
-    fn raft_client_config_set_token(config: Object<raft_client_config>, token: Text) -> Outcome {
+    /// string.
+    fn raft_client_config_set_token(config: HandlePtr<raft_client_config>, token: CStrArg) -> CallResult {
         let token = token.parse("the token")?;
         change(&config, |settings| settings.credentials.token = Some(token))
     }

@@ -6,23 +6,23 @@ use raft_fork::Process;
 use raft_node::blocking::queue::Queue;
 use raft_node::blocking::{Cluster, Failure, Locks};
 
-use crate::background::Background;
-use crate::output::free;
-use crate::problem::{Outcome, Problem};
+use crate::error::{CallError, CallResult};
+use crate::out_params::free;
+use crate::thread_pool::ThreadPool;
 
 /// A handle through which the cluster can be used: a node or a client.
 pub(crate) trait Handle {
     /// Returns the cluster, for a call that blocks. Fails in a forked child.
-    fn cluster(&self) -> Result<Arc<dyn Cluster>, Problem>;
+    fn cluster(&self) -> Result<Arc<dyn Cluster>, CallError>;
 
-    /// Returns the cluster, and the threads for calls that return at once. Fails in a forked child.
-    fn background(&self) -> Result<(Arc<dyn Cluster>, &Background), Problem>;
+    /// Returns the cluster, and the thread pool for asynchronous calls. Fails in a forked child.
+    fn thread_pool(&self) -> Result<(Arc<dyn Cluster>, &ThreadPool), CallError>;
 
     /// As [`Handle::cluster`], for locks and elections.
-    fn locks(&self) -> Result<Arc<dyn Locks>, Problem>;
+    fn locks(&self) -> Result<Arc<dyn Locks>, CallError>;
 
     /// Creates a queue. Fails in a forked child.
-    fn queue(&self) -> Result<Queue, Problem>;
+    fn queue(&self) -> Result<Queue, CallError>;
 
     /// Returns the name of the handle in error messages.
     fn name(&self) -> &'static str;
@@ -33,10 +33,10 @@ pub(crate) trait Handle {
 ///
 /// # Safety
 /// As [`free`].
-pub(crate) unsafe fn close<T>(object: *mut T, home: impl FnOnce(&T) -> Home) {
+pub(crate) unsafe fn close<T>(object: *mut T, owner: impl FnOnce(&T) -> OwnerProcess) {
     // SAFETY: guaranteed by the caller.
     unsafe {
-        if object.as_ref().is_some_and(|object| home(object).is_here()) {
+        if object.as_ref().is_some_and(|object| owner(object).is_here()) {
             free(object);
         }
     }
@@ -44,20 +44,20 @@ pub(crate) unsafe fn close<T>(object: *mut T, home: impl FnOnce(&T) -> Home) {
 
 /// The process in which a handle was opened.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Home(Process);
+pub(crate) struct OwnerProcess(Process);
 
-impl Home {
-    pub(crate) fn here() -> Home {
-        Home(Process::here())
+impl OwnerProcess {
+    pub(crate) fn current() -> OwnerProcess {
+        OwnerProcess(Process::here())
     }
 
     pub(crate) fn is_here(self) -> bool {
         self.0.is_here()
     }
 
-    /// Refuses the call in a forked child. Otherwise the child might wait forever for a lock that one of the
+    /// Rejects the call in a forked child. Otherwise the child might wait forever for a lock that one of the
     /// parent's threads held during the fork.
-    pub(crate) fn check(self) -> Outcome {
+    pub(crate) fn check(self) -> CallResult {
         if self.is_here() { Ok(()) } else { Err(Failure::forked().into()) }
     }
 }

@@ -3,13 +3,13 @@
 //! `tests/header.rs` writes `include/raft.h` from these files and copies the comments, so the comment on a
 //! function here is also its documentation for C. All exported functions follow these rules:
 //!
-//! - They run inside `problem::guard` or `problem::status_of`, so that no panic crosses into C.
+//! - They run inside `error::guard` or `error::status_of`, so that no panic crosses into C.
 //! - They write a safe value to every out-parameter before anything can fail.
 //! - They check every length against its limit before they read the memory.
 //! - They borrow a handle only during the call. Each type of handle has one function that frees it.
 //!
-//! The macro `exported!` applies the first two rules. `both!` does the same, and exports a function twice:
-//! `fn get` becomes `raft_node_get` and `raft_client_get`.
+//! The macro `export_to_c!` applies the first two rules. `export_for_node_and_client!` does the same, and
+//! exports a function twice: `fn get` becomes `raft_node_get` and `raft_client_get`.
 //!
 //! `python-tests/c/test_c_api_misuse.py` checks every function of the header for these rules.
 
@@ -21,7 +21,7 @@ pub mod version;
 
 pub mod status;
 
-pub mod problem;
+pub mod error;
 
 pub mod consistency;
 
@@ -39,7 +39,7 @@ mod administration;
 
 pub mod write_options;
 
-mod writes;
+mod conditional_writes;
 
 mod leases;
 
@@ -49,25 +49,25 @@ mod transactions;
 
 pub mod watch;
 
-pub mod machine;
+pub mod state_machine;
 
-pub mod proposals;
+pub mod propose_and_query;
 
-pub mod queue;
+pub mod event_queue;
 
 pub mod value;
 
-pub mod keys;
+pub mod key_list;
 
-pub mod log;
+pub mod log_callback;
 
-mod background;
-mod both;
-mod caller;
-mod exported;
+mod arguments;
+mod calling_thread;
+mod export_for_node_and_client;
+mod export_to_c;
 mod handle;
-mod host;
-mod hosts;
-mod input;
-mod output;
-mod requests;
+mod json_requests;
+mod out_params;
+mod state_machine_adapter;
+mod state_machine_set;
+mod thread_pool;

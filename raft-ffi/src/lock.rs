@@ -6,12 +6,12 @@ use std::time::Duration;
 use raft_node::blocking::{Item, Lock, LockOptions};
 use raft_node::core::types::LogIndex;
 
-use crate::both::both;
-use crate::exported::exported;
-use crate::handle::{self, Handle, Home};
-use crate::input::{self, LOCK_NAME, Named, Object, Text};
-use crate::output::Out;
-use crate::problem::{Outcome, Problem, guard};
+use crate::arguments::{self, CStrArg, DisplayName, HandlePtr, LOCK_NAME};
+use crate::error::{CallError, CallResult, guard};
+use crate::export_for_node_and_client::export_for_node_and_client;
+use crate::export_to_c::export_to_c;
+use crate::handle::{self, Handle, OwnerProcess};
+use crate::out_params::OutParam;
 use crate::status::raft_status::{RAFT_NOT_FOUND, RAFT_TIMEOUT};
 use crate::store::text_value;
 use crate::value::raft_value;
@@ -22,17 +22,17 @@ use crate::value::raft_value;
 pub struct raft_lock {
     lock: Lock,
     guard: CString,
-    home: Home,
+    owner: OwnerProcess,
 }
 
-impl Named for raft_lock {
+impl DisplayName for raft_lock {
     const NAME: &'static str = "the lock";
 }
 
 impl From<Lock> for raft_lock {
     fn from(lock: Lock) -> raft_lock {
         let guard = CString::new(lock.guard()).expect("JSON has no NUL byte");
-        raft_lock { lock, guard, home: Home::here() }
+        raft_lock { lock, guard, owner: OwnerProcess::current() }
     }
 }
 
@@ -41,7 +41,7 @@ fn options(ttl_ms: u32) -> LockOptions {
     if ttl_ms == 0 { options } else { options.ttl(Duration::from_millis(ttl_ms.into())) }
 }
 
-both!(
+export_for_node_and_client!(
     /// Waits for a lock. Contenders get it in the order of their arrival, and keep their position through
     /// outages. It excludes the locks and elections of this name in Rust, Python, the CLI and etcd's clients.
     /// It is not reentrant.
@@ -54,18 +54,18 @@ both!(
     /// Threads: any, at any time. raft_node_stop() ends the wait.
     ///
     /// # Safety
-    /// `node` is NULL, or came from this library and was not freed; `name` is NULL or a NUL-terminated text;
-    /// `lock` is NULL or may be written to.
+    /// `node` is NULL, or came from this library and was not freed; `name` is NULL or a NUL-terminated
+    /// string; `lock` is NULL or may be written to.
     fn lock(
         handle: &dyn Handle,
-        name: Text,
+        name: CStrArg,
         ttl_ms: u32,
         timeout_ms: u32,
-        lock: Out<*mut raft_lock>,
-    ) -> Outcome {
+        lock: OutParam<*mut raft_lock>,
+    ) -> CallResult {
         lock.require(raft_lock::NAME)?;
         let name = name.read(LOCK_NAME)?;
-        lock.give(handle.locks()?.lock(name, options(ttl_ms), input::call(timeout_ms))?.into());
+        lock.set_boxed(handle.locks()?.lock(name, options(ttl_ms), arguments::call(timeout_ms))?.into());
         Ok(())
     }
 
@@ -76,43 +76,46 @@ both!(
     ///
     /// # Safety
     /// `node` is NULL, or came from this library and was not freed; `name` and `text` are NULL or
-    /// NUL-terminated texts; `lock` is NULL or may be written to.
+    /// NUL-terminated strings; `lock` is NULL or may be written to.
     fn campaign(
         handle: &dyn Handle,
-        name: Text,
-        text: Text,
+        name: CStrArg,
+        text: CStrArg,
         ttl_ms: u32,
         timeout_ms: u32,
-        lock: Out<*mut raft_lock>,
-    ) -> Outcome {
+        lock: OutParam<*mut raft_lock>,
+    ) -> CallResult {
         lock.require(raft_lock::NAME)?;
         let name = name.read(LOCK_NAME)?;
         let value = text_value(text)?;
-        lock.give(handle.locks()?.campaign(name, value, options(ttl_ms), input::call(timeout_ms))?.into());
+        lock.set_boxed(
+            handle.locks()?.campaign(name, value, options(ttl_ms), arguments::call(timeout_ms))?.into(),
+        );
         Ok(())
     }
 
     /// Reads the value of an election's leader. Returns RAFT_NOT_FOUND if there is no leader.
     ///
-    /// `timeout_ms`: the longest time that the call may take; 0 for the node's default. `*value` receives the
-    /// value, or NULL on failure. Its raft_value_revision() is the leader's fencing token.
+    /// `timeout_ms`: the timeout of the call; 0 for the node's default. `*value` receives the value, or NULL
+    /// on failure. Its raft_value_revision() is the leader's fencing token.
     ///
     /// Threads: any, at any time.
     ///
     /// # Safety
-    /// `node` is NULL, or came from this library and was not freed; `name` is NULL or a NUL-terminated text;
-    /// `value` is NULL or may be written to.
+    /// `node` is NULL, or came from this library and was not freed; `name` is NULL or a NUL-terminated
+    /// string; `value` is NULL or may be written to.
     fn election_leader(
         handle: &dyn Handle,
-        name: Text,
+        name: CStrArg,
         timeout_ms: u32,
-        value: Out<*mut raft_value>,
-    ) -> Outcome {
+        value: OutParam<*mut raft_value>,
+    ) -> CallResult {
         value.require("the value")?;
         let name = name.read(LOCK_NAME)?;
-        let vacant = || Problem::new(RAFT_NOT_FOUND, format!("the election {name} has no leader"));
-        let leader = handle.locks()?.election_leader(name, input::call(timeout_ms))?.ok_or_else(vacant)?;
-        value.give(Item { value: leader.value, revision: LogIndex(leader.token) }.into());
+        let vacant = || CallError::new(RAFT_NOT_FOUND, format!("the election {name} has no leader"));
+        let leader =
+            handle.locks()?.election_leader(name, arguments::call(timeout_ms))?.ok_or_else(vacant)?;
+        value.set_boxed(Item { value: leader.value, revision: LogIndex(leader.token) }.into());
         Ok(())
     }
 );
@@ -131,7 +134,7 @@ pub unsafe extern "C" fn raft_lock_token(lock: *const raft_lock) -> u64 {
 }
 
 /// Returns a condition in JSON for the "if" of a transaction, which is true only while the lock is held; NULL
-/// for NULL. The text belongs to the lock.
+/// for NULL. The string belongs to the lock.
 ///
 /// Threads: any, at any time.
 ///
@@ -157,7 +160,7 @@ pub unsafe extern "C" fn raft_lock_is_held(lock: *const raft_lock) -> bool {
     guard(false, || unsafe { lock.as_ref() }.is_some_and(|lock| lock.lock.is_held()))
 }
 
-exported!(
+export_to_c!(
     /// Waits until the lock is lost, and then returns RAFT_OK. Returns RAFT_TIMEOUT if it is still held after
     /// `timeout_ms` milliseconds; 0 for no limit. Returns RAFT_INTERRUPTED after raft_lock_release().
     ///
@@ -165,35 +168,36 @@ exported!(
     ///
     /// # Safety
     /// `lock` is NULL, or came from this library and was not freed.
-    fn raft_lock_wait_lost(lock: Object<raft_lock>, timeout_ms: u32) -> Outcome {
-        let is_lost = lock.get()?.lock.wait_lost(input::call(timeout_ms))?;
-        if is_lost { Ok(()) } else { Err(Problem::new(RAFT_TIMEOUT, "the lock is still held")) }
+    fn raft_lock_wait_lost(lock: HandlePtr<raft_lock>, timeout_ms: u32) -> CallResult {
+        let is_lost = lock.get()?.lock.wait_lost(arguments::call(timeout_ms))?;
+        if is_lost { Ok(()) } else { Err(CallError::new(RAFT_TIMEOUT, "the lock is still held")) }
     }
 
     /// Publishes another text without a new election. Returns RAFT_LEASE_NOT_FOUND if the lock is not held.
     ///
-    /// `timeout_ms`: the longest time that the call may take; 0 for the default of the node or client.
+    /// `timeout_ms`: the timeout of the call; 0 for the default of the node or client.
     ///
     /// Threads: any, at any time.
     ///
     /// # Safety
-    /// `lock` is NULL, or came from this library and was not freed; `text` is NULL or a NUL-terminated text.
-    fn raft_lock_proclaim(lock: Object<raft_lock>, text: Text, timeout_ms: u32) -> Outcome {
-        Ok(lock.get()?.lock.proclaim(text_value(text)?, input::call(timeout_ms))?)
+    /// `lock` is NULL, or came from this library and was not freed; `text` is NULL or a NUL-terminated
+    /// string.
+    fn raft_lock_proclaim(lock: HandlePtr<raft_lock>, text: CStrArg, timeout_ms: u32) -> CallResult {
+        Ok(lock.get()?.lock.proclaim(text_value(text)?, arguments::call(timeout_ms))?)
     }
 
     /// Releases the lock, or resigns from the election. Returns RAFT_LEASE_NOT_FOUND if it was lost before,
     /// so that another process may have held it meanwhile. If the cluster is unavailable, the call fails and
     /// the lock expires. Further calls return the same status.
     ///
-    /// `timeout_ms`: the longest time that the call may take; 0 for the default of the node or client.
+    /// `timeout_ms`: the timeout of the call; 0 for the default of the node or client.
     ///
     /// Threads: any, at any time.
     ///
     /// # Safety
     /// `lock` is NULL, or came from this library and was not freed.
-    fn raft_lock_release(lock: Object<raft_lock>, timeout_ms: u32) -> Outcome {
-        Ok(lock.get()?.lock.release(input::call(timeout_ms))?)
+    fn raft_lock_release(lock: HandlePtr<raft_lock>, timeout_ms: u32) -> CallResult {
+        Ok(lock.get()?.lock.release(arguments::call(timeout_ms))?)
     }
 );
 
@@ -207,5 +211,5 @@ exported!(
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn raft_lock_free(lock: *mut raft_lock) {
     // SAFETY: guaranteed by the caller.
-    unsafe { handle::close(lock, |lock| lock.home) }
+    unsafe { handle::close(lock, |lock| lock.owner) }
 }

@@ -10,35 +10,36 @@ use ::raft_node::threads;
 use parking_lot::Mutex;
 use raft_fork::sync::RwLock;
 
-use crate::background::Background;
-use crate::exported::exported;
-use crate::handle::{self, Handle, Home};
-use crate::hosts::Hosts;
-use crate::input::{self, Named, Object};
-use crate::log;
+use crate::arguments::{self, DisplayName, HandlePtr};
+use crate::error::{CallError, CallResult};
+use crate::export_to_c::export_to_c;
+use crate::handle::{self, Handle, OwnerProcess};
+use crate::log_callback;
 use crate::node_config::raft_node_config;
-use crate::output::Out;
-use crate::problem::{Outcome, Problem};
+use crate::out_params::OutParam;
+use crate::state_machine_set::StateMachineSet;
 use crate::status::raft_status::{RAFT_SHUTTING_DOWN, RAFT_TIMEOUT};
+use crate::thread_pool::ThreadPool;
 
-/// How long raft_node_stop() lets a start go on. A node that has started can be stopped, and a start cannot.
-const GRACE: Duration = Duration::from_secs(1);
-/// How often a start tries again while an earlier one has the port or the data directory.
-const AGAIN: Duration = Duration::from_millis(50);
+/// How long raft_node_stop() waits for a start in progress. A running node can be stopped cleanly, but a
+/// start can only be abandoned.
+const START_GRACE_PERIOD: Duration = Duration::from_secs(1);
+/// The interval at which a start retries while an earlier one holds the port or the data directory.
+const START_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A node in this process. It is a member of a cluster, with its own threads, port and data directory. Free
 /// it with raft_node_free().
 #[derive(Debug)]
 pub struct raft_node {
     config: Config,
-    /// Carries out the calls that return at once.
-    background: Background,
-    hosts: Hosts,
-    home: Home,
-    /// Locked while the node is being started or stopped. Has the time at which a start was last given up.
+    /// Runs the asynchronous calls.
+    thread_pool: ThreadPool,
+    machines: StateMachineSet,
+    owner: OwnerProcess,
+    /// Locked while the node is being started or stopped. Has the time at which a start was last abandoned.
     changing: Mutex<Option<Instant>>,
     /// raft_node_stop() sets this to end a start that is in progress.
-    give_up_at: Mutex<Option<Instant>>,
+    abort_start_at: Mutex<Option<Instant>>,
     /// Queues share this, and may outlive the node.
     running: Arc<RwLock<Option<Arc<Node>>>>,
 }
@@ -48,31 +49,31 @@ impl raft_node {
         self.running.read().clone()
     }
 
-    /// Refuses a call that would wait forever: in a forked child, and in a callback of the state machine.
-    fn check(&self) -> Outcome {
-        self.home.check()?;
-        self.hosts.check_outside()
+    /// Rejects a call that would wait forever: in a forked child, and in a callback of the state machine.
+    fn check(&self) -> CallResult {
+        self.owner.check()?;
+        self.machines.check_not_in_callback()
     }
 
-    fn start(&self) -> Outcome {
+    fn start(&self) -> CallResult {
         self.check()?;
         let mut abandoned = self.changing.lock();
-        *self.give_up_at.lock() = None;
-        let started = self.start_anew(&mut abandoned);
-        if self.give_up_at.lock().is_none() {
+        *self.abort_start_at.lock() = None;
+        let started = self.start_if_stopped(&mut abandoned);
+        if self.abort_start_at.lock().is_none() {
             return Ok(started?);
         }
         if let Some(node) = self.running() {
             // raft_node_stop() waits for the end, unless its time is up already.
             let _ = node.stop(Call { timeout: Some(Duration::from_millis(1)), ..Call::default() });
         }
-        Err(Problem::new(RAFT_SHUTTING_DOWN, "raft_node_stop() was called during the start"))
+        Err(CallError::new(RAFT_SHUTTING_DOWN, "raft_node_stop() was called during the start"))
     }
 
-    /// Starts the node unless it runs. Tries again while a start that was given up may still read the log.
-    fn start_anew(&self, abandoned: &mut Option<Instant>) -> Result<(), Failure> {
-        let given_up = || self.give_up_at.lock().is_some_and(|at| at <= Instant::now());
-        let call = Call { interrupted: Some(&given_up), ..Call::default() };
+    /// Starts the node unless it runs. Retries while an abandoned start may still read the log.
+    fn start_if_stopped(&self, abandoned: &mut Option<Instant>) -> Result<(), Failure> {
+        let is_aborted = || self.abort_start_at.lock().is_some_and(|at| at <= Instant::now());
+        let call = Call { interrupted: Some(&is_aborted), ..Call::default() };
         if let Some(node) = self.running() {
             if node.inner().is_running() {
                 return Ok(());
@@ -84,9 +85,9 @@ impl raft_node {
         let mut started = self.open(call);
         while let Err(Failure { code: FailureCode::Listen | FailureCode::DataDirectory, .. }) = started
             && abandoned.is_some_and(|at| at.elapsed() < STOP)
-            && !given_up()
+            && !is_aborted()
         {
-            std::thread::sleep(AGAIN);
+            std::thread::sleep(START_RETRY_INTERVAL);
             started = self.open(call);
         }
         if let Err(Failure { code: FailureCode::Interrupted, .. }) = started {
@@ -97,26 +98,26 @@ impl raft_node {
     }
 
     fn open(&self, call: Call<'_>) -> Result<Node, Failure> {
-        let started = Node::start_with(self.config.clone(), self.hosts.run(), call);
-        // The start may go on by itself for a while.
-        started.inspect_err(|_| self.hosts.iter().for_each(|host| host.end_run()))
+        let started = Node::start_with(self.config.clone(), self.machines.run(), call);
+        // The start may continue in the background for a while.
+        started.inspect_err(|_| self.machines.iter().for_each(|adapter| adapter.end_run()))
     }
 
-    fn stop(&self, timeout_ms: u32) -> Outcome {
+    fn stop(&self, timeout_ms: u32) -> CallResult {
         self.check()?;
         let began = Instant::now();
-        let limit = input::call(timeout_ms).timeout.unwrap_or(STOP);
-        self.give_up_at.lock().get_or_insert(began + GRACE.min(limit / 2));
-        // Another call may be stopping the node, with more patience.
+        let limit = arguments::call(timeout_ms).timeout.unwrap_or(STOP);
+        self.abort_start_at.lock().get_or_insert(began + START_GRACE_PERIOD.min(limit / 2));
+        // Another call may be stopping the node, with a longer timeout.
         let Some(changing) = self.changing.try_lock_for(limit) else {
-            return Err(Problem::new(RAFT_TIMEOUT, "another call is still starting or stopping the node"));
+            return Err(CallError::new(RAFT_TIMEOUT, "another call is still starting or stopping the node"));
         };
         if let Some(node) = self.running() {
             let timeout = limit.saturating_sub(began.elapsed()).max(Duration::from_millis(1));
             node.stop(Call { timeout: Some(timeout), ..Call::default() })?;
             *self.running.write() = None;
             drop(changing);
-            log::told_within(limit.saturating_sub(began.elapsed()), ());
+            log_callback::flush_within(limit.saturating_sub(began.elapsed()), ());
         }
         Ok(())
     }
@@ -136,11 +137,11 @@ impl Drop for raft_node {
             }
         }
         // Its calls may still use the state machine.
-        drop(std::mem::take(&mut self.background));
-        self.hosts.end();
+        drop(std::mem::take(&mut self.thread_pool));
+        self.machines.end();
         // raft_node_stop() has waited for the log of a stopped node.
         if was_running {
-            log::told(());
+            log_callback::flush_log(());
         }
     }
 }
@@ -149,28 +150,28 @@ fn not_running() -> Failure {
     Failure::new(FailureCode::ShuttingDown, "the node was not started, or has been stopped")
 }
 
-impl Named for raft_node {
+impl DisplayName for raft_node {
     const NAME: &'static str = "the node";
 }
 
 impl Handle for raft_node {
-    fn cluster(&self) -> Result<Arc<dyn Cluster>, Problem> {
+    fn cluster(&self) -> Result<Arc<dyn Cluster>, CallError> {
         self.check()?;
         Ok(self.running().ok_or_else(not_running)?)
     }
 
-    fn background(&self) -> Result<(Arc<dyn Cluster>, &Background), Problem> {
-        self.home.check()?;
-        Ok((self.running().ok_or_else(not_running)?, &self.background))
+    fn thread_pool(&self) -> Result<(Arc<dyn Cluster>, &ThreadPool), CallError> {
+        self.owner.check()?;
+        Ok((self.running().ok_or_else(not_running)?, &self.thread_pool))
     }
 
-    fn locks(&self) -> Result<Arc<dyn Locks>, Problem> {
+    fn locks(&self) -> Result<Arc<dyn Locks>, CallError> {
         self.check()?;
         Ok(self.running().ok_or_else(not_running)?)
     }
 
-    fn queue(&self) -> Result<Queue, Problem> {
-        self.home.check()?;
+    fn queue(&self) -> Result<Queue, CallError> {
+        self.owner.check()?;
         let running = Arc::clone(&self.running);
         Ok(Queue::of_node(move || running.read().clone().ok_or_else(not_running))?)
     }
@@ -180,9 +181,9 @@ impl Handle for raft_node {
     }
 }
 
-exported!(
+export_to_c!(
     /// Creates a node from a copy of a configuration. It does nothing until raft_node_start() is called. If
-    /// the configuration has state machines of your own, the node takes them.
+    /// the configuration has custom state machines, the node takes them.
     ///
     /// `*node` receives the node, or NULL on failure. Returns RAFT_CONFIG if the configuration cannot work,
     /// or if another node has taken its state machine.
@@ -191,17 +192,17 @@ exported!(
     ///
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed; `node` is NULL or may be written to.
-    fn raft_node_open(config: *const raft_node_config, node: Out<*mut raft_node>) -> Outcome {
+    fn raft_node_open(config: *const raft_node_config, node: OutParam<*mut raft_node>) -> CallResult {
         node.require(raft_node::NAME)?;
         // SAFETY: guaranteed by the caller.
-        let (config, hosts) = unsafe { input::borrow(config, raft_node_config::NAME) }?.checked()?;
-        node.give(raft_node {
+        let (config, machines) = unsafe { arguments::borrow(config, raft_node_config::NAME) }?.checked()?;
+        node.set_boxed(raft_node {
             config,
-            background: Background::default(),
-            hosts,
-            home: Home::here(),
+            thread_pool: ThreadPool::default(),
+            machines,
+            owner: OwnerProcess::current(),
             changing: Mutex::default(),
-            give_up_at: Mutex::default(),
+            abort_start_at: Mutex::default(),
             running: Arc::default(),
         });
         Ok(())
@@ -222,23 +223,22 @@ exported!(
     ///
     /// # Safety
     /// `node` is NULL, or came from this library and was not freed.
-    fn raft_node_start(node: Object<raft_node>) -> Outcome {
-        log::told(node.get()?.start())
+    fn raft_node_start(node: HandlePtr<raft_node>) -> CallResult {
+        log_callback::flush_log(node.get()?.start())
     }
 
     /// Stops the node, and returns once its threads have ended and its port is free. If the node leads, it
     /// transfers leadership first. Calls in progress in other threads, including raft_node_start(), return
     /// RAFT_SHUTTING_DOWN or RAFT_OUTCOME_UNKNOWN. Does nothing if the node does not run.
     ///
-    /// `timeout_ms`: the longest time that this may take; 0 for 10 seconds. Returns RAFT_TIMEOUT if it takes
-    /// longer, for example because the disk or the state machine hangs. The node still stops, and another
-    /// call can wait for it.
+    /// `timeout_ms`: how long to wait; 0 for 10 seconds. Returns RAFT_TIMEOUT if it takes longer, for example
+    /// because the disk or the state machine hangs. The node still stops, and another call can wait for it.
     ///
     /// Threads: any, at any time.
     ///
     /// # Safety
     /// `node` is NULL, or came from this library and was not freed.
-    fn raft_node_stop(node: Object<raft_node>, timeout_ms: u32) -> Outcome {
+    fn raft_node_stop(node: HandlePtr<raft_node>, timeout_ms: u32) -> CallResult {
         node.get()?.stop(timeout_ms)
     }
 );
@@ -254,5 +254,5 @@ exported!(
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn raft_node_free(node: *mut raft_node) {
     // SAFETY: guaranteed by the caller.
-    unsafe { handle::close(node, |node| node.home) }
+    unsafe { handle::close(node, |node| node.owner) }
 }

@@ -9,13 +9,13 @@ use raft_node::config::{Access, Storage, Tls};
 use raft_node::core::types::NodeId;
 use raft_node::settings::{Setting, switch};
 
-use crate::exported::exported;
-use crate::host::Host;
-use crate::hosts::Hosts;
-use crate::input::{Named, Object, Text, setting};
-use crate::machine::raft_state_machine;
-use crate::output::{Out, free};
-use crate::problem::{Outcome, Problem};
+use crate::arguments::{CStrArg, DisplayName, HandlePtr, setting};
+use crate::error::{CallError, CallResult};
+use crate::export_to_c::export_to_c;
+use crate::out_params::{OutParam, free};
+use crate::state_machine::raft_state_machine;
+use crate::state_machine_adapter::StateMachineAdapter;
+use crate::state_machine_set::StateMachineSet;
 use crate::status::raft_status::RAFT_CONFIG;
 
 /// The configuration of a node. raft_node_open() copies it. Free it with raft_node_config_free().
@@ -26,13 +26,13 @@ use crate::status::raft_status::RAFT_CONFIG;
 #[derive(Debug)]
 pub struct raft_node_config {
     config: Mutex<Config>,
-    /// Kept apart, so that the configuration remembers its data directory.
+    /// Stored separately, so that the configuration remembers its data directory.
     ephemeral: Mutex<bool>,
     /// The state machines. `None` once a node has taken some.
-    hosts: Mutex<Option<Hosts>>,
+    machines: Mutex<Option<StateMachineSet>>,
 }
 
-impl Named for raft_node_config {
+impl DisplayName for raft_node_config {
     const NAME: &'static str = "the configuration";
 }
 
@@ -42,30 +42,31 @@ impl raft_node_config {
     ///
     /// # Errors
     /// When the settings contradict each other, or another node has taken the state machine.
-    pub(crate) fn checked(&self) -> Result<(Config, Hosts), Problem> {
+    pub(crate) fn checked(&self) -> Result<(Config, StateMachineSet), CallError> {
         let mut config = self.config.lock().clone();
         if *self.ephemeral.lock() {
             config.storage = Storage::Ephemeral;
         }
-        config.validate().map_err(refused)?;
+        config.validate().map_err(config_error)?;
         config.fix_data_dir();
-        let mut hosts = self.hosts.lock();
-        let taken = hosts.take().ok_or_else(|| refused(TAKEN))?;
+        let mut machines = self.machines.lock();
+        let taken = machines.take().ok_or_else(|| config_error(STATE_MACHINE_TAKEN))?;
         if taken.iter().next().is_none() {
-            *hosts = Some(Hosts::default());
+            *machines = Some(StateMachineSet::default());
         }
         Ok((config, taken))
     }
 }
 
-const TAKEN: &str = "a node has taken this configuration's state machine: set another one for the next node";
+const STATE_MACHINE_TAKEN: &str =
+    "a node has taken this configuration's state machine: set another one for the next node";
 
-fn refused(error: impl ToString) -> Problem {
-    Problem::new(RAFT_CONFIG, error.to_string())
+fn config_error(error: impl ToString) -> CallError {
+    CallError::new(RAFT_CONFIG, error.to_string())
 }
 
 /// Changes a configuration. Any thread may do so at any time.
-fn change(config: &Object<raft_node_config>, apply: impl FnOnce(&mut Config)) -> Outcome {
+fn change(config: &HandlePtr<raft_node_config>, apply: impl FnOnce(&mut Config)) -> CallResult {
     apply(&mut config.get()?.config.lock());
     Ok(())
 }
@@ -82,7 +83,7 @@ fn milliseconds(given: u32) -> Duration {
     Duration::from_millis(given.into())
 }
 
-exported!(
+export_to_c!(
     /// Creates a configuration for the node `node_id` (1 to 64 characters of A-Z a-z 0-9 _ . -), which
     /// listens on `port` for clients and other nodes. Everything else has its default.
     ///
@@ -91,14 +92,18 @@ exported!(
     /// Threads: any, at any time.
     ///
     /// # Safety
-    /// `node_id` is NULL or a NUL-terminated text; `config` is NULL or may be written to.
-    fn raft_node_config_new(node_id: Text, port: u16, config: Out<*mut raft_node_config>) -> Outcome {
+    /// `node_id` is NULL or a NUL-terminated string; `config` is NULL or may be written to.
+    fn raft_node_config_new(
+        node_id: CStrArg,
+        port: u16,
+        config: OutParam<*mut raft_node_config>,
+    ) -> CallResult {
         config.require(raft_node_config::NAME)?;
-        let node_id = NodeId::new(node_id.read(setting("the node's id"))?).map_err(refused)?;
-        config.give(raft_node_config {
+        let node_id = NodeId::new(node_id.read(setting("the node's id"))?).map_err(config_error)?;
+        config.set_boxed(raft_node_config {
             config: Mutex::new(Config::new(node_id, port)),
             ephemeral: Mutex::new(false),
-            hosts: Mutex::new(Some(Hosts::default())),
+            machines: Mutex::new(Some(StateMachineSet::default())),
         });
         Ok(())
     }
@@ -115,11 +120,15 @@ exported!(
     ///
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed; `name` and `value` are NULL or
-    /// NUL-terminated texts.
-    fn raft_node_config_set(config: Object<raft_node_config>, name: Text, value: Text) -> Outcome {
-        let key = Setting::named(name.read(setting("the name"))?).map_err(refused)?.key();
+    /// NUL-terminated strings.
+    fn raft_node_config_set(
+        config: HandlePtr<raft_node_config>,
+        name: CStrArg,
+        value: CStrArg,
+    ) -> CallResult {
+        let key = Setting::named(name.read(setting("the name"))?).map_err(config_error)?.key();
         let value = value.read(setting("the value"))?;
-        set(config.get()?, &key, value).map_err(|reason| refused(format!("{key}: {reason}")))
+        set(config.get()?, &key, value).map_err(|reason| config_error(format!("{key}: {reason}")))
     }
 
     /// Sets the members of the cluster, including this node, each with the address at which the others reach
@@ -129,33 +138,33 @@ exported!(
     ///
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed; `peers` is NULL or a NUL-terminated
-    /// text.
-    fn raft_node_config_set_peers(config: Object<raft_node_config>, peers: Text) -> Outcome {
-        set(config.get()?, "peers", peers.read(setting("the peer list"))?).map_err(refused)
+    /// string.
+    fn raft_node_config_set_peers(config: HandlePtr<raft_node_config>, peers: CStrArg) -> CallResult {
+        set(config.get()?, "peers", peers.read(setting("the peer list"))?).map_err(config_error)
     }
 
     /// Makes the node join a running cluster, as an alternative to listing the members. `endpoints` are
-    /// addresses of members, "HOST:PORT,HOST:PORT"; one that answers is enough. The node asks them until it
+    /// addresses of members, "HOST:PORT,HOST:PORT"; one reachable member is enough. The node retries until it
     /// is added. This and raft_node_config_set_peers() replace each other: the later call counts.
     ///
     /// Threads: any, at any time.
     ///
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed; `endpoints` is NULL or a NUL-terminated
-    /// text.
-    fn raft_node_config_set_join(config: Object<raft_node_config>, endpoints: Text) -> Outcome {
-        set(config.get()?, "join", endpoints.read(setting("the list"))?).map_err(refused)
+    /// string.
+    fn raft_node_config_set_join(config: HandlePtr<raft_node_config>, endpoints: CStrArg) -> CallResult {
+        set(config.get()?, "join", endpoints.read(setting("the list"))?).map_err(config_error)
     }
 
-    /// Sets the address to listen on, in place of 127.0.0.1: an IP address or a name of this machine. An
-    /// address that other machines can reach also needs raft_node_config_set_insecure().
+    /// Sets the address to listen on, in place of 127.0.0.1: an IP address or a name of this host. An address
+    /// that other hosts can reach also needs raft_node_config_set_insecure().
     ///
     /// Threads: any, at any time.
     ///
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed; `host` is NULL or a NUL-terminated
-    /// text.
-    fn raft_node_config_set_host(config: Object<raft_node_config>, host: Text) -> Outcome {
+    /// string.
+    fn raft_node_config_set_host(config: HandlePtr<raft_node_config>, host: CStrArg) -> CallResult {
         let host = host.parse("the host")?;
         change(&config, |config| config.host = host)
     }
@@ -167,8 +176,8 @@ exported!(
     ///
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed; `address` is NULL or a NUL-terminated
-    /// text.
-    fn raft_node_config_set_advertise(config: Object<raft_node_config>, address: Text) -> Outcome {
+    /// string.
+    fn raft_node_config_set_advertise(config: HandlePtr<raft_node_config>, address: CStrArg) -> CallResult {
         let address = address.parse("the address")?;
         change(&config, |config| config.advertise = Some(address))
     }
@@ -180,8 +189,8 @@ exported!(
     ///
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed; `path` is NULL or a NUL-terminated
-    /// text.
-    fn raft_node_config_set_data_dir(config: Object<raft_node_config>, path: Text) -> Outcome {
+    /// string.
+    fn raft_node_config_set_data_dir(config: HandlePtr<raft_node_config>, path: CStrArg) -> CallResult {
         let path = path.path("the data directory")?;
         change(&config, |config| config.storage = Storage::Directory(path))
     }
@@ -194,24 +203,24 @@ exported!(
     ///
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed.
-    fn raft_node_config_set_ephemeral(config: Object<raft_node_config>, ephemeral: bool) -> Outcome {
+    fn raft_node_config_set_ephemeral(config: HandlePtr<raft_node_config>, ephemeral: bool) -> CallResult {
         *config.get()?.ephemeral.lock() = ephemeral;
         Ok(())
     }
 
     /// Sets the election timeout in milliseconds: how long a node waits without hearing from a leader before
-    /// it stands for election. Each wait is drawn at random between `min_ms` and `max_ms`. `min_ms` has to be
-    /// at least twice the heartbeat interval, and `max_ms` at most a minute. By default 150 and 300.
+    /// it starts an election. Each timeout is chosen at random between `min_ms` and `max_ms`. `min_ms` has to
+    /// be at least twice the heartbeat interval, and `max_ms` at most a minute. By default 150 and 300.
     ///
     /// Threads: any, at any time.
     ///
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed.
     fn raft_node_config_set_election_timeout_ms(
-        config: Object<raft_node_config>,
+        config: HandlePtr<raft_node_config>,
         min_ms: u32,
         max_ms: u32,
-    ) -> Outcome {
+    ) -> CallResult {
         change(&config, |config| {
             config.timing.election_timeout_min = milliseconds(min_ms);
             config.timing.election_timeout_max = milliseconds(max_ms);
@@ -226,48 +235,51 @@ exported!(
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed.
     fn raft_node_config_set_heartbeat_interval_ms(
-        config: Object<raft_node_config>,
+        config: HandlePtr<raft_node_config>,
         interval_ms: u32,
-    ) -> Outcome {
+    ) -> CallResult {
         change(&config, |config| config.timing.heartbeat_interval = milliseconds(interval_ms))
     }
 
-    /// Lets the node speak TLS, with its own certificate and key and the certificate of the authority that
-    /// has signed those of all members, in PEM format. `raft-server certs` makes them.
+    /// Enables TLS, with the node's certificate and key and the CA certificate that has signed those of all
+    /// members, in PEM format. `raft-server certs` generates them.
     ///
-    /// `mode` is "required", "optional" (TLS with all who can) or "off".
+    /// `mode` is "required", "optional" (TLS with peers and clients that support it) or "off".
     ///
     /// Threads: any, at any time.
     ///
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed; each other argument is NULL or a
-    /// NUL-terminated text.
+    /// NUL-terminated string.
     fn raft_node_config_set_tls(
-        config: Object<raft_node_config>,
-        mode: Text,
-        ca_path: Text,
-        cert_path: Text,
-        key_path: Text,
-    ) -> Outcome {
+        config: HandlePtr<raft_node_config>,
+        mode: CStrArg,
+        ca_path: CStrArg,
+        cert_path: CStrArg,
+        key_path: CStrArg,
+    ) -> CallResult {
         let mode = mode.parse("the TLS mode")?;
-        let ca = ca_path.path("the path of the authority's certificate")?;
+        let ca = ca_path.path("the path of the CA certificate")?;
         let cert = cert_path.path("the path of the certificate")?;
         let key = key_path.path("the path of the key")?;
         change(&config, |config| config.tls = Tls { mode, cert, key, ca, ..config.tls })
     }
 
-    /// Sets whether the node refuses clients without a certificate. False by default.
+    /// Sets whether the node requires client certificates (mutual TLS). False by default.
     ///
     /// Threads: any, at any time.
     ///
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed.
-    fn raft_node_config_set_tls_client_auth(config: Object<raft_node_config>, required: bool) -> Outcome {
+    fn raft_node_config_set_tls_client_auth(
+        config: HandlePtr<raft_node_config>,
+        required: bool,
+    ) -> CallResult {
         change(&config, |config| config.tls.client_auth = required)
     }
 
-    /// Lets only clients with an access token use the node. The file has the token that may do everything,
-    /// and with which others can be made. All nodes of the cluster have the same file.
+    /// Requires clients to send an access token. The file contains the root token, which has all permissions
+    /// and can create other tokens. All nodes of the cluster have the same file.
     ///
     /// `mode` is "required", or "optional" (clients without a token, too).
     ///
@@ -275,21 +287,25 @@ exported!(
     ///
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed; each other argument is NULL or a
-    /// NUL-terminated text.
-    fn raft_node_config_set_token_file(config: Object<raft_node_config>, mode: Text, path: Text) -> Outcome {
+    /// NUL-terminated string.
+    fn raft_node_config_set_token_file(
+        config: HandlePtr<raft_node_config>,
+        mode: CStrArg,
+        path: CStrArg,
+    ) -> CallResult {
         let mode = mode.parse("the token mode")?;
         let token_file = Some(path.path("the path of the token file")?);
         change(&config, |config| config.access = Access { token_file, mode })
     }
 
-    /// Lets the node listen on an address that other machines can reach, although it does not authenticate
-    /// them. Use this only in trusted networks. False by default.
+    /// Lets the node listen on an address that other hosts can reach, although it does not authenticate them.
+    /// Use this only in trusted networks. False by default.
     ///
     /// Threads: any, at any time.
     ///
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed.
-    fn raft_node_config_set_insecure(config: Object<raft_node_config>, insecure: bool) -> Outcome {
+    fn raft_node_config_set_insecure(config: HandlePtr<raft_node_config>, insecure: bool) -> CallResult {
         change(&config, |config| config.insecure = insecure)
     }
 
@@ -300,18 +316,21 @@ exported!(
     ///
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed.
-    fn raft_node_config_set_max_value_bytes(config: Object<raft_node_config>, bytes: usize) -> Outcome {
+    fn raft_node_config_set_max_value_bytes(config: HandlePtr<raft_node_config>, bytes: usize) -> CallResult {
         change(&config, |config| config.max_value_bytes = bytes)
     }
 
-    /// Sets the longest time, in milliseconds, that a call without a timeout of its own may take: from 1 to
-    /// an hour, by default 5000. This also applies to HTTP requests.
+    /// Sets the default timeout of a call in milliseconds: from 1 to an hour, by default 5000. This also
+    /// applies to HTTP requests.
     ///
     /// Threads: any, at any time.
     ///
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed.
-    fn raft_node_config_set_request_timeout_ms(config: Object<raft_node_config>, timeout_ms: u32) -> Outcome {
+    fn raft_node_config_set_request_timeout_ms(
+        config: HandlePtr<raft_node_config>,
+        timeout_ms: u32,
+    ) -> CallResult {
         change(&config, |config| config.request_timeout = milliseconds(timeout_ms))
     }
 
@@ -322,7 +341,7 @@ exported!(
     ///
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed.
-    fn raft_node_config_set_io_threads(config: Object<raft_node_config>, threads: u32) -> Outcome {
+    fn raft_node_config_set_io_threads(config: HandlePtr<raft_node_config>, threads: u32) -> CallResult {
         change(&config, |config| config.io_threads = threads as usize)
     }
 
@@ -334,7 +353,7 @@ exported!(
     ///
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed.
-    fn raft_node_config_set_record_mib(config: Object<raft_node_config>, mib: u32) -> Outcome {
+    fn raft_node_config_set_record_mib(config: HandlePtr<raft_node_config>, mib: u32) -> CallResult {
         change(&config, |config| config.record_mib = mib as usize)
     }
 
@@ -346,12 +365,12 @@ exported!(
     ///
     /// # Safety
     /// `config` is NULL, or came from this library and was not freed.
-    fn raft_node_config_set_snapshot_mib(config: Object<raft_node_config>, mib: u32) -> Outcome {
+    fn raft_node_config_set_snapshot_mib(config: HandlePtr<raft_node_config>, mib: u32) -> CallResult {
         change(&config, |config| config.snapshot_mib = mib as usize)
     }
 
-    /// Makes the node replicate a state machine of your own beside the key-value store. All nodes of a
-    /// cluster need the same one, from its first day on. raft_node_propose() and raft_node_query() use it.
+    /// Makes the node replicate a custom state machine beside the key-value store. All nodes of a cluster
+    /// need the same one, from bootstrap on. raft_node_propose() and raft_node_query() use it.
     ///
     /// This copies the struct. If it returns RAFT_OK, the library calls `destroy` once it no longer needs the
     /// state machine; after an error, the state machine is still yours. The next raft_node_open() with this
@@ -364,28 +383,29 @@ exported!(
     /// `config` is NULL, or came from this library and was not freed; `machine` is NULL or points at a struct
     /// of the size that its first field says; the callbacks may be called as raft_state_machine describes.
     fn raft_node_config_set_state_machine(
-        config: Object<raft_node_config>,
+        config: HandlePtr<raft_node_config>,
         machine: *const raft_state_machine,
-    ) -> Outcome {
+    ) -> CallResult {
         // First, because after an error the state machine must not be destroyed.
         let config = config.get()?;
         // SAFETY: guaranteed by the caller.
-        let host = Arc::new(unsafe { Host::read(machine) }?);
-        let before = config.hosts.lock().get_or_insert_default().founding.replace(host);
+        let adapter = Arc::new(unsafe { StateMachineAdapter::read(machine) }?);
+        let before = config.machines.lock().get_or_insert_default().founding.replace(adapter);
         // Without the lock, because `destroy` may use the configuration.
         drop(before);
         Ok(())
     }
 
-    /// Adds a shared object: a further state machine, which raft_node_propose_on() and raft_node_query_on()
-    /// reach by its name. A node can have up to 256, with or without raft_node_config_set_state_machine(),
-    /// whose rules apply here too. raft_node_start() returns RAFT_CONFIG if two have the same name.
+    /// Adds a shared object: an additional state machine, which raft_node_propose_on() and
+    /// raft_node_query_on() reach by its name. A node can have up to 256, with or without
+    /// raft_node_config_set_state_machine(), whose rules apply here too. raft_node_start() returns
+    /// RAFT_CONFIG if two have the same name.
     ///
     /// The callbacks of different state machines run at the same time, each on a thread of its own. So a slow
     /// one delays no other, and none may read the state of another.
     ///
-    /// To add one to a running cluster, restart its nodes one by one. The cluster runs the object once all
-    /// its members have it, and refuses nodes without it from then on.
+    /// To add one to a running cluster, do a rolling restart. The cluster runs the object once all its
+    /// members have it, and refuses nodes without it from then on.
     ///
     /// Threads: any, at any time.
     ///
@@ -393,14 +413,14 @@ exported!(
     /// `config` is NULL, or came from this library and was not freed; `machine` is NULL or points at a struct
     /// of the size that its first field says; the callbacks may be called as raft_state_machine describes.
     fn raft_node_config_add_state_machine(
-        config: Object<raft_node_config>,
+        config: HandlePtr<raft_node_config>,
         machine: *const raft_state_machine,
-    ) -> Outcome {
+    ) -> CallResult {
         // First, because after an error the state machine must not be destroyed.
         let config = config.get()?;
         // SAFETY: guaranteed by the caller.
-        let host = Arc::new(unsafe { Host::read(machine) }?);
-        config.hosts.lock().get_or_insert_default().shared.push(host);
+        let adapter = Arc::new(unsafe { StateMachineAdapter::read(machine) }?);
+        config.machines.lock().get_or_insert_default().shared.push(adapter);
         Ok(())
     }
 );

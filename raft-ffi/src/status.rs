@@ -16,7 +16,7 @@ pub enum raft_status {
     RAFT_NOT_FOUND = 1,
     /// A pointer is NULL that must not be. Nothing was done.
     RAFT_NULL_ARGUMENT = 2,
-    /// A text is not UTF-8. Nothing was done.
+    /// A string is not valid UTF-8. Nothing was done.
     RAFT_INVALID_UTF8 = 3,
     /// A bug in this library, caught before it could crash your program. A write may have been executed.
     /// Please report the message.
@@ -25,12 +25,12 @@ pub enum raft_status {
     RAFT_BAD_REQUEST = 10,
     /// The configuration of a node is invalid.
     RAFT_CONFIG = 11,
-    /// The node cannot listen on the address: it is in use, does not belong to this machine, or is not
+    /// The node cannot listen on the address: it is in use, does not belong to this host, or is not
     /// permitted.
     RAFT_LISTEN = 12,
     /// The data directory cannot be used: another process has it, or it cannot be written.
     RAFT_DATA_DIRECTORY = 13,
-    /// The content of the data directory is damaged or belongs to another node.
+    /// The content of the data directory is corrupt or belongs to another node.
     RAFT_DAMAGED = 14,
     /// The operating system refused something that the node needs, such as memory, threads or files.
     RAFT_SYSTEM = 15,
@@ -38,7 +38,7 @@ pub enum raft_status {
     RAFT_NO_LEADER = 16,
     /// No endpoint could be reached before the deadline. The call had no effect.
     RAFT_UNREACHABLE = 17,
-    /// No answer came before the deadline. The call had no effect.
+    /// No response arrived before the deadline. The call had no effect.
     RAFT_TIMEOUT = 18,
     /// The outcome of a write is unknown. It may have been executed or may still be.
     RAFT_OUTCOME_UNKNOWN = 19,
@@ -50,7 +50,7 @@ pub enum raft_status {
     RAFT_CONFLICT = 22,
     /// The node requires an access token, or does not accept the one it got. The call had no effect.
     RAFT_UNAUTHORIZED = 23,
-    /// The node does not allow it. The call had no effect.
+    /// The access token or the node does not permit the call. The call had no effect.
     RAFT_FORBIDDEN = 24,
     /// The node is stopping, has stopped, or was not started, or the client was stopped. The call had no
     /// effect.
@@ -59,7 +59,7 @@ pub enum raft_status {
     RAFT_FAILED = 26,
     /// The call was interrupted. A write may have been executed or may still be.
     RAFT_INTERRUPTED = 27,
-    /// An endpoint answered, but not as a Raft node does.
+    /// An endpoint responded, but not as a Raft node does.
     RAFT_PROTOCOL = 28,
     /// The handle was created by the parent of this process. After fork(), a child has to open its own
     /// handles.
@@ -72,7 +72,7 @@ pub enum raft_status {
     RAFT_CONDITION_FAILED = 32,
     /// The lease has expired, was revoked, or never existed. The call had no effect.
     RAFT_LEASE_NOT_FOUND = 33,
-    /// The node does not know the requested revision any more, or not all changes since.
+    /// The requested revision, or some of the changes since, were compacted.
     RAFT_COMPACTED = 34,
 }
 
@@ -132,7 +132,7 @@ impl From<FailureCode> for raft_status {
 }
 
 /// The name of a status, such as "no_leader"; "unknown" for a number that is not a status. The names never
-/// change and are also the error codes of the HTTP API. The text is valid forever. Do not free it.
+/// change and are also the error codes of the HTTP API. The string is valid forever. Do not free it.
 ///
 /// Threads: any, at any time.
 #[unsafe(no_mangle)]

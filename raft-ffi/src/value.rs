@@ -6,11 +6,11 @@ use std::sync::OnceLock;
 use raft_node::blocking::{Item, Value};
 use raft_node::value::{BytesAs, to_json};
 
-use crate::output::free;
-use crate::problem::guard;
+use crate::error::guard;
+use crate::out_params::free;
 
-/// A value that was read, with the revision at which it was set, or the answer of a state machine of your
-/// own. It is a copy, never changes, and stays valid after the node or client was freed. Free it with
+/// A value that was read, with the revision at which it was set, or the result of a custom state machine. It
+/// is a copy, never changes, and stays valid after the node or client was freed. Free it with
 /// raft_value_free().
 #[derive(Debug)]
 pub struct raft_value {
@@ -66,7 +66,11 @@ impl raft_value {
 ///
 /// # Safety
 /// If it is not NULL, it points at a value that was not freed.
-unsafe fn look<T>(value: *const raft_value, otherwise: T, at: impl FnOnce(&raft_value) -> Option<T>) -> T
+unsafe fn read_property<T>(
+    value: *const raft_value,
+    otherwise: T,
+    at: impl FnOnce(&raft_value) -> Option<T>,
+) -> T
 where
     T: Copy,
 {
@@ -84,7 +88,7 @@ where
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn raft_value_kind(value: *const raft_value) -> raft_kind {
     // SAFETY: guaranteed by the caller.
-    unsafe { look(value, RAFT_KIND_NONE, |value| Some(value.kind)) }
+    unsafe { read_property(value, RAFT_KIND_NONE, |value| Some(value.kind)) }
 }
 
 /// The content of the value: the bytes, the text in UTF-8 without quotes, or the JSON text as it was set.
@@ -100,7 +104,7 @@ pub unsafe extern "C" fn raft_value_kind(value: *const raft_value) -> raft_kind 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn raft_value_data(value: *const raft_value) -> *const c_char {
     // SAFETY: guaranteed by the caller.
-    unsafe { look(value, std::ptr::null(), |value| Some(value.data.as_ptr().cast())) }
+    unsafe { read_property(value, std::ptr::null(), |value| Some(value.data.as_ptr().cast())) }
 }
 
 /// The number of bytes of the value's content, without the NUL that follows; 0 for NULL.
@@ -112,13 +116,13 @@ pub unsafe extern "C" fn raft_value_data(value: *const raft_value) -> *const c_c
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn raft_value_size(value: *const raft_value) -> usize {
     // SAFETY: guaranteed by the caller.
-    unsafe { look(value, 0, |value| Some(value.size())) }
+    unsafe { read_property(value, 0, |value| Some(value.size())) }
 }
 
 /// The value as the HTTP API returns it: a NUL-terminated JSON text. Texts are in quotes. Bytes are a string
 /// if they are valid UTF-8, and {"$base64":"..."} otherwise. NULL for NULL.
 ///
-/// The text belongs to the value. Do not free it, and do not use it after the value was freed.
+/// The string belongs to the value. Do not free it, and do not use it after the value was freed.
 ///
 /// Threads: any, at any time.
 ///
@@ -127,11 +131,11 @@ pub unsafe extern "C" fn raft_value_size(value: *const raft_value) -> usize {
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn raft_value_json(value: *const raft_value) -> *const c_char {
     // SAFETY: guaranteed by the caller.
-    unsafe { look(value, std::ptr::null(), |value| Some(value.json())) }
+    unsafe { read_property(value, std::ptr::null(), |value| Some(value.json())) }
 }
 
 /// The revision at which the value was set. This is its index in the cluster's log, so later writes have
-/// higher revisions. 0 for NULL, and for the answer of a state machine of your own.
+/// higher revisions. 0 for NULL, and for the result of a custom state machine.
 ///
 /// Threads: any, at any time.
 ///
@@ -140,7 +144,7 @@ pub unsafe extern "C" fn raft_value_json(value: *const raft_value) -> *const c_c
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn raft_value_revision(value: *const raft_value) -> u64 {
     // SAFETY: guaranteed by the caller.
-    unsafe { look(value, 0, |value| Some(value.item.revision.0)) }
+    unsafe { read_property(value, 0, |value| Some(value.item.revision.0)) }
 }
 
 /// Frees a value, with its content and JSON text. Does nothing with NULL.

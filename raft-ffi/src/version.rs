@@ -23,7 +23,7 @@ const fn number(digits: &str) -> u32 {
     }
 }
 
-/// The version of the library, such as "1.2.3". The text is valid forever. Do not free it.
+/// The version of the library, such as "1.2.3". The string is valid forever. Do not free it.
 ///
 /// Threads: any, at any time.
 #[unsafe(no_mangle)]

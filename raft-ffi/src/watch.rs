@@ -4,12 +4,12 @@ use std::ffi::c_char;
 
 use raft_node::blocking::{Watcher, watch_request};
 
-use crate::both::both;
-use crate::exported::exported;
-use crate::handle::{self, Handle, Home};
-use crate::input::{self, Named, Object, QUERY, Text};
-use crate::output::Out;
-use crate::problem::{Outcome, Problem};
+use crate::arguments::{self, CStrArg, DisplayName, HandlePtr, QUERY};
+use crate::error::{CallError, CallResult};
+use crate::export_for_node_and_client::export_for_node_and_client;
+use crate::export_to_c::export_to_c;
+use crate::handle::{self, Handle, OwnerProcess};
+use crate::out_params::OutParam;
 use crate::status::raft_status::RAFT_TIMEOUT;
 
 /// Follows the changes of keys. It may outlive the node or the client that it came from. Free it with
@@ -17,70 +17,81 @@ use crate::status::raft_status::RAFT_TIMEOUT;
 #[derive(Debug)]
 pub struct raft_watch {
     watcher: Watcher,
-    home: Home,
+    owner: OwnerProcess,
 }
 
-impl Named for raft_watch {
+impl DisplayName for raft_watch {
     const NAME: &'static str = "the watch";
 }
 
 impl raft_watch {
     /// Returns the watcher. Fails in a forked child.
-    fn watcher(&self) -> Result<&Watcher, Problem> {
-        self.home.check().map(|()| &self.watcher)
+    fn watcher(&self) -> Result<&Watcher, CallError> {
+        self.owner.check().map(|()| &self.watcher)
     }
 }
 
-both!(
+export_for_node_and_client!(
     /// Watches keys: raft_watch_next() then returns each of their changes once, in the order of the
     /// revisions.
     ///
     /// `query`: the query of GET /api/watch, such as "prefix=jobs/&since=7" for all changes after revision 7;
     /// "" for all changes from now on. Write %25, %26 and %2B for the characters %, & and + in a key.
-    /// `timeout_ms`: the longest time that this call may take; 0 for the node's default. `*watch` receives
-    /// the watch, or NULL on failure. Returns RAFT_COMPACTED if the changes since then are no longer known.
+    /// `timeout_ms`: the timeout of this call; 0 for the node's default. `*watch` receives the watch, or NULL
+    /// on failure. Returns RAFT_COMPACTED if the changes since then were compacted.
     ///
-    /// Client: If a node fails, the watch goes on at another one, and misses nothing.
+    /// Client: If a node fails, the watch resumes on another one, and misses nothing.
     ///
     /// Threads: any, at any time.
     ///
     /// # Safety
-    /// `node` is NULL, or came from this library and was not freed; `query` is NULL or a NUL-terminated text;
-    /// `watch` is NULL or may be written to.
-    fn watch(handle: &dyn Handle, query: Text, timeout_ms: u32, watch: Out<*mut raft_watch>) -> Outcome {
+    /// `node` is NULL, or came from this library and was not freed; `query` is NULL or a NUL-terminated
+    /// string; `watch` is NULL or may be written to.
+    fn watch(
+        handle: &dyn Handle,
+        query: CStrArg,
+        timeout_ms: u32,
+        watch: OutParam<*mut raft_watch>,
+    ) -> CallResult {
         watch.require(raft_watch::NAME)?;
         let path = format!("/api/watch?{}", query.read(QUERY)?);
-        let watcher = handle.cluster()?.watch(watch_request(&path)?, input::call(timeout_ms))?;
-        watch.give(raft_watch { watcher, home: Home::here() });
+        let watcher = handle.cluster()?.watch(watch_request(&path)?, arguments::call(timeout_ms))?;
+        watch.set_boxed(raft_watch { watcher, owner: OwnerProcess::current() });
         Ok(())
     }
 );
 
-exported!(
+export_to_c!(
     /// Waits for the next change. Returns RAFT_TIMEOUT if there is none within `timeout_ms` milliseconds; 0
-    /// to wait for as long as it takes.
+    /// for no limit.
     ///
     /// `*json` receives what changed at one revision, to be freed with raft_string_free(), or NULL on
     /// failure. It is an event of GET /api/watch, such as
     /// {"revision":7,"changes":[{"set":{"key":"k","value":1,...}}]}.
     ///
-    /// Returns RAFT_COMPACTED if the nodes have forgotten changes that this watch has not returned: list the
-    /// keys, and watch them since the revision of that answer. After other errors, the watch of a client goes
-    /// on with the next call. That of a node has ended: begin another one after the last revision that you
-    /// have seen. Returns RAFT_INTERRUPTED once raft_watch_stop() was called.
+    /// Returns RAFT_COMPACTED if the nodes have compacted changes that this watch has not returned: list the
+    /// keys, and watch them since the revision of that response. After other errors, the watch of a client
+    /// resumes with the next call. That of a node has ended: begin another one after the last revision that
+    /// you have seen. Returns RAFT_INTERRUPTED once raft_watch_stop() was called.
     ///
     /// Threads: any, at any time. If several wait, each change goes to one of them.
     ///
     /// # Safety
     /// `watch` is NULL, or came from this library and was not freed; `json` is NULL or may be written to.
-    fn raft_watch_next(watch: Object<raft_watch>, timeout_ms: u32, json: Out<*mut c_char>) -> Outcome {
+    fn raft_watch_next(
+        watch: HandlePtr<raft_watch>,
+        timeout_ms: u32,
+        json: OutParam<*mut c_char>,
+    ) -> CallResult {
         json.require("the JSON text")?;
         let watcher = watch.get()?.watcher()?;
         loop {
-            match watcher.next_json(input::call(timeout_ms))? {
-                Some(changes) => return json.give_text(changes, "the change"),
+            match watcher.next_json(arguments::call(timeout_ms))? {
+                Some(changes) => return json.set_string(changes, "the change"),
                 None if timeout_ms == 0 => {}
-                None => return Err(Problem::new(RAFT_TIMEOUT, "no key that is watched has changed in time")),
+                None => {
+                    return Err(CallError::new(RAFT_TIMEOUT, "no key that is watched has changed in time"));
+                }
             }
         }
     }
@@ -92,7 +103,7 @@ exported!(
     ///
     /// # Safety
     /// `watch` is NULL, or came from this library and was not freed.
-    fn raft_watch_stop(watch: Object<raft_watch>) -> Outcome {
+    fn raft_watch_stop(watch: HandlePtr<raft_watch>) -> CallResult {
         watch.get()?.watcher().map(Watcher::stop)
     }
 );
@@ -106,5 +117,5 @@ exported!(
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn raft_watch_free(watch: *mut raft_watch) {
     // SAFETY: guaranteed by the caller.
-    unsafe { handle::close(watch, |watch| watch.home) }
+    unsafe { handle::close(watch, |watch| watch.owner) }
 }

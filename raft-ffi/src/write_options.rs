@@ -6,11 +6,11 @@ use std::mem::offset_of;
 use raft_node::blocking::Failure;
 use raft_node::value::{BytesAs, from_json, to_json};
 
-use crate::input::{self, CONDITION, Text};
-use crate::problem::Problem;
+use crate::arguments::{self, CONDITION, CStrArg};
+use crate::error::CallError;
 use crate::status::raft_status::RAFT_BAD_REQUEST;
 
-/// What must hold for a key so that a write of it happens.
+/// The precondition of a conditional write (compare-and-swap).
 #[repr(u32)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum raft_condition {
@@ -45,32 +45,32 @@ pub struct raft_write_options {
     /// The key is deleted after this many milliseconds unless it is set again; 0 to keep it. Not for
     /// deletions.
     pub ttl_ms: u64,
-    /// The lease with which the key ends: see raft_node_lease_grant(); 0 for none. Not for deletions.
+    /// The lease to attach the key to: see raft_node_lease_grant(); 0 for none. Not for deletions.
     pub lease: u64,
 }
 
 /// The size of the struct in the first version that had it. Later fields must not change this, or programs
 /// that were compiled before would be refused.
-const LEAST: usize = offset_of!(raft_write_options, lease) + size_of::<u64>();
+const MIN_STRUCT_SIZE: usize = offset_of!(raft_write_options, lease) + size_of::<u64>();
 
-fn wrong(message: impl Into<String>) -> Problem {
-    Problem::new(RAFT_BAD_REQUEST, message)
+fn bad_request(message: impl Into<String>) -> CallError {
+    CallError::new(RAFT_BAD_REQUEST, message)
 }
 
 /// A `const raft_write_options *` that is NULL, or points at a struct of the size that its first field says,
-/// whose value is NULL or a NUL-terminated text. Only C creates one, as an argument.
+/// whose value is NULL or a NUL-terminated string. Only C creates one, as an argument.
 #[repr(transparent)]
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Options(*const raft_write_options);
+pub(crate) struct WriteOptionsPtr(*const raft_write_options);
 
-impl Options {
+impl WriteOptionsPtr {
     /// Returns the options as fields of a JSON object, each after a comma.
-    pub(crate) fn fields(self) -> Result<String, Problem> {
+    pub(crate) fn fields(self) -> Result<String, CallError> {
         if self.0.is_null() {
             return Ok(String::new());
         }
         // SAFETY: guaranteed by the caller. Every field may be zero.
-        let options = unsafe { input::versioned(self.0, LEAST, "the options")? };
+        let options = unsafe { arguments::versioned(self.0, MIN_STRUCT_SIZE, "the options")? };
         // SAFETY: guaranteed by the caller.
         let mut fields = unsafe { options.condition()? };
         for (name, number) in [("ttl_ms", options.ttl_ms), ("lease", options.lease)] {
@@ -84,15 +84,17 @@ impl Options {
 
 impl raft_write_options {
     /// # Safety
-    /// The value is NULL or a NUL-terminated text.
-    unsafe fn condition(&self) -> Result<String, Problem> {
+    /// The value is NULL or a NUL-terminated string.
+    unsafe fn condition(&self) -> Result<String, CallError> {
         let is = |condition| self.condition == condition as u32;
         // Otherwise a forgotten condition would be a write that always happens.
         if self.revision != 0 && !is(RAFT_IF_REVISION) {
-            return Err(wrong("the options have a revision, but the condition is not RAFT_IF_REVISION"));
+            return Err(bad_request(
+                "the options have a revision, but the condition is not RAFT_IF_REVISION",
+            ));
         }
         if !self.value.is_null() && !is(RAFT_IF_VALUE) {
-            return Err(wrong("the options have a value, but the condition is not RAFT_IF_VALUE"));
+            return Err(bad_request("the options have a value, but the condition is not RAFT_IF_VALUE"));
         }
         let test = match self.condition {
             _ if is(RAFT_ALWAYS) => return Ok(String::new()),
@@ -101,12 +103,14 @@ impl raft_write_options {
             _ if is(RAFT_IF_REVISION) => format!("\"revision\":{}", self.revision),
             _ if is(RAFT_IF_VALUE) => {
                 // SAFETY: guaranteed by the caller.
-                let text = unsafe { Text::new(self.value) };
+                let text = unsafe { CStrArg::new(self.value) };
                 let value = from_json(text.read(CONDITION)?).map_err(Failure::from)?;
                 format!("\"value\":{{\"equal\":{}}}", to_json(&value, BytesAs::Base64))
             }
             other => {
-                return Err(wrong(format!("{other} is no raft_condition: use RAFT_IF_ABSENT or another")));
+                return Err(bad_request(format!(
+                    "{other} is not a raft_condition: use RAFT_IF_ABSENT or another"
+                )));
             }
         };
         Ok(format!(",\"if\":{{{test}}}"))
@@ -127,7 +131,7 @@ mod tests {
     };
 
     fn read(options: raft_write_options) -> Result<String, String> {
-        Options(&raw const options).fields().map_err(|problem| problem.message().to_owned())
+        WriteOptionsPtr(&raw const options).fields().map_err(|error| error.message().to_owned())
     }
 
     #[test]
@@ -154,7 +158,7 @@ mod tests {
         let no_json = raft_write_options { condition: RAFT_IF_VALUE as u32, value: c"1}".as_ptr(), ..NONE };
         for (options, expected) in [
             (raft_write_options { size: 3, ..NONE }, "set it to sizeof(raft_write_options)"),
-            (raft_write_options { condition: 5, ..NONE }, "5 is no raft_condition"),
+            (raft_write_options { condition: 5, ..NONE }, "5 is not a raft_condition"),
             (raft_write_options { revision: 5, ..NONE }, "not RAFT_IF_REVISION"),
             (raft_write_options { value: c"1".as_ptr(), ..NONE }, "not RAFT_IF_VALUE"),
             (raft_write_options { value: std::ptr::null(), ..no_json }, "the value of the condition is NULL"),

@@ -566,7 +566,7 @@ int main(int argc, char **argv)
         a_second_try();
         a_later_version();
         the_store();
-        an_error("wrong", "the answer's data is NULL");
+        an_error("wrong", "the result's data is NULL");
         a_long_callback(); /* The last one: its last node may still have the port. */
     }
     puts("every use");

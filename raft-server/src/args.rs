@@ -7,24 +7,24 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use raft_node::core::types::NodeId;
 
+use crate::arg_parsers::{port, summarize_clap_error};
 use crate::backup::BackupArgs;
 use crate::certs::CertsArgs;
 use crate::client::ClientArgs;
 use crate::cluster::ClusterArgs;
 use crate::dashboard::DashboardArgs;
 use crate::demo::DemoArgs;
-use crate::failure::{Failure, USAGE};
+use crate::failure::{EXIT_USAGE, Failure};
 use crate::import::ImportArgs;
-use crate::parse::{brief, port};
 use crate::recover::RecoverArgs;
 use crate::replay::ReplayArgs;
 use crate::restore::RestoreArgs;
 use crate::settings::NodeFlags;
 
-/// Runs a node or a whole cluster of a replicated key-value store (Raft), and reads and writes its keys.
+/// A distributed key-value store, replicated with Raft: runs a node or a local cluster, and is its client.
 ///
-/// A cluster of three nodes works while one is down, a cluster of five while two are. An acknowledged write
-/// is on the disks of a majority. Every node accepts every request.
+/// A cluster of three nodes tolerates one failure, and a cluster of five tolerates two. An acknowledged write
+/// is durable on a quorum. Every node accepts every request.
 #[derive(Debug, Parser)]
 #[command(
     name = "raft-server",
@@ -46,7 +46,7 @@ pub(crate) struct Cli {
 
 const EXAMPLES: &str = "\
 Examples:
-  Start a cluster on this machine, then set and read a key:
+  Start a local cluster, then set and read a key:
     raft-server cluster
     raft-server client set name Raft
     raft-server client get name
@@ -67,8 +67,8 @@ Examples:
 
 Settings:
   Each option of a node is also an environment variable (RAFT_DATA_DIR for
-  --data-dir) and a key of raft.toml (data_dir or data-dir). A flag wins over the
-  environment, the environment over the file, the file over the default. In
+  --data-dir) and a key of raft.toml (data_dir or data-dir). Flags override the
+  environment, which overrides the file, which overrides the defaults. In
   raft.toml, peers can be a table:
     [peers]
     node_0 = \"10.0.0.1:12000\"
@@ -79,10 +79,10 @@ Settings:
   Options marked <MS> take milliseconds, or a duration such as 500ms, 5s or 2m.
 
 Exit codes:
-  0    done
+  0    success
   1    the key was not found, a node failed after its start, a demo did not
        observe what it expected, or a replay differed from the recording
-  2    wrong usage or configuration
+  2    invalid usage or configuration
   3    the cluster could not be reached, or had no leader in time
   130  interrupted: a demo by Ctrl-C, a node or cluster by a second signal
 
@@ -102,7 +102,7 @@ pub(crate) struct NodeArgs {
     /// The port to listen on, for clients and peers
     #[arg(required = true, value_parser = port)]
     pub(crate) port: Option<u16>,
-    /// Stop when stdin ends: the parent holds the other end, and is gone when it closes.
+    /// Stop at the end of stdin, which closes when the parent process exits.
     #[arg(long, hide = true)]
     pub(crate) exit_with_parent: bool,
     #[command(flatten)]
@@ -111,7 +111,7 @@ pub(crate) struct NodeArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run a whole cluster on this machine, until Ctrl-C
+    /// Run a local cluster, until Ctrl-C
     Cluster(ClusterArgs),
     /// Serve the dashboard of a cluster, until Ctrl-C
     Dashboard(DashboardArgs),
@@ -124,15 +124,15 @@ pub(crate) enum Command {
     Playground(crate::playground::PlaygroundArgs),
     /// Replay a node's recording, and show every event
     Replay(ReplayArgs),
-    /// Make a new cluster from the data that is left after a majority is lost for good
+    /// Recover from permanent quorum loss: create a new cluster from the surviving data directories
     Recover(RecoverArgs),
     /// Save a backup of a running cluster
     Backup(BackupArgs),
-    /// Make the first member of a new cluster from a backup
+    /// Restore a backup as the first member of a new cluster
     Restore(RestoreArgs),
     /// Copy the keys and leases of a running etcd into a cluster
     Import(ImportArgs),
-    /// Make certificates for TLS
+    /// Generate a certificate authority and TLS certificates
     Certs(CertsArgs),
     /// Print a completion script for a shell
     #[command(after_help = COMPLETIONS_EXAMPLE)]
@@ -148,10 +148,10 @@ pub(crate) enum Command {
 /// A usage error in one line. If the user asked for help or the version, ends the command after printing it.
 pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli, Failure> {
     let words: Vec<OsString> = [OsString::from("raft-server")].into_iter().chain(arguments).collect();
-    if let Some(node) = node_named_as_a_later_command(&words) {
+    if let Some(node) = node_named_like_newer_command(&words) {
         return Ok(Cli { command: None, node });
     }
-    let has_texts = words.get(1).is_some_and(|word| word == "client");
+    let takes_free_text = words.get(1).is_some_and(|word| word == "client");
     Cli::try_parse_from(&words).map_err(|error| match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
             let _ = error.print();
@@ -159,11 +159,12 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli
         }
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             let _ = error.print();
-            Failure::silent(USAGE)
+            Failure::silent(EXIT_USAGE)
         }
         _ => {
-            let cause = mistyped_command(&words).unwrap_or_else(|| brief(&error.to_string(), has_texts));
-            Failure::usage(format!("{cause} (see {} --help)", command_of(&words)))
+            let cause = mistyped_command(&words)
+                .unwrap_or_else(|| summarize_clap_error(&error.to_string(), takes_free_text));
+            Failure::usage(format!("{cause} (see {} --help)", subcommand_path(&words)))
         }
     })
 }
@@ -195,14 +196,14 @@ fn most_similar<'a>(word: &str, names: impl Iterator<Item = &'a str>) -> Option<
 }
 
 /// Reads a line such as `import 12000`. It starts a node, as it did before there was a command of that name.
-fn node_named_as_a_later_command(words: &[OsString]) -> Option<NodeArgs> {
+fn node_named_like_newer_command(words: &[OsString]) -> Option<NodeArgs> {
     words.get(1).filter(|name| *name == "import" || *name == "playground")?;
     let only_a_node = NodeArgs::augment_args(clap::Command::new("raft-server"));
     NodeArgs::from_arg_matches(&only_a_node.try_get_matches_from(words).ok()?).ok()
 }
 
-/// Returns the words that name the command, without its arguments.
-fn command_of(words: &[OsString]) -> String {
+/// Returns the names of the command and its subcommands, without its arguments.
+fn subcommand_path(words: &[OsString]) -> String {
     let mut command = Cli::command();
     let mut name = "raft-server".to_owned();
     for word in &words[1..] {
@@ -316,8 +317,8 @@ mod tests {
             ("client status now", "'now' found (see raft-server client status --help)"),
         ] {
             let failure = super::parse(line.split_whitespace().map(OsString::from)).unwrap_err();
-            let said = failure.message().unwrap();
-            assert!(said.ends_with(end), "{line}: {said}");
+            let message = failure.message().unwrap();
+            assert!(message.ends_with(end), "{line}: {message}");
         }
     }
 
@@ -335,9 +336,9 @@ mod tests {
 
     #[test]
     fn usage_errors_are_one_line() {
-        let line = brief(&parse("node_0").unwrap_err().to_string(), false);
+        let line = summarize_clap_error(&parse("node_0").unwrap_err().to_string(), false);
         assert_eq!(line, "the following required arguments were not provided: <PORT>");
-        let line = brief(&parse("node_0 x").unwrap_err().to_string(), false);
+        let line = summarize_clap_error(&parse("node_0 x").unwrap_err().to_string(), false);
         assert_eq!(line, "invalid value 'x' for '<PORT>': a port is a number from 1 to 65535");
     }
 }

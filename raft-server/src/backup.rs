@@ -8,48 +8,48 @@ use clap::Args;
 use raft_node::client::{BackupDownload, Client, Consistency};
 use raft_node::core::snapshot::Header;
 
-use crate::client::Target;
-use crate::failure::{Failure, INTERRUPTED, NO, say};
-use crate::part::Part;
-use crate::paths;
+use crate::atomic_file::AtomicFile;
+use crate::client::ConnectionArgs;
+use crate::failure::{EXIT_FAILURE, EXIT_INTERRUPTED, Failure, print_stderr};
+use crate::path_expansion;
 use crate::signals::Signals;
 
-/// The default time limit for taking the snapshot, and then for receiving each part of it.
+/// The default timeout for taking the snapshot, and then for receiving each chunk of it.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often the progress is shown on a terminal.
-const TELL_EVERY: Duration = Duration::from_millis(200);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// `raft-server backup`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A backup is the state of the cluster at one log index, with every write that was
 acknowledged before the command began. It has the keys and values, and the client
-sessions that keep a repeated write from happening twice. Clients can write
-meanwhile. Only with exit code 0 is the backup complete; otherwise raft-server
-restore refuses the output.
+sessions that deduplicate retried writes. Clients can write meanwhile. The backup
+is complete only if the exit code is 0; raft-server restore rejects an incomplete
+one.
 
 Examples:
   raft-server backup > backup
   raft-server backup --output backup --endpoints 10.0.0.1:12000,10.0.0.2:12000
   raft-server restore backup new_0 10.0.0.7:12000
 
-Exit codes: 0 done; 1 the backup could not be written; 2 wrong usage, or the
-cluster cannot make a backup; 3 the cluster could not be reached, had no leader in
+Exit codes: 0 success; 1 the backup could not be written; 2 invalid usage, or the
+cluster cannot take a backup; 3 the cluster could not be reached, had no leader in
 time, or the connection was lost.")]
 pub(crate) struct BackupArgs {
     /// The file to write; - is stdout, which must not be a terminal [default: -]
-    #[arg(short, long, value_name = "FILE", value_parser = paths::argument())]
+    #[arg(short, long, value_name = "FILE", value_parser = path_expansion::value_parser())]
     output: Option<PathBuf>,
     #[command(flatten)]
-    target: Target,
-    /// How long to wait for the snapshot, and then for each part of it, as 5s or milliseconds [default: 60s]
-    #[arg(long, value_name = "DURATION", value_parser = crate::parse::timeout_ms)]
+    target: ConnectionArgs,
+    /// How long to wait for the snapshot, and then for each chunk of it, as 5s or milliseconds [default: 60s]
+    #[arg(long, value_name = "DURATION", value_parser = crate::arg_parsers::timeout_ms)]
     timeout: Option<u64>,
     /// Fetch the newest snapshot that a node already has: this needs no leader, but lacks later writes
     #[arg(long)]
     stale: bool,
-    /// Say nothing if all goes well, as suits cron
+    /// Print nothing on success, for cron jobs
     #[arg(short, long)]
     quiet: bool,
 }
@@ -68,36 +68,36 @@ pub(crate) fn run(args: BackupArgs) -> Result<(), Failure> {
     }
     let consistency = if stale { Consistency::Stale } else { Consistency::Linearizable };
     let client = target.client(timeout.map_or(TIMEOUT, Duration::from_millis), consistency)?;
-    crate::finish(async {
+    crate::run_to_completion(async {
         let result = match output.as_deref() {
             // An incomplete file is deleted. A write to a pipe blocks, so the signal has to end the process.
             Some(path) if path.is_file() || !path.exists() => {
-                let mut signals = Signals::take().map_err(Failure::usage)?;
+                let mut signals = Signals::install().map_err(Failure::usage)?;
                 tokio::select! {
                     result = fetch(&client, Some(path)) => result?,
-                    () = signals.next() => return Err(Failure::silent(INTERRUPTED)),
+                    () = signals.next() => return Err(Failure::silent(EXIT_INTERRUPTED)),
                 }
             }
             path => fetch(&client, path).await?,
         };
         if !quiet {
-            say(&result);
+            print_stderr(&result);
         }
         Ok(())
     })
 }
 
-/// Writes a backup to a file or to stdout. Returns what to say about it.
+/// Writes a backup to a file or to stdout. Returns the summary to print.
 async fn fetch(client: &Client, path: Option<&Path>) -> Result<String, Failure> {
     let began = Instant::now();
-    let mut part = path.map(Part::create).transpose()?;
+    let mut part = path.map(AtomicFile::create).transpose()?;
     let backup = client.backup().await?;
     let endpoint = backup.endpoint().to_owned();
     let (header, bytes) = match &mut part {
         Some(part) => copy(backup, part).await?,
         None => copy(backup, &mut io::stdout().lock()).await?,
     };
-    part.map(Part::finish).transpose()?;
+    part.map(AtomicFile::finish).transpose()?;
     let Header { cluster_id, index, state_hash, .. } = header;
     let took = began.elapsed().as_secs_f64();
     Ok(format!(
@@ -108,33 +108,34 @@ async fn fetch(client: &Client, path: Option<&Path>) -> Result<String, Failure> 
 
 /// Copies the whole backup and checks it. Fails if the output is closed early.
 async fn copy(mut backup: BackupDownload, to: &mut impl Write) -> Result<(Header, u64), Failure> {
-    let unwritten = |error: io::Error| Failure::new(NO, format!("cannot write the backup: {error}"));
-    let mut progress = Progress::new();
+    let write_error =
+        |error: io::Error| Failure::new(EXIT_FAILURE, format!("cannot write the backup: {error}"));
+    let mut progress = ProgressMeter::new();
     while let Some(part) = backup.next().await? {
-        to.write_all(&part).map_err(unwritten)?;
+        to.write_all(&part).map_err(write_error)?;
         progress.advance(part.len() as u64);
     }
-    to.flush().map_err(unwritten)?;
+    to.flush().map_err(write_error)?;
     progress.clear();
     Ok((backup.finish()?, progress.bytes))
 }
 
 /// Shows the progress to a user at a terminal.
-struct Progress {
+struct ProgressMeter {
     bytes: u64,
-    is_watched: bool,
-    told: Instant,
+    is_terminal: bool,
+    last_shown: Instant,
 }
 
-impl Progress {
-    fn new() -> Progress {
-        Progress { bytes: 0, is_watched: io::stderr().is_terminal(), told: Instant::now() }
+impl ProgressMeter {
+    fn new() -> ProgressMeter {
+        ProgressMeter { bytes: 0, is_terminal: io::stderr().is_terminal(), last_shown: Instant::now() }
     }
 
     fn advance(&mut self, bytes: u64) {
         self.bytes += bytes;
-        if self.is_watched && self.told.elapsed() >= TELL_EVERY {
-            self.told = Instant::now();
+        if self.is_terminal && self.last_shown.elapsed() >= PROGRESS_INTERVAL {
+            self.last_shown = Instant::now();
             let mib = self.bytes as f64 / f64::from(1 << 20);
             let _ = write!(io::stderr(), "\r{mib:.1} MiB");
         }
@@ -142,7 +143,7 @@ impl Progress {
 
     /// Clears the line for other output.
     fn clear(&self) {
-        if self.is_watched {
+        if self.is_terminal {
             let _ = write!(io::stderr(), "\r\x1b[K");
         }
     }

@@ -1,6 +1,6 @@
-//! `raft-server certs`: makes an authority and certificates for TLS.
+//! `raft-server certs`: generates a certificate authority (CA) and TLS certificates.
 
-mod hosts;
+mod subject_alt_names;
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -20,43 +20,44 @@ use rcgen::{
 };
 
 use crate::failure::Failure;
-use crate::paths;
+use crate::path_expansion;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// How long an authority lasts: longer than its certificates.
-const AUTHORITY_DAYS: u32 = 3650;
-/// The authority's name in its certificate.
-const AUTHORITY: &str = "Authority of a Raft cluster";
-/// Certificates are valid from a little earlier, because clocks differ.
-const EARLIER: Duration = Duration::from_secs(3600);
+/// The CA's validity, which exceeds that of its certificates.
+const CA_VALIDITY_DAYS: u32 = 3650;
+/// The CA's common name in its certificate.
+const CA_NAME: &str = "Authority of a Raft cluster";
+/// Certificates are backdated by this much, to tolerate clock skew.
+const CLOCK_SKEW_MARGIN: Duration = Duration::from_secs(3600);
 
 /// `raft-server certs`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Copy ca.crt and a node's own .crt and .key to its machine, and start it with
---tls-ca, --tls-cert and --tls-key. Keep ca.key elsewhere: whoever has it can make
+Copy ca.crt and a node's own .crt and .key to its host, and start it with
+--tls-ca, --tls-cert and --tls-key. Keep ca.key elsewhere: anyone who has it can issue
 certificates. Clients need ca.crt; client.crt and client.key are for nodes with
---tls-client-auth. Run the command again to replace certificates, or for new nodes.
-A node for which you give no host then keeps those of its old certificate.
+--tls-client-auth (mutual TLS). Run the command again to renew certificates, or to
+issue them for new nodes. A node for which you give no host then keeps the hosts of
+its old certificate.
 
 Example:
   raft-server certs node_0=10.0.0.1 node_1=10.0.0.2 node_2=db3.example
   raft-server certs node_0=db0.example node_0=db.example    (one with two hosts)
 
-Exit codes: 0 done; 2 nothing was made, and the message says why.")]
+Exit codes: 0 success; 2 nothing was generated, and the message says why.")]
 pub(crate) struct CertsArgs {
-    /// The nodes, with the hosts under which clients reach them if they are on other machines
+    /// The nodes, each with the host names or IP addresses at which remote clients reach it
     #[arg(required = true, value_name = "NODE[=HOST]", value_delimiter = ',')]
     nodes: Vec<String>,
     /// Where to put the files [default: ./raft-certs]
-    #[arg(long, value_name = "DIR", value_parser = paths::argument())]
+    #[arg(long, value_name = "DIR", value_parser = path_expansion::value_parser())]
     dir: Option<PathBuf>,
-    /// How many days the certificates last
+    /// How many days the certificates are valid
     #[arg(long, value_name = "N", default_value_t = 365, value_parser = days())]
     days: u32,
 }
 
-/// Makes the files, and says how to use them.
+/// Generates the files, and prints how to use them.
 ///
 /// # Errors
 /// When a node's name is invalid, or a file cannot be read or written.
@@ -74,15 +75,15 @@ pub(crate) fn run(args: &CertsArgs) -> Result<(), Failure> {
         "Made {}certificates for {} and for clients in {shown}. They last {} days.\nStart {first} with \
          --tls-ca {shown}/ca.crt --tls-cert {shown}/{first}.crt --tls-key {shown}/{first}.key\nClients find \
          the nodes with RAFT_TLS_CA={shown}/ca.crt\n",
-        if is_new { "a new authority, and " } else { "" },
-        nodes.iter().map(described).collect::<Vec<_>>().join(", "),
+        if is_new { "a new certificate authority, and " } else { "" },
+        nodes.iter().map(describe_node).collect::<Vec<_>>().join(", "),
         args.days,
     );
     Ok(io::stdout().write_all(text.as_bytes())?)
 }
 
 fn days() -> impl TypedValueParser<Value = u32> {
-    clap::value_parser!(u32).range(1..=i64::from(AUTHORITY_DAYS))
+    clap::value_parser!(u32).range(1..=i64::from(CA_VALIDITY_DAYS))
 }
 
 /// Parses `ID`, `ID=HOST` or `ID=HOST:PORT`.
@@ -100,11 +101,11 @@ fn node(text: &str) -> Result<(NodeId, Option<String>), String> {
 }
 
 /// A node, and the hosts under which clients reach it.
-type Named = (NodeId, Vec<String>);
+type NodeHosts = (NodeId, Vec<String>);
 
 /// Reads the nodes. One that occurs several times has several hosts.
-fn nodes(texts: &[String]) -> Result<Vec<Named>, String> {
-    let mut nodes: Vec<Named> = Vec::new();
+fn nodes(texts: &[String]) -> Result<Vec<NodeHosts>, String> {
+    let mut nodes: Vec<NodeHosts> = Vec::new();
     for text in texts {
         let (id, host) = node(text)?;
         match nodes.iter_mut().find(|(known, _)| *known == id) {
@@ -116,7 +117,7 @@ fn nodes(texts: &[String]) -> Result<Vec<Named>, String> {
 }
 
 /// The hosts that each node has.
-const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+const LOOPBACK_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// Returns the hosts in the node's certificate, if it has one, without those that each node has.
 fn known_hosts(dir: &Path, id: &NodeId) -> Result<Vec<String>, String> {
@@ -127,24 +128,25 @@ fn known_hosts(dir: &Path, id: &NodeId) -> Result<Vec<String>, String> {
     let unreadable =
         |reason: String| format!("{reason}: give the hosts of {id}, as in {id}=HOST, or delete the file");
     let certificates = certificates(&file).map_err(|error| unreadable(error.to_string()))?;
-    let mut hosts = hosts::hosts_in(&certificates[0])
+    let mut hosts = subject_alt_names::hosts_in(&certificates[0])
         .ok_or_else(|| unreadable(format!("cannot read the hosts in {}", file.display())))?;
-    hosts.retain(|host| !LOCAL.contains(&host.as_str()));
+    hosts.retain(|host| !LOOPBACK_HOSTS.contains(&host.as_str()));
     Ok(hosts)
 }
 
 /// Describes a node and the hosts that only it has.
-fn described((id, hosts): &Named) -> String {
+fn describe_node((id, hosts): &NodeHosts) -> String {
     if hosts.is_empty() { format!("{id} (localhost)") } else { format!("{id} ({})", hosts.join(", ")) }
 }
 
-fn make(dir: &Path, nodes: &[Named], days: u32) -> Result<(), String> {
+fn make(dir: &Path, nodes: &[NodeHosts], days: u32) -> Result<(), String> {
     fs::create_dir_all(dir).map_err(|error| format!("cannot make {}: {error}", dir.display()))?;
-    let authority = authority(dir)?;
+    let authority = load_or_create_ca(dir)?;
     for (id, hosts) in nodes {
         let id = id.as_str();
-        let given = hosts.iter().map(String::as_str).filter(|host| !LOCAL.contains(host));
-        let mut names = LOCAL.into_iter().chain(given).map(alternative).collect::<Result<Vec<_>, _>>()?;
+        let given = hosts.iter().map(String::as_str).filter(|host| !LOOPBACK_HOSTS.contains(host));
+        let mut names =
+            LOOPBACK_HOSTS.into_iter().chain(given).map(subject_alt_name).collect::<Result<Vec<_>, _>>()?;
         names.push(SanType::URI(name_of_node(id).try_into().map_err(|error| format!("{id}: {error}"))?));
         let usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         certificate(dir, id, names, usages, days, &authority)?;
@@ -153,17 +155,17 @@ fn make(dir: &Path, nodes: &[Named], days: u32) -> Result<(), String> {
     certificate(dir, "client", Vec::new(), usages, days, &authority)
 }
 
-/// Reads the authority in the directory, or makes one.
-fn authority(dir: &Path) -> Result<Issuer<'static, KeyPair>, String> {
+/// Loads the CA from the directory, or creates one.
+fn load_or_create_ca(dir: &Path) -> Result<Issuer<'static, KeyPair>, String> {
     let cert = dir.join("ca.crt");
     let key = dir.join("ca.key");
     let mut params = CertificateParams::default();
-    params.distinguished_name = named(AUTHORITY);
+    params.distinguished_name = distinguished_name(CA_NAME);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     if !cert.exists() && !key.exists() {
         let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| error.to_string())?;
-        last(&mut params, AUTHORITY_DAYS);
+        set_validity(&mut params, CA_VALIDITY_DAYS);
         let made = params.self_signed(&pair).map_err(|error| error.to_string())?;
         write(&key, &pair.serialize_pem(), 0o600)?;
         write(&cert, &made.pem(), 0o644)?;
@@ -173,11 +175,11 @@ fn authority(dir: &Path) -> Result<Issuer<'static, KeyPair>, String> {
         .and_then(|known| Ok((known, private_key(&key)?)))
         .map_err(|error| error.to_string())?;
     let pair = KeyPair::try_from(&pair).map_err(|error| format!("cannot use {}: {error}", key.display()))?;
-    // The certificates are not parsed. One has to be what this command has made with this key: while the
-    // authority is being replaced, the file has two.
+    // The certificates are not parsed. One has to be what this command has made with this key: during a CA
+    // rotation, the file has two.
     let is_ours = |known: &[u8]| {
         let contains = |part: &[u8]| known.windows(part.len()).any(|found| found == part);
-        contains(AUTHORITY.as_bytes()) && contains(pair.public_key_raw())
+        contains(CA_NAME.as_bytes()) && contains(pair.public_key_raw())
     };
     if !known.iter().any(|certificate| is_ours(certificate)) {
         return Err(format!(
@@ -200,31 +202,31 @@ fn certificate(
     let failed = |error: rcgen::Error| format!("cannot make a certificate for {name}: {error}");
     let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?;
     let mut params = CertificateParams::default();
-    params.distinguished_name = named(name);
+    params.distinguished_name = distinguished_name(name);
     params.subject_alt_names = names;
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = usages;
-    last(&mut params, days);
+    set_validity(&mut params, days);
     let made = params.signed_by(&pair, authority).map_err(failed)?;
     write(&dir.join(format!("{name}.key")), &pair.serialize_pem(), 0o600)?;
     write(&dir.join(format!("{name}.crt")), &made.pem(), 0o644)
 }
 
-fn named(name: &str) -> DistinguishedName {
+fn distinguished_name(name: &str) -> DistinguishedName {
     let mut names = DistinguishedName::new();
     names.push(DnType::CommonName, name);
     names
 }
 
-/// Sets when the certificate begins and ends.
-fn last(params: &mut CertificateParams, days: u32) {
+/// Sets the certificate's validity period.
+fn set_validity(params: &mut CertificateParams, days: u32) {
     let now = SystemTime::now();
-    params.not_before = (now - EARLIER).into();
+    params.not_before = (now - CLOCK_SKEW_MARGIN).into();
     params.not_after = (now + DAY * days).into();
 }
 
-fn alternative(host: &str) -> Result<SanType, String> {
+fn subject_alt_name(host: &str) -> Result<SanType, String> {
     if let Ok(address) = host.parse::<IpAddr>() {
         return Ok(SanType::IpAddress(address));
     }
@@ -232,7 +234,7 @@ fn alternative(host: &str) -> Result<SanType, String> {
     Ok(SanType::DnsName(name))
 }
 
-/// Writes a file in one step, so that a running node never reads half of it.
+/// Writes a file atomically, so that a running node never reads half of it.
 fn write(file: &Path, text: &str, mode: u32) -> Result<(), String> {
     let new = file.with_extension("new");
     let written = fs::remove_file(&new)
@@ -276,7 +278,7 @@ mod tests {
         make(dir.path(), &made, 1).unwrap();
         let hosts = known_hosts(dir.path(), &a).unwrap();
         assert_eq!(hosts, ["db.example", "10.0.0.1", "2001:db8::1"]);
-        assert_eq!(described(&(a, hosts)), "a (db.example, 10.0.0.1, 2001:db8::1)");
+        assert_eq!(describe_node(&(a, hosts)), "a (db.example, 10.0.0.1, 2001:db8::1)");
         assert_eq!(known_hosts(dir.path(), &b).unwrap(), [""; 0]);
         fs::write(dir.path().join("b.crt"), "lost").unwrap();
         assert!(known_hosts(dir.path(), &b).unwrap_err().contains("b=HOST"));

@@ -7,14 +7,14 @@ use raft_node::client::{ClientConfig, Consistency, Credentials};
 use raft_node::dashboard::{Alone, DashboardError};
 use tokio::sync::watch;
 
-use crate::client::{TokenArgs, about_endpoints, endpoints};
-use crate::failure::{Failure, NO, show};
-use crate::parse::port;
+use crate::arg_parsers::port;
+use crate::client::{TokenArgs, endpoints, endpoints_error_message};
+use crate::failure::{EXIT_FAILURE, Failure, print_stdout};
 use crate::signals::Signals;
 
 /// The default port.
 pub(crate) const PORT: u16 = 8080;
-/// The default time limit for requests of the page.
+/// The default timeout for requests of the page.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// `raft-server dashboard`.
@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 The dashboard listens on 127.0.0.1 only, and works while any node runs. Every node
 serves the same page too, for example on http://localhost:12000
 
-With an access token, everybody on this machine can use the dashboard with the
+With an access token, every user of this host can use the dashboard with the
 rights of that token.")]
 pub(crate) struct DashboardArgs {
     /// The port to listen on
@@ -45,7 +45,7 @@ pub(crate) fn run(args: &DashboardArgs) -> Result<(), Failure> {
     let alone = bind(args.port, nodes, args.token.credentials()?).map_err(|error| {
         match (&error, &args.endpoints) {
             (DashboardError::Listen(_), _) => Failure::usage(format!("{error} with --port")),
-            (_, Some(_)) => Failure::usage(about_endpoints(&error)),
+            (_, Some(_)) => Failure::usage(endpoints_error_message(&error)),
             (_, None) => Failure::usage(error),
         }
     })?;
@@ -66,11 +66,11 @@ pub(crate) fn bind(
 }
 
 async fn serve(alone: Alone) -> Result<(), Failure> {
-    let mut signals = Signals::take_as_server().map_err(Failure::usage)?;
-    show(&format!("The dashboard is at {}. Ctrl-C stops it.", alone.url()));
+    let mut signals = Signals::install_for_server().map_err(Failure::usage)?;
+    print_stdout(&format!("The dashboard is at {}. Ctrl-C stops it.", alone.url()));
     let (_stop, stopped) = watch::channel(false);
     tokio::select! {
-        served = alone.serve(stopped) => served.map_err(|error| Failure::new(NO, error)),
+        served = alone.serve(stopped) => served.map_err(|error| Failure::new(EXIT_FAILURE, error)),
         // Open pages notice the end of the stream.
         () = signals.next() => Ok(()),
     }

@@ -6,13 +6,13 @@ use raft_node::core::describe::is_command;
 use raft_node::text::without_secrets;
 
 /// The key does not exist, or a condition does not hold. Also used when a node fails after it has started.
-pub(crate) const NO: u8 = 1;
+pub(crate) const EXIT_FAILURE: u8 = 1;
 /// The command line or the configuration is invalid, or the cluster refused the request.
-pub(crate) const USAGE: u8 = 2;
-/// The cluster could not be reached, had no leader, or was not done in time.
-pub(crate) const UNAVAILABLE: u8 = 3;
+pub(crate) const EXIT_USAGE: u8 = 2;
+/// The cluster could not be reached, had no leader, or timed out.
+pub(crate) const EXIT_UNAVAILABLE: u8 = 3;
 /// A second signal interrupted the stop. Shells report the same code for commands that Ctrl-C ended.
-pub(crate) const INTERRUPTED: u8 = 130;
+pub(crate) const EXIT_INTERRUPTED: u8 = 130;
 
 /// Why a command ends, and its exit code.
 #[derive(Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ impl Failure {
 
     /// Creates the failure for an invalid command line or configuration.
     pub(crate) fn usage(message: impl ToString) -> Failure {
-        Failure::new(USAGE, message)
+        Failure::new(EXIT_USAGE, message)
     }
 
     /// Returns the exit code.
@@ -50,7 +50,7 @@ impl Failure {
     /// Prints the message, if there is one, and returns the exit code.
     pub(crate) fn report(self) -> u8 {
         if let Some(message) = self.message {
-            say(&format!("raft-server: {message}"));
+            print_stderr(&format!("raft-server: {message}"));
         }
         self.code
     }
@@ -61,20 +61,20 @@ impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Failure {
         match error.kind() {
             io::ErrorKind::BrokenPipe => Failure::silent(0),
-            _ => Failure::new(NO, format!("cannot write the result: {error}")),
+            _ => Failure::new(EXIT_FAILURE, format!("cannot write the result: {error}")),
         }
     }
 }
 
 /// Prints a result on stdout, for a command that continues even if stdout is closed.
-pub(crate) fn show(text: &str) {
+pub(crate) fn print_stdout(text: &str) {
     let mut stdout = io::stdout();
     let _ = writeln!(stdout, "{text}");
     let _ = stdout.flush();
 }
 
 /// Prints a line on stderr. Ignores errors, because `eprintln!` would panic if stderr is closed.
-pub(crate) fn say(line: &str) {
+pub(crate) fn print_stderr(line: &str) {
     let _ = writeln!(io::stderr(), "{line}");
 }
 

@@ -8,7 +8,7 @@ use raft_node::Config;
 use raft_node::core::types::NodeId;
 use raft_node::text::meant;
 
-use crate::settings::{Layers, NodeSettings, SETTINGS};
+use crate::settings::{NodeSettings, SETTINGS, SettingLayers};
 
 /// The names of a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub fn file(
     flags: &BTreeMap<&'static str, String>,
     variables: &BTreeMap<String, OsString>,
 ) -> Option<String> {
-    let layers = Layers::without_file(flags, |name| variables.get(name).cloned()).ok()?;
+    let layers = SettingLayers::without_file(flags, |name| variables.get(name).cloned()).ok()?;
     Some(layers.path().display().to_string())
 }
 
@@ -66,7 +66,7 @@ pub fn settings(
     variables: &BTreeMap<String, OsString>,
     file: &str,
 ) -> Result<Settings, String> {
-    let layers = Layers::without_file(flags, |name| variables.get(name).cloned());
+    let layers = SettingLayers::without_file(flags, |name| variables.get(name).cloned());
     let layers = layers.and_then(|layers| layers.with_file(file)).map_err(|error| error.to_string())?;
     let node_id = NodeId::new("node_0").map_err(|error| error.to_string())?;
     let NodeSettings { config, log } = layers.node(node_id, 12000).map_err(|error| error.to_string())?;

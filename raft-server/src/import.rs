@@ -9,54 +9,55 @@ use raft_node::client::import::{Import, ImportError, Imported, Progress};
 use raft_node::client::{ClientTls, Consistency, split_endpoints};
 use raft_node::text::variable;
 
-use crate::client::{Target, args};
-use crate::failure::{Failure, INTERRUPTED, UNAVAILABLE, one_line, say, show};
-use crate::paths;
+use crate::client::{ConnectionArgs, args};
+use crate::failure::{EXIT_INTERRUPTED, EXIT_UNAVAILABLE, Failure, one_line, print_stderr, print_stdout};
+use crate::path_expansion;
 use crate::signals::Signals;
 
 /// How often the progress is shown.
-const TELL_EVERY: Duration = Duration::from_secs(2);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The most keys beyond the limits that are named.
-const MOST_NAMED: usize = 100;
+/// The maximum number of oversized keys that an error lists.
+const MAX_LISTED_KEYS: usize = 100;
 
 /// `raft-server import`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The import reads all keys at one revision, and holds them in memory. It changes
-nothing if the cluster has such keys already, or would refuse one. Leases keep their
-ids, and have their full time when the import ends. Keys get new revisions and
+nothing if the cluster has such keys already, or would reject one. Leases keep their
+ids, and have their full TTL when the import ends. Keys get new revisions and
 versions. etcd's users and history are not copied.
 
 To switch with --follow: stop etcd's clients, press Ctrl-C, and start the clients
-with the cluster's addresses before their leases end.
+with the cluster's addresses before their leases expire.
 
-For a cluster with TLS, set RAFT_TLS_CA to the certificate of its authority, and
-RAFT_TLS_CERT and RAFT_TLS_KEY if it asks for one of yours. --cacert is for etcd only.
+For a cluster with TLS, set RAFT_TLS_CA to its CA certificate, and
+RAFT_TLS_CERT and RAFT_TLS_KEY if it requires mutual TLS. --cacert is for etcd only.
 
 Examples:
   raft-server import --from-etcd 10.0.0.1:2379,10.0.0.2:2379 --follow
   raft-server import --from-etcd https://etcd:2379 --cacert ca.crt --prefix /service/
 
-Exit codes: 0 done; 2 wrong usage, or etcd or the cluster refused; 3 etcd or the
-cluster could not be reached in time; 130 interrupted before the copy was complete.")]
+Exit codes: 0 success; 2 invalid usage, or etcd or the cluster rejected a request;
+3 etcd or the cluster could not be reached in time; 130 interrupted before the copy
+was complete.")]
 pub(crate) struct ImportArgs {
-    /// etcd's members; one that answers is enough
+    /// etcd's endpoints; one reachable member is enough
     #[arg(long, value_name = "HOST:PORT,…")]
     from_etcd: String,
     /// Only keys that start with this, and their leases [default: all keys and leases]
     #[arg(long, value_parser = args::prefix)]
     prefix: Option<String>,
-    /// Go on copying changes and keeping the leases alive, until Ctrl-C or SIGTERM
+    /// Keep copying changes and keeping the leases alive, until Ctrl-C or SIGTERM
     #[arg(long)]
     follow: bool,
     /// Allow a cluster that has such keys already, and delete those that etcd lacks
     #[arg(long)]
     replace: bool,
     #[command(flatten)]
-    target: Target,
-    /// How long to try each request, as 5s or milliseconds; --follow then waits for ever [default: 10s]
-    #[arg(long, value_name = "DURATION", value_parser = crate::parse::timeout_ms)]
+    target: ConnectionArgs,
+    /// The timeout of each request, as 5s or milliseconds; --follow retries indefinitely [default: 10s]
+    #[arg(long, value_name = "DURATION", value_parser = crate::arg_parsers::timeout_ms)]
     timeout: Option<u64>,
     #[command(flatten)]
     etcd: EtcdArgs,
@@ -66,19 +67,19 @@ pub(crate) struct ImportArgs {
 #[derive(Args)]
 #[command(next_help_heading = "Access to etcd")]
 struct EtcdArgs {
-    /// The certificate of etcd's authority [env: ETCDCTL_CACERT]
-    #[arg(long, value_name = "FILE", value_parser = paths::argument())]
+    /// The CA certificate of etcd [env: ETCDCTL_CACERT]
+    #[arg(long, value_name = "FILE", value_parser = path_expansion::value_parser())]
     cacert: Option<PathBuf>,
-    /// The certificate to show to etcd [env: ETCDCTL_CERT]
-    #[arg(long, value_name = "FILE", value_parser = paths::argument())]
+    /// The client certificate for etcd [env: ETCDCTL_CERT]
+    #[arg(long, value_name = "FILE", value_parser = path_expansion::value_parser())]
     cert: Option<PathBuf>,
-    /// Its key [env: ETCDCTL_KEY]
-    #[arg(long, value_name = "FILE", value_parser = paths::argument())]
+    /// The client certificate's private key [env: ETCDCTL_KEY]
+    #[arg(long, value_name = "FILE", value_parser = path_expansion::value_parser())]
     key: Option<PathBuf>,
     /// etcd's user [env: ETCDCTL_USER]
     #[arg(long, value_name = "NAME[:PASSWORD]")]
     user: Option<String>,
-    /// The user's password; others on this machine can read arguments, so prefer the variable [env:
+    /// The user's password; other users of this host can read arguments, so prefer the variable [env:
     /// ETCDCTL_PASSWORD]
     #[arg(long)]
     password: Option<String>,
@@ -99,7 +100,7 @@ impl EtcdArgs {
             _ => return Err(Failure::usage("give --cert and --key together")),
         };
         match file(&self.cacert, "ETCDCTL_CACERT") {
-            None if identity.is_some() => Err(Failure::usage("--cert needs --cacert, etcd's authority")),
+            None if identity.is_some() => Err(Failure::usage("--cert needs --cacert, etcd's CA certificate")),
             ca => Ok(ca.map(|ca| ClientTls { ca, identity })),
         }
     }
@@ -126,7 +127,7 @@ fn setting(name: &str) -> Option<String> {
 /// Runs the import. Its progress goes to stderr, its result to stdout.
 ///
 /// # Errors
-/// When etcd or the cluster refuses a request or does not answer.
+/// When etcd or the cluster refuses a request or does not respond.
 pub(crate) fn run(args: ImportArgs) -> Result<(), Failure> {
     let ImportArgs { from_etcd, prefix, follow, replace, target, timeout, etcd } = args;
     let timeout = Duration::from_millis(timeout.unwrap_or(10_000));
@@ -139,30 +140,30 @@ pub(crate) fn run(args: ImportArgs) -> Result<(), Failure> {
         timeout,
     };
     let client = target.client(timeout, Consistency::Linearizable)?;
-    let report = Report::new();
-    let is_over = Cell::new(false);
-    let imported = crate::finish(async {
-        let mut signals = Signals::take().map_err(Failure::usage)?;
+    let report = ProgressReporter::new();
+    let should_stop = Cell::new(false);
+    let imported = crate::run_to_completion(async {
+        let mut signals = Signals::install().map_err(Failure::usage)?;
         let interrupted = async {
             signals.next().await;
             if report.follows.get() {
-                is_over.set(true);
-                say("Copying the last changes.");
+                should_stop.set(true);
+                print_stderr("Copying the last changes.");
                 signals.next().await;
             }
         };
-        let until: &dyn Fn() -> bool = &|| is_over.get();
-        let tell = |progress| report.tell(progress);
+        let until: &dyn Fn() -> bool = &|| should_stop.get();
+        let on_progress = |progress| report.on_progress(progress);
         tokio::select! {
-            imported = import.run(&client, follow.then_some(until), &tell) => {
+            imported = import.run(&client, follow.then_some(until), &on_progress) => {
                 imported.map_err(|error| report.failure(error))
             }
             () = interrupted => {
-                Err(Failure::new(INTERRUPTED, format!("interrupted{}", report.left_behind())))
+                Err(Failure::new(EXIT_INTERRUPTED, format!("interrupted{}", report.incomplete_copy_note())))
             }
         }
     })?;
-    show(&summary(imported));
+    print_stdout(&summary(imported));
     report.warn_of_revisions(imported);
     Ok(())
 }
@@ -176,64 +177,68 @@ fn summary(Imported { keys, leases, revision, .. }: Imported) -> String {
     )
 }
 
-/// Tells the user how the import goes.
-struct Report {
-    told: Cell<Instant>,
+/// Reports the import's progress on stderr.
+struct ProgressReporter {
+    last_shown: Cell<Instant>,
     has_written: Cell<bool>,
     follows: Cell<bool>,
     has_warned: Cell<bool>,
 }
 
-impl Report {
-    fn new() -> Report {
-        Report {
-            told: Cell::new(Instant::now()),
+impl ProgressReporter {
+    fn new() -> ProgressReporter {
+        ProgressReporter {
+            last_shown: Cell::new(Instant::now()),
             has_written: Cell::new(false),
             follows: Cell::new(false),
             has_warned: Cell::new(false),
         }
     }
 
-    fn tell(&self, progress: Progress) {
+    fn on_progress(&self, progress: Progress) {
         match progress {
             Progress::Read { done, of } if done == of => {}
-            Progress::Read { done, of } => self.now_and_then(&format!("Read {done} of {of} keys.")),
+            Progress::Read { done, of } => self.print_throttled(&format!("Read {done} of {of} keys.")),
             Progress::Written { done, of } => {
                 self.has_written.set(true);
                 if done < of {
-                    self.now_and_then(&format!("Wrote {done} of {of} keys."));
+                    self.print_throttled(&format!("Wrote {done} of {of} keys."));
                 }
             }
             Progress::Copied(imported) => {
                 self.follows.set(true);
                 self.has_written.set(true);
-                say(&summary(imported));
+                print_stderr(&summary(imported));
                 self.warn_of_revisions(imported);
-                say("Following etcd. To switch, stop its clients and press Ctrl-C.");
+                print_stderr("Following etcd. To switch, stop its clients and press Ctrl-C.");
             }
-            Progress::Followed(revision) => self.now_and_then(&format!("At etcd's revision {revision}.")),
-            Progress::Waits(reason) => say(&format!("Waiting: {}", one_line(&reason))),
-            Progress::Continues => say("Following again."),
-            Progress::Compares(reason) => say(&format!("Comparing all keys, because {reason}.")),
-            Progress::Outdated => say("etcd's keys have changed since, and the cluster lacks these changes."),
+            Progress::Followed(revision) => self.print_throttled(&format!("At etcd's revision {revision}.")),
+            Progress::Waits(reason) => print_stderr(&format!("Waiting: {}", one_line(&reason))),
+            Progress::Continues => print_stderr("Following again."),
+            Progress::Compares(reason) => print_stderr(&format!("Comparing all keys, because {reason}.")),
+            Progress::Outdated => {
+                print_stderr("etcd's keys have changed since, and the cluster lacks these changes.")
+            }
         }
     }
 
-    fn now_and_then(&self, line: &str) {
-        if self.told.get().elapsed() >= TELL_EVERY {
-            self.told.set(Instant::now());
-            say(line);
+    fn print_throttled(&self, line: &str) {
+        if self.last_shown.get().elapsed() >= PROGRESS_INTERVAL {
+            self.last_shown.set(Instant::now());
+            print_stderr(line);
         }
     }
 
     fn warn_of_revisions(&self, imported: Imported) {
         if !imported.is_above && !self.has_warned.replace(true) {
-            say("Revisions begin anew: restart etcd's clients, or see docs/etcd.md#keep-revisions-growing.");
+            print_stderr(
+                "Revisions restart: restart etcd's clients, or see docs/etcd.md#keep-revisions-growing.",
+            );
         }
     }
 
     /// Returns the end of a message about a failure.
-    fn left_behind(&self) -> &'static str {
+    fn incomplete_copy_note(&self) -> &'static str {
         match self.has_written.get() {
             true => ". The cluster may lack keys: to complete it, run the import again with --replace",
             false => "",
@@ -241,19 +246,19 @@ impl Report {
     }
 
     fn failure(&self, error: ImportError) -> Failure {
-        let rest = self.left_behind();
+        let rest = self.incomplete_copy_note();
         match error {
             ImportError::BeyondLimits(found) => {
-                found.iter().take(MOST_NAMED).for_each(|line| say(&one_line(line)));
-                if found.len() > MOST_NAMED {
-                    say(&format!("and {} more", found.len() - MOST_NAMED));
+                found.iter().take(MAX_LISTED_KEYS).for_each(|line| print_stderr(&one_line(line)));
+                if found.len() > MAX_LISTED_KEYS {
+                    print_stderr(&format!("and {} more", found.len() - MAX_LISTED_KEYS));
                 }
                 let rest = if rest.is_empty() { ". Nothing was changed" } else { rest };
                 Failure::usage(format!("etcd has more than the cluster accepts{rest}"))
             }
             ImportError::Refused(_) => Failure::usage(format!("{error}{rest}")),
             ImportError::Unavailable(_) | ImportError::Overtaken(_) => {
-                Failure::new(UNAVAILABLE, format!("{error}{rest}"))
+                Failure::new(EXIT_UNAVAILABLE, format!("{error}{rest}"))
             }
         }
     }

@@ -3,7 +3,9 @@
 //! contains the nodes and clients.
 #![forbid(unsafe_code)]
 
+mod arg_parsers;
 mod args;
+mod atomic_file;
 mod backup;
 mod certs;
 mod client;
@@ -15,34 +17,32 @@ mod failure;
 #[doc(hidden)]
 pub mod fuzzing;
 mod import;
+mod invocation;
 mod logging;
 mod node;
-mod notify;
-mod parse;
-mod part;
-mod paths;
+mod path_expansion;
 #[cfg(feature = "playground")]
 mod playground;
-mod program;
 mod recover;
 mod replay;
 mod restore;
 mod settings;
 mod signals;
-mod table;
+mod systemd;
+mod text_table;
 
 use std::ffi::OsString;
 use std::io::Write;
 
 use args::{Cli, Command};
 use failure::Failure;
-pub use program::Program;
+pub use invocation::Program;
 use raft_node::threads::outlive_the_file_size_limit;
 
 /// Runs the command and returns its exit code. `arguments` does not contain the program's name. Call this
 /// only once, at the end of a process, because it takes over signals and logging.
 pub fn main_with(program: Program, arguments: impl IntoIterator<Item = OsString>) -> u8 {
-    program::remember(program);
+    invocation::remember(program);
     // This applies to all files that the command writes: a node's data, a backup, or a log in a file.
     outlive_the_file_size_limit();
     let code = match args::parse(arguments).and_then(run) {
@@ -73,7 +73,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
     }
 }
 
-/// Creates the runtime that waits for signals, child processes and answers. Nodes use their own threads.
+/// Creates the runtime that waits for signals, child processes and responses. Nodes use their own threads.
 ///
 /// # Errors
 /// When the operating system refuses.
@@ -82,9 +82,9 @@ fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     runtime.map_err(|error| Failure::usage(format!("cannot start: {error}")))
 }
 
-/// Waits for the last work of this program, but not for what it leaves behind: with a name server down, the
-/// lookup of a name may go on for seconds.
-fn finish<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+/// Runs the command's work, but does not wait for leftover blocking tasks: if a DNS server is down, a lookup
+/// may block for seconds.
+fn run_to_completion<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = runtime()?;
     let done = runtime.block_on(work);
     runtime.shutdown_background();

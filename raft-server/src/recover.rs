@@ -1,4 +1,5 @@
-//! `raft-server recover`: creates a new cluster from the rest of one that has lost its majority.
+//! `raft-server recover`: creates a new cluster from the survivors of one that has permanently lost its
+//! quorum.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -12,49 +13,50 @@ use raft_node::core::types::NodeId;
 use raft_node::offline::{Founded, Survey, Survivor};
 use serde_json::{Value, json};
 
-use crate::client::args::Output;
+use crate::client::args::OutputFormat;
 use crate::failure::Failure;
-use crate::paths;
-use crate::program::{self, growth_advice, peer_list, start_advice, start_command};
-use crate::table::aligned;
+use crate::invocation::{self, join_advice, peer_list, security_advice, start_command};
+use crate::path_expansion;
+use crate::text_table::align_columns;
 
 /// `raft-server recover`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Use this if a cluster has lost a majority of its members for good, or their disks
-were rolled back, for example to machine images. While a majority has its current
-data, start it instead: then nothing is lost. The new cluster begins
-with the most up-to-date log that is left, which may lack writes that the old
+Disaster recovery: use this if a cluster has permanently lost its quorum, or its
+disks were rolled back, for example to machine images. If a quorum still has its
+current data, start those nodes instead: then nothing is lost. The new cluster begins
+with the most up-to-date surviving log, which may lack writes that the old
 cluster acknowledged. The command first compares the data directories, whose nodes
 must be stopped. It changes nothing without --yes.
 
 Examples:
-  Compare what is left:
+  Compare the survivors:
     raft-server recover --data-dir raft-data/node_3 --data-dir raft-data/node_4
   Continue with node_3 and node_4 as a cluster of two:
     raft-server recover --data-dir raft-data/node_3 --data-dir raft-data/node_4 \\
       --peers node_3=10.0.0.3:12000,node_4=10.0.0.4:12000 --yes
 
-The new cluster has a new id, and refuses members of the old one that come back.
+The new cluster has a new id, and rejects members of the old one that come back.
 Each directory keeps its old content in replaced-<CLUSTER_ID>.
 
-Exit codes: 0 done, or compared; 2 nothing was changed, and the message says why.")]
+Exit codes: 0 recovered, or compared; 2 nothing was changed, and the message says why.")]
 pub(crate) struct RecoverArgs {
-    /// The data directory of a member that is left; repeat this option for each one
-    #[arg(long = "data-dir", value_name = "DIR", required = true, value_parser = paths::argument())]
+    /// The data directory of a surviving member; repeat this option for each one
+    #[arg(long = "data-dir", value_name = "DIR", required = true,
+          value_parser = path_expansion::value_parser())]
     directories: Vec<PathBuf>,
     /// The members of the new cluster, each with the address at which the others will reach it
     #[arg(long, value_name = "ID=HOST:PORT,…", required_if_eq("yes", "true"))]
     peers: Option<String>,
-    /// Make the new cluster, instead of only comparing the directories
+    /// Create the new cluster, instead of only comparing the directories
     #[arg(long, alias = "apply")]
     yes: bool,
-    /// Make the new cluster even if the members that are left are a majority of the old one
+    /// Create the new cluster even if the survivors are a quorum of the old one
     #[arg(long)]
     force: bool,
     /// The format of the result [default: text]
     #[arg(long, value_enum, default_value_t, hide_default_value = true)]
-    output: Output,
+    output: OutputFormat,
 }
 
 /// Compares the remaining directories, prints the result, and creates the new cluster if requested.
@@ -65,12 +67,12 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<(), Failure> {
     let peers = args.peers.as_deref().map(parse_peers).transpose().map_err(Failure::usage)?;
     let survey = Survey::of(&args.directories, args.yes).map_err(Failure::usage)?;
     let refused = peers.as_ref().and_then(|peers| survey.check(peers, args.force).err());
-    let mut account = account(&survey);
+    let mut comparison_json = comparison_json(&survey);
     // Print what may be lost before doing anything.
-    if args.output == Output::Text {
-        print(&compared(&survey))?;
+    if args.output == OutputFormat::Text {
+        print(&comparison_text(&survey))?;
     } else if refused.is_some() {
-        print(&format!("{account}\n"))?;
+        print(&format!("{comparison_json}\n"))?;
     }
     if let Some(refused) = refused {
         return Err(Failure::usage(refused));
@@ -83,14 +85,16 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<(), Failure> {
         _ => None,
     };
     match (args.output, founded) {
-        (Output::Text, None) => print(&format!("\nNothing was changed. {next_step}\n")),
-        (Output::Text, Some((founded, peers))) => print(&done(&founded, peers, &directories)),
-        (Output::Json, founded) => {
-            account["founded"] = founded.map_or(Value::Null, |(founded, peers)| {
+        (OutputFormat::Text, None) => print(&format!("\nNothing was changed. {next_step}\n")),
+        (OutputFormat::Text, Some((founded, peers))) => {
+            print(&describe_new_cluster(&founded, peers, &directories))
+        }
+        (OutputFormat::Json, founded) => {
+            comparison_json["founded"] = founded.map_or(Value::Null, |(founded, peers)| {
                 json!({ "cluster_id": founded.cluster_id.to_string(), "peers": peers,
                         "last_index": founded.last_index.0 })
             });
-            print(&format!("{account}\n"))
+            print(&format!("{comparison_json}\n"))
         }
     }
 }
@@ -101,8 +105,8 @@ fn print(text: &str) -> Result<(), Failure> {
 
 const COLUMNS: [&str; 6] = ["NODE", "LAST ENTRY", "OF TERM", "COMMITTED", "LAST WRITTEN", "DIRECTORY"];
 
-/// Describes what is left, and what may be lost.
-fn compared(survey: &Survey) -> String {
+/// Describes the surviving logs, and what may be lost.
+fn comparison_text(survey: &Survey) -> String {
     let mut rows = vec![COLUMNS.map(str::to_owned)];
     rows.extend(survey.survivors().iter().map(row));
     let mut text = String::new();
@@ -114,9 +118,9 @@ fn compared(survey: &Survey) -> String {
         "Cluster {} of {} members.\n\n{}\n",
         survey.cluster_id(),
         survey.members().len(),
-        aligned(&rows)
+        align_columns(&rows)
     );
-    text + &verdict(survey) + &losses(survey)
+    text + &quorum_verdict(survey) + &describe_data_loss(survey)
 }
 
 fn names<'a>(members: impl Iterator<Item = &'a NodeId>) -> String {
@@ -124,26 +128,26 @@ fn names<'a>(members: impl Iterator<Item = &'a NodeId>) -> String {
 }
 
 /// Says whether the old cluster can continue.
-fn verdict(survey: &Survey) -> String {
+fn quorum_verdict(survey: &Survey) -> String {
     let rolled_back = names(survey.rolled_back());
     let missing = names(survey.missing());
     let missing = if missing.is_empty() { missing } else { format!(" Missing: {missing}.") };
     let rollback = format!("Rolled back to an earlier state, and unable to vote: {rolled_back}.");
     match (survey.is_majority(), rolled_back.is_empty()) {
-        (true, true) => "These are a majority: start them instead, and nothing is lost.\n".to_owned(),
+        (true, true) => "These are a quorum: start them instead, and nothing is lost.\n".to_owned(),
         (true, false) => format!(
-            "{rollback}\nThe others are a majority: start {} first, then the rest. No recovery is needed.\n",
+            "{rollback}\nThe others are a quorum: start {} first, then the rest. No recovery is needed.\n",
             names(survey.intact())
         ),
-        (false, true) => format!("These are no majority.{missing}\n"),
-        (false, false) => format!("{rollback}\nThe others are no majority.{missing}\n"),
+        (false, true) => format!("These are not a quorum.{missing}\n"),
+        (false, false) => format!("{rollback}\nThe others are not a quorum.{missing}\n"),
     }
 }
 
 /// Says how to make the new cluster, after a comparison.
 fn next_step(args: &RecoverArgs, survey: &Survey) -> String {
     if survey.is_majority() {
-        return "To make a new cluster all the same, give --peers, --force and --yes.".to_owned();
+        return "To make a new cluster anyway, give --peers, --force and --yes.".to_owned();
     }
     let here = survey.survivors().iter().map(|survivor| &survivor.node_id);
     let known: BTreeMap<_, _> = here.filter_map(|id| Some((id, survey.address_of(id)?))).collect();
@@ -152,11 +156,13 @@ fn next_step(args: &RecoverArgs, survey: &Survey) -> String {
     if peers.is_empty() {
         return advice.to_owned();
     }
-    let mut words = program::name();
+    let mut words = invocation::name();
     words.push("recover".to_owned());
-    words.extend(args.directories.iter().flat_map(|path| ["--data-dir".to_owned(), paths::write(path)]));
+    words.extend(
+        args.directories.iter().flat_map(|path| ["--data-dir".to_owned(), path_expansion::escape(path)]),
+    );
     words.extend(["--peers".to_owned(), peers, "--yes".to_owned()]);
-    format!("{advice}\nIf these addresses are right, run:\n  {}", program::shell(words))
+    format!("{advice}\nIf these addresses are right, run:\n  {}", invocation::shell(words))
 }
 
 fn row(survivor: &Survivor) -> [String; 6] {
@@ -174,7 +180,7 @@ fn date(at: SystemTime) -> String {
     humantime::format_rfc3339_seconds(at).to_string()
 }
 
-fn losses(survey: &Survey) -> String {
+fn describe_data_loss(survey: &Survey) -> String {
     let [best, others @ ..] = survey.survivors() else { return String::new() };
     let committed = others.iter().map(|other| other.committed).fold(best.committed, Ord::max);
     let last = best.last.index;
@@ -207,7 +213,7 @@ fn losses(survey: &Survey) -> String {
 }
 
 /// Describes what was done, and the next steps.
-fn done(
+fn describe_new_cluster(
     founded: &Founded,
     peers: &BTreeMap<NodeId, String>,
     directories: &BTreeMap<NodeId, PathBuf>,
@@ -223,9 +229,9 @@ fn done(
             let _ = writeln!(text, "  {}", start_command(id, address, &peer_list(peers), directory));
         }
     }
-    text += start_advice(peers.values());
+    text += security_advice(peers.values());
     if let [(id, address)] = peers.iter().collect::<Vec<_>>()[..] {
-        text += &growth_advice(id, address);
+        text += &join_advice(id, address);
     } else if let Some(address) = peers.values().next() {
         let _ = writeln!(text, "Start any other members on empty directories with --join {address}.");
     }
@@ -233,7 +239,7 @@ fn done(
 }
 
 /// Returns the comparison as JSON.
-fn account(survey: &Survey) -> Value {
+fn comparison_json(survey: &Survey) -> Value {
     let survivors = survey.survivors().iter().map(|survivor| {
         let Survivor { node_id, path, term, last, committed, written, overlap } = survivor;
         json!({

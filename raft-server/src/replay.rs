@@ -1,4 +1,5 @@
-//! `raft-server replay`: repeats what a node has recorded, and describes it. Also shows a node's log.
+//! `raft-server replay`: replays a node's recording deterministically, and prints its events. Also shows a
+//! node's log.
 
 use std::io::{self, BufWriter, ErrorKind, Write};
 use std::path::PathBuf;
@@ -8,18 +9,18 @@ use clap::Args;
 use raft_node::core::types::{EntryId, LogIndex, Time};
 use raft_node::record::{ReplayError, StoredLog, Summary, Told, Which, read_log, replay};
 
-use crate::failure::{Failure, NO};
+use crate::failure::{EXIT_FAILURE, Failure};
 
 /// `raft-server replay`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 To get a recording, run raft-server client record, or send SIGUSR1 to a node. A
 node that fails saves one, and the data directory of a killed node contains one.
-The replay must do at every step what the node did. Times are seconds since the
+The replay must match the recording at every step. Times are seconds since the
 node started.
 
-With --log, no recording is needed. The node may run, and may have a state machine
-of its own. The last entries need not be committed.
+With --log, no recording is needed. The node may run, and may have a custom state
+machine. The last entries need not be committed.
 
 Exit codes: 0 the replay equals the recording, even if the node crashed in it; 1
 the replay differs; 2 the recording cannot be used.")]
@@ -55,15 +56,15 @@ pub(crate) fn run(args: &ReplayArgs) -> Result<(), Failure> {
     let which = if args.previous { Which::Previous } else { Which::Current };
     let mut out = BufWriter::new(io::stdout().lock());
     let mut written = Ok(());
-    let mut tell = |time, told: Told<'_>| {
+    let mut print_event = |time, told: Told<'_>| {
         if !args.quiet && written.is_ok() {
             written = writeln!(out, "{} {told}", seconds(time));
         }
     };
-    let replayed = replay(&args.path, which, &mut tell);
+    let replayed = replay(&args.path, which, &mut print_event);
     if written.is_ok() {
         written = match &replayed {
-            Ok(summary) => out.write_all(sum_up(summary).as_bytes()),
+            Ok(summary) => out.write_all(format_summary(summary).as_bytes()),
             Err(again @ ReplayError::BrokeDown { as_recorded: true, .. }) => {
                 writeln!(out, "as in the recording, {again}")
             }
@@ -77,7 +78,7 @@ pub(crate) fn run(args: &ReplayArgs) -> Result<(), Failure> {
     }
     replayed.map(drop).or_else(|error| match error {
         ReplayError::BrokeDown { as_recorded: true, .. } => Ok(()),
-        ReplayError::Differs(_) | ReplayError::BrokeDown { .. } => Err(Failure::new(NO, error)),
+        ReplayError::Differs(_) | ReplayError::BrokeDown { .. } => Err(Failure::new(EXIT_FAILURE, error)),
         _ => Err(Failure::usage(error)),
     })
 }
@@ -100,7 +101,7 @@ fn seconds(time: Time) -> String {
     format!("{:>13.6}", time.as_micros() as f64 / 1e6)
 }
 
-fn sum_up(summary: &Summary) -> String {
+fn format_summary(summary: &Summary) -> String {
     let header = &summary.header;
     let began = UNIX_EPOCH + Duration::from_millis(header.began_unix_ms);
     let torn = match summary.torn_bytes {

@@ -1,4 +1,4 @@
-//! Handles the signals that stop a command, and those that servers outlive.
+//! Handles the signals that stop a command, and those that servers ignore.
 
 use std::io;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep_until};
 /// Signals within this time can belong to the same request. For example, `timeout` sends its signal to the
 /// command and then to its process group, and some programs forward Ctrl-C although the terminal has already
 /// sent it.
-const TOGETHER: Duration = Duration::from_secs(1);
+const DEBOUNCE_WINDOW: Duration = Duration::from_secs(1);
 
 /// Receives SIGINT, SIGTERM and, except in servers, SIGHUP. They no longer end the process by themselves.
 pub(crate) struct Signals {
@@ -26,7 +26,7 @@ impl Signals {
     ///
     /// # Errors
     /// When the operating system refuses.
-    pub(crate) fn take() -> io::Result<Signals> {
+    pub(crate) fn install() -> io::Result<Signals> {
         let hangup = if ends_with_terminal() { Some(signal(SignalKind::hangup())?) } else { None };
         Ok(Signals {
             interrupt: signal(SignalKind::interrupt())?,
@@ -36,16 +36,16 @@ impl Signals {
         })
     }
 
-    /// As [`Signals::take`], for a server, which goes on after SIGHUP and SIGUSR2. Tools send them so that a
-    /// server reads its settings or opens its log anew, and a terminal sends SIGHUP when it closes.
+    /// As [`Signals::install`], for a server, which keeps running after SIGHUP and SIGUSR2. Tools send them
+    /// so that a server reloads its settings or reopens its log, and a terminal sends SIGHUP when it closes.
     ///
     /// # Errors
     /// When the operating system refuses.
-    pub(crate) fn take_as_server() -> io::Result<Signals> {
+    pub(crate) fn install_for_server() -> io::Result<Signals> {
         for (kind, name) in [(SignalKind::hangup(), "SIGHUP"), (SignalKind::user_defined2(), "SIGUSR2")] {
-            let mut told = signal(kind)?;
+            let mut receiver = signal(kind)?;
             tokio::spawn(async move {
-                while told.recv().await.is_some() {
+                while receiver.recv().await.is_some() {
                     tracing::info!(
                         "{name} changes nothing: new certificates are read without it, and SIGTERM stops the \
                          server"
@@ -55,14 +55,14 @@ impl Signals {
         }
         // A node also waits for SIGUSR1. Without a receiver, the signal does nothing.
         drop(signal(SignalKind::user_defined1())?);
-        Ok(Signals { hangup: None, ..Signals::take()? })
+        Ok(Signals { hangup: None, ..Signals::install()? })
     }
 
     /// Waits for the next request to stop. If the caller cancels this before a signal arrives, no request is
     /// lost.
     ///
     /// A second SIGTERM or SIGHUP shortly after the first signal is ignored. A second Ctrl-C may come from an
-    /// impatient user, so it counts, but only after [`TOGETHER`], which leaves time for a clean stop.
+    /// impatient user, so it counts, but only after [`DEBOUNCE_WINDOW`], which leaves time for a clean stop.
     pub(crate) async fn next(&mut self) {
         loop {
             let is_typed = tokio::select! {
@@ -70,7 +70,7 @@ impl Signals {
                 _ = self.terminate.recv() => false,
                 () = received(&mut self.hangup) => false,
             };
-            let soon = self.last.map(|last| last + TOGETHER).filter(|soon| *soon > Instant::now());
+            let soon = self.last.map(|last| last + DEBOUNCE_WINDOW).filter(|soon| *soon > Instant::now());
             match soon {
                 Some(_) if !is_typed => continue,
                 Some(soon) => sleep_until(soon).await,
@@ -82,7 +82,7 @@ impl Signals {
     }
 }
 
-/// Waits for the signal, or for ever.
+/// Waits for the signal, or forever.
 async fn received(signal: &mut Option<Signal>) {
     match signal {
         Some(signal) => drop(signal.recv().await),
@@ -101,7 +101,7 @@ fn ends_with_terminal() -> bool {
     ignored.is_some_and(|signals| signals & 1 == 0)
 }
 
-/// Other systems do not say it, so the signal keeps its usual effect.
+/// Other systems do not expose this, so the signal keeps its usual effect.
 #[cfg(not(target_os = "linux"))]
 fn ends_with_terminal() -> bool {
     false

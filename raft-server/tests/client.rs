@@ -8,27 +8,27 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Output, Stdio};
 
-use common::{Running, command, free_ports, refusal, run, run_with, stderr, stdout, wait_until};
+use common::{RunningCommand, command, free_ports, refusal, run, run_with, stderr, stdout, wait_until};
 use serde_json::{Value, json};
 use tempfile::{TempDir, tempdir};
 
 /// A cluster with one node, which leads.
-struct Solo {
+struct SingleNodeCluster {
     directory: TempDir,
     endpoint: String,
-    _node: Running,
+    _node: RunningCommand,
 }
 
-impl Solo {
-    fn start() -> Solo {
+impl SingleNodeCluster {
+    fn start() -> SingleNodeCluster {
         let directory = tempdir().unwrap();
         let port = free_ports(1).to_string();
         let endpoint = format!("127.0.0.1:{port}");
         let peers = format!("solo={endpoint}");
         let node = ["solo", &port, "--ephemeral", "--peers", &peers];
-        let mut node = Running::start(command(directory.path(), &node));
+        let mut node = RunningCommand::start(command(directory.path(), &node));
         node.line("started");
-        let solo = Solo { directory, endpoint, _node: node };
+        let solo = SingleNodeCluster { directory, endpoint, _node: node };
         assert_eq!(solo.client(&["get", "nothing"]).status.code(), Some(1));
         solo
     }
@@ -61,7 +61,7 @@ impl Solo {
 
 #[test]
 fn values_keep_their_types() {
-    let solo = Solo::start();
+    let solo = SingleNodeCluster::start();
     assert!(solo.done(&["set", "text", "1.0"]).starts_with("set, revision "));
     assert_eq!(solo.done(&["get", "text"]), "1.0\n");
     assert_eq!(solo.json(&["get", "text"])["value"], json!("1.0"));
@@ -86,7 +86,7 @@ fn values_keep_their_types() {
 /// A shell gives an empty argument for a variable that is not set.
 #[test]
 fn an_empty_prefix_does_not_stand_for_all_keys() {
-    let solo = Solo::start();
+    let solo = SingleNodeCluster::start();
     solo.done(&["set", "a", "1"]);
     for arguments in [
         &["delete", "--prefix", ""][..],
@@ -105,14 +105,14 @@ fn an_empty_prefix_does_not_stand_for_all_keys() {
 
 #[test]
 fn each_key_has_one_line_and_controls_nothing() {
-    let solo = Solo::start();
+    let solo = SingleNodeCluster::start();
     for key in ["a b", "t\n9 set root fake", "t\u{1b}[2J"] {
         solo.done(&["set", key, "{\n\"a\":1}", "--json"]);
     }
     let lines = "a b\n\"t\\n9 set root fake\"\n\"t\\u001b[2J\"\n";
     assert_eq!(solo.done(&["keys"]), lines);
     let arguments = ["client", "--endpoints", &solo.endpoint, "watch", "--since", "0"];
-    let mut watch = Running::start(command(solo.directory.path(), &arguments));
+    let mut watch = RunningCommand::start(command(solo.directory.path(), &arguments));
     let seen = ["a b", "root fake", "2J"].map(|part| watch.line(part));
     let keys = ["\"a b\"", "\"t\\n9 set root fake\"", "\"t\\u001b[2J\""];
     for (line, key) in seen.iter().zip(keys) {
@@ -122,7 +122,7 @@ fn each_key_has_one_line_and_controls_nothing() {
 
 #[test]
 fn no_is_an_exit_code_and_not_a_result() {
-    let solo = Solo::start();
+    let solo = SingleNodeCluster::start();
     for arguments in [["get", "missing"], ["delete", "missing"]] {
         let output = solo.client(&arguments);
         assert_eq!((output.status.code(), stdout(&output).as_str()), (Some(1), ""));
@@ -148,14 +148,14 @@ fn bad_endpoints_are_refused_by_where_they_stand() {
         (&[], ",", "raft-server: RAFT_ENDPOINTS: there is no endpoint"),
     ] {
         let output = run_with(directory.path(), &[&get, flag].concat(), &[("RAFT_ENDPOINTS", variable)]);
-        let said = refusal(&output);
-        assert!(said.starts_with(expected), "{said}");
+        let text = refusal(&output);
+        assert!(text.starts_with(expected), "{text}");
     }
 }
 
 #[test]
 fn status_why_and_demo() {
-    let solo = Solo::start();
+    let solo = SingleNodeCluster::start();
     let table = solo.done(&["status"]);
     assert!(table.contains("LEADER") && table.contains("solo") && table.contains("leader"), "{table}");
     let status = &solo.json(&["status"])["nodes"][0];
@@ -166,7 +166,7 @@ fn status_why_and_demo() {
     assert!(!solo.done(&["why"]).trim().is_empty());
     assert_eq!(solo.json(&["why"])["ok"], json!(true));
     let demo = solo.done(&["demo"]);
-    assert!(demo.contains("All answers were as expected"), "{demo}");
+    assert!(demo.contains("All results were as expected"), "{demo}");
     assert_eq!(solo.done(&["keys"]), "", "the demo left keys behind");
 }
 
@@ -206,15 +206,15 @@ fn a_cluster_that_is_not_there_or_has_no_leader_is_exit_code_3() {
 }
 
 /// Starts one of two members, which cannot lead without the other.
-fn lonely(directory: &Path, port: u16) -> Running {
+fn lonely(directory: &Path, port: u16) -> RunningCommand {
     let peers = format!("a=127.0.0.1:{port},b=127.0.0.1:{}", port + 1);
     let arguments = ["a", &port.to_string(), "--peers", &peers, "--ephemeral"];
-    Running::start(command(directory, &arguments))
+    RunningCommand::start(command(directory, &arguments))
 }
 
 #[test]
 fn a_reader_that_goes_away_is_no_panic() {
-    let solo = Solo::start();
+    let solo = SingleNodeCluster::start();
     let long = "x".repeat(500_000);
     assert!(solo.client_with_stdin(&["set", "long", "-"], long.as_bytes()).status.success());
     let arguments = ["client", "--endpoints", &solo.endpoint, "get", "long"];
@@ -238,7 +238,7 @@ fn utf8(text: &str) -> Vec<u8> {
 
 #[test]
 fn commands_and_values_are_read_in_the_encoding_that_they_are_in() {
-    let solo = Solo::start();
+    let solo = SingleNodeCluster::start();
     for (n, encode) in [utf16, utf8].into_iter().enumerate() {
         let commands = encode(&format!("set é{n} 'grün 🦀'\r\nget é{n}\r\n"));
         let output = solo.client_with_stdin(&[], &commands);
@@ -256,7 +256,7 @@ fn commands_and_values_are_read_in_the_encoding_that_they_are_in() {
 
 #[test]
 fn a_value_that_begins_with_a_dash_is_explained() {
-    let solo = Solo::start();
+    let solo = SingleNodeCluster::start();
     let refused = solo.client(&["set", "opts", "-Xmx2g"]);
     assert_eq!(refused.status.code(), Some(2));
     assert!(stderr(&refused).contains("'-- -X'"), "{refused:?}");
@@ -266,7 +266,7 @@ fn a_value_that_begins_with_a_dash_is_explained() {
 
 #[test]
 fn a_condition_reads_its_value_like_the_new_one() {
-    let solo = Solo::start();
+    let solo = SingleNodeCluster::start();
     for value in ["5", "true", "null", "-1"] {
         solo.done(&["set", "k", value]);
         let refused = solo.client(&["set", "k", "new", "--json", "--if-value", value]);
@@ -288,7 +288,7 @@ fn a_watch_outlasts_an_outage() {
     let endpoint = format!("127.0.0.1:{port}");
     let peers = format!("solo={endpoint}");
     let start = || {
-        let mut node = Running::start(command(directory.path(), &["solo", &port, "--peers", &peers]));
+        let mut node = RunningCommand::start(command(directory.path(), &["solo", &port, "--peers", &peers]));
         node.line("started");
         node
     };
@@ -299,32 +299,32 @@ fn a_watch_outlasts_an_outage() {
     let node = start();
     set("1");
     let watch = ["client", "--endpoints", &endpoint, "--timeout", "2000", "watch", "app/", "--since", "0"];
-    let mut watch = Running::start(command(directory.path(), &watch));
+    let mut watch = RunningCommand::start(command(directory.path(), &watch));
     watch.line("set app/k \"1\"");
     drop(node);
-    watch.line("the watch goes on when a node answers");
+    watch.line("the watch resumes when a node responds");
     std::thread::sleep(std::time::Duration::from_millis(2500));
     let _node = start();
     set("2");
     watch.line("set app/k \"2\"");
-    let said = watch.seen.iter().filter(|line| line.contains("goes on")).count();
-    assert_eq!(said, 1, "{:?}", watch.seen);
+    let text = watch.seen.iter().filter(|line| line.contains("resumes")).count();
+    assert_eq!(text, 1, "{:?}", watch.seen);
 }
 
 #[test]
 fn a_machine_can_be_added_before_it_is_started() {
-    let solo = Solo::start();
+    let solo = SingleNodeCluster::start();
     let port = free_ports(1).to_string();
     let address = format!("127.0.0.1:{port}");
     let output = solo.client(&["members", "add", "later", &address, "--timeout", "1500"]);
-    let said = stderr(&output);
-    assert_eq!((output.status.code(), stdout(&output).as_str()), (Some(3), ""), "it is not done: {said}");
-    assert!(said.contains("later is a learner and votes once it has started"), "{said}");
+    let text = stderr(&output);
+    assert_eq!((output.status.code(), stdout(&output).as_str()), (Some(3), ""), "it is not done: {text}");
+    assert!(text.contains("later is a learner and votes once it has started"), "{text}");
     let arguments = format!("later {port} --join {}", solo.endpoint);
-    assert!(said.contains("Waiting until later runs") && said.contains(&arguments), "{said}");
+    assert!(text.contains("Waiting until later runs") && text.contains(&arguments), "{text}");
 
     let words: Vec<&str> = arguments.split(' ').chain(["--ephemeral"]).collect();
-    let _later = Running::start(command(solo.directory.path(), &words));
+    let _later = RunningCommand::start(command(solo.directory.path(), &words));
     wait_until("it votes", || {
         let members = solo.json(&["members"]);
         let roles = members["members"].as_array().unwrap().iter().map(|member| member["role"].clone());

@@ -6,23 +6,23 @@ mod common;
 use std::net::TcpListener;
 use std::path::Path;
 
-use common::{Running, command, free_ports, get, is_free, refusal, run, signal_to, wait_until};
+use common::{RunningCommand, command, free_ports, get, is_free, refusal, run, signal_to, wait_until};
 use rustix::process::Signal;
 use tempfile::tempdir;
 
 /// Starts a cluster of three, and waits until it has formed. Returns its first port as well.
-fn formed(directory: &Path, more: &[&str]) -> (Running, u16) {
+fn formed(directory: &Path, more: &[&str]) -> (RunningCommand, u16) {
     let base = free_ports(4);
     let port = base.to_string();
     let dashboard = (base + 3).to_string();
     let arguments = [&["cluster", "--base-port", &port, "--dashboard-port", &dashboard], more].concat();
-    let mut cluster = Running::start(command(directory, &arguments));
+    let mut cluster = RunningCommand::start(command(directory, &arguments));
     cluster.line("Ctrl-C stops");
     (cluster, base)
 }
 
 /// Returns the process id and name of a node, as the command printed them.
-fn pid_of(cluster: &Running, what: impl Fn(&str) -> bool) -> (u32, String) {
+fn pid_of(cluster: &RunningCommand, what: impl Fn(&str) -> bool) -> (u32, String) {
     let line = cluster.seen.iter().find(|line| line.contains("  pid ") && what(line)).unwrap();
     let pid = line.split("pid ").nth(1).unwrap().split(',').next().unwrap();
     (pid.trim().parse().unwrap(), line.split_whitespace().next().unwrap().to_owned())
@@ -37,13 +37,13 @@ fn it_forms_says_so_and_stops_with_a_signal() {
     let directory = tempdir().unwrap();
     for signal in [Signal::INT, Signal::TERM] {
         let (mut cluster, base) = formed(directory.path(), &["--data-dir", "data"]);
-        let said = cluster.seen.join("\n");
+        let text = cluster.seen.join("\n");
         for n in 0..3 {
-            assert!(said.contains(&format!("node_{n}  http://127.0.0.1:{}", base + n)), "{said}");
+            assert!(text.contains(&format!("node_{n}  http://127.0.0.1:{}", base + n)), "{text}");
         }
-        assert_eq!(said.matches(", the leader\n").count(), 1, "{said}");
-        assert!(said.contains("--endpoints") && said.contains("/api/set"), "{said}");
-        assert!(said.contains("  kill -9 ") && said.contains("  kill -STOP "), "{said}");
+        assert_eq!(text.matches(", the leader\n").count(), 1, "{text}");
+        assert!(text.contains("--endpoints") && text.contains("/api/set"), "{text}");
+        assert!(text.contains("  kill -9 ") && text.contains("  kill -STOP "), "{text}");
         cluster.signal(signal);
         assert_eq!(cluster.end().code(), Some(0), "{:?}", cluster.seen);
         assert!(all_free(base), "a node outlived the cluster");
@@ -65,7 +65,7 @@ fn a_killed_leader_is_reported_replaced_and_can_be_brought_back() {
 
     let (_, again) = report.split_once("in another terminal: ").unwrap();
     let arguments: Vec<&str> = again.split_whitespace().skip(1).collect();
-    let mut node = Running::start(command(directory.path(), &arguments));
+    let mut node = RunningCommand::start(command(directory.path(), &arguments));
     node.line("follows");
     node.signal(Signal::TERM);
     assert_eq!(node.end().code(), Some(0));
@@ -87,7 +87,7 @@ fn it_goes_on_with_nodes_that_were_all_brought_back() {
         assert!(report.contains("2 of 3 nodes continue"), "{report}");
         let (_, again) = report.split_once("in another terminal: ").unwrap();
         let arguments: Vec<&str> = again.split_whitespace().skip(1).collect();
-        let mut node = Running::start(command(directory.path(), &arguments));
+        let mut node = RunningCommand::start(command(directory.path(), &arguments));
         node.line("follows");
         back.push(node);
         cluster.lines(" leads now", n + 1);
@@ -113,17 +113,17 @@ fn it_ends_once_those_that_were_brought_back_are_gone_too() {
     let base = free_ports(2);
     let port = base.to_string();
     let arguments = ["cluster", "--nodes", "2", "--no-dashboard", "--base-port", &port];
-    let mut cluster = Running::start(command(directory.path(), &arguments));
+    let mut cluster = RunningCommand::start(command(directory.path(), &arguments));
     cluster.line("Ctrl-C stops");
     let pids = [0, 1].map(|n| pid_of(&cluster, |line| line.contains(&format!("node_{n} "))).0);
     signal_to(pids[0], Signal::KILL);
     let report = cluster.line("node_0 was killed");
     let (_, again) = report.split_once("in another terminal: ").unwrap();
     let arguments: Vec<&str> = again.split_whitespace().skip(1).collect();
-    let mut node = Running::start(command(directory.path(), &arguments));
+    let mut node = RunningCommand::start(command(directory.path(), &arguments));
     node.line("started");
     signal_to(pids[1], Signal::KILL);
-    assert!(cluster.line("node_1 was killed").contains("1 of 2 nodes are no majority"));
+    assert!(cluster.line("node_1 was killed").contains("1 of 2 nodes are not a quorum"));
     node.signal(Signal::TERM);
     node.end();
     assert_eq!(cluster.end().code(), Some(1), "{:?}", cluster.seen);
@@ -196,8 +196,8 @@ fn a_dashboard_whose_port_is_in_use_stops_it_before_it_starts() {
 fn the_dashboard_is_served_and_outlives_all_nodes() {
     let directory = tempdir().unwrap();
     let (mut cluster, base) = formed(directory.path(), &[]);
-    let said = cluster.seen.join("\n");
-    assert!(said.contains(&format!("The dashboard is at http://localhost:{}", base + 3)), "{said}");
+    let text = cluster.seen.join("\n");
+    assert!(text.contains(&format!("The dashboard is at http://localhost:{}", base + 3)), "{text}");
     let mut nodes = Vec::new();
     for n in 0..3 {
         let (pid, _) = pid_of(&cluster, |line| line.contains(&format!("node_{n} ")));
@@ -208,9 +208,9 @@ fn the_dashboard_is_served_and_outlives_all_nodes() {
     }
     let start = |again: &String| {
         let arguments: Vec<&str> = again.split_whitespace().skip(1).collect();
-        Running::start(command(directory.path(), &arguments))
+        RunningCommand::start(command(directory.path(), &arguments))
     };
-    let _nodes: Vec<Running> = nodes.iter().map(start).collect();
+    let _nodes: Vec<RunningCommand> = nodes.iter().map(start).collect();
     cluster.line(" leads now");
     assert!(get(base + 3, "/api/dashboard/contents").contains("\"items\":[]"));
     cluster.signal(Signal::INT);
@@ -223,7 +223,7 @@ fn without_a_dashboard_none_is_served() {
     let directory = tempdir().unwrap();
     let base = free_ports(3);
     let arguments = ["cluster", "--ephemeral", "--no-dashboard", "--base-port", &base.to_string()];
-    let mut cluster = Running::start(command(directory.path(), &arguments));
+    let mut cluster = RunningCommand::start(command(directory.path(), &arguments));
     cluster.line("Ctrl-C stops");
     assert!(!cluster.seen.join("\n").contains("dashboard"), "{:?}", cluster.seen);
 }

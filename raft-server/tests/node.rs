@@ -5,16 +5,16 @@ mod common;
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 
-use common::{Running, command, free_ports, get, is_free, refusal, run, wait_until};
+use common::{RunningCommand, command, free_ports, get, is_free, refusal, run, wait_until};
 use rustix::process::Signal;
 use tempfile::tempdir;
 
 /// Starts a cluster with one node.
-fn solo(directory: &Path, port: u16, more: &[&str]) -> Running {
+fn solo(directory: &Path, port: u16, more: &[&str]) -> RunningCommand {
     let peers = format!("solo=127.0.0.1:{port}");
     let port = port.to_string();
     let arguments = [&["solo", &port, "--peers", &peers], more].concat();
-    Running::start(command(directory, &arguments))
+    RunningCommand::start(command(directory, &arguments))
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn the_log_has_the_address_that_a_name_stands_for_and_variables_without_effect()
         ["solo", &port.to_string(), "--peers", &peers, "--host", "127.1", "--insecure", "--ephemeral"];
     let mut command = command(directory.path(), &arguments);
     command.env("RAFT_DATADIR", "data").env("RAFT_SERVICE_HOST", "127.0.0.1");
-    let mut node = Running::start(command);
+    let mut node = RunningCommand::start(command);
     let line = node.line("started");
     assert!(line.contains(&format!("address=127.0.0.1:{port}")), "{line}");
     let warning = node.line("no effect");
@@ -128,7 +128,7 @@ fn a_lost_connection_is_logged_once_and_so_is_its_return() {
     let peers = format!("a=127.0.0.1:{base},b=127.0.0.1:{}", base + 1);
     let start = |id: &str, port: u16| {
         let arguments = [id, &port.to_string(), "--peers", &peers];
-        Running::start(command(directory.path(), &arguments))
+        RunningCommand::start(command(directory.path(), &arguments))
     };
     let mut a = start("a", base);
     let b = start("b", base + 1);

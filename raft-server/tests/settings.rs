@@ -6,7 +6,7 @@ mod common;
 use std::fs;
 use std::path::Path;
 
-use common::{Running, command, free_ports, refusal, run, run_with, stderr};
+use common::{RunningCommand, command, free_ports, refusal, run, run_with, stderr};
 use rustix::process::Signal;
 use tempfile::tempdir;
 
@@ -16,7 +16,7 @@ fn started(directory: &Path, port: u16, more: &[&str], variables: &[(&str, &str)
     let port = port.to_string();
     let mut command = command(directory, &[&["solo", &port], more].concat());
     command.envs(variables.iter().copied());
-    let mut node = Running::start(command);
+    let mut node = RunningCommand::start(command);
     let line = node.line("started");
     node.signal(Signal::TERM);
     assert_eq!(node.end().code(), Some(0), "{:?}", node.seen);

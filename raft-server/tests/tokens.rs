@@ -17,15 +17,15 @@ const TOKEN: &str = "s3cret/+=";
 /// A request: its first line, its token, and its body.
 type Seen = (String, String, String);
 
-/// A server that answers like a node, but only to the right token.
-struct Door {
+/// A server that responds like a node, but only to the right token.
+struct TokenCheckingServer {
     endpoint: String,
     seen: Arc<Mutex<Vec<Seen>>>,
     directory: TempDir,
 }
 
-impl Door {
-    fn open() -> Door {
+impl TokenCheckingServer {
+    fn open() -> TokenCheckingServer {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoint = listener.local_addr().unwrap().to_string();
         let seen = Arc::default();
@@ -39,7 +39,7 @@ impl Door {
                 std::thread::spawn(move || serve(&stream.unwrap(), &all));
             }
         });
-        Door { endpoint, seen, directory }
+        TokenCheckingServer { endpoint, seen, directory }
     }
 
     fn path(&self) -> &Path {
@@ -99,74 +99,74 @@ fn answer(first: &str) -> (u16, &'static str) {
 
 #[test]
 fn a_command_finds_its_token() {
-    let door = Door::open();
+    let server = TokenCheckingServer::open();
     let by_flag = ["--token-file", "token", "get", "k"];
-    assert_eq!(stdout(&door.client(&by_flag)), "{\"node_id\":\"a\"}");
-    let in_endpoint = format!("http://{}@{}", "s3cret%2F+=", door.endpoint);
-    let output = run(door.path(), &["client", "get", "k", "--endpoints", &in_endpoint]);
+    assert_eq!(stdout(&server.client(&by_flag)), "{\"node_id\":\"a\"}");
+    let in_endpoint = format!("http://{}@{}", "s3cret%2F+=", server.endpoint);
+    let output = run(server.path(), &["client", "get", "k", "--endpoints", &in_endpoint]);
     assert!(output.status.success(), "{output:?}");
     for (name, value) in [("RAFT_TOKEN", TOKEN), ("RAFT_TOKEN_FILE", "token")] {
-        let arguments = ["client", "get", "k", "--endpoints", &door.endpoint];
-        let output = command(door.path(), &arguments).env(name, value).output().unwrap();
+        let arguments = ["client", "get", "k", "--endpoints", &server.endpoint];
+        let output = command(server.path(), &arguments).env(name, value).output().unwrap();
         assert!(output.status.success(), "{name}: {output:?}");
     }
-    assert!(door.seen().iter().all(|(_, token, _)| token.ends_with(TOKEN)));
+    assert!(server.seen().iter().all(|(_, token, _)| token.ends_with(TOKEN)));
 
-    let output = door.client(&["get", "k"]);
+    let output = server.client(&["get", "k"]);
     assert_eq!(output.status.code(), Some(2));
     let advice = "requires a token: set RAFT_TOKEN, or name a file in RAFT_TOKEN_FILE\n";
-    assert_eq!(stderr(&output), format!("raft-server: {} {advice}", door.endpoint));
-    assert_eq!(door.seen().len(), 1, "it was not sent again");
-    let backup = run(door.path(), &["backup", "--endpoints", &door.endpoint]);
+    assert_eq!(stderr(&output), format!("raft-server: {} {advice}", server.endpoint));
+    assert_eq!(server.seen().len(), 1, "it was not sent again");
+    let backup = run(server.path(), &["backup", "--endpoints", &server.endpoint]);
     assert!(stderr(&backup).contains(advice), "{backup:?}");
-    run(door.path(), &["backup", "--endpoints", &door.endpoint, "--token-file", "token"]);
-    assert_eq!(door.seen().last().unwrap().1, format!("Bearer {TOKEN}"));
+    run(server.path(), &["backup", "--endpoints", &server.endpoint, "--token-file", "token"]);
+    assert_eq!(server.seen().last().unwrap().1, format!("Bearer {TOKEN}"));
 }
 
 #[test]
 fn a_token_among_the_arguments_is_refused_and_not_shown() {
-    let door = Door::open();
+    let server = TokenCheckingServer::open();
     for arguments in
         [&["--token", TOKEN, "get", "k"][..], &["get", "k", "--token=s3cret/+="], &["get", "k", "--token"]]
     {
-        let output = door.client(arguments);
+        let output = server.client(arguments);
         assert_eq!(output.status.code(), Some(2));
         assert!(stderr(&output).contains("give --token-file FILE"), "{output:?}");
         assert!(!stderr(&output).contains("s3cret"), "{output:?}");
     }
     for command in ["backup", "dashboard"] {
-        let output = run(door.path(), &[command, "--token", TOKEN]);
+        let output = run(server.path(), &[command, "--token", TOKEN]);
         assert!(stderr(&output).contains("give --token-file FILE"), "{output:?}");
     }
-    let file = door.path().join("token");
+    let file = server.path().join("token");
     let blank = format!("{TOKEN} {TOKEN}");
     std::fs::write(&file, &blank).unwrap();
-    let output = door.client(&["--token-file", "token", "get", "k"]);
+    let output = server.client(&["--token-file", "token", "get", "k"]);
     assert!(stderr(&output).starts_with("raft-server: the token in token has a blank"), "{output:?}");
-    let arguments = ["client", "get", "k", "--endpoints", &door.endpoint];
-    let output = command(door.path(), &arguments).env("RAFT_TOKEN", &blank).output().unwrap();
+    let arguments = ["client", "get", "k", "--endpoints", &server.endpoint];
+    let output = command(server.path(), &arguments).env("RAFT_TOKEN", &blank).output().unwrap();
     assert!(stderr(&output).starts_with("raft-server: the token in RAFT_TOKEN has a blank"), "{output:?}");
-    assert_eq!(door.seen(), []);
+    assert_eq!(server.seen(), []);
 }
 
 #[test]
 fn tokens_are_added_listed_and_revoked() {
-    let door = Door::open();
+    let server = TokenCheckingServer::open();
     let tokens =
-        |arguments: &[&str]| door.client(&[&["--token-file", "token", "tokens"], arguments].concat());
+        |arguments: &[&str]| server.client(&[&["--token-file", "token", "tokens"], arguments].concat());
     let output = tokens(&["add", "app", "--role", "write", "--prefix", "app/", "--prefix", "x y"]);
     assert_eq!((output.status.code(), stdout(&output).as_str()), (Some(0), "t0ken\n"));
-    let said = stderr(&output);
+    let text = stderr(&output);
     assert!(
-        said.contains("Created app, which has the role write for keys that start with \"app/\" or \"x y\".")
+        text.contains("Created app, which has the role write for keys that start with \"app/\" or \"x y\".")
     );
-    assert!(!said.contains("t0ken"), "{said}");
-    let (first, _, body) = door.seen().pop().unwrap();
+    assert!(!text.contains("t0ken"), "{text}");
+    let (first, _, body) = server.seen().pop().unwrap();
     assert!(first.starts_with("POST /api/tokens?"), "{first}");
     assert_eq!(body, r#"{"name":"app","prefixes":["app/","x y"],"role":"write"}"#);
     let output = tokens(&["add", "app", "--role", "admin", "--output", "json"]);
     assert!(stdout(&output).contains(r#""token":"t0ken""#), "{output:?}");
-    assert_eq!(door.seen().pop().unwrap().2, r#"{"name":"app","role":"admin"}"#);
+    assert_eq!(server.seen().pop().unwrap().2, r#"{"name":"app","role":"admin"}"#);
 
     let output = tokens(&["list"]);
     let table =

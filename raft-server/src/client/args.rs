@@ -7,9 +7,9 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 use raft_node::client::Consistency;
 
+use super::key_operations::KeyOperation;
 use super::tokens::{TokenArgs, TokensCommand};
-use super::update::Update;
-use crate::paths;
+use crate::path_expansion;
 
 /// `raft-server client`.
 #[derive(Debug, Args)]
@@ -22,22 +22,22 @@ failed command, and exits with the code of the first failure:
 A KEY or VALUE that begins with a dash goes after --:
   raft-server client set -- -key -value
 
-Exit codes: 0 done; 1 key not found, or a condition does not hold; 2 wrong usage or
-configuration, or the cluster refused the request; 3 the cluster could not be reached,
-had no leader, or was not done in time.")]
+Exit codes: 0 success; 1 key not found, or a condition does not hold; 2 invalid usage
+or configuration, or the cluster rejected the request; 3 the cluster could not be
+reached, had no leader, or timed out.")]
 pub(crate) struct ClientArgs {
     #[command(flatten)]
-    pub(crate) target: Target,
+    pub(crate) target: ConnectionArgs,
     #[command(flatten)]
-    pub(crate) options: Options,
+    pub(crate) options: RequestOptions,
     #[command(subcommand)]
     pub(crate) command: Option<ClientCommand>,
 }
 
 /// The cluster that a command talks to.
 #[derive(Args, Debug)]
-pub(crate) struct Target {
-    /// Nodes to ask; one that answers is enough [env: RAFT_ENDPOINTS] [default:
+pub(crate) struct ConnectionArgs {
+    /// The nodes to connect to; one reachable node is enough [env: RAFT_ENDPOINTS] [default:
     /// 127.0.0.1:12000,127.0.0.1:12001,127.0.0.1:12002]
     #[arg(long, global = true, value_name = "HOST:PORT,…")]
     pub(crate) endpoints: Option<String>,
@@ -47,67 +47,67 @@ pub(crate) struct Target {
 
 /// Options of a command. The shell accepts them again for a single line.
 #[derive(Args, Clone, Copy, Debug, Default)]
-pub(crate) struct Options {
-    /// The time limit of a request, with all retries, as 5s or milliseconds [default: 5s]
+pub(crate) struct RequestOptions {
+    /// The timeout of a request, including retries, as 5s or milliseconds [default: 5s]
     #[arg(long, global = true, value_name = "DURATION",
-          value_parser = crate::parse::timeout_ms)]
+          value_parser = crate::arg_parsers::timeout_ms)]
     timeout: Option<u64>,
     /// The format of results [default: text]
     #[arg(short, long, global = true, value_enum)]
-    output: Option<Output>,
-    /// Whether reads may return old values [default: linearizable]
+    output: Option<OutputFormat>,
+    /// The consistency level of reads [default: linearizable]
     #[arg(long, global = true, value_enum)]
-    consistency: Option<Freshness>,
+    consistency: Option<ConsistencyArg>,
 }
 
-impl Options {
+impl RequestOptions {
     /// Returns these options. Those that are missing come from `others`.
-    pub(crate) fn or(self, others: Options) -> Options {
-        Options {
+    pub(crate) fn or(self, others: RequestOptions) -> RequestOptions {
+        RequestOptions {
             timeout: self.timeout.or(others.timeout),
             output: self.output.or(others.output),
             consistency: self.consistency.or(others.consistency),
         }
     }
 
-    /// Returns the time limit of a request.
+    /// Returns the timeout of a request.
     pub(crate) fn timeout(self) -> Duration {
         Duration::from_millis(self.timeout.unwrap_or(5000))
     }
 
-    /// Returns the time limit of a request whose default differs.
+    /// Returns the timeout of a request whose default differs.
     pub(crate) fn timeout_or(self, default: Duration) -> Duration {
         self.timeout.map_or(default, Duration::from_millis)
     }
 
     /// Returns the output format.
-    pub(crate) fn output(self) -> Output {
+    pub(crate) fn output(self) -> OutputFormat {
         self.output.unwrap_or_default()
     }
 
-    /// Returns how current reads must be.
+    /// Returns the consistency level of reads.
     pub(crate) fn consistency(self) -> Consistency {
         match self.consistency {
-            None | Some(Freshness::Linearizable) => Consistency::Linearizable,
-            Some(Freshness::Stale) => Consistency::Stale,
+            None | Some(ConsistencyArg::Linearizable) => Consistency::Linearizable,
+            Some(ConsistencyArg::Stale) => Consistency::Stale,
         }
     }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Output {
-    /// For people
+pub(crate) enum OutputFormat {
+    /// Human-readable text
     #[default]
     Text,
-    /// For programs
+    /// Machine-readable JSON
     Json,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Freshness {
+enum ConsistencyArg {
     /// A read sees every write that was acknowledged before it
     Linearizable,
-    /// A read returns at once what the asked node has, which may be old
+    /// A read returns one node's local state, which may be out of date
     Stale,
 }
 
@@ -123,7 +123,7 @@ pub(crate) enum ClientCommand {
         #[arg(allow_negative_numbers = true)]
         value: String,
         #[command(flatten)]
-        change: Change,
+        change: SetOptions,
     },
     /// Print a value: strings without quotes, other JSON as JSON, bytes unchanged
     Get {
@@ -158,28 +158,28 @@ pub(crate) enum ClientCommand {
         prefix: Option<String>,
     },
     #[command(flatten)]
-    Together(Together),
-    /// Send a command to an object of your own, and print its answer
+    CoordinationCommand(CoordinationCommand),
+    /// Propose a command to a custom state machine, and print the result
     Propose {
         /// JSON; - reads it from stdin
         #[arg(allow_negative_numbers = true)]
         command: String,
-        /// The object's name; without it, the state machine that founded the cluster
+        /// The object's name; by default, the state machine that the cluster was bootstrapped with
         #[arg(long, value_name = "OBJECT")]
         on: Option<String>,
         /// COMMAND is bytes, sent unchanged
         #[arg(long)]
         bytes: bool,
     },
-    /// Ask an object of your own, and print its answer
+    /// Query a custom state machine, and print the result
     Query {
         /// JSON; - reads it from stdin
         #[arg(allow_negative_numbers = true)]
-        question: String,
-        /// The object's name; without it, the state machine that founded the cluster
+        query: String,
+        /// The object's name; by default, the state machine that the cluster was bootstrapped with
         #[arg(long, value_name = "OBJECT")]
         on: Option<String>,
-        /// QUESTION is bytes, sent unchanged
+        /// QUERY is bytes, sent unchanged
         #[arg(long)]
         bytes: bool,
     },
@@ -187,16 +187,16 @@ pub(crate) enum ClientCommand {
     Status,
     /// Explain why there is no leader or what else is wrong, and what to do
     Why,
-    /// Tell what has happened: elections with their causes, how long writes were down, and slow disks
+    /// Show the event history: elections with their causes, write downtime, and slow disks
     History {
         /// Also show each vote, role and connection
         #[arg(long)]
         all: bool,
     },
-    /// Check a node as GET /livez and /readyz do, for containers; ends with exit code 3 if it is not well
+    /// Run a liveness or readiness probe (GET /livez, /readyz); exits with code 3 if the node is unhealthy
     Probe {
-        /// What the node has to be
-        health: Health,
+        /// The kind of probe
+        health: ProbeKind,
     },
     /// Transfer leadership to another voter, and print the new leader
     Transfer {
@@ -219,23 +219,23 @@ pub(crate) enum ClientCommand {
     /// Save a node's recording, for raft-server replay; it contains keys and values
     Record {
         /// The file to write, or - for stdout [default: NODE_ID.raftrec, which must not exist yet]
-        #[arg(value_parser = paths::argument())]
+        #[arg(value_parser = path_expansion::value_parser())]
         file: Option<PathBuf>,
     },
     /// Set, read and delete some keys (raft-demo/…) through each node, and show the results
     Demo,
 }
 
-/// What a probe can ask.
+/// The kinds of health probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Health {
-    /// It works, or may work again by itself
+pub(crate) enum ProbeKind {
+    /// The node works, or may recover without a restart
     Live,
-    /// It knows the leader and has caught up
+    /// The node knows the leader and has caught up
     Ready,
 }
 
-/// Parses a prefix. An empty one would stand for all keys, but comes from a variable that is not set.
+/// Parses a prefix. An empty one would match all keys, but usually comes from an unset shell variable.
 pub(crate) fn prefix(text: &str) -> Result<String, String> {
     not_empty(text, "leave it out for all keys")
 }
@@ -245,43 +245,43 @@ fn prefix_to_delete(text: &str) -> Result<String, String> {
 }
 
 fn not_empty(text: &str, otherwise: &str) -> Result<String, String> {
-    let error = || format!("the prefix is empty, as a variable that is not set: {otherwise}");
+    let error = || format!("the prefix is empty, perhaps from an unset variable: {otherwise}");
     if text.is_empty() { Err(error()) } else { Ok(text.to_owned()) }
 }
 
-/// Commands for clients that share keys.
+/// Commands that coordinate clients: atomic updates, transactions, leases, locks and watches.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Together {
+pub(crate) enum CoordinationCommand {
     #[command(flatten)]
-    Update(Update),
+    KeyOperation(KeyOperation),
     /// Run a transaction: check conditions, and change or read keys accordingly
     Txn {
         /// JSON as for POST /api/txn; - reads it from stdin
-        #[arg(value_parser = paths::argument())]
+        #[arg(value_parser = path_expansion::value_parser())]
         file: PathBuf,
     },
-    /// Create, keep, end and list leases, whose keys are deleted when nobody keeps them
+    /// Grant, renew, revoke and list leases; when a lease expires, its keys are deleted
     Lease {
         #[command(subcommand)]
         command: LeaseCommand,
     },
     /// Wait for a lock, and hold it until the command ends, or until Ctrl-C
     Lock {
-        /// The lock: all who use it give the same name
+        /// The name of the lock
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         name: String,
         #[command(flatten)]
-        hold: Hold,
+        hold: LockArgs,
     },
-    /// Wait for your turn to lead. Then run a command, or lead until Ctrl-C
+    /// Campaign in an election. Once elected, run a command, or lead until Ctrl-C
     Elect {
-        /// The election: all candidates give the same name
+        /// The name of the election
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         name: String,
-        /// What others see of the leader, such as its address
+        /// The value that the leader publishes, such as its address
         value: String,
         #[command(flatten)]
-        hold: Hold,
+        hold: LockArgs,
     },
     /// Print each change of a key or of the keys with a prefix, or run a command for each
     Watch {
@@ -300,9 +300,9 @@ pub(crate) enum Together {
     },
 }
 
-/// How to read the values of a write, its conditions, and how long the key lasts.
+/// How to read the values of a write, its conditions, and the key's TTL or lease.
 #[derive(Args, Clone, Debug, Default)]
-pub(crate) struct Change {
+pub(crate) struct SetOptions {
     /// VALUE is JSON and keeps its type: 1.5, true, {"a":1}
     #[arg(long)]
     pub(crate) json: bool,
@@ -315,21 +315,21 @@ pub(crate) struct Change {
     /// Set the key only if it last changed at this revision
     #[arg(long, value_name = "N")]
     pub(super) if_revision: Option<u64>,
-    /// Set the key only if it has this value: a string, or what --json and --bytes say
+    /// Compare-and-swap: set the key only if it has this value: a string, or what --json and --bytes say
     #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
     pub(super) if_value: Option<String>,
     /// Delete the key after this time, such as 10s or 5m, unless it is set again
     #[arg(long, value_parser = humantime::parse_duration, conflicts_with = "lease")]
     pub(super) ttl: Option<Duration>,
-    /// Delete the key when this lease ends
+    /// Attach the key to this lease, so that it is deleted when the lease expires
     #[arg(long, value_name = "ID")]
     pub(super) lease: Option<u64>,
 }
 
 /// How to hold a lock.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Hold {
-    /// If the holder dies, the next one takes over after this time
+pub(crate) struct LockArgs {
+    /// The TTL of the lock's lease: if the holder dies, the next one takes over after this time
     #[arg(long, default_value = "10s", value_parser = humantime::parse_duration)]
     pub(super) ttl: Duration,
     /// Run this while it is held, and stop it if it may be lost; RAFT_TOKEN_OF_LOCK has the fencing token
@@ -337,24 +337,24 @@ pub(crate) struct Hold {
     pub(super) command: Vec<String>,
 }
 
-/// What can be done with leases.
+/// The subcommands of `client lease`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum LeaseCommand {
     /// Create a lease, and print its id
     Grant {
-        /// How long it lasts unless it is kept, such as 10s
+        /// Its time to live, such as 10s
         #[arg(value_parser = humantime::parse_duration)]
         ttl: Duration,
         /// The id [default: a free one]
         #[arg(long)]
         id: Option<u64>,
     },
-    /// Let a lease last its full time again
+    /// Renew a lease for its full TTL (keep-alive)
     Keep {
         /// The lease
         id: u64,
     },
-    /// End a lease, and delete its keys
+    /// Revoke a lease, and delete its keys
     Revoke {
         /// The lease
         id: u64,
@@ -366,7 +366,7 @@ pub(crate) enum LeaseCommand {
     },
 }
 
-/// What can be done with the members.
+/// The subcommands of `client members`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MembersAction {
     #[command(flatten)]
@@ -397,8 +397,8 @@ pub(crate) enum MembersCommand {
     Remove {
         /// Its name
         node: String,
-        /// Remove it even if a majority of the remaining members cannot be reached: the cluster then accepts
-        /// no writes until enough of them are back
+        /// Remove it even if the remaining members have no quorum: the cluster then accepts no writes until
+        /// enough of them are back
         #[arg(long)]
         force: bool,
     },
@@ -409,7 +409,7 @@ pub(crate) enum MembersCommand {
     },
     /// Replace a voter with a new node, which you start with --join, once the new one has caught up
     Replace {
-        /// The voter that leaves
+        /// The voter to remove
         old: String,
         /// The new node's name
         new: String,

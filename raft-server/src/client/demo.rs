@@ -5,9 +5,9 @@ use std::time::Duration;
 use raft_node::client::{Client, Consistency, Item};
 use raft_node::value::string_to_json;
 
-use super::call::print;
-use super::show;
-use crate::failure::{Failure, NO};
+use super::execute::print;
+use super::format;
+use crate::failure::{EXIT_FAILURE, Failure};
 
 /// The prefix of the demo's keys, which are deleted at the end.
 const PREFIX: &str = "raft-demo/";
@@ -23,24 +23,24 @@ const TYPES: [(&str, &str); 7] = [
     ("object", r#"{"name":"Raft","nodes":3}"#),
 ];
 
-/// Runs the demo with all endpoints that answer.
+/// Runs the demo with all reachable endpoints.
 ///
 /// # Errors
-/// When no endpoint answers, a call fails, or a result is not what was written.
+/// When no endpoint responds, a call fails, or a result is not what was written.
 pub(super) async fn run(client: &Client, timeout: Duration) -> Result<(), Failure> {
-    let nodes = introduce(client, timeout).await?;
-    let shown = show_all(client, &nodes).await;
-    if shown.is_err() {
+    let nodes = connect_to_each(client, timeout).await?;
+    let result = show_all(client, &nodes).await;
+    if result.is_err() {
         // Report the first error. If this cannot delete the keys, the next run will.
         for key in client.keys(PREFIX).await.unwrap_or_default() {
             let _ = client.delete(&key).await;
         }
-        return shown;
+        return result;
     }
-    say("\nAll answers were as expected. The demo has deleted its keys.")
+    print_line("\nAll results were as expected. The demo has deleted its keys.")
 }
 
-async fn show_all(client: &Client, nodes: &[Through]) -> Result<(), Failure> {
+async fn show_all(client: &Client, nodes: &[SingleNodeClient]) -> Result<(), Failure> {
     types(client).await?;
     through_each(nodes).await?;
     freshness(client, nodes).await?;
@@ -48,31 +48,31 @@ async fn show_all(client: &Client, nodes: &[Through]) -> Result<(), Failure> {
 }
 
 /// A client for a single node.
-struct Through {
+struct SingleNodeClient {
     name: String,
     client: Client,
 }
 
-fn say(line: &str) -> Result<(), Failure> {
-    print(&show::line(line))
+fn print_line(line: &str) -> Result<(), Failure> {
+    print(&format::line(line))
 }
 
 fn key(name: &str) -> String {
     format!("{PREFIX}{name}")
 }
 
-/// Shows the nodes, and creates a client for each one that answers.
-async fn introduce(client: &Client, timeout: Duration) -> Result<Vec<Through>, Failure> {
-    say("1. The cluster\n")?;
+/// Shows the nodes, and creates a client for each reachable one.
+async fn connect_to_each(client: &Client, timeout: Duration) -> Result<Vec<SingleNodeClient>, Failure> {
+    print_line("1. The cluster\n")?;
     let views = client.status_of_all().await;
-    print(show::table(&views).as_bytes())?;
+    print(format::table(&views).as_bytes())?;
     let mut nodes = Vec::new();
     let mut last_error = None;
     for view in views {
         match view.status {
             Ok(status) => {
                 let client = client.only(&view.endpoint)?.with_timeout(timeout);
-                nodes.push(Through { name: status.node_id, client });
+                nodes.push(SingleNodeClient { name: status.node_id, client });
             }
             Err(error) => last_error = Some(error),
         }
@@ -84,22 +84,22 @@ async fn introduce(client: &Client, timeout: Duration) -> Result<Vec<Through>, F
 }
 
 async fn types(client: &Client) -> Result<(), Failure> {
-    say("\n2. A value keeps its type\n")?;
+    print_line("\n2. A value keeps its type\n")?;
     for (name, json) in TYPES {
         let key = key(name);
         let revision = client.set(&key, json).await?.revision;
         expect(&key, client.get(&key).await?.as_ref(), Some(json))?;
-        say(&format!("   set and got  {key:<26} {json}  (revision {revision})"))?;
+        print_line(&format!("   set and got  {key:<26} {json}  (revision {revision})"))?;
     }
     let key = key("bytes");
     client.set_bytes(&key, vec![0u8, 1, 254, 255]).await?;
     let json = r#"{"$base64":"AAH+/w=="}"#;
     expect(&key, client.get(&key).await?.as_ref(), Some(json))?;
-    say(&format!("   set and got  {key:<26} 4 bytes that are not text"))
+    print_line(&format!("   set and got  {key:<26} 4 bytes that are not text"))
 }
 
-async fn through_each(nodes: &[Through]) -> Result<(), Failure> {
-    say("\n3. Any node takes any request\n")?;
+async fn through_each(nodes: &[SingleNodeClient]) -> Result<(), Failure> {
+    print_line("\n3. Any node takes any request\n")?;
     for writer in nodes {
         let key = key(&format!("from_{}", writer.name));
         let json = string_to_json(&format!("hello from {}", writer.name));
@@ -109,13 +109,13 @@ async fn through_each(nodes: &[Through]) -> Result<(), Failure> {
             expect(&key, reader.client.get(&key).await?.as_ref(), Some(&json))?;
             readers.push(reader.name.as_str());
         }
-        say(&format!("   set through {}: {json}; got through {}", writer.name, readers.join(", ")))?;
+        print_line(&format!("   set through {}: {json}; got through {}", writer.name, readers.join(", ")))?;
     }
     Ok(())
 }
 
-async fn freshness(client: &Client, nodes: &[Through]) -> Result<(), Failure> {
-    say("\n4. Reads are linearizable, unless you ask for stale ones\n")?;
+async fn freshness(client: &Client, nodes: &[SingleNodeClient]) -> Result<(), Failure> {
+    print_line("\n4. Reads are linearizable, unless you ask for stale ones\n")?;
     let key = key("counter");
     for round in ["1", "2", "3"] {
         client.set(&key, round).await?;
@@ -123,8 +123,8 @@ async fn freshness(client: &Client, nodes: &[Through]) -> Result<(), Failure> {
             let stale = node.client.with_consistency(Consistency::Stale).get(&key).await?;
             let fresh = node.client.get(&key).await?;
             expect(&key, fresh.as_ref(), Some(round))?;
-            let stale = stale.map_or("nothing yet".to_owned(), |item| show::as_json(&item.value));
-            say(&format!(
+            let stale = stale.map_or("nothing yet".to_owned(), |item| format::as_json(&item.value));
+            print_line(&format!(
                 "   set {round}; {} returns {round} to a linearizable read, {stale} to a stale one",
                 node.name
             ))?;
@@ -134,21 +134,21 @@ async fn freshness(client: &Client, nodes: &[Through]) -> Result<(), Failure> {
 }
 
 async fn deletion(client: &Client) -> Result<(), Failure> {
-    say("\n5. Delete\n")?;
+    print_line("\n5. Delete\n")?;
     for key in client.keys(PREFIX).await? {
         client.delete(&key).await?;
         expect(&key, client.get(&key).await?.as_ref(), None)?;
-        say(&format!("   deleted      {key:<26} and no longer found"))?;
+        print_line(&format!("   deleted      {key:<26} and no longer found"))?;
     }
     Ok(())
 }
 
 /// Checks a result, so that the demo does not report success after an error.
 fn expect(key: &str, got: Option<&Item>, want: Option<&str>) -> Result<(), Failure> {
-    let got = got.map(|item| show::as_json(&item.value));
+    let got = got.map(|item| format::as_json(&item.value));
     if got.as_deref() == want {
         return Ok(());
     }
     let [got, want] = [got.as_deref(), want].map(|value| value.unwrap_or("nothing"));
-    Err(Failure::new(NO, format!("{key} should be {want}, but is {got}")))
+    Err(Failure::new(EXIT_FAILURE, format!("{key} should be {want}, but is {got}")))
 }

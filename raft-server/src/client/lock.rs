@@ -1,5 +1,5 @@
 //! Locks and elections: whoever holds one may run a command, and stops it before anybody else can hold the
-//! lock. If the machine sleeps meanwhile, the command is stopped when it wakes up.
+//! lock. If the host is suspended meanwhile, the command is stopped when it resumes.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
@@ -13,26 +13,26 @@ use serde_json::Value;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
-use super::args::Hold;
-use super::call::print;
-use super::watchdog::{TAG, Watchdog};
-use crate::failure::{Failure, INTERRUPTED, UNAVAILABLE};
-use crate::program;
+use super::args::LockArgs;
+use super::execute::print;
+use super::lock_watchdog::{TAG_VARIABLE, Watchdog};
+use crate::failure::{EXIT_INTERRUPTED, EXIT_UNAVAILABLE, Failure};
+use crate::invocation;
 use crate::signals::Signals;
 
 /// How long to try to release the lock.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The least time that a command gets to end by itself. It matters if the machine slept until the lease was
-/// over.
-const LAST_MOMENT: Duration = Duration::from_millis(500);
+/// The minimum time between SIGTERM and SIGKILL. It matters if the host was suspended until the lease
+/// expired.
+const MIN_GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 /// Waits for the lock, and holds it until the command ends, or a signal arrives if there is none. Others see
 /// `value` meanwhile.
 ///
 /// # Errors
 /// The exit code of the command, or the loss of the lock.
-pub(super) async fn hold(client: &Client, name: &str, value: Value, hold: Hold) -> Result<(), Failure> {
-    let mut signals = Signals::take()?;
+pub(super) async fn hold(client: &Client, name: &str, value: Value, hold: LockArgs) -> Result<(), Failure> {
+    let mut signals = Signals::install()?;
     let options =
         LockOptions::default().ttl(hold.ttl).on_outage(|outage| warn(format!("still waiting: {outage}")));
     let value = client::Value::Json(value.to_string().into());
@@ -49,7 +49,7 @@ pub(super) async fn hold(client: &Client, name: &str, value: Value, hold: Hold) 
     done
 }
 
-async fn while_held(lock: &Lock, name: &str, hold: &Hold, signals: &mut Signals) -> Result<(), Failure> {
+async fn while_held(lock: &Lock, name: &str, hold: &LockArgs, signals: &mut Signals) -> Result<(), Failure> {
     let token = lock.token();
     let Some((program, arguments)) = hold.command.split_first() else {
         print(format!("held, token {token}\n").as_bytes())?;
@@ -59,11 +59,11 @@ async fn while_held(lock: &Lock, name: &str, hold: &Hold, signals: &mut Signals)
         };
     };
     let tag = format!("{}-{token}", std::process::id());
-    let watchdog = Watchdog::start(LAST_MOMENT.min(hold.ttl / 10), &tag);
+    let watchdog = Watchdog::start(MIN_GRACE_PERIOD.min(hold.ttl / 10), &tag);
     let child = Command::new(program)
         .args(arguments)
         .env("RAFT_TOKEN_OF_LOCK", token.to_string())
-        .env(TAG, tag)
+        .env(TAG_VARIABLE, tag)
         .spawn();
     let child = child.map_err(|error| Failure::usage(format!("cannot run {program}: {error}")))?;
     let _watchdog = watchdog.and_then(|watchdog| watchdog.watch(child.id())).inspect_err(|error| {
@@ -73,31 +73,31 @@ async fn while_held(lock: &Lock, name: &str, hold: &Hold, signals: &mut Signals)
         Ok(())
     } else if lock.is_held() {
         // The command was stopped because the lease was about to expire.
-        let message = format!("{name} may be held by somebody else now: the cluster did not answer in time");
-        Err(Failure::new(UNAVAILABLE, message))
+        let message = format!("{name} may be held by somebody else now: the cluster did not respond in time");
+        Err(Failure::new(EXIT_UNAVAILABLE, message))
     } else {
         Err(failed(lock.lost().await))
     }
 }
 
 fn warn(message: impl ToString) {
-    Failure::new(UNAVAILABLE, message).report();
+    Failure::new(EXIT_UNAVAILABLE, message).report();
 }
 
 fn failed(failure: raft_node::Failure) -> Failure {
     use FailureCode::{BadRequest, Conflict, Forbidden, Interrupted, TooLarge, Unauthorized};
     match failure.code {
-        Interrupted => Failure::silent(INTERRUPTED),
+        Interrupted => Failure::silent(EXIT_INTERRUPTED),
         BadRequest | Conflict | Forbidden | TooLarge | Unauthorized => Failure::usage(failure),
-        _ => Failure::new(UNAVAILABLE, failure),
+        _ => Failure::new(EXIT_UNAVAILABLE, failure),
     }
 }
 
 /// Returns once no more than `margin` remains of the lease. Polls, because timers stop while the host is
 /// suspended.
-async fn ends(ttl: Duration, remaining: impl Fn() -> Duration, margin: Duration) {
+async fn lease_nearly_expired(ttl: Duration, remaining: impl Fn() -> Duration, margin: Duration) {
     while let Some(left) = remaining().checked_sub(margin).filter(|left| !left.is_zero()) {
-        sleep(left.min(ttl / 20).min(LAST_MOMENT)).await;
+        sleep(left.min(ttl / 20).min(MIN_GRACE_PERIOD)).await;
     }
 }
 
@@ -108,19 +108,19 @@ async fn run(
     remaining: impl Fn() -> Duration,
     signals: &mut Signals,
 ) -> Result<bool, Failure> {
-    // The command gets the last fifth of the time to end by itself.
+    // The command gets the last fifth of the time to exit gracefully.
     let status = loop {
         tokio::select! {
             status = child.wait() => break status?,
-            () = signals.next() => tell(&child, Signal::TERM),
-            () = ends(ttl, &remaining, ttl / 5) => {
-                tell(&child, Signal::TERM);
-                // The command ends even if the lease is kept again meanwhile.
-                let over = timeout(remaining(), ends(ttl, &remaining, Duration::ZERO));
-                let last_moment = sleep(LAST_MOMENT.min(ttl / 10));
+            () = signals.next() => send_signal(&child, Signal::TERM),
+            () = lease_nearly_expired(ttl, &remaining, ttl / 5) => {
+                send_signal(&child, Signal::TERM);
+                // The command ends even if the lease is renewed meanwhile.
+                let over = timeout(remaining(), lease_nearly_expired(ttl, &remaining, Duration::ZERO));
+                let grace_period = sleep(MIN_GRACE_PERIOD.min(ttl / 10));
                 tokio::select! {
                     status = child.wait() => drop(status?),
-                    _ = async { tokio::join!(over, last_moment) } => tell(&child, Signal::KILL),
+                    _ = async { tokio::join!(over, grace_period) } => send_signal(&child, Signal::KILL),
                 }
                 child.wait().await?;
                 return Ok(false);
@@ -133,8 +133,8 @@ async fn run(
     }
 }
 
-fn tell(child: &Child, signal: Signal) {
-    if let Some(pid) = program::pid(child) {
+fn send_signal(child: &Child, signal: Signal) {
+    if let Some(pid) = invocation::pid(child) {
         // Ignore an error: the command has just ended.
         let _ = kill_process(pid, signal);
     }
@@ -157,12 +157,12 @@ mod tests {
     use super::*;
 
     /// How long a test waits for anything.
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-    /// A cluster that keeps every lease.
-    struct Keeps;
+    /// A cluster that renews every lease.
+    struct AlwaysRenews;
 
-    impl Keep for Keeps {
+    impl Keep for AlwaysRenews {
         async fn keep(&self, _: u64, _: Duration) -> Result<(), blocking::Failure> {
             Ok(())
         }
@@ -181,13 +181,13 @@ mod tests {
         meanwhile: impl AsyncFnOnce(&Kept),
     ) -> (bool, String) {
         let work = async {
-            let mut signals = Signals::take().expect("signals");
+            let mut signals = Signals::install().expect("signals");
             let mut shell = Command::new("sh");
             shell.args(["-c", script]).stdout(Stdio::piped()).kill_on_drop(true);
             let mut child = shell.spawn().expect("a shell");
-            let mut said = BufReader::new(child.stdout.take().expect("its output"));
+            let mut output = BufReader::new(child.stdout.take().expect("its output"));
             let mut text = String::new();
-            said.read_line(&mut text).await.expect("it is ready");
+            output.read_line(&mut text).await.expect("it is ready");
             let lease = Kept::new(1, ttl, ttl - left);
             assert!(lease.rely());
             let later = async {
@@ -200,28 +200,28 @@ mod tests {
                 never = later => never,
             };
             text.clear();
-            said.read_to_string(&mut text).await.expect("it has ended");
+            output.read_to_string(&mut text).await.expect("it has ended");
             (lasted, text)
         };
         let runtime = crate::runtime().expect("a runtime");
-        runtime.block_on(async { timeout(PATIENCE, work).await }).expect("it ends in time")
+        runtime.block_on(async { timeout(TEST_TIMEOUT, work).await }).expect("it ends in time")
     }
 
-    /// The lease is kept again while the command gets its last moments.
+    /// The lease is renewed during the command's grace period.
     #[test]
     fn a_lease_that_is_kept_late_does_not_stop_the_command_from_being_stopped() {
         let ttl = Duration::from_secs(2);
         let script = "trap '' TERM; echo ready; exec sleep 30";
-        let keep = async |lease: &Kept| lease.keep(&Keeps, ttl / 100).await;
+        let keep = async |lease: &Kept| lease.keep(&AlwaysRenews, ttl / 100).await;
         assert_eq!(run_script(script, ttl, ttl / 5, keep), (false, String::new()));
     }
 
-    /// When the machine wakes up, the time has jumped, and the timers have not.
+    /// When the host resumes, the clock has jumped, and the timers have not.
     #[test]
     fn a_command_is_stopped_after_the_machine_slept_and_can_clean_up() {
         let script = "trap 'kill $!; echo clean; exit' TERM; sleep 30 >/dev/null & echo ready; wait";
         let ttl = Duration::from_secs(30);
-        let (lasted, said) = run_script(script, ttl, ttl, async |lease| assert!(lease.lose()));
-        assert_eq!((lasted, said.as_str()), (false, "clean\n"));
+        let (lasted, output) = run_script(script, ttl, ttl, async |lease| assert!(lease.lose()));
+        assert_eq!((lasted, output.as_str()), (false, "clean\n"));
     }
 }

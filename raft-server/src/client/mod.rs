@@ -1,44 +1,49 @@
-//! `raft-server client`: carries out one command, or runs a shell that reads many.
+//! `raft-server client`: executes one command, or runs a shell that reads many.
 
 pub(crate) mod args;
-mod call;
-mod change;
+mod coordination;
 mod demo;
+mod escape;
+mod execute;
+pub(crate) mod format;
 mod history;
+mod key_operations;
 mod lock;
+mod lock_watchdog;
 mod members;
-mod record;
+mod recording;
 mod shell;
-pub(crate) mod show;
 mod status;
 mod tokens;
-mod update;
 mod watch;
-mod watchdog;
-mod written;
 
-pub(crate) use args::{ClientArgs, Target};
+pub(crate) use args::{ClientArgs, ConnectionArgs};
 pub(crate) use tokens::TokenArgs;
 
 use std::time::Duration;
 
 use raft_node::client::{Client, ClientConfig, ClientError, Consistency, split_endpoints};
 
-use crate::failure::{Failure, UNAVAILABLE, USAGE};
+use crate::failure::{EXIT_UNAVAILABLE, EXIT_USAGE, Failure};
 
-/// Carries out one command, or runs the shell.
+/// Executes one command, or runs the shell.
 ///
 /// # Errors
-/// When the key does not exist, the command is invalid, or the cluster does not answer.
+/// When the key does not exist, the command is invalid, or the cluster does not respond.
 pub(crate) fn run(args: ClientArgs) -> Result<(), Failure> {
     let client = args.target.client(args.options.timeout(), args.options.consistency())?;
     match args.command {
-        Some(command) => crate::finish(call::carry_out(&client, command, args.options, call::Screen::Plain)),
+        Some(command) => crate::run_to_completion(execute::execute(
+            &client,
+            command,
+            args.options,
+            execute::StdoutKind::Plain,
+        )),
         None => shell::run(crate::runtime()?, client, args.options),
     }
 }
 
-impl Target {
+impl ConnectionArgs {
     /// Creates the client that the arguments and the environment describe.
     ///
     /// # Errors
@@ -47,19 +52,19 @@ impl Target {
         let config = ClientConfig { endpoints: endpoints(self.endpoints.as_deref()), timeout, consistency };
         let client = Client::with_credentials(config, self.token.credentials()?);
         client.map_err(|error| match self.endpoints {
-            Some(_) => Failure::usage(about_endpoints(&error)),
+            Some(_) => Failure::usage(endpoints_error_message(&error)),
             None => Failure::from(error),
         })
     }
 }
 
 /// Names the flag with the endpoints, unless the error concerns a certificate or token.
-pub(crate) fn about_endpoints(error: &impl ToString) -> String {
+pub(crate) fn endpoints_error_message(error: &impl ToString) -> String {
     let text = error.to_string();
     if text.contains("endpoint") { format!("--endpoints: {text}") } else { text }
 }
 
-/// Returns the nodes to ask: those after `--endpoints`, or else the client's defaults.
+/// Returns the endpoints: those after `--endpoints`, or else the client's defaults.
 pub(crate) fn endpoints(flag: Option<&str>) -> Vec<String> {
     flag.map_or_else(|| ClientConfig::default().endpoints, split_endpoints)
 }
@@ -67,10 +72,10 @@ pub(crate) fn endpoints(flag: Option<&str>) -> Vec<String> {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Failure {
         let code = match &error {
-            ClientError::InvalidInput(_) => USAGE,
+            ClientError::InvalidInput(_) => EXIT_USAGE,
             // The request itself is invalid. 429 only means that the node is busy.
-            ClientError::Problem { status, .. } if *status < 500 && *status != 429 => USAGE,
-            _ => UNAVAILABLE,
+            ClientError::Problem { status, .. } if *status < 500 && *status != 429 => EXIT_USAGE,
+            _ => EXIT_UNAVAILABLE,
         };
         Failure::new(code, error)
     }
@@ -85,11 +90,11 @@ mod tests {
         let problem = |status| ClientError::Problem { code: String::new(), status, detail: "no".to_owned() };
         let no_leader = ClientError::NoLeader { detail: "no".to_owned() };
         for (error, code) in [
-            (ClientError::InvalidInput("no".to_owned()), USAGE),
-            (problem(413), USAGE),
-            (problem(429), UNAVAILABLE),
-            (problem(503), UNAVAILABLE),
-            (no_leader, UNAVAILABLE),
+            (ClientError::InvalidInput("no".to_owned()), EXIT_USAGE),
+            (problem(413), EXIT_USAGE),
+            (problem(429), EXIT_UNAVAILABLE),
+            (problem(503), EXIT_UNAVAILABLE),
+            (no_leader, EXIT_UNAVAILABLE),
         ] {
             assert_eq!(Failure::from(error.clone()), Failure::new(code, "no"), "{error:?}");
         }

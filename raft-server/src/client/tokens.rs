@@ -7,31 +7,32 @@ use clap::{Args, Subcommand, ValueEnum};
 use raft_node::client::{Client, Credentials, KnownToken, NewToken, Token, Tokens};
 use serde_json::json;
 
-use super::args::Output;
-use super::call::print;
-use super::{args, show, written};
-use crate::failure::{Failure, NO, say};
-use crate::paths;
+use super::args::OutputFormat;
+use super::execute::print;
+use super::{args, escape, format};
+use crate::failure::{EXIT_FAILURE, Failure, print_stderr};
+use crate::path_expansion;
 
 /// Where a command finds its access token.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct TokenArgs {
     /// The file with the access token, if the nodes require one [env: RAFT_TOKEN_FILE, or RAFT_TOKEN with the
     /// token itself]
-    #[arg(long, global = true, value_name = "FILE", value_parser = paths::argument())]
+    #[arg(long, global = true, value_name = "FILE", value_parser = path_expansion::value_parser())]
     token_file: Option<PathBuf>,
-    /// Refused: everybody on the machine can read the arguments of a command.
-    #[arg(long, global = true, hide = true, num_args = 0..=1, value_name = "TOKEN", value_parser = forget)]
-    token: Option<Option<Forgotten>>,
+    /// Always rejected: other users of the host can read the arguments of a command.
+    #[arg(long, global = true, hide = true, num_args = 0..=1, value_name = "TOKEN",
+          value_parser = discard_token)]
+    token: Option<Option<DiscardedToken>>,
 }
 
-/// A secret that was not kept.
+/// Stands in for a secret that was discarded during parsing.
 #[derive(Clone, Copy, Debug)]
-struct Forgotten;
+struct DiscardedToken;
 
 #[expect(clippy::unnecessary_wraps, reason = "clap wants it")]
-fn forget(_: &str) -> Result<Forgotten, Infallible> {
-    Ok(Forgotten)
+fn discard_token(_: &str) -> Result<DiscardedToken, Infallible> {
+    Ok(DiscardedToken)
 }
 
 impl TokenArgs {
@@ -42,7 +43,7 @@ impl TokenArgs {
     pub(crate) fn credentials(&self) -> Result<Credentials, Failure> {
         if self.token.is_some() {
             return Err(Failure::usage(
-                "everybody on this machine can read the arguments of a command: write the token into a file \
+                "other users of this host can read the arguments of a command: write the token into a file \
                  and give --token-file FILE, or set RAFT_TOKEN",
             ));
         }
@@ -54,10 +55,10 @@ impl TokenArgs {
     }
 }
 
-/// What can be done with tokens.
+/// The subcommands of `client tokens`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokensCommand {
-    /// Create a token, and print it on stdout; nobody can see it again
+    /// Create a token, and print it on stdout; it cannot be retrieved later
     Add {
         /// Its name: 1 to 64 characters of A-Z a-z 0-9 _ . -
         name: String,
@@ -70,7 +71,7 @@ pub(crate) enum TokensCommand {
     },
     /// List all tokens by name, role and prefixes
     List,
-    /// Revoke a token: the nodes refuse it from now on
+    /// Revoke a token: the nodes reject it from now on
     Revoke {
         /// Its name
         name: String,
@@ -90,22 +91,22 @@ pub(crate) enum Role {
     Backup,
 }
 
-/// Carries out a command on tokens.
+/// Executes a command on tokens.
 ///
 /// # Errors
-/// When the cluster refuses it or does not answer, or the token to revoke does not exist.
-pub(super) async fn carry_out(
+/// When the cluster refuses it or does not respond, or the token to revoke does not exist.
+pub(super) async fn execute(
     client: &Client,
     command: TokensCommand,
-    output: Output,
+    output: OutputFormat,
 ) -> Result<(), Failure> {
     match command {
         TokensCommand::Add { name, role, prefixes } => {
             let role = role.to_possible_value().map(|role| role.get_name().to_owned()).unwrap_or_default();
             let created = client.add_token(&NewToken { name, role, prefixes }).await?;
-            print(&show::either(output, &created.token, json!(created)))?;
-            say(&format!(
-                "Created {}, which has the role {}{}. Store the token now: nobody can see it again.",
+            print(&format::either(output, &created.token, json!(created)))?;
+            print_stderr(&format!(
+                "Created {}, which has the role {}{}. Store the token now: it cannot be retrieved later.",
                 created.name,
                 created.role,
                 only(&created.prefixes)
@@ -116,16 +117,20 @@ pub(super) async fn carry_out(
             let tokens = client.tokens().await?;
             print(&listed(&tokens, output))?;
             if !tokens.required {
-                say("The nodes accept requests without a token, too.");
+                print_stderr("The nodes accept requests without a token, too.");
             }
             Ok(())
         }
         TokensCommand::Revoke { name } => {
             let done = client.revoke_token(&name).await?;
-            if done.revoked || output == Output::Json {
-                print(&show::either(output, format!("revoked, revision {}", done.revision), json!(done)))?;
+            if done.revoked || output == OutputFormat::Json {
+                print(&format::either(output, format!("revoked, revision {}", done.revision), json!(done)))?;
             }
-            if done.revoked { Ok(()) } else { Err(Failure::new(NO, format!("token {name:?} not found"))) }
+            if done.revoked {
+                Ok(())
+            } else {
+                Err(Failure::new(EXIT_FAILURE, format!("token {name:?} not found")))
+            }
         }
     }
 }
@@ -138,17 +143,17 @@ fn only(prefixes: &[String]) -> String {
     format!(" for keys that start with {}", prefixes.join(" or "))
 }
 
-fn listed(tokens: &Tokens, output: Output) -> Vec<u8> {
-    if output == Output::Json {
-        return show::line(json!(tokens));
+fn listed(tokens: &Tokens, output: OutputFormat) -> Vec<u8> {
+    if output == OutputFormat::Json {
+        return format::line(json!(tokens));
     }
     let row = |token: &KnownToken| {
         let is_for_all = token.prefixes.is_empty() || token.prefixes.iter().any(String::is_empty);
-        let prefixes: Vec<_> = token.prefixes.iter().map(|prefix| written::word(prefix)).collect();
+        let prefixes: Vec<_> = token.prefixes.iter().map(|prefix| escape::word(prefix)).collect();
         let prefixes = if is_for_all { "all keys".to_owned() } else { prefixes.join(" ") };
         [token.name.clone(), token.role.clone(), token.revision.to_string(), prefixes]
     };
     let mut rows = vec![["NAME", "ROLE", "REVISION", "PREFIXES"].map(str::to_owned)];
     rows.extend(tokens.tokens.iter().map(row));
-    crate::table::aligned(&rows).into_bytes()
+    crate::text_table::align_columns(&rows).into_bytes()
 }

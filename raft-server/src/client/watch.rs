@@ -8,22 +8,22 @@ use raft_node::value::{BytesAs, to_json};
 use tokio::process::Command;
 use tokio::time::Instant;
 
-use super::args::Output;
-use super::call::print;
-use super::{show, written};
-use crate::failure::{Failure, one_line, say};
+use super::args::OutputFormat;
+use super::execute::print;
+use super::{escape, format};
+use crate::failure::{Failure, one_line, print_stderr};
 
-/// Follows keys until the process is told to stop.
+/// Watches keys until the process is stopped.
 ///
 /// # Errors
-/// When no node can serve the watch at first, the nodes have forgotten the next changes, or the command
+/// When no node can serve the watch at first, the nodes have compacted the next changes, or the command
 /// cannot be run.
 pub(super) async fn run(
     client: &Client,
     keys: Keys,
     since: Option<u64>,
     command: &[String],
-    output: Output,
+    output: OutputFormat,
 ) -> Result<(), Failure> {
     let mut watcher =
         client.watch(WatchRequest { keys, since: since.map(LogIndex), previous: false }).await?;
@@ -37,13 +37,13 @@ pub(super) async fn run(
                     .status();
                 run.await.map_err(|error| Failure::usage(format!("cannot run {program}: {error}")))?;
             }
-            (None, Output::Json) => print(&show::line(changes_to_json(&changes)))?,
-            (None, Output::Text) => print(text(&changes).as_bytes())?,
+            (None, OutputFormat::Json) => print(&format::line(changes_to_json(&changes)))?,
+            (None, OutputFormat::Text) => print(text(&changes).as_bytes())?,
         }
     }
 }
 
-/// Waits for the next changes, however long no node answers. Says once for each outage that it waits.
+/// Waits for the next changes, through outages of any length. Prints one warning per outage.
 async fn next(watcher: &mut Watcher, client: &Client) -> Result<Changes, ClientError> {
     let mut is_known = false;
     loop {
@@ -54,7 +54,7 @@ async fn next(watcher: &mut Watcher, client: &Client) -> Result<Changes, ClientE
                 let is_new = began.elapsed() > client.timeout() * 2;
                 if is_new || !is_known {
                     let reason = one_line(&error.to_string());
-                    say(&format!("raft-server: the watch goes on when a node answers: {reason}"));
+                    print_stderr(&format!("raft-server: the watch resumes when a node responds: {reason}"));
                 }
                 is_known = true;
             }
@@ -63,17 +63,17 @@ async fn next(watcher: &mut Watcher, client: &Client) -> Result<Changes, ClientE
     }
 }
 
-/// One line for each key: its revision, and its new value as JSON. The key is a JSON string if it has blanks,
-/// so that each line can be read in one way only.
+/// One line for each key: its revision, and its new value as JSON. The key is a JSON string if it contains
+/// whitespace, so that each line can be read in one way only.
 fn text(changes: &Changes) -> String {
     let line = |changed: &raft_node::kv::Changed| {
         let key = match std::str::from_utf8(&changed.now.key) {
-            Ok(key) => written::word(key).into_owned(),
+            Ok(key) => escape::word(key).into_owned(),
             Err(_) => to_json(&Value::Bytes(changed.now.key.clone()), BytesAs::Text),
         };
         match changed.now.value.as_ref().filter(|_| !changed.deleted) {
             Some(value) => {
-                let value = written::json(&to_json(value, BytesAs::Text));
+                let value = escape::json(&to_json(value, BytesAs::Text));
                 format!("{} set {key} {value}\n", changes.revision)
             }
             None => format!("{} delete {key}\n", changes.revision),

@@ -2,14 +2,14 @@
 
 use clap::Args;
 
+use crate::arg_parsers::port;
 use crate::dashboard;
-use crate::parse::port;
 use crate::settings::ClusterFlags;
 
 /// `raft-server cluster`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Each node is a process of its own on 127.0.0.1: node_0, node_1, … You can kill
+Each node is a separate process on 127.0.0.1: node_0, node_1, … You can kill
 nodes and watch the others continue: this command then prints how to start the node
 again, and does not restart it by itself. When this command ends, all nodes stop.")]
 pub(crate) struct ClusterArgs {

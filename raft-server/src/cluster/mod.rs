@@ -1,13 +1,13 @@
-//! `raft-server cluster`: runs a whole cluster on this machine, with a process for each node.
+//! `raft-server cluster`: runs a local cluster, with a process for each node.
 
 mod args;
-mod child;
-mod plan;
-mod view;
-mod words;
+mod launch_plan;
+mod messages;
+mod node_process;
+mod status_polling;
 
 pub(crate) use args::ClusterArgs;
-pub(crate) use view::agreed;
+pub(crate) use status_polling::agreed;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -22,45 +22,45 @@ use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
 
-use crate::failure::{Failure, INTERRUPTED, NO, USAGE, say, show};
-use crate::settings::Layers;
+use crate::failure::{EXIT_FAILURE, EXIT_INTERRUPTED, EXIT_USAGE, Failure, print_stderr, print_stdout};
+use crate::settings::SettingLayers;
 use crate::signals::Signals;
-use child::{Ended, Order, Running};
-use plan::{Member, Plan};
-use view::Agreement;
+use launch_plan::{LaunchPlan, PlannedNode};
+use node_process::{DesiredState, NodeExit, NodeProcess};
+use status_polling::AgreedLeader;
 
 /// How long nodes may take to stop before they are killed. A leader first transfers leadership.
-const STOP: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long there may be no leader before the reason is printed.
-const PATIENCE: Duration = Duration::from_secs(5);
+const NO_LEADER_REPORT_DELAY: Duration = Duration::from_secs(5);
 
 /// Runs the cluster until a signal arrives.
 ///
 /// # Errors
-/// When it cannot start, when all nodes have ended for good, or when a second signal interrupts the stop.
+/// When it cannot start, when all nodes have exited permanently, or when a second signal interrupts the stop.
 pub(crate) fn run(args: &ClusterArgs) -> Result<(), Failure> {
-    let layers = Layers::load(args.flags.texts(), variable).map_err(Failure::usage)?;
-    let plan = Plan::new(args, &layers)?;
+    let layers = SettingLayers::load(args.flags.texts(), variable).map_err(Failure::usage)?;
+    let plan = LaunchPlan::new(args, &layers)?;
     plan.check_ports()?;
     let dashboard = plan.dashboard_port.map(|port| dashboard(&plan, port)).transpose()?;
-    crate::runtime()?.block_on(Cluster::serve(plan, dashboard))
+    crate::runtime()?.block_on(LocalCluster::serve(plan, dashboard))
 }
 
 /// Listens on the dashboard's port, before any node starts.
-fn dashboard(plan: &Plan, port: u16) -> Result<Alone, Failure> {
-    let endpoints = plan.members.iter().map(Member::address).collect();
+fn dashboard(plan: &LaunchPlan, port: u16) -> Result<Alone, Failure> {
+    let endpoints = plan.members.iter().map(PlannedNode::address).collect();
     crate::dashboard::bind(port, endpoints, Credentials::default()).map_err(|error| {
         Failure::usage(format!("the dashboard: {error} with --dashboard-port, or give --no-dashboard"))
     })
 }
 
 /// The running cluster.
-struct Cluster {
-    plan: Plan,
+struct LocalCluster {
+    plan: LaunchPlan,
     /// The dashboard's URL, unless it is switched off.
     dashboard: Option<String>,
-    orders: watch::Sender<Order>,
-    nodes: JoinSet<Ended>,
+    desired_state: watch::Sender<DesiredState>,
+    nodes: JoinSet<NodeExit>,
     /// The process ids of running nodes.
     pids: BTreeMap<NodeId, u32>,
     /// Whether all nodes have agreed on a leader. If a node ends after that, it is probably because the user
@@ -68,24 +68,24 @@ struct Cluster {
     formed: bool,
 }
 
-impl Cluster {
-    async fn serve(plan: Plan, dashboard: Option<Alone>) -> Result<(), Failure> {
-        let mut signals = Signals::take().map_err(Failure::usage)?;
+impl LocalCluster {
+    async fn serve(plan: LaunchPlan, dashboard: Option<Alone>) -> Result<(), Failure> {
+        let mut signals = Signals::install().map_err(Failure::usage)?;
         let (_stop, stopped) = watch::channel(false);
         let url = dashboard.as_ref().map(Alone::url);
         // This process serves the dashboard, so it works as long as this command runs, whatever happens to
         // the nodes.
         dashboard.map(|dashboard| tokio::spawn(dashboard.serve(stopped)));
-        let mut cluster = Cluster {
+        let mut cluster = LocalCluster {
             plan,
             dashboard: url,
-            orders: watch::channel(Order::Run).0,
+            desired_state: watch::channel(DesiredState::Run).0,
             nodes: JoinSet::new(),
             pids: BTreeMap::new(),
             formed: false,
         };
         let result = match cluster.start() {
-            Ok(()) => cluster.until_over(&mut signals).await,
+            Ok(()) => cluster.supervise(&mut signals).await,
             Err(failure) => Err(failure),
         };
         cluster.stop(&mut signals).await?;
@@ -95,20 +95,20 @@ impl Cluster {
     fn start(&mut self) -> Result<(), Failure> {
         for (n, member) in self.plan.members.iter().enumerate() {
             let arguments = self.plan.arguments(member);
-            let prefix = words::prefix(n, &member.node_id);
-            let running = Running::start(member.clone(), arguments, prefix)
+            let prefix = messages::prefix(n, &member.node_id);
+            let running = NodeProcess::start(member.clone(), arguments, prefix)
                 .map_err(|error| Failure::usage(format!("cannot start {}: {error}", member.node_id)))?;
             self.pids.extend(running.pid().map(|pid| (member.node_id.clone(), pid)));
-            self.nodes.spawn(running.watch(self.orders.subscribe()));
+            self.nodes.spawn(running.watch(self.desired_state.subscribe()));
         }
         Ok(())
     }
 
-    /// Reports events until a signal arrives or all nodes have ended for good.
-    async fn until_over(&mut self, signals: &mut Signals) -> Result<(), Failure> {
-        let mut agreement: Pin<Box<dyn Future<Output = Agreement>>> = Box::pin(self.agreement());
-        let mut silence = Box::pin(view::silence(self.plan.members.clone()));
-        let mut impatience = Box::pin(sleep(PATIENCE));
+    /// Reports events until a signal arrives or all nodes have exited permanently.
+    async fn supervise(&mut self, signals: &mut Signals) -> Result<(), Failure> {
+        let mut agreement: Pin<Box<dyn Future<Output = AgreedLeader>>> = Box::pin(self.agreement());
+        let mut all_unreachable = Box::pin(status_polling::all_unreachable(self.plan.members.clone()));
+        let mut no_leader_timer = Box::pin(sleep(NO_LEADER_REPORT_DELAY));
         let mut agreed = false;
         let mut explained = false;
         loop {
@@ -117,73 +117,75 @@ impl Cluster {
                 Some(ended) = self.nodes.join_next() => {
                     self.report(ended).await?;
                     agreement = Box::pin(self.agreement());
-                    impatience = Box::pin(sleep(PATIENCE));
+                    no_leader_timer = Box::pin(sleep(NO_LEADER_REPORT_DELAY));
                     (agreed, explained) = (false, false);
                 }
                 // Any node that runs without a child process was restarted by the user.
-                () = &mut silence, if self.nodes.is_empty() && !self.waits_for_nodes() => {
-                    return Err(Failure::new(NO, "no node is left"));
+                () = &mut all_unreachable, if self.nodes.is_empty() && !self.waits_for_nodes() => {
+                    return Err(Failure::new(EXIT_FAILURE, "no node is left"));
                 }
                 seen = &mut agreement => {
                     agreed = true;
-                    self.tell(&seen);
+                    self.report_leader(&seen);
                     // The next leader may follow one that was only paused.
-                    agreement = Box::pin(view::change(self.plan.members.clone(), seen));
+                    agreement = Box::pin(status_polling::change(self.plan.members.clone(), seen));
                 }
-                () = &mut impatience, if !agreed && !explained => {
+                () = &mut no_leader_timer, if !agreed && !explained => {
                     explained = true;
-                    let why = view::why(&self.running().await).await;
-                    say(&format!("raft-server: no leader for {} s: {why}", PATIENCE.as_secs()));
+                    let why = status_polling::why(&self.running().await).await;
+                    let seconds = NO_LEADER_REPORT_DELAY.as_secs();
+                    print_stderr(&format!("raft-server: no leader for {seconds} s: {why}"));
                 }
             }
         }
     }
 
     /// Prints who leads.
-    fn tell(&mut self, seen: &Agreement) {
+    fn report_leader(&mut self, seen: &AgreedLeader) {
         let text = match self.formed {
-            false => words::formed(&self.plan, &self.pids, seen, self.dashboard.as_deref()),
+            false => messages::formed(&self.plan, &self.pids, seen, self.dashboard.as_deref()),
             true => format!("{} leads now, in term {}", seen.leader, seen.term),
         };
         self.formed = true;
-        show(&text);
+        print_stdout(&text);
     }
 
     /// Returns the running nodes, including those that the user has restarted.
-    async fn running(&self) -> Vec<Member> {
-        let (mut running, others): (Vec<Member>, Vec<Member>) =
+    async fn running(&self) -> Vec<PlannedNode> {
+        let (mut running, others): (Vec<PlannedNode>, Vec<PlannedNode>) =
             self.plan.members.iter().cloned().partition(|member| self.pids.contains_key(&member.node_id));
         if !others.is_empty() {
-            running.extend(view::answering(others).await);
+            running.extend(status_polling::reachable_nodes(others).await);
         }
         running
     }
 
     /// Waits until the running nodes agree on a leader.
-    fn agreement(&self) -> impl Future<Output = Agreement> + use<> {
-        view::agreement(self.plan.members.clone(), self.pids.keys().cloned().collect())
+    fn agreement(&self) -> impl Future<Output = AgreedLeader> + use<> {
+        status_polling::agreement(self.plan.members.clone(), self.pids.keys().cloned().collect())
     }
 
     /// Reports that a node has ended.
     ///
     /// # Errors
     /// When no node is left or comes back, or when a node refused to start.
-    async fn report(&mut self, ended: Result<Ended, JoinError>) -> Result<(), Failure> {
-        let ended = ended.map_err(|error| Failure::new(NO, format!("lost sight of a node: {error}")))?;
+    async fn report(&mut self, ended: Result<NodeExit, JoinError>) -> Result<(), Failure> {
+        let ended =
+            ended.map_err(|error| Failure::new(EXIT_FAILURE, format!("cannot monitor a node: {error}")))?;
         self.pids.remove(&ended.member.node_id);
-        if !self.formed && ended.code() == Some(i32::from(USAGE)) {
+        if !self.formed && ended.code() == Some(i32::from(EXIT_USAGE)) {
             let reason = ended.reason.clone().unwrap_or_else(|| ended.describe());
             return Err(Failure::usage(format!("{} did not start: {reason}", ended.member.node_id)));
         }
         let left = self.running().await.len();
-        say(&words::ended(&self.plan, &ended, left));
+        print_stderr(&messages::ended(&self.plan, &ended, left));
         if left == 0 && !self.waits_for_nodes() {
-            return Err(Failure::new(NO, "no node is left"));
+            return Err(Failure::new(EXIT_FAILURE, "no node is left"));
         }
         Ok(())
     }
 
-    /// Whether this command goes on without any node: the user can start them again, and sees in the
+    /// Whether this command keeps running without any node: the user can start them again, and sees in the
     /// dashboard how the cluster recovers.
     fn waits_for_nodes(&self) -> bool {
         self.formed && self.dashboard.is_some() && !self.plan.is_ephemeral()
@@ -198,25 +200,25 @@ impl Cluster {
             self.running().await.into_iter().filter(|member| !self.pids.contains_key(&member.node_id));
         let others: Vec<String> = others.map(|member| member.node_id.to_string()).collect();
         if !others.is_empty() {
-            say(&words::brought_back(&others));
+            print_stderr(&messages::still_running(&others));
         }
-        self.orders.send_replace(Order::Stop);
+        self.desired_state.send_replace(DesiredState::Stop);
         let in_time = tokio::select! {
-            in_time = timeout(STOP, self.drain()) => in_time.is_ok(),
+            in_time = timeout(STOP_TIMEOUT, self.drain()) => in_time.is_ok(),
             () = signals.next() => {
-                self.orders.send_replace(Order::Die);
+                self.desired_state.send_replace(DesiredState::Kill);
                 self.drain().await;
-                return Err(Failure::silent(INTERRUPTED));
+                return Err(Failure::silent(EXIT_INTERRUPTED));
             }
         };
         if !in_time {
             let slow: Vec<&str> = self.pids.keys().map(NodeId::as_str).collect();
-            say(&format!(
+            print_stderr(&format!(
                 "raft-server: killed the nodes that did not stop within {} s: {}",
-                STOP.as_secs(),
+                STOP_TIMEOUT.as_secs(),
                 slow.join(", ")
             ));
-            self.orders.send_replace(Order::Die);
+            self.desired_state.send_replace(DesiredState::Kill);
             self.drain().await;
         }
         Ok(())

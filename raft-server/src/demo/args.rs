@@ -27,8 +27,8 @@ pub(crate) struct DemoArgs {
 /// What is shown.
 #[derive(Clone, Copy, Debug, Subcommand)]
 pub(crate) enum Demo {
-    /// Kill and pause the leader while clients write; show who leads next, how long no write was
-    /// acknowledged, and that no acknowledged write is lost
+    /// Kill and pause the leader while clients write; show who leads next, how long writes were unavailable,
+    /// and that no acknowledged write is lost
     Failover {
         /// How many servers: 3 survive the loss of one, 5 of two
         #[arg(long, value_name = "3|5", default_value_t = 3, value_parser = size)]
@@ -37,8 +37,8 @@ pub(crate) enum Demo {
         #[arg(long, value_name = "N", default_value_t = 5, value_parser = rounds)]
         rounds: usize,
     },
-    /// Write through each server and read through all; cut the leader off from the others, and show that
-    /// it gives no wrong answer; heal the network, and compare all stores
+    /// Write through each server and read through all; partition the leader from the others, and show that it
+    /// returns no wrong result; heal the partition, and compare all stores
     Consistency,
 }
 

@@ -1,16 +1,16 @@
-//! `raft-server demo consistency`: shows linearizable reads, also while the leader is cut off.
+//! `raft-server demo consistency`: shows linearizable reads, also while the leader is partitioned.
 
 use std::time::{Duration, Instant};
 
 use raft_node::client::{Consistency, Status};
 use serde_json::json;
 
-use super::ask::{self, Answer};
-use super::nodes::{Node, Nodes};
-use super::relay::Relays;
-use super::story::{Story, listed, ms, not_observed, spread};
-use super::watching::{Leader, agreement, eventually, status, store};
-use super::writers::{Ledger, Writers};
+use super::console::{Console, latency_summary, listed, ms, not_observed};
+use super::http_request::{self, JsonResponse};
+use super::nodes::{DemoCluster, DemoNode};
+use super::partition_proxy::PartitionProxies;
+use super::status_polling::{Leader, agreement, eventually, status, store};
+use super::write_load::{WriteLoad, WriteResults};
 use crate::failure::Failure;
 
 /// The number of writes through each server. Each is read through all servers.
@@ -20,31 +20,36 @@ const KEY: &str = "balance";
 /// Keys that are only sent to the old leader.
 const UNACKNOWLEDGED: [&str; 3] = ["cut-off/1", "cut-off/2", "cut-off/3"];
 
-/// Cuts the leader off, then heals the network.
+/// Partitions the leader, then heals the partition.
 ///
 /// # Errors
 /// When something was not as expected.
-pub(super) async fn run(nodes: &mut Nodes, relays: &Relays, story: &Story) -> Result<(), Failure> {
+pub(super) async fn run(
+    nodes: &mut DemoCluster,
+    proxies: &PartitionProxies,
+    console: &Console,
+) -> Result<(), Failure> {
     nodes.start_all()?;
     let leader = agreement(&nodes.all, &[0, 1, 2]).await?;
-    story
+    console
         .line(&format!("3 servers, each a process of its own, with their logs in {}.", nodes.directory()))?;
-    story
-        .line("They reach each other through relays in this process, which can simulate a broken network.")?;
+    console.line(
+        "They reach each other through proxies in this process, which can simulate a broken network.",
+    )?;
     let name = &nodes.all[leader.node].name;
-    story.line(&format!("{name} is the leader of term {}; the others are its followers.", leader.term))?;
-    story.dashboards(&nodes.all)?;
-    story.pause().await?;
-    linearizable(&nodes.all, story).await?;
-    story.pause().await?;
-    let cut = cut_off(&nodes.all, relays, story).await?;
-    story.pause().await?;
-    healed(&nodes.all, relays, story, &cut).await
+    console.line(&format!("{name} is the leader of term {}; the others are its followers.", leader.term))?;
+    console.dashboards(&nodes.all)?;
+    console.pause().await?;
+    linearizable(&nodes.all, console).await?;
+    console.pause().await?;
+    let cut = isolate(&nodes.all, proxies, console).await?;
+    console.pause().await?;
+    healed(&nodes.all, proxies, console, &cut).await
 }
 
 /// Shows that each write through one server can be read through all others at once.
-async fn linearizable(nodes: &[Node], story: &Story) -> Result<(), Failure> {
-    story.title("1. Reads are linearizable: every server returns an acknowledged write at once")?;
+async fn linearizable(nodes: &[DemoNode], console: &Console) -> Result<(), Failure> {
+    console.title("1. Reads are linearizable: every server returns an acknowledged write at once")?;
     for writer in nodes {
         let mut sets = Vec::new();
         let mut gets = Vec::new();
@@ -66,138 +71,155 @@ async fn linearizable(nodes: &[Node], story: &Story) -> Result<(), Failure> {
                 }
             }
         }
-        story.line(&format!("   set through {}: {WRITES} times, {}", writer.name, spread(&sets)))?;
-        story.line(&format!("   read through each: all {} current, {}", gets.len(), spread(&gets)))?;
+        console.line(&format!(
+            "   set through {}: {WRITES} times, {}",
+            writer.name,
+            latency_summary(&sets)
+        ))?;
+        console.line(&format!(
+            "   read through each: all {} current, {}",
+            gets.len(),
+            latency_summary(&gets)
+        ))?;
     }
     Ok(())
 }
 
 /// The state at the end of the partition.
-struct Cut {
+struct PartitionOutcome {
     old: Leader,
     /// The last status of the old leader.
     view: Status,
     /// The writes through the other servers.
-    ledger: Ledger,
+    results: WriteResults,
 }
 
-async fn cut_off(nodes: &[Node], relays: &Relays, story: &Story) -> Result<Cut, Failure> {
+async fn isolate(
+    nodes: &[DemoNode],
+    proxies: &PartitionProxies,
+    console: &Console,
+) -> Result<PartitionOutcome, Failure> {
     nodes[0].client.set(KEY, "100").await?;
     let old = agreement(nodes, &[0, 1, 2]).await?;
     let majority: Vec<usize> = (0..nodes.len()).filter(|n| *n != old.node).collect();
-    let lone = &nodes[old.node];
+    let isolated = &nodes[old.node];
     let first = &nodes[majority[0]];
     let second = &nodes[majority[1]];
     let others = listed(&[&first.name, &second.name]);
-    story.title(&format!("2. The leader, {}, is cut off from {others}", lone.name))?;
-    story.line(&format!(
+    console.title(&format!("2. The leader, {}, is partitioned from {others}", isolated.name))?;
+    console.line(&format!(
         "   {KEY} is 100. Nothing passes any more between {} and the others, though",
-        lone.name
+        isolated.name
     ))?;
-    story.line("   connections stay open. Its process runs, and clients still reach it:\n")?;
+    console.line("   connections stay open. Its process runs, and clients still reach it:\n")?;
 
     let began = Instant::now();
-    relays.cut_off(old.node);
-    let asked = tokio::join!(
-        ask::set(lone, KEY, 200),
-        ask::set(lone, UNACKNOWLEDGED[0], 1),
-        ask::set(lone, UNACKNOWLEDGED[1], 2),
-        ask::set(lone, UNACKNOWLEDGED[2], 3),
-        ask::get(lone, KEY, "linearizable"),
-        ask::get(lone, KEY, "stale"),
+    proxies.isolate(old.node);
+    let responses = tokio::join!(
+        http_request::set(isolated, KEY, 200),
+        http_request::set(isolated, UNACKNOWLEDGED[0], 1),
+        http_request::set(isolated, UNACKNOWLEDGED[1], 2),
+        http_request::set(isolated, UNACKNOWLEDGED[2], 3),
+        http_request::get(isolated, KEY, "linearizable"),
+        http_request::get(isolated, KEY, "stale"),
         first_write(nodes, &majority, began),
     );
-    let (set, other, another, third, get, stale, gap) = asked;
+    let (set, other, another, third, get, stale, gap) = responses;
     let unacknowledged = [refused(set?)?, refused(other?)?, refused(another?)?, refused(third?)?];
-    answered(story, &format!("set {KEY} = 200"), &unacknowledged[0])?;
-    answered(story, &format!("get {KEY}"), &refused(get?)?)?;
-    stale_is(story, &stale?, 100)?;
-    let (gap, ledger) = gap?;
+    print_response(console, &format!("set {KEY} = 200"), &unacknowledged[0])?;
+    print_response(console, &format!("get {KEY}"), &refused(get?)?)?;
+    stale_is(console, &stale?, 100)?;
+    let (gap, results) = gap?;
 
     let new = agreement(nodes, &majority).await?;
     if new.term <= old.term {
         return Err(not_observed(format!("a term after {}: {}", old.term, new.term)));
     }
-    story.line(&format!(
+    console.line(&format!(
         "\n   {others} are a majority. They elected {} leader of term {}. Their first write was\n   \
-         acknowledged {} after the cut; {} were in all.\n",
+         acknowledged {} after the partition; {} were in all.\n",
         nodes[new.node].name,
         new.term,
         ms(gap),
-        ledger.acknowledged.len()
+        results.acknowledged.len()
     ))?;
-    majority_goes_on(story, lone, first, second).await?;
-    let view = leftover(nodes, old).await?;
-    story.line(&format!(
+    majority_continues(console, isolated, first, second).await?;
+    let view = wait_for_uncommitted_entries(nodes, old).await?;
+    console.line(&format!(
         "\n   {}'s log has {} entries of term {} that it cannot commit, because it has no majority.",
-        lone.name,
+        isolated.name,
         view.last_log_index - view.commit_index,
         view.last_log_term
     ))?;
-    Ok(Cut { old, view, ledger })
+    Ok(PartitionOutcome { old, view, results })
 }
 
 /// Writes through the majority. Returns how long after the partition began the first write was acknowledged.
 async fn first_write(
-    nodes: &[Node],
+    nodes: &[DemoNode],
     majority: &[usize],
     began: Instant,
-) -> Result<(Duration, Ledger), Failure> {
-    let mut writers = Writers::start(majority.iter().map(|n| &nodes[*n]));
+) -> Result<(Duration, WriteResults), Failure> {
+    let mut writers = WriteLoad::start(majority.iter().map(|n| &nodes[*n]));
     let first = writers.first_after(began).await?;
     Ok((first - began, writers.finish().await))
 }
 
 /// Shows that the majority has the new value. The old leader has the old one, and returns it only for stale
 /// reads.
-async fn majority_goes_on(story: &Story, lone: &Node, first: &Node, second: &Node) -> Result<(), Failure> {
-    let answer = ask::set(first, KEY, 300).await?;
-    if answer.status != 200 {
-        return Err(not_observed(format!("{KEY} set through {}: {}", first.name, answer.brief())));
+async fn majority_continues(
+    console: &Console,
+    isolated: &DemoNode,
+    first: &DemoNode,
+    second: &DemoNode,
+) -> Result<(), Failure> {
+    let response = http_request::set(first, KEY, 300).await?;
+    if response.status != 200 {
+        return Err(not_observed(format!("{KEY} set through {}: {}", first.name, response.brief())));
     }
-    story.line(&format!("   set {KEY} = 300 through {}: {}", first.name, answer.brief()))?;
+    console.line(&format!("   set {KEY} = 300 through {}: {}", first.name, response.brief()))?;
     for node in [first, second] {
-        let answer = ask::get(node, KEY, "linearizable").await?;
-        if answer.body["value"] != json!(300) {
-            return Err(not_observed(format!("{KEY} = 300 read through {}: {}", node.name, answer.body)));
+        let response = http_request::get(node, KEY, "linearizable").await?;
+        if response.body["value"] != json!(300) {
+            return Err(not_observed(format!("{KEY} = 300 read through {}: {}", node.name, response.body)));
         }
-        story.line(&format!("   get {KEY} through {}: 300", node.name))?;
+        console.line(&format!("   get {KEY} through {}: 300", node.name))?;
     }
-    story.line(&format!("\n   {}, still cut off, meanwhile:\n", lone.name))?;
-    let get = ask::get(lone, KEY, "linearizable").await;
-    answered(story, &format!("get {KEY}"), &refused(get?)?)?;
-    stale_is(story, &ask::get(lone, KEY, "stale").await?, 100)
+    console.line(&format!("\n   {}, still partitioned, meanwhile:\n", isolated.name))?;
+    let get = http_request::get(isolated, KEY, "linearizable").await;
+    print_response(console, &format!("get {KEY}"), &refused(get?)?)?;
+    stale_is(console, &http_request::get(isolated, KEY, "stale").await?, 100)
 }
 
 /// Checks that the old leader refused a request, with one of the two statuses that acknowledge nothing.
-fn refused(answer: Answer) -> Result<Answer, Failure> {
-    match answer.is_refusal() {
-        true => Ok(answer),
+fn refused(response: JsonResponse) -> Result<JsonResponse, Failure> {
+    match response.is_refusal() {
+        true => Ok(response),
         false => {
-            let said = format!("{} {}", answer.status, answer.body);
-            Err(not_observed(format!("503 or 504 from the server that is cut off: it answered {said}")))
+            let actual = format!("{} {}", response.status, response.body);
+            Err(not_observed(format!("503 or 504 from the server that is partitioned: it answered {actual}")))
         }
     }
 }
 
-fn answered(story: &Story, what: &str, answer: &Answer) -> Result<(), Failure> {
-    story.line(&format!("   {what:<31} {}", answer.brief()))?;
-    for line in wrapped(answer.detail(), 60) {
-        story.line(&format!("   {:<31} > {line}", ""))?;
+fn print_response(console: &Console, what: &str, response: &JsonResponse) -> Result<(), Failure> {
+    console.line(&format!("   {what:<31} {}", response.brief()))?;
+    for line in wrapped(response.detail(), 60) {
+        console.line(&format!("   {:<31} > {line}", ""))?;
     }
     Ok(())
 }
 
-fn stale_is(story: &Story, answer: &Answer, value: u64) -> Result<(), Failure> {
-    if answer.status != 200 || answer.body["value"] != json!(value) {
-        return Err(not_observed(format!("a stale read of {value}: {} {}", answer.status, answer.body)));
+fn stale_is(console: &Console, response: &JsonResponse, value: u64) -> Result<(), Failure> {
+    if response.status != 200 || response.body["value"] != json!(value) {
+        return Err(not_observed(format!("a stale read of {value}: {} {}", response.status, response.body)));
     }
     let what = format!("get {KEY}?consistency=stale");
-    story.line(&format!("   {what:<31} 200: {value}, which may be old, as in every stale read"))
+    console.line(&format!("   {what:<31} 200: {value}, which may be old, as in every stale read"))
 }
 
 /// Returns the old leader's status once it has entries that it cannot commit.
-async fn leftover(nodes: &[Node], old: Leader) -> Result<Status, Failure> {
+async fn wait_for_uncommitted_entries(nodes: &[DemoNode], old: Leader) -> Result<Status, Failure> {
     let what = format!("entries of term {} that {} cannot commit", old.term, nodes[old.node].name);
     eventually(&what, async || {
         let view = status(&nodes[old.node]).await?;
@@ -206,19 +228,27 @@ async fn leftover(nodes: &[Node], old: Leader) -> Result<Status, Failure> {
     .await
 }
 
-async fn healed(nodes: &[Node], relays: &Relays, story: &Story, cut: &Cut) -> Result<(), Failure> {
-    let lone = &nodes[cut.old.node];
-    story.title("3. The network is healed")?;
+async fn healed(
+    nodes: &[DemoNode],
+    proxies: &PartitionProxies,
+    console: &Console,
+    cut: &PartitionOutcome,
+) -> Result<(), Failure> {
+    let isolated = &nodes[cut.old.node];
+    console.title("3. The network is healed")?;
     let began = Instant::now();
-    relays.heal();
+    proxies.heal();
     let leader = agreement(nodes, &[0, 1, 2]).await?;
     let follows = began.elapsed();
     if leader.node == cut.old.node {
-        return Err(not_observed(format!("{} follows: it leads again, in term {}", lone.name, leader.term)));
+        return Err(not_observed(format!(
+            "{} follows: it leads again, in term {}",
+            isolated.name, leader.term
+        )));
     }
-    story.line(&format!(
+    console.line(&format!(
         "   {} sees term {}, which is higher than its own: it follows {}, {} later (paper §5.1).",
-        lone.name,
+        isolated.name,
         leader.term,
         nodes[leader.node].name,
         ms(follows)
@@ -235,18 +265,18 @@ async fn healed(nodes: &[Node], relays: &Relays, story: &Story, cut: &Cut) -> Re
         same.then_some(())
     })
     .await?;
-    story.line(&format!(
+    console.line(&format!(
         "   Its log agrees with the leader's again, {} after the healing: the {} entries of term {} that\n   \
          it could not commit are replaced (paper §5.3). They were never acknowledged.",
         ms(began.elapsed()),
         cut.view.last_log_index - cut.view.commit_index,
         cut.old.term
     ))?;
-    compare(nodes, story, &cut.ledger).await
+    compare(nodes, console, &cut.results).await
 }
 
 /// Compares the stores of all servers, key by key.
-async fn compare(nodes: &[Node], story: &Story, ledger: &Ledger) -> Result<(), Failure> {
+async fn compare(nodes: &[DemoNode], console: &Console, results: &WriteResults) -> Result<(), Failure> {
     let first = store(&nodes[0].client, Consistency::Stale, "").await?;
     for node in nodes {
         // A stale read returns the data of this server.
@@ -255,7 +285,7 @@ async fn compare(nodes: &[Node], story: &Story, ledger: &Ledger) -> Result<(), F
         if let Some(key) = differs.or_else(|| first.keys().find(|key| !own.contains_key(*key))) {
             return Err(not_observed(format!("the same {key} on {} and {}", nodes[0].name, node.name)));
         }
-        if let Some(key) = ledger.acknowledged.iter().find(|key| !own.contains_key(*key)) {
+        if let Some(key) = results.acknowledged.iter().find(|key| !own.contains_key(*key)) {
             return Err(not_observed(format!("the acknowledged write of {key} on {}", node.name)));
         }
         if let Some(key) = UNACKNOWLEDGED.iter().find(|key| own.contains_key(**key)) {
@@ -264,9 +294,9 @@ async fn compare(nodes: &[Node], story: &Story, ledger: &Ledger) -> Result<(), F
         if own.get(KEY).map(String::as_str) != Some("300") {
             return Err(not_observed(format!("{KEY} = 300 on {}: {:?}", node.name, own.get(KEY))));
         }
-        story.line(&format!("   {} holds {} keys; {KEY} is 300", node.name, own.len()))?;
+        console.line(&format!("   {} holds {} keys; {KEY} is 300", node.name, own.len()))?;
     }
-    story.line("   Key by key, all three stores are the same.")
+    console.line("   Key by key, all three stores are the same.")
 }
 
 /// Breaks a text into lines between words.
@@ -297,11 +327,11 @@ mod tests {
 
     #[test]
     fn only_the_two_statuses_acknowledge_nothing() {
-        let answer = |status| Answer { status, body: json!({ "code": "x" }) };
-        assert_eq!(refused(answer(503)).unwrap().brief(), "503 x");
-        assert!(refused(answer(504)).is_ok());
+        let response = |status| JsonResponse { status, body: json!({ "code": "x" }) };
+        assert_eq!(refused(response(503)).unwrap().brief(), "503 x");
+        assert!(refused(response(504)).is_ok());
         for status in [200, 400, 429, 500] {
-            assert!(refused(answer(status)).is_err(), "{status}");
+            assert!(refused(response(status)).is_err(), "{status}");
         }
     }
 }

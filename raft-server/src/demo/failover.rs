@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use raft_node::client::Consistency;
 
-use super::nodes::Nodes;
-use super::story::{Story, listed, ms, not_observed, spread};
-use super::watching::{Leader, agreement, caught_up, store};
-use super::writers::{EVERY, Ledger, PREFIX, Writers};
+use super::console::{Console, latency_summary, listed, ms, not_observed};
+use super::nodes::DemoCluster;
+use super::status_polling::{Leader, agreement, caught_up, store};
+use super::write_load::{PREFIX, WRITE_INTERVAL, WriteLoad, WriteResults};
 use crate::failure::Failure;
 
 /// How the leader fails.
@@ -18,7 +18,7 @@ enum Fault {
 }
 
 /// The observations of one failure.
-struct Round {
+struct FailoverRound {
     before: Leader,
     /// The time from the failure to the next acknowledged write.
     gap: Duration,
@@ -31,65 +31,65 @@ struct Round {
 ///
 /// # Errors
 /// When something was not as expected.
-pub(super) async fn run(nodes: &mut Nodes, story: &Story, rounds: usize) -> Result<(), Failure> {
-    introduce(nodes, story).await?;
+pub(super) async fn run(nodes: &mut DemoCluster, console: &Console, rounds: usize) -> Result<(), Failure> {
+    introduce(nodes, console).await?;
     let began = Instant::now();
-    let mut writers = Writers::start(&nodes.all);
+    let mut writers = WriteLoad::start(&nodes.all);
     writers.first_after(began).await?;
 
-    story.pause().await?;
-    story.title("1. The leader is killed (kill -9), and started again")?;
-    story.line(
+    console.pause().await?;
+    console.title("1. The leader is killed (kill -9), and started again")?;
+    console.line(
         "   Its kernel closes its connections, so the followers notice at once, without a timeout.\n",
     )?;
-    faults(nodes, story, &mut writers, Fault::Kill, rounds).await?;
+    faults(nodes, console, &mut writers, Fault::Kill, rounds).await?;
 
-    story.pause().await?;
-    story.title("2. The leader is paused (SIGSTOP), and continues (SIGCONT)")?;
-    story.line(
+    console.pause().await?;
+    console.title("2. The leader is paused (SIGSTOP), and continues (SIGCONT)")?;
+    console.line(
         "   Its connections stay open. Only heartbeats are missing, so an election timeout has to pass.\n",
     )?;
-    faults(nodes, story, &mut writers, Fault::Pause, rounds).await?;
+    faults(nodes, console, &mut writers, Fault::Pause, rounds).await?;
 
-    story.pause().await?;
-    story.title("3. Nothing that was acknowledged is lost")?;
-    let ledger = writers.finish().await;
-    read_back(nodes, story, &ledger, began.elapsed()).await
+    console.pause().await?;
+    console.title("3. Nothing that was acknowledged is lost")?;
+    let results = writers.finish().await;
+    read_back(nodes, console, &results, began.elapsed()).await
 }
 
-async fn introduce(nodes: &mut Nodes, story: &Story) -> Result<(), Failure> {
+async fn introduce(nodes: &mut DemoCluster, console: &Console) -> Result<(), Failure> {
     let began = Instant::now();
     nodes.start_all()?;
     let count = nodes.all.len();
     let all: Vec<usize> = (0..count).collect();
     let leader = agreement(&nodes.all, &all).await?;
-    story.line(&format!(
+    console.line(&format!(
         "{count} servers, each a process of its own, with their logs in {}:\n",
         nodes.directory()
     ))?;
     for node in &nodes.all {
         let pid = node.pid().unwrap_or_default();
-        story.line(&format!("   {}  {}  pid {pid}", node.name, node.address))?;
+        console.line(&format!("   {}  {}  pid {pid}", node.name, node.address))?;
     }
     let name = &nodes.all[leader.node].name;
-    story.line(&format!(
+    console.line(&format!(
         "\n{name} was elected leader of term {}, {} after they were started; the others follow it.",
         leader.term,
         ms(began.elapsed())
     ))?;
-    story.line("Election timeouts are 150 to 300 ms, drawn at random; heartbeats go out every 50 ms.")?;
-    story.line(&format!(
+    console.line("Election timeouts are 150 to 300 ms, drawn at random; heartbeats go out every 50 ms.")?;
+    console.line(&format!(
         "From now on a client at each server begins to set a new key every {} ms.",
-        EVERY.as_millis()
+        WRITE_INTERVAL.as_millis()
     ))?;
-    story.dashboards(&nodes.all)
+    console.dashboards(&nodes.all)
 }
 
 /// Repeats a failure, and prints a table.
 async fn faults(
-    nodes: &mut Nodes,
-    story: &Story,
-    writers: &mut Writers,
+    nodes: &mut DemoCluster,
+    console: &Console,
+    writers: &mut WriteLoad,
     fault: Fault,
     rounds: usize,
 ) -> Result<(), Failure> {
@@ -97,12 +97,12 @@ async fn faults(
         Fault::Kill => ("killed", "started again: caught up after"),
         Fault::Pause => ("paused", "continues: caught up after"),
     };
-    story.line(&format!("   {did:<18} no write for   elected            {back}"))?;
+    console.line(&format!("   {did:<18} no write for   elected            {back}"))?;
     let mut gaps = Vec::new();
     for _ in 0..rounds {
         let round = fail_once(nodes, writers, fault).await?;
         let leader = |of: Leader| format!("{}, term {}", nodes.all[of.node].name, of.term);
-        story.line(&format!(
+        console.line(&format!(
             "   {:<18} {:>12}   {:<18} {:>width$}",
             leader(round.before),
             ms(round.gap),
@@ -112,10 +112,14 @@ async fn faults(
         ))?;
         gaps.push(round.gap);
     }
-    story.line(&format!("\n   No write for: {}.", spread(&gaps)))
+    console.line(&format!("\n   No write for: {}.", latency_summary(&gaps)))
 }
 
-async fn fail_once(nodes: &mut Nodes, writers: &mut Writers, fault: Fault) -> Result<Round, Failure> {
+async fn fail_once(
+    nodes: &mut DemoCluster,
+    writers: &mut WriteLoad,
+    fault: Fault,
+) -> Result<FailoverRound, Failure> {
     let all: Vec<usize> = (0..nodes.all.len()).collect();
     let before = agreement(&nodes.all, &all).await?;
     let survivors: Vec<usize> = all.into_iter().filter(|n| *n != before.node).collect();
@@ -146,22 +150,27 @@ async fn fail_once(nodes: &mut Nodes, writers: &mut Writers, fault: Fault) -> Re
             nodes.all[now.node].name
         )));
     }
-    Ok(Round { before, gap: next - hit, after, back: returned.elapsed() })
+    Ok(FailoverRound { before, gap: next - hit, after, back: returned.elapsed() })
 }
 
 /// Checks through each server that all acknowledged writes can be read.
-async fn read_back(nodes: &Nodes, story: &Story, ledger: &Ledger, took: Duration) -> Result<(), Failure> {
-    let count = ledger.acknowledged.len();
-    story.line(&format!(
+async fn read_back(
+    nodes: &DemoCluster,
+    console: &Console,
+    results: &WriteResults,
+    took: Duration,
+) -> Result<(), Failure> {
+    let count = results.acknowledged.len();
+    console.line(&format!(
         "   {count} writes were acknowledged in {:.1} s, {} failed, and {} may or may not have happened.\n",
         took.as_secs_f64(),
-        ledger.refused,
-        ledger.unknown
+        results.refused,
+        results.unknown
     ))?;
     for node in &nodes.all {
         let found = store(&node.client, Consistency::Linearizable, PREFIX).await?;
         let value = |key: &String| key.rsplit('/').next().unwrap_or_default().to_owned();
-        let missing: Vec<&str> = ledger
+        let missing: Vec<&str> = results
             .acknowledged
             .iter()
             .filter(|key| found.get(*key) != Some(&value(key)))
@@ -175,7 +184,7 @@ async fn read_back(nodes: &Nodes, story: &Story, ledger: &Ledger, took: Duration
                 node.name
             )));
         }
-        story.line(&format!("   read through {}: all {count} are there", node.name))?;
+        console.line(&format!("   read through {}: all {count} are there", node.name))?;
     }
     Ok(())
 }

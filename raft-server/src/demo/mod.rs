@@ -3,22 +3,22 @@
 //! It prints only what it has observed. If something expected does not happen, it ends with exit code 1.
 
 mod args;
-mod ask;
 mod consistency;
+mod console;
 mod failover;
+mod http_request;
 mod nodes;
-mod relay;
-mod story;
-mod watching;
-mod writers;
+mod partition_proxy;
+mod status_polling;
+mod write_load;
 
 pub(crate) use args::DemoArgs;
 
-use crate::failure::{Failure, INTERRUPTED, NO};
+use crate::failure::{EXIT_FAILURE, EXIT_INTERRUPTED, Failure};
 use crate::signals::Signals;
 use args::Demo;
-use nodes::Nodes;
-use story::Story;
+use console::Console;
+use nodes::DemoCluster;
 
 /// Runs a demo.
 ///
@@ -29,18 +29,19 @@ pub(crate) fn run(args: &DemoArgs) -> Result<(), Failure> {
 }
 
 async fn choose(demo: Demo, step: bool) -> Result<(), Failure> {
-    let signals = Signals::take().map_err(Failure::usage)?;
-    let story = Story::new(step);
+    let signals = Signals::install().map_err(Failure::usage)?;
+    let console = Console::new(step);
     match demo {
         Demo::Failover { nodes, rounds } => {
-            show(Nodes::alone(nodes)?, &story, signals, async |nodes| {
-                failover::run(nodes, &story, rounds).await
+            show(DemoCluster::direct(nodes)?, &console, signals, async |nodes| {
+                failover::run(nodes, &console, rounds).await
             })
             .await
         }
         Demo::Consistency => {
-            let (nodes, relays) = Nodes::behind_relays(3).await?;
-            show(nodes, &story, signals, async |nodes| consistency::run(nodes, &relays, &story).await).await
+            let (nodes, proxies) = DemoCluster::behind_proxies(3).await?;
+            show(nodes, &console, signals, async |nodes| consistency::run(nodes, &proxies, &console).await)
+                .await
         }
     }
 }
@@ -48,32 +49,32 @@ async fn choose(demo: Demo, step: bool) -> Result<(), Failure> {
 /// Runs a demo until it ends or a signal arrives. Then stops the servers, removes the directory, and reports
 /// the result.
 async fn show(
-    mut nodes: Nodes,
-    story: &Story,
+    mut nodes: DemoCluster,
+    console: &Console,
     mut signals: Signals,
-    demo: impl AsyncFnOnce(&mut Nodes) -> Result<(), Failure>,
+    demo: impl AsyncFnOnce(&mut DemoCluster) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let shown = async {
         demo(&mut nodes).await?;
-        story.pause().await
+        console.pause().await
     };
     let result = tokio::select! {
         result = shown => result,
-        () = signals.next() => Err(Failure::silent(INTERRUPTED)),
+        () = signals.next() => Err(Failure::silent(EXIT_INTERRUPTED)),
     };
     // If somebody else has ended a server, the observations are worthless, and this explains why.
     let lost = nodes.lost();
     let cleared = nodes.close().await;
     match (result, lost) {
-        (Err(failure), _) if failure.code() == INTERRUPTED => Err(failure),
-        (_, Some(lost)) => Err(Failure::new(NO, lost)),
+        (Err(failure), _) if failure.code() == EXIT_INTERRUPTED => Err(failure),
+        (_, Some(lost)) => Err(Failure::new(EXIT_FAILURE, lost)),
         // Every other failure means that something expected was not observed.
-        (Err(failure), None) => {
-            Err(failure.message().map_or(Failure::silent(NO), |why| Failure::new(NO, why)))
-        }
+        (Err(failure), None) => Err(failure
+            .message()
+            .map_or(Failure::silent(EXIT_FAILURE), |why| Failure::new(EXIT_FAILURE, why))),
         (Ok(()), None) => {
             cleared?;
-            story.good("All of this was observed. The servers are stopped, and their directory is removed.")
+            console.good("All of this was observed. The servers are stopped, and their directory is removed.")
         }
     }
 }

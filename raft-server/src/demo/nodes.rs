@@ -11,20 +11,20 @@ use rustix::process::{Pid, Signal, WaitIdOptions, kill_process, waitid};
 use tempfile::TempDir;
 use tokio::process::Child;
 
-use super::relay::Relays;
-use super::watching::eventually;
-use crate::failure::{Failure, NO};
-use crate::program;
+use super::partition_proxy::PartitionProxies;
+use super::status_polling::eventually;
+use crate::failure::{EXIT_FAILURE, Failure};
+use crate::invocation;
 
 const HOST: &str = "127.0.0.1";
 /// The range of ports for servers. The operating system does not assign these by itself, so a killed server
 /// finds its port free again. The default cluster's ports are not in use either.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
-/// The time limit for a request to a server.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// The timeout for a request to a server.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A server.
-pub(super) struct Node {
+pub(super) struct DemoNode {
     /// Its id: `node_0` and so on.
     pub(super) name: String,
     /// Its address for clients.
@@ -36,37 +36,37 @@ pub(super) struct Node {
 }
 
 /// All servers.
-pub(super) struct Nodes {
+pub(super) struct DemoCluster {
     /// By number.
-    pub(super) all: Vec<Node>,
+    pub(super) all: Vec<DemoNode>,
     directory: TempDir,
 }
 
-impl Nodes {
+impl DemoCluster {
     /// Creates servers that reach each other directly, without starting them.
-    pub(super) fn alone(count: usize) -> Result<Nodes, Failure> {
+    pub(super) fn direct(count: usize) -> Result<DemoCluster, Failure> {
         let addresses = addresses(count)?;
-        Nodes::new(&addresses, |_, peer| addresses[peer].clone())
+        DemoCluster::new(&addresses, |_, peer| addresses[peer].clone())
     }
 
-    /// Creates servers that reach each other through relays, without starting them.
-    pub(super) async fn behind_relays(count: usize) -> Result<(Nodes, Relays), Failure> {
+    /// Creates servers that reach each other through proxies, without starting them.
+    pub(super) async fn behind_proxies(count: usize) -> Result<(DemoCluster, PartitionProxies), Failure> {
         let addresses = addresses(count)?;
-        let relays = Relays::start(&addresses).await.map_err(cannot("open a relay"))?;
-        let nodes = Nodes::new(&addresses, |node, peer| match node == peer {
+        let proxies = PartitionProxies::start(&addresses).await.map_err(cannot("open a relay"))?;
+        let nodes = DemoCluster::new(&addresses, |node, peer| match node == peer {
             true => addresses[peer].clone(),
-            false => relays.address(node, peer),
+            false => proxies.address(node, peer),
         })?;
-        Ok((nodes, relays))
+        Ok((nodes, proxies))
     }
 
-    fn new(addresses: &[String], peer: impl Fn(usize, usize) -> String) -> Result<Nodes, Failure> {
+    fn new(addresses: &[String], peer: impl Fn(usize, usize) -> String) -> Result<DemoCluster, Failure> {
         let directory = tempfile::Builder::new().prefix("raft-demo-").tempdir();
         let directory = directory.map_err(cannot("make a temporary directory"))?;
         let name = |n: usize| format!("node_{n}");
         let mut all = Vec::new();
         for (n, address) in addresses.iter().enumerate() {
-            let peers = program::peer_list((0..addresses.len()).map(|p| (name(p), peer(n, p))));
+            let peers = invocation::peer_list((0..addresses.len()).map(|p| (name(p), peer(n, p))));
             let port = address.rsplit(':').next().unwrap_or_default();
             let arguments = vec![
                 name(n),
@@ -77,13 +77,13 @@ impl Nodes {
             ];
             let config = ClientConfig {
                 endpoints: vec![address.clone()],
-                timeout: PATIENCE,
+                timeout: REQUEST_TIMEOUT,
                 ..ClientConfig::default()
             };
             let client = Client::new(config)?;
-            all.push(Node { name: name(n), address: address.clone(), client, arguments, process: None });
+            all.push(DemoNode { name: name(n), address: address.clone(), client, arguments, process: None });
         }
-        Ok(Nodes { all, directory })
+        Ok(DemoCluster { all, directory })
     }
 
     /// Returns the parent of the servers' data directories.
@@ -96,7 +96,7 @@ impl Nodes {
         let node = &mut self.all[n];
         let log = self.directory.path().join(format!("{}.log", node.name));
         let log = File::create(log).map_err(cannot("make a log file"))?;
-        let mut command = program::child().map_err(cannot("find this executable"))?;
+        let mut command = invocation::child().map_err(cannot("find this executable"))?;
         // In this directory, the server ignores the user's `raft.toml`, which is meant for other servers.
         command.args(&node.arguments).current_dir(self.directory.path()).stderr(log);
         for (variable, _) in std::env::vars_os() {
@@ -137,12 +137,14 @@ impl Nodes {
     }
 
     fn signal(&self, n: usize, signal: Signal) -> Result<(), Failure> {
-        let pid = self.pid(n).ok_or_else(|| Failure::new(NO, format!("{} has ended", self.all[n].name)))?;
+        let pid = self
+            .pid(n)
+            .ok_or_else(|| Failure::new(EXIT_FAILURE, format!("{} has ended", self.all[n].name)))?;
         kill_process(pid, signal).map_err(|error| cannot("signal a server")(error.into()))
     }
 
     fn pid(&self, n: usize) -> Option<Pid> {
-        self.all[n].process.as_ref().and_then(program::pid)
+        self.all[n].process.as_ref().and_then(invocation::pid)
     }
 
     /// Returns a message if a server has ended that this demo did not kill.
@@ -161,7 +163,10 @@ impl Nodes {
         let log = self.directory.path().join(format!("{name}.log"));
         let last = std::fs::read_to_string(log).unwrap_or_default();
         let last = last.lines().last().map(|line| format!(": {line}")).unwrap_or_default();
-        Failure::new(NO, format!("{name} {}, but not because of this demo{last}", program::ending(status)))
+        Failure::new(
+            EXIT_FAILURE,
+            format!("{name} {}, but not because of this demo{last}", invocation::describe_exit(status)),
+        )
     }
 
     /// Kills all servers and removes the directory.
@@ -176,11 +181,13 @@ impl Nodes {
             }
         }
         let path = self.directory();
-        self.directory.close().map_err(|error| Failure::new(NO, format!("cannot remove {path}: {error}")))
+        self.directory
+            .close()
+            .map_err(|error| Failure::new(EXIT_FAILURE, format!("cannot remove {path}: {error}")))
     }
 }
 
-impl Node {
+impl DemoNode {
     /// Returns the process id while the server runs.
     pub(super) fn pid(&self) -> Option<u32> {
         self.process.as_ref().and_then(Child::id)
@@ -188,7 +195,7 @@ impl Node {
 }
 
 fn cannot(what: &'static str) -> impl FnOnce(io::Error) -> Failure {
-    move |error| Failure::new(NO, format!("cannot {what}: {error}"))
+    move |error| Failure::new(EXIT_FAILURE, format!("cannot {what}: {error}"))
 }
 
 /// Finds free addresses. Each process starts to look at a different port.
@@ -199,7 +206,7 @@ fn addresses(count: usize) -> Result<Vec<String>, Failure> {
     let found: Vec<String> = free.take(count).map(|port| format!("{HOST}:{port}")).collect();
     match found.len() == count {
         true => Ok(found),
-        false => Err(Failure::new(NO, format!("there are no {count} free ports on {HOST}"))),
+        false => Err(Failure::new(EXIT_FAILURE, format!("there are no {count} free ports on {HOST}"))),
     }
 }
 
@@ -217,7 +224,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_directory_goes_with_the_servers() {
-        let nodes = Nodes::alone(3).unwrap();
+        let nodes = DemoCluster::direct(3).unwrap();
         let directory = std::path::PathBuf::from(nodes.directory());
         assert!(directory.is_dir());
         nodes.close().await.unwrap();

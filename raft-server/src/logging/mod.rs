@@ -9,11 +9,11 @@ use tracing_subscriber::filter::{FilterExt, LevelFilter, Targets, filter_fn};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::{Layer, fmt, registry};
 
-pub(crate) use writer::Flush;
+pub(crate) use writer::FlushGuard;
 
 /// The format of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Format {
+pub(crate) enum LogFormat {
     /// Text for people.
     Text,
     /// A JSON object.
@@ -26,7 +26,7 @@ pub(crate) struct LogSettings {
     /// Selects the lines.
     pub(crate) filter: Targets,
     /// The format of the lines.
-    pub(crate) format: Format,
+    pub(crate) format: LogFormat,
 }
 
 /// Returns the default filter.
@@ -39,7 +39,7 @@ pub(crate) fn default_filter() -> Targets {
 /// # Errors
 /// When a part is neither a level nor `TARGET=LEVEL`. The logging library would treat an unknown level as a
 /// target, and log nothing else.
-pub(crate) fn read_filter(text: &str) -> Result<Targets, String> {
+pub(crate) fn parse_filter(text: &str) -> Result<Targets, String> {
     // Remove spaces, because a target with a space would never match.
     let parts: Vec<String> = text.split(',').map(|part| part.replace(char::is_whitespace, "")).collect();
     for part in &parts {
@@ -67,10 +67,10 @@ fn read_level(text: &str) -> Option<LevelFilter> {
 ///
 /// # Errors
 /// When it is neither.
-pub(crate) fn read_format(text: &str) -> Result<Format, String> {
+pub(crate) fn parse_format(text: &str) -> Result<LogFormat, String> {
     match text {
-        "text" => Ok(Format::Text),
-        "json" => Ok(Format::Json),
+        "text" => Ok(LogFormat::Text),
+        "json" => Ok(LogFormat::Json),
         _ => Err(format!("{text:?} is neither text nor json")),
     }
 }
@@ -81,13 +81,13 @@ pub(crate) fn colour() -> bool {
 }
 
 /// Starts to write this process's log to stderr. Dropping the result waits for the last lines.
-pub(crate) fn start(settings: LogSettings) -> Flush {
+pub(crate) fn start(settings: LogSettings) -> FlushGuard {
     let (writer, flush) = writer::to_stderr();
     // If stderr is closed, the layer would report this with `eprintln!`, which panics then.
     let layer = fmt::layer().with_ansi(colour()).log_internal_errors(false).with_writer(writer);
     let layer = match settings.format {
-        Format::Text => layer.compact().boxed(),
-        Format::Json => layer.json().flatten_event(true).boxed(),
+        LogFormat::Text => layer.compact().boxed(),
+        LogFormat::Json => layer.json().flatten_event(true).boxed(),
     };
     // This process has one node, so its lines need not name it.
     let lines = settings.filter.and(filter_fn(|what| what.is_event()));
@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn a_filter_with_a_short_target_selects_the_module() {
-        let filter = read_filter("warn,raft_node::transport=debug").unwrap();
+        let filter = parse_filter("warn,raft_node::transport=debug").unwrap();
         assert!(filter.would_enable("raft_node::node::transport::dial", &tracing::Level::DEBUG));
         assert!(!filter.would_enable("raft_node::node::driver", &tracing::Level::DEBUG));
     }
@@ -111,13 +111,13 @@ mod tests {
     #[test]
     fn filters() {
         for good in ["info", "OFF", "warn,raft_node=debug", "raft_node::disk=trace"] {
-            assert!(read_filter(good).is_ok(), "{good:?} was refused");
+            assert!(parse_filter(good).is_ok(), "{good:?} was refused");
         }
         for bad in ["", "verbose", "info,", "raft_node=loud", "=info", "3"] {
-            assert!(read_filter(bad).is_err(), "{bad:?} was taken");
+            assert!(parse_filter(bad).is_err(), "{bad:?} was taken");
         }
-        let spaced = read_filter(" warn, raft_node = debug ").unwrap();
-        assert_eq!(spaced, read_filter("warn,raft_node=debug").unwrap());
-        assert!(read_filter("off").unwrap().would_enable("raft_node", &tracing::Level::ERROR).eq(&false));
+        let spaced = parse_filter(" warn, raft_node = debug ").unwrap();
+        assert_eq!(spaced, parse_filter("warn,raft_node=debug").unwrap());
+        assert!(parse_filter("off").unwrap().would_enable("raft_node", &tracing::Level::ERROR).eq(&false));
     }
 }

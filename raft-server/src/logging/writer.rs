@@ -10,46 +10,46 @@ use std::time::Duration;
 use tracing_subscriber::fmt::MakeWriter;
 
 /// How many lines can wait for stderr. Further lines are dropped and counted.
-const LINES: usize = 4096;
+const MAX_QUEUED_LINES: usize = 4096;
 /// How long the process waits for the last lines when it ends.
-const FLUSH: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-enum Message {
+enum LogMessage {
     Line(Vec<u8>),
     Flush(SyncSender<()>),
 }
 
 /// Sends lines to the thread.
 #[derive(Clone)]
-pub(crate) struct Lines {
-    lines: SyncSender<Message>,
+pub(crate) struct LogSender {
+    lines: SyncSender<LogMessage>,
     dropped: Arc<AtomicU64>,
 }
 
-/// Dropping it waits for the lines under way, but not longer than a second.
-pub(crate) struct Flush(SyncSender<Message>);
+/// Dropping it waits for the queued lines, but not longer than a second.
+pub(crate) struct FlushGuard(SyncSender<LogMessage>);
 
 /// Starts the thread that writes to stderr.
-pub(crate) fn to_stderr() -> (Lines, Flush) {
-    let (lines, waiting) = sync_channel(LINES);
+pub(crate) fn to_stderr() -> (LogSender, FlushGuard) {
+    let (lines, waiting) = sync_channel(MAX_QUEUED_LINES);
     let dropped = Arc::new(AtomicU64::new(0));
     let count = Arc::clone(&dropped);
     // Ignore the error: without the thread there is no log, but the node can run.
     let _ = thread::Builder::new().name("log".into()).spawn(move || write(&waiting, &count, io::stderr()));
-    (Lines { lines: lines.clone(), dropped }, Flush(lines))
+    (LogSender { lines: lines.clone(), dropped }, FlushGuard(lines))
 }
 
-fn write(waiting: &Receiver<Message>, dropped: &AtomicU64, mut to: impl Write) {
+fn write(waiting: &Receiver<LogMessage>, dropped: &AtomicU64, mut to: impl Write) {
     for message in waiting {
         match message {
-            Message::Line(line) => {
+            LogMessage::Line(line) => {
                 let lost = dropped.swap(0, Ordering::Relaxed);
                 if lost > 0 {
                     let _ = writeln!(to, "({lost} log lines were dropped: stderr was not read fast enough)");
                 }
                 let _ = to.write_all(&line);
             }
-            Message::Flush(done) => {
+            LogMessage::Flush(done) => {
                 let _ = to.flush();
                 let _ = done.send(());
             }
@@ -57,9 +57,9 @@ fn write(waiting: &Receiver<Message>, dropped: &AtomicU64, mut to: impl Write) {
     }
 }
 
-impl Write for &Lines {
+impl Write for &LogSender {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        if self.lines.try_send(Message::Line(line.to_vec())).is_err() {
+        if self.lines.try_send(LogMessage::Line(line.to_vec())).is_err() {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
         Ok(line.len())
@@ -70,19 +70,19 @@ impl Write for &Lines {
     }
 }
 
-impl<'a> MakeWriter<'a> for Lines {
-    type Writer = &'a Lines;
+impl<'a> MakeWriter<'a> for LogSender {
+    type Writer = &'a LogSender;
 
-    fn make_writer(&'a self) -> &'a Lines {
+    fn make_writer(&'a self) -> &'a LogSender {
         self
     }
 }
 
-impl Drop for Flush {
+impl Drop for FlushGuard {
     fn drop(&mut self) {
         let (done, written) = sync_channel(1);
-        if self.0.try_send(Message::Flush(done)).is_ok() {
-            let _ = written.recv_timeout(FLUSH);
+        if self.0.try_send(LogMessage::Flush(done)).is_ok() {
+            let _ = written.recv_timeout(FLUSH_TIMEOUT);
         }
     }
 }
@@ -95,7 +95,7 @@ mod tests {
     fn what_does_not_fit_is_dropped_and_counted() {
         let (lines, waiting) = sync_channel(2);
         let dropped = Arc::new(AtomicU64::new(0));
-        let log = Lines { lines, dropped: Arc::clone(&dropped) };
+        let log = LogSender { lines, dropped: Arc::clone(&dropped) };
         for line in ["one\n", "two\n", "three\n"] {
             (&log).write_all(line.as_bytes()).unwrap();
         }

@@ -6,8 +6,8 @@ use clap::Args;
 use raft_node::dashboard::PlaygroundServer;
 use raft_sim::playground::{PORT, answer};
 
-use crate::failure::{Failure, NO, show};
-use crate::parse::port;
+use crate::arg_parsers::port;
+use crate::failure::{EXIT_FAILURE, Failure, print_stdout};
 use crate::signals::Signals;
 
 /// The files of the page. It takes further ones from the dashboard.
@@ -30,10 +30,10 @@ const FILES: &[(&str, &str)] = &[
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The playground needs no cluster: its servers are simulated, and run the code of
-a real node. It has guided tours, and lets you kill servers, cut the network
-and lose disks. It listens on 127.0.0.1 only.
+a real node. It has guided tours, and lets you kill servers, partition the
+network and wipe disks. It listens on 127.0.0.1 only.
 
-Everybody on this machine can see the keys and values in FILE.")]
+Every user of this host can see the keys and values in FILE.")]
 pub(crate) struct PlaygroundArgs {
     /// A node's recording to show, or a run that raft-sim has saved
     #[arg(value_name = "FILE")]
@@ -55,11 +55,11 @@ pub(crate) fn run(args: &PlaygroundArgs) -> Result<(), Failure> {
         PlaygroundServer::bind(args.port).map_err(|error| Failure::usage(format!("{error} with --port")))?;
     let place = if given.is_empty() { "" } else { "#file" };
     let film = move |link: &str, sent: &[u8]| answer(link, if sent.is_empty() { &given } else { sent });
-    crate::finish(async {
-        let mut signals = Signals::take_as_server().map_err(Failure::usage)?;
-        show(&format!("The playground is at http://localhost:{}/{place} until Ctrl-C.", args.port));
+    crate::run_to_completion(async {
+        let mut signals = Signals::install_for_server().map_err(Failure::usage)?;
+        print_stdout(&format!("The playground is at http://localhost:{}/{place} until Ctrl-C.", args.port));
         tokio::select! {
-            served = site.serve(FILES, film) => served.map_err(|error| Failure::new(NO, error)),
+            served = site.serve(FILES, film) => served.map_err(|error| Failure::new(EXIT_FAILURE, error)),
             () = signals.next() => Ok(()),
         }
     })

@@ -5,23 +5,25 @@ use std::path::Path;
 use raft_node::core::types::NodeId;
 use raft_node::text::{may_be_secret, meant};
 
-use super::layers::{SettingsError, Texts};
+use super::layers::{RawValues, SettingsError};
 use super::{CONFIG, SETTINGS, Setting};
 
 /// Parses the text of a file.
 ///
 /// # Errors
 /// When it is not TOML, or contains an unknown key or an invalid value.
-pub(super) fn read_file(path: &Path, text: &str) -> Result<Texts, SettingsError> {
+pub(super) fn read_file(path: &Path, text: &str) -> Result<RawValues, SettingsError> {
     let table: toml::Table = text.parse().map_err(|error: toml::de::Error| {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
         let number = before.matches('\n').count();
         let line = text.lines().nth(number).unwrap_or_default();
-        let explained = twice(line, &error).or_else(|| unquoted(line)).or_else(|| odd_blank(line));
+        let explained = explain_duplicate_key(line, &error)
+            .or_else(|| explain_missing_quotes(line))
+            .or_else(|| explain_unicode_space(line));
         let reason = explained.unwrap_or_else(|| error.message().to_owned());
         SettingsError::Syntax { file: path.into(), line: number + 1, reason }
     })?;
-    let mut texts = Texts::new();
+    let mut texts = RawValues::new();
     for (key, value) in table {
         let setting = setting_of(path, &key)?;
         let text = as_text(setting, &value).map_err(|reason| SettingsError::Value {
@@ -35,14 +37,14 @@ pub(super) fn read_file(path: &Path, text: &str) -> Result<Texts, SettingsError>
     Ok(texts)
 }
 
-/// Explains a line whose key, or whose table, already stands above it.
-fn twice(line: &str, error: &toml::de::Error) -> Option<String> {
+/// Explains a line whose key, or whose table, is a duplicate.
+fn explain_duplicate_key(line: &str, error: &toml::de::Error) -> Option<String> {
     let name = line.split_once('=').map_or(line, |(key, _)| key).trim();
     error.message().starts_with("duplicate key").then(|| format!("{name} occurs twice: keep one of them"))
 }
 
-/// Explains a line whose value is none in TOML. Most other formats do not need quotes around text.
-fn unquoted(line: &str) -> Option<String> {
+/// Explains a line whose value is not valid TOML. Most other formats do not need quotes around text.
+fn explain_missing_quotes(line: &str) -> Option<String> {
     let (key, value) = line.split_once('=')?;
     let key = key.trim();
     let value = value.split(" #").next()?.trim();
@@ -60,16 +62,16 @@ fn unquoted(line: &str) -> Option<String> {
         Some(None) => format!("{key} is true or false, in lower case"),
         // It may be a token.
         _ if may_be_secret(value) || find(key).is_none() && !value.contains(':') => {
-            format!("a text needs quotes: {key} = \"…\"")
+            format!("a string needs quotes: {key} = \"…\"")
         }
-        _ => format!("a text needs quotes: {key} = {value:?}"),
+        _ => format!("a string needs quotes: {key} = {value:?}"),
     })
 }
 
 /// Explains a line with an unusual space character, which can come from copied text.
-fn odd_blank(line: &str) -> Option<String> {
+fn explain_unicode_space(line: &str) -> Option<String> {
     let odd = line.chars().find(|c| c.is_whitespace() && !c.is_ascii())?;
-    Some(format!("the line has an unusual blank ({}): replace it with a space", odd.escape_unicode()))
+    Some(format!("the line has an non-ASCII space ({}): replace it with a space", odd.escape_unicode()))
 }
 
 fn setting_of(path: &Path, key: &str) -> Result<&'static Setting, SettingsError> {
@@ -107,7 +109,7 @@ fn as_text(setting: &Setting, value: &toml::Value) -> Result<String, String> {
             .collect::<Result<Vec<_>, _>>()
             .map(|texts| texts.join(",")),
         toml::Value::Table(peers) if setting.name == "peers" && peers.is_empty() => {
-            Err("no members stand below [peers]: write the same list on every machine".to_owned())
+            Err("no members are listed below [peers]: write the same list on every machine".to_owned())
         }
         toml::Value::Table(peers) if setting.name == "peers" => Ok(peers
             .iter()

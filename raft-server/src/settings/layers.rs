@@ -9,13 +9,13 @@ use raft_node::text::{self, NotText, meant, shown};
 
 use super::file::read_file;
 use super::{CONFIG, SETTINGS};
-use crate::paths;
+use crate::path_expansion;
 
 /// The default configuration file.
 pub(crate) const DEFAULT_FILE: &str = "raft.toml";
 
 /// Texts by the name of the setting.
-pub(super) type Texts = BTreeMap<&'static str, String>;
+pub(super) type RawValues = BTreeMap<&'static str, String>;
 
 /// Why a setting cannot be used. Each message names its source.
 #[derive(Debug, thiserror::Error)]
@@ -53,24 +53,24 @@ pub(crate) enum Layer {
 
 /// The given settings, by source.
 #[derive(Debug, Default)]
-pub(crate) struct Layers {
-    flags: Texts,
-    environment: Texts,
-    file: Texts,
+pub(crate) struct SettingLayers {
+    flags: RawValues,
+    environment: RawValues,
+    file: RawValues,
     path: PathBuf,
 }
 
-impl Layers {
+impl SettingLayers {
     /// Reads the flags, the `RAFT_` environment variables and the file. Empty variables count as unset.
     ///
     /// # Errors
     /// When the file cannot be read or contains an unknown key, or when a variable is not text.
     pub(crate) fn load(
-        flags: &Texts,
+        flags: &RawValues,
         variable: impl Fn(&str) -> Option<OsString>,
-    ) -> Result<Layers, SettingsError> {
-        let layers = Layers::without_file(flags, variable)?;
-        let named = layers.strongest(CONFIG).is_some();
+    ) -> Result<SettingLayers, SettingsError> {
+        let layers = SettingLayers::without_file(flags, variable)?;
+        let named = layers.effective_value(CONFIG).is_some();
         match std::fs::read(&layers.path) {
             Ok(bytes) => {
                 let text = text::decode(&bytes)
@@ -84,10 +84,10 @@ impl Layers {
 
     /// Reads the flags and environment variables, and determines the path of the file.
     pub(crate) fn without_file(
-        flags: &Texts,
+        flags: &RawValues,
         variable: impl Fn(&str) -> Option<OsString>,
-    ) -> Result<Layers, SettingsError> {
-        let mut layers = Layers { flags: flags.clone(), ..Layers::default() };
+    ) -> Result<SettingLayers, SettingsError> {
+        let mut layers = SettingLayers { flags: flags.clone(), ..SettingLayers::default() };
         for setting in SETTINGS {
             let Some(value) = variable(&setting.variable()) else { continue };
             let text = value.into_string().map_err(|value| SettingsError::Value {
@@ -109,14 +109,14 @@ impl Layers {
     }
 
     /// Adds the settings of the file.
-    pub(crate) fn with_file(mut self, text: &str) -> Result<Layers, SettingsError> {
+    pub(crate) fn with_file(mut self, text: &str) -> Result<SettingLayers, SettingsError> {
         self.file = read_file(&self.path, text)?;
         Ok(self)
     }
 
     /// Returns the value that applies, without surrounding characters that the user did not mean, and its
     /// source.
-    pub(crate) fn strongest(&self, name: &str) -> Option<(Layer, &str)> {
+    pub(crate) fn effective_value(&self, name: &str) -> Option<(Layer, &str)> {
         self.given(name).map(|(layer, text)| (layer, meant(text)))
     }
 
@@ -143,7 +143,7 @@ impl Layers {
     /// Parses a path. The unchanged text is checked too, because a file may have exactly this name.
     ///
     /// # Errors
-    /// As [`Layers::read`].
+    /// As [`SettingLayers::read`].
     pub(crate) fn read_path(&self, name: &str) -> Result<Option<PathBuf>, SettingsError> {
         // Programs that read a file of variables may keep a comment after a value. A path would silently
         // include it, while all other kinds of value would be invalid.
@@ -154,7 +154,7 @@ impl Layers {
             let reason = format!("{:?} contains a comment: put it on a line of its own", shown(text));
             return Err(SettingsError::Value { origin: self.origin(Layer::Environment, name), reason });
         }
-        self.read_given(name, paths::read)
+        self.read_given(name, path_expansion::parse)
     }
 
     fn read_given<T>(

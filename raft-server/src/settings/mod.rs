@@ -4,10 +4,10 @@ mod file;
 mod flags;
 mod layers;
 mod resolve;
-mod strays;
+mod unknown_variables;
 
 pub(crate) use flags::{ClusterFlags, NodeFlags};
-pub(crate) use layers::Layers;
+pub(crate) use layers::SettingLayers;
 pub(crate) use raft_node::settings::{CONFIG, SETTINGS, Setting};
 pub(crate) use resolve::NodeSettings;
-pub(crate) use strays::strays;
+pub(crate) use unknown_variables::unknown_variables;

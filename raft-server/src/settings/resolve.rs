@@ -5,8 +5,8 @@ use raft_node::config::{Storage, Tls, TlsMode, parse_peers};
 use raft_node::core::types::NodeId;
 use raft_node::settings::{Kind, SETTINGS, switch};
 
-use super::layers::{Layers, SettingsError};
-use crate::logging::{Format, LogSettings, default_filter, read_filter, read_format};
+use super::layers::{SettingLayers, SettingsError};
+use crate::logging::{LogFormat, LogSettings, default_filter, parse_filter, parse_format};
 
 /// The settings of `raft-server <NODE_ID> <PORT>`.
 #[derive(Debug)]
@@ -17,7 +17,7 @@ pub(crate) struct NodeSettings {
     pub(crate) log: LogSettings,
 }
 
-impl Layers {
+impl SettingLayers {
     /// Parses all settings of a node. The node itself checks whether they fit together.
     ///
     /// # Errors
@@ -42,11 +42,12 @@ impl Layers {
 
     /// Refuses settings that would have no effect.
     fn check_tls(&self, tls: &Tls) -> Result<(), SettingsError> {
-        let is_meant = self.strongest("tls-mode").is_some() || tls.mode != TlsMode::Off;
-        // The authority may be alone: clients use the same variable.
+        let is_meant = self.effective_value("tls-mode").is_some() || tls.mode != TlsMode::Off;
+        // The CA certificate may be given alone: clients use the same variable.
         let needing = [("tls-key", !tls.key.as_os_str().is_empty()), ("tls-client-auth", tls.client_auth)];
         if let Some((name, _)) = needing.into_iter().find(|(_, is_given)| *is_given && !is_meant) {
-            let origin = self.strongest(name).map_or(String::new(), |(layer, _)| self.origin(layer, name));
+            let origin =
+                self.effective_value(name).map_or(String::new(), |(layer, _)| self.origin(layer, name));
             let reason = "has no effect without --tls-cert: the node would not use TLS".to_owned();
             return Err(SettingsError::Value { origin, reason });
         }
@@ -61,7 +62,7 @@ impl Layers {
     pub(crate) fn storage(&self) -> Result<Option<Storage>, SettingsError> {
         let directory = self.read_path("data-dir")?;
         let ephemeral = self.read("ephemeral", switch)?.unwrap_or(false);
-        let layer = |name| self.strongest(name).map(|(layer, _)| layer);
+        let layer = |name| self.effective_value(name).map(|(layer, _)| layer);
         match directory {
             Some(_) if ephemeral && layer("ephemeral") == layer("data-dir") => {
                 let [ephemeral, data_dir] = ["ephemeral", "data-dir"]
@@ -78,8 +79,8 @@ impl Layers {
 
     fn log(&self) -> Result<LogSettings, SettingsError> {
         Ok(LogSettings {
-            filter: self.read("log-level", read_filter)?.unwrap_or_else(default_filter),
-            format: self.read("log-format", read_format)?.unwrap_or(Format::Text),
+            filter: self.read("log-level", parse_filter)?.unwrap_or_else(default_filter),
+            format: self.read("log-format", parse_format)?.unwrap_or(LogFormat::Text),
         })
     }
 }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// How long a test waits for anything.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the command, which runs in `directory`.
 pub(crate) fn command(directory: &Path, arguments: &[&str]) -> Command {
@@ -51,11 +51,11 @@ pub(crate) fn stderr(output: &Output) -> String {
 /// Checks that the command ended with exit code 2 and a message of one line. Returns the message.
 #[track_caller]
 pub(crate) fn refusal(output: &Output) -> String {
-    let said = stderr(output);
-    assert_eq!(output.status.code(), Some(2), "{said}");
+    let text = stderr(output);
+    assert_eq!(output.status.code(), Some(2), "{text}");
     assert_eq!(stdout(output), "");
-    assert!(said.starts_with("raft-server: ") && said.lines().count() == 1, "not one line: {said:?}");
-    said
+    assert!(text.starts_with("raft-server: ") && text.lines().count() == 1, "not one line: {text:?}");
+    text
 }
 
 /// Returns the first of `count` consecutive free ports. They are outside the range that the system assigns by
@@ -77,11 +77,11 @@ pub(crate) fn is_free(port: u16) -> bool {
     TcpListener::bind(("127.0.0.1", port)).is_ok()
 }
 
-/// Returns the whole answer to a GET request, including the headers.
+/// Returns the whole response to a GET request, including the headers.
 #[track_caller]
 pub(crate) fn get(port: u16, target: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     let request = format!("GET {target} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).unwrap();
     let mut answer = String::new();
@@ -94,22 +94,22 @@ pub(crate) fn get(port: u16, target: &str) -> String {
 pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     while !condition() {
-        assert!(start.elapsed() < PATIENCE, "waited in vain until {what}");
+        assert!(start.elapsed() < TEST_TIMEOUT, "waited in vain until {what}");
         thread::sleep(Duration::from_millis(10));
     }
 }
 
 /// A running command. Dropping it kills the process.
-pub(crate) struct Running {
+pub(crate) struct RunningCommand {
     process: Child,
     lines: Receiver<String>,
     /// All lines so far.
     pub(crate) seen: Vec<String>,
 }
 
-impl Running {
-    /// Starts the command. Its stdin stays open until [`Running::close_stdin`].
-    pub(crate) fn start(mut command: Command) -> Running {
+impl RunningCommand {
+    /// Starts the command. Its stdin stays open until [`RunningCommand::close_stdin`].
+    pub(crate) fn start(mut command: Command) -> RunningCommand {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut process = command.spawn().unwrap();
         let (send, lines) = channel();
@@ -123,14 +123,14 @@ impl Running {
                 }
             });
         }
-        Running { process, lines, seen: Vec::new() }
+        RunningCommand { process, lines, seen: Vec::new() }
     }
 
     /// Waits for a line on stdout or stderr that contains `text`.
     #[track_caller]
     pub(crate) fn line(&mut self, text: &str) -> String {
         loop {
-            match self.lines.recv_timeout(PATIENCE) {
+            match self.lines.recv_timeout(TEST_TIMEOUT) {
                 Ok(line) => {
                     self.seen.push(line.clone());
                     if line.contains(text) {
@@ -174,7 +174,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningCommand {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();

@@ -1,10 +1,10 @@
-//! Says in a sentence what an event means. The member that noted it is the subject.
+//! Describes an event in a sentence, whose subject is the member that recorded it.
 
 use raft_node::core::chronicle::{EventCause, Happening, Note, SnapshotStep};
 use raft_node::core::notice::Role;
 use raft_node::core::types::NodeId;
 
-/// Formats microseconds in the largest unit that says enough.
+/// Formats microseconds in the largest unit that is precise enough.
 pub(super) fn duration(micros: u64) -> String {
     let seconds = micros / 1_000_000;
     match micros {
@@ -17,7 +17,7 @@ pub(super) fn duration(micros: u64) -> String {
 }
 
 /// Whether the sentence for an event also fits several members as its subject.
-pub(super) fn fits_several(note: &Note) -> bool {
+pub(super) fn is_mergeable(note: &Note) -> bool {
     matches!(
         note.happening,
         Happening::Started { .. }
@@ -29,7 +29,7 @@ pub(super) fn fits_several(note: &Note) -> bool {
 }
 
 /// Returns the sentence for an event that operators always see.
-pub(super) fn notable(note: &Note) -> Option<String> {
+pub(super) fn describe_notable(note: &Note) -> Option<String> {
     let lasted = |since_us: &u64| duration(note.at_us.saturating_sub(*since_us));
     Some(match &note.happening {
         Happening::Started { empty: true, .. } => "started without data".to_owned(),
@@ -41,23 +41,25 @@ pub(super) fn notable(note: &Note) -> Option<String> {
                 if from == to { format!("entry {from}") } else { format!("entries {from} to {to}") };
             let writes = if *writes == 1 { "1 write".to_owned() } else { format!("{writes} writes") };
             format!(
-                "replaced {entries} with those of {leader}: this undid {writes} that nobody had confirmed"
+                "replaced {entries} with those of {leader}: this undid {writes} (never acknowledged)"
             )
         }
         Happening::Paused { since_us } => format!("was paused or busy for {}", lasted(since_us)),
-        Happening::Stopping => "was told to stop".to_owned(),
+        Happening::Stopping => "received a stop request".to_owned(),
         Happening::DiskFull { reason } if note.cause() == Some(EventCause::DataGone) => {
             format!("has lost its files: {reason}")
         }
         Happening::DiskFull { reason } => format!("has a full disk: {reason}"),
         Happening::DiskHasRoom => "can write to its disk again".to_owned(),
         Happening::DiskHangs { since_us } => format!("has waited {} for its disk", lasted(since_us)),
-        Happening::DiskAnswers { since_us } => format!("got its disk's answer after {}", lasted(since_us)),
+        Happening::DiskAnswers { since_us } => {
+            format!("got a response from its disk after {}", lasted(since_us))
+        }
         Happening::Failed { reason } => format!("failed: {reason}"),
         Happening::Wiped { peer } => {
             format!("has lost its data: {peer} knows it with another data directory")
         }
-        Happening::WentBack { peer } => format!("has an old copy of its data: {peer} knows of later writes"),
+        Happening::WentBack { peer } => format!("has a rolled-back disk: {peer} knows of later writes"),
         Happening::NewDisk { peer } => format!("met {peer} with another data directory"),
         Happening::Admitted if note.term.0 > 0 => "may vote with its new data directory".to_owned(),
         Happening::Members { index, voters, learners, joint: false } if index.0 > 1 => {
@@ -65,8 +67,8 @@ pub(super) fn notable(note: &Note) -> Option<String> {
                 if learners.is_empty() { String::new() } else { format!("; learners: {}", list(learners)) };
             format!("got new members from entry {index} on. Voters: {}{learn}", list(voters))
         }
-        Happening::Removed { peer } => format!("is not a member, says {peer}"),
-        Happening::Unwelcome { peer, reason } => format!("does not work with {peer}: {reason}"),
+        Happening::Removed { peer } => format!("is not a member, according to {peer}"),
+        Happening::Unwelcome { peer, reason } => format!("is incompatible with {peer}: {reason}"),
         Happening::Snapshot { step, index, peer, reason, .. } => {
             let index = index.unwrap_or_default();
             let peer = peer.as_ref().map_or("", NodeId::as_str);
@@ -75,7 +77,7 @@ pub(super) fn notable(note: &Note) -> Option<String> {
                 SnapshotStep::Sending => format!("sends its snapshot to {peer}"),
                 SnapshotStep::Receiving => return None,
                 SnapshotStep::Installed => format!("installed a snapshot up to entry {index}"),
-                SnapshotStep::Failed => format!("gave up a snapshot: {}", reason.as_deref().unwrap_or("")),
+                SnapshotStep::Failed => format!("aborted a snapshot: {}", reason.as_deref().unwrap_or("")),
             }
         }
         _ => return None,
@@ -83,7 +85,7 @@ pub(super) fn notable(note: &Note) -> Option<String> {
 }
 
 /// Returns the sentence for a step of the protocol.
-pub(super) fn detail(note: &Note) -> Option<String> {
+pub(super) fn describe_detail(note: &Note) -> Option<String> {
     let term = note.term;
     let vote = |pre_vote: &bool| if *pre_vote { "pre-vote" } else { "vote" };
     Some(match &note.happening {
@@ -111,7 +113,7 @@ pub(super) fn detail(note: &Note) -> Option<String> {
         }
         Happening::HandOver { peer, sent: true } => format!("told {peer} to take over"),
         Happening::Connected { peer } => format!("connected to {peer}"),
-        Happening::Level { level } => format!("runs at level {level}"),
+        Happening::Level { level } => format!("runs at cluster version {level}"),
         _ => return None,
     })
 }

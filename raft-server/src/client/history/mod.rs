@@ -1,4 +1,4 @@
-//! `raft-server client history`: merges what the members remember into one account.
+//! `raft-server client history`: merges the members' event histories into one timeline.
 
 mod causes;
 mod event_text;
@@ -15,24 +15,24 @@ use raft_node::core::chronicle::{Report, Sample};
 use raft_node::core::types::NodeId;
 use serde_json::json;
 
-use super::args::Output;
-use super::show;
-use crate::failure::{Failure, UNAVAILABLE};
-use crate::table::aligned;
+use super::args::OutputFormat;
+use super::format;
+use crate::failure::{EXIT_UNAVAILABLE, Failure};
+use crate::text_table::align_columns;
 use causes::OutageCause;
-use event_text::{detail, duration, fits_several, list, notable};
+use event_text::{describe_detail, describe_notable, duration, is_mergeable, list};
 use outages::Outage;
 use timeline::MemberEvent;
 
-/// Members that say the same within this time share a line.
-const TOGETHER_US: u64 = 1_000_000;
+/// Equal events of several members within this time share a row.
+const MERGE_WINDOW_US: u64 = 1_000_000;
 /// The last time that can be formatted: the end of the year 9999.
-const LAST_US: u64 = 253_402_300_799_000_000;
+const MAX_TIMESTAMP_US: u64 = 253_402_300_799_000_000;
 
-/// A line of the account.
-struct Line {
+/// A row of the timeline.
+struct TimelineRow {
     at_us: u64,
-    /// The members that noted it. Empty for a conclusion from all of them.
+    /// The members that recorded it. Empty for a conclusion from all of them.
     members: Vec<NodeId>,
     text: String,
 }
@@ -40,32 +40,32 @@ struct Line {
 /// Formats the histories. With `all`, it shows each step of the protocol.
 ///
 /// # Errors
-/// When no member has told its history.
-pub(super) fn show(histories: &[MemberHistory], all: bool, output: Output) -> Result<Vec<u8>, Failure> {
+/// When no member has returned its history.
+pub(super) fn show(histories: &[MemberHistory], all: bool, output: OutputFormat) -> Result<Vec<u8>, Failure> {
     let reports: Vec<&Report> = histories.iter().filter_map(|history| history.report.as_ref().ok()).collect();
     let missing = histories.iter().filter_map(|history| {
-        Some(format!("{} told nothing: {}", history.endpoint, history.report.as_ref().err()?))
+        Some(format!("{} returned no history: {}", history.endpoint, history.report.as_ref().err()?))
     });
     let missing: Vec<String> = missing.collect();
     let Some(now_us) = reports.iter().map(|report| report.origin_us.saturating_add(report.now_us)).max()
     else {
-        return Err(Failure::new(UNAVAILABLE, missing.join("; ")));
+        return Err(Failure::new(EXIT_UNAVAILABLE, missing.join("; ")));
     };
     let events = timeline::merge(&reports);
     let outages = outages::find(&reports, &events);
     let mut lines = lines(&events, all);
-    lines.extend(outages.iter().map(|outage| conclusion(outage, now_us)));
+    lines.extend(outages.iter().map(|outage| outage_row(outage, now_us)));
     lines.sort_by_key(|line| line.at_us);
     let known_from_us = events.first().map_or(now_us, |event| event.at_us);
-    if output == Output::Json {
-        return Ok(show::line(document(histories, &lines, &outages, known_from_us, now_us)));
+    if output == OutputFormat::Json {
+        return Ok(format::line(document(histories, &lines, &outages, known_from_us, now_us)));
     }
     let mut rows = vec![["TIME (UTC)", "MEMBER", "EVENT"].map(str::to_owned)];
     rows.extend(lines.into_iter().map(|line| {
         let members = if line.members.is_empty() { "*".to_owned() } else { list(&line.members) };
         [date(line.at_us), members, line.text]
     }));
-    let mut text = format!("{}\n{}\n", aligned(&rows), rates(&reports));
+    let mut text = format!("{}\n{}\n", align_columns(&rows), rates(&reports));
     let limit = format!("Nothing is known before {} UTC.", date(known_from_us));
     for sentence in missing.into_iter().chain([limit, summary(&outages, now_us)]) {
         let _ = writeln!(text, "{sentence}");
@@ -73,20 +73,22 @@ pub(super) fn show(histories: &[MemberHistory], all: bool, output: Output) -> Re
     Ok(text.into_bytes())
 }
 
-fn lines(events: &[MemberEvent<'_>], all: bool) -> Vec<Line> {
-    let mut lines: Vec<Line> = Vec::new();
+fn lines(events: &[MemberEvent<'_>], all: bool) -> Vec<TimelineRow> {
+    let mut lines: Vec<TimelineRow> = Vec::new();
     for MemberEvent { at_us, by, note } in events {
-        let Some(mut text) = notable(note).or_else(|| detail(note).filter(|_| all)) else { continue };
+        let Some(mut text) = describe_notable(note).or_else(|| describe_detail(note).filter(|_| all)) else {
+            continue;
+        };
         if note.count > 1 {
             let during = duration(note.at_us.saturating_sub(note.first_us));
             let _ = write!(text, " (the last of {} such events in {during})", note.count);
         }
-        let may_share = !all && fits_several(note);
+        let may_share = !all && is_mergeable(note);
         let mut near =
-            lines.iter_mut().rev().take_while(|line| may_share && at_us - line.at_us < TOGETHER_US);
+            lines.iter_mut().rev().take_while(|line| may_share && at_us - line.at_us < MERGE_WINDOW_US);
         match near.find(|line| line.text == text && !line.members.contains(&by.node_id)) {
             Some(line) => line.members.push(by.node_id.clone()),
-            None => lines.push(Line { at_us: *at_us, members: vec![by.node_id.clone()], text }),
+            None => lines.push(TimelineRow { at_us: *at_us, members: vec![by.node_id.clone()], text }),
         }
     }
     lines.iter_mut().for_each(|line| line.members.sort());
@@ -98,7 +100,7 @@ fn down_us(outage: &Outage<'_>, now_us: u64) -> Option<u64> {
     Some(outage.new.map_or(now_us, |new| new.since_us).saturating_sub(outage.from_us?))
 }
 
-fn conclusion(outage: &Outage<'_>, now_us: u64) -> Line {
+fn outage_row(outage: &Outage<'_>, now_us: u64) -> TimelineRow {
     let cause = outage.cause.description();
     let mut text = outage.old.map_or(String::new(), |old| format!("The leader {old} {cause}. "));
     if outage.cause == OutageCause::Unanswered {
@@ -120,7 +122,7 @@ fn conclusion(outage: &Outage<'_>, now_us: u64) -> Line {
     if outage.is_start_forgotten {
         text.push_str(" No member remembers when writes stopped.");
     }
-    Line { at_us, members: Vec::new(), text }
+    TimelineRow { at_us, members: Vec::new(), text }
 }
 
 fn summary(outages: &[Outage<'_>], now_us: u64) -> String {
@@ -157,7 +159,7 @@ fn rates(reports: &[&Report]) -> String {
         let id = report.node_id.to_string();
         rows.push([id, duration(report.now_us), rate(minute), rate(hour), sync(minute), sync(hour), slowest]);
     }
-    aligned(&rows)
+    align_columns(&rows)
 }
 
 fn rate(samples: &[Sample]) -> String {
@@ -174,18 +176,20 @@ fn sync(samples: &[Sample]) -> String {
 }
 
 fn date(at_us: u64) -> String {
-    let time = humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_micros(at_us.min(LAST_US)));
+    let time =
+        humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_micros(at_us.min(MAX_TIMESTAMP_US)));
     time.to_string().replace('T', " ").replace('Z', "")
 }
 
 fn document(
     histories: &[MemberHistory],
-    lines: &[Line],
+    lines: &[TimelineRow],
     outages: &[Outage<'_>],
     known_from_us: u64,
     now_us: u64,
 ) -> String {
-    let line = |line: &Line| json!({ "at_us": line.at_us, "members": line.members, "text": line.text });
+    let line =
+        |line: &TimelineRow| json!({ "at_us": line.at_us, "members": line.members, "text": line.text });
     let outage = |outage: &Outage<'_>| {
         json!({
             "old_leader": outage.old, "cause": outage.cause.description(), "cause_code": outage.cause,

@@ -12,27 +12,27 @@ use rustyline::history::FileHistory;
 use rustyline::validate::Validator;
 use rustyline::{Behavior, CompletionType, Config, Context, Editor, Helper};
 
-use super::complete::{What, quoted, wanted};
-use super::{Next, OFFERED, Shell, history, line};
-use crate::client::call::Screen;
-use crate::failure::{Failure, say};
+use super::completion::{CompletionKind, completion_request, quoted};
+use super::{MAX_COMPLETIONS, Shell, ShellAction, history_file, line_parser};
+use crate::client::execute::StdoutKind;
+use crate::failure::{Failure, print_stderr};
 
 const PROMPT: &str = "raft> ";
 /// The number of lines in the history.
-const HISTORY: usize = 1000;
+const MAX_HISTORY_LINES: usize = 1000;
 
-/// Reads and carries out lines until Ctrl-D.
+/// Reads and executes lines until Ctrl-D.
 ///
 /// # Errors
 /// When the terminal fails.
 pub(super) fn run(shell: Shell) -> Result<(), Failure> {
     let shell = Rc::new(shell);
     let mut editor = editor(&shell).map_err(no_terminal)?;
-    let mut history = History::open(&mut editor);
-    say(&format!(
+    let mut history = HistoryFile::open(&mut editor);
+    print_stderr(&format!(
         "raft-server {}: {}.\nhelp lists the commands, Ctrl-D leaves.",
         env!("CARGO_PKG_VERSION"),
-        shell.glance_at_leader()
+        shell.leader_summary()
     ));
     loop {
         let text = match editor.readline(PROMPT) {
@@ -42,13 +42,13 @@ pub(super) fn run(shell: Shell) -> Result<(), Failure> {
             Err(error) => return Err(no_terminal(error)),
         };
         history.keep(&mut editor, &text);
-        match shell.run_line(&text, Screen::Prompted, interrupt()) {
-            Ok(Next::Line) => {}
-            Ok(Next::Leave) => return Ok(()),
+        match shell.run_line(&text, StdoutKind::Prompted, interrupt()) {
+            Ok(ShellAction::Continue) => {}
+            Ok(ShellAction::Exit) => return Ok(()),
             Err(failure) => {
                 // A failure without a message means that stdout is closed. The prompt can continue.
                 if let Some(message) = failure.message() {
-                    say(message);
+                    print_stderr(message);
                 }
             }
         }
@@ -66,83 +66,89 @@ async fn interrupt() {
     }
 }
 
-type Lines = Editor<Tab, FileHistory>;
+type LineEditor = Editor<TabCompleter, FileHistory>;
 
-fn editor(shell: &Rc<Shell>) -> Result<Lines, ReadlineError> {
+fn editor(shell: &Rc<Shell>) -> Result<LineEditor, ReadlineError> {
     let config = Config::builder()
-        .max_history_size(HISTORY)?
+        .max_history_size(MAX_HISTORY_LINES)?
         .history_ignore_dups(true)?
         // Lets users keep secrets out of the history.
         .history_ignore_space(true)
         .completion_type(CompletionType::List)
         // There are few completions, so show them without asking.
-        .completion_prompt_limit(OFFERED as usize + 1)
+        .completion_prompt_limit(MAX_COMPLETIONS as usize + 1)
         // stdout may be a file, and is only for results.
         .behavior(Behavior::PreferTerm)
         .build();
     let mut editor = Editor::with_config(config)?;
-    editor.set_helper(Some(Tab { shell: Rc::clone(shell), command: line::command() }));
+    editor.set_helper(Some(TabCompleter { shell: Rc::clone(shell), command: line_parser::command() }));
     Ok(editor)
 }
 
 /// The file with the history, or `None` if it cannot be used.
-struct History(Option<PathBuf>);
+struct HistoryFile(Option<PathBuf>);
 
-impl History {
-    fn open(editor: &mut Lines) -> History {
-        let Some(file) = history::path(|name| std::env::var_os(name)) else {
-            say("raft-server: the shell keeps no history: neither XDG_STATE_HOME nor HOME is a full path");
-            return History(None);
+impl HistoryFile {
+    fn open(editor: &mut LineEditor) -> HistoryFile {
+        let Some(file) = history_file::path(|name| std::env::var_os(name)) else {
+            print_stderr(
+                "raft-server: the shell keeps no history: neither XDG_STATE_HOME nor HOME is a full path",
+            );
+            return HistoryFile(None);
         };
-        let prepared = history::prepare(&file).map_err(ReadlineError::from);
+        let prepared = history_file::prepare(&file).map_err(ReadlineError::from);
         let loaded = prepared.and_then(|()| if file.exists() { editor.load_history(&file) } else { Ok(()) });
-        let mut history = History(Some(file));
+        let mut history = HistoryFile(Some(file));
         if let Err(error) = loaded {
-            history.give_up(&error);
+            history.disable(&error);
         }
         history
     }
 
     /// Saves a line at once, so that it is kept even if the process is killed.
-    fn keep(&mut self, editor: &mut Lines, text: &str) {
+    fn keep(&mut self, editor: &mut LineEditor, text: &str) {
         // This fails only for histories in a database.
         let added = editor.add_history_entry(text).unwrap_or(false);
         let Some(file) = self.0.as_ref().filter(|_| added) else { return };
         if let Err(error) = editor.append_history(file) {
-            self.give_up(&error);
+            self.disable(&error);
         }
     }
 
-    fn give_up(&mut self, error: &ReadlineError) {
+    fn disable(&mut self, error: &ReadlineError) {
         if let Some(file) = self.0.take() {
-            say(&format!("raft-server: the shell keeps no history: {}: {error}", file.display()));
+            print_stderr(&format!("raft-server: the shell keeps no history: {}: {error}", file.display()));
         }
     }
 }
 
 /// Completes words.
-struct Tab {
+struct TabCompleter {
     shell: Rc<Shell>,
     command: Command,
 }
 
-impl Completer for Tab {
+impl Completer for TabCompleter {
     type Candidate = Pair;
 
     fn complete(&self, line: &str, pos: usize, _: &Context<'_>) -> Result<(usize, Vec<Pair>), ReadlineError> {
         let nothing = Ok((pos, Vec::new()));
-        let Some(wanted) = line.get(..pos).and_then(|head| wanted(&self.command, head)) else {
+        let Some(completion_request) =
+            line.get(..pos).and_then(|head| completion_request(&self.command, head))
+        else {
             return nothing;
         };
-        let (words, more) = match wanted.what {
-            What::OneOf(words) => (words, false),
-            What::Key { dashed } => {
-                let Some((mut keys, more)) = self.shell.glance_at_keys(&wanted.word) else { return nothing };
+        let (words, more) = match completion_request.kind {
+            CompletionKind::OneOf(words) => (words, false),
+            CompletionKind::Key { dashed } => {
+                let Some((mut keys, more)) = self.shell.keys_for_completion(&completion_request.word) else {
+                    return nothing;
+                };
                 keys.retain(|key| dashed || !key.starts_with('-'));
                 (keys, more)
             }
         };
-        let words = words.into_iter().filter(|word| word.starts_with(&wanted.word)).collect();
+        let words = words.into_iter().filter(|word| word.starts_with(&completion_request.word)).collect();
         let mut offered: Vec<Pair> =
             quoted(words).into_iter().map(|word| Pair { display: word.clone(), replacement: word }).collect();
         if let [only] = &mut offered[..]
@@ -153,16 +159,16 @@ impl Completer for Tab {
         if more {
             // These keys may have a longer common prefix than all keys, so prevent the editor from inserting
             // it.
-            let typed = line[wanted.start..pos].to_owned();
+            let typed = line[completion_request.start..pos].to_owned();
             offered.push(Pair { display: "… and more".to_owned(), replacement: typed });
         }
-        Ok((wanted.start, offered))
+        Ok((completion_request.start, offered))
     }
 }
 
-impl Helper for Tab {}
-impl Highlighter for Tab {}
-impl Validator for Tab {}
-impl Hinter for Tab {
+impl Helper for TabCompleter {}
+impl Highlighter for TabCompleter {}
+impl Validator for TabCompleter {}
+impl Hinter for TabCompleter {
     type Hint = String;
 }

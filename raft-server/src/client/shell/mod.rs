@@ -1,10 +1,10 @@
 //! `raft-server client` without a command: a shell that reads commands line by line.
 
-mod complete;
+mod completion;
 mod editor;
-mod history;
-mod input;
-mod line;
+mod history_file;
+mod line_parser;
+mod script_input;
 
 use std::future::Future;
 use std::io::{self, BufRead, IsTerminal};
@@ -14,27 +14,27 @@ use raft_node::client::{Client, Consistency, ListOptions};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
-use super::args::{ClientCommand, Options};
-use super::call::{Screen, carry_out, print};
-use crate::failure::{Failure, INTERRUPTED, say};
-use line::{LineCommand, Parsed};
+use super::args::{ClientCommand, RequestOptions};
+use super::execute::{StdoutKind, execute, print};
+use crate::failure::{EXIT_INTERRUPTED, Failure, print_stderr};
+use line_parser::{LineCommand, ParsedLine};
 
 /// How many keys are offered as completions.
-const OFFERED: u32 = 100;
+const MAX_COMPLETIONS: u32 = 100;
 /// How long the prompt waits for the cluster, for example for completions.
-const GLANCE: Duration = Duration::from_millis(400);
+const PROMPT_REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// Reads commands from stdin until its end.
 ///
 /// # Errors
 /// On a terminal, only when the terminal fails. Otherwise the exit code of the first failed command, whose
 /// message was already printed.
-pub(super) fn run(runtime: Runtime, client: Client, options: Options) -> Result<(), Failure> {
+pub(super) fn run(runtime: Runtime, client: Client, options: RequestOptions) -> Result<(), Failure> {
     let shell = Shell { runtime, client, options };
     if io::stdin().is_terminal() {
         return editor::run(shell);
     }
-    let commands = input::commands(io::stdin()).map_err(|error| unreadable(&error))?;
+    let commands = script_input::commands(io::stdin()).map_err(|error| unreadable(&error))?;
     shell.run_all(commands)
 }
 
@@ -42,26 +42,31 @@ pub(super) fn run(runtime: Runtime, client: Client, options: Options) -> Result<
 struct Shell {
     runtime: Runtime,
     client: Client,
-    options: Options,
+    options: RequestOptions,
 }
 
 /// Whether to read another line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Next {
-    Line,
-    Leave,
+enum ShellAction {
+    Continue,
+    Exit,
 }
 
 impl Shell {
-    /// Carries out a line, unless `stop` ends first.
-    fn run_line(&self, text: &str, screen: Screen, stop: impl Future<Output = ()>) -> Result<Next, Failure> {
-        let line = match line::parse(text)? {
-            Parsed::Nothing => return Ok(Next::Line),
-            Parsed::Help(help) => return print(help.as_bytes()).map(|()| Next::Line),
-            Parsed::Line(line) => *line,
+    /// Executes a line, unless `stop` ends first.
+    fn run_line(
+        &self,
+        text: &str,
+        stdout_kind: StdoutKind,
+        stop: impl Future<Output = ()>,
+    ) -> Result<ShellAction, Failure> {
+        let line = match line_parser::parse(text)? {
+            ParsedLine::Nothing => return Ok(ShellAction::Continue),
+            ParsedLine::Help(help) => return print(help.as_bytes()).map(|()| ShellAction::Continue),
+            ParsedLine::Line(line) => *line,
         };
         let command = match line.command {
-            LineCommand::Exit => return Ok(Next::Leave),
+            LineCommand::Exit => return Ok(ShellAction::Exit),
             LineCommand::Client(command) => command,
         };
         let options = line.options.or(self.options);
@@ -70,20 +75,22 @@ impl Shell {
             command,
             ClientCommand::Set { .. }
                 | ClientCommand::Delete { .. }
-                | ClientCommand::Together(_)
+                | ClientCommand::CoordinationCommand(_)
                 | ClientCommand::Propose { .. }
                 | ClientCommand::Tokens { .. }
                 | ClientCommand::Demo
         );
         self.runtime.block_on(async {
             tokio::select! {
-                done = carry_out(&client, command, options, screen) => done.map(|()| Next::Line),
-                () = stop => Err(Failure::new(INTERRUPTED, interrupted(writes))),
+                done = execute(&client, command, options, stdout_kind) => {
+                    done.map(|()| ShellAction::Continue)
+                }
+                () = stop => Err(Failure::new(EXIT_INTERRUPTED, interrupted(writes))),
             }
         })
     }
 
-    /// Carries out commands that are not typed. After a failure it prints the line number and continues.
+    /// Executes commands that are not typed. After a failure it prints the line number and continues.
     fn run_all(&self, mut input: impl BufRead) -> Result<(), Failure> {
         let mut first = None;
         for number in 1_u64.. {
@@ -92,16 +99,19 @@ impl Shell {
                 break;
             }
             let done = match std::str::from_utf8(&line) {
-                Ok(text) => self.run_line(text.trim_end(), Screen::Plain, std::future::pending()),
+                Ok(text) => self.run_line(text.trim_end(), StdoutKind::Plain, std::future::pending()),
                 Err(_) => Err(Failure::usage("it is not UTF-8: save the text as UTF-8")),
             };
             match done {
-                Ok(Next::Line) => {}
-                Ok(Next::Leave) => break,
+                Ok(ShellAction::Continue) => {}
+                Ok(ShellAction::Exit) => break,
                 // stdout is closed, so nobody reads the results.
                 Err(failure) if failure.code() == 0 => break,
                 Err(failure) => {
-                    say(&format!("raft-server: line {number}: {}", failure.message().unwrap_or_default()));
+                    print_stderr(&format!(
+                        "raft-server: line {number}: {}",
+                        failure.message().unwrap_or_default()
+                    ));
                     first.get_or_insert(failure.code());
                 }
             }
@@ -110,30 +120,31 @@ impl Shell {
     }
 
     /// Returns keys with this prefix, and whether there are more. Returns `None` if the cluster does not
-    /// answer quickly.
-    fn glance_at_keys(&self, prefix: &str) -> Option<(Vec<String>, bool)> {
-        let limit = Some(OFFERED);
+    /// respond quickly.
+    fn keys_for_completion(&self, prefix: &str) -> Option<(Vec<String>, bool)> {
+        let limit = Some(MAX_COMPLETIONS);
         let options = ListOptions { prefix: prefix.to_owned(), limit, values: false, after: None };
         // A stale read works even without a leader.
-        let client = self.client.with_timeout(GLANCE).with_consistency(Consistency::Stale);
-        let page = self.runtime.block_on(async { timeout(GLANCE, client.list(&options)).await });
+        let client = self.client.with_timeout(PROMPT_REQUEST_TIMEOUT).with_consistency(Consistency::Stale);
+        let page =
+            self.runtime.block_on(async { timeout(PROMPT_REQUEST_TIMEOUT, client.list(&options)).await });
         let page = page.ok()?.ok()?;
         Some((page.entries.into_iter().map(|(key, _)| key).collect(), page.more))
     }
 
     /// Describes in a few words who leads.
-    fn glance_at_leader(&self) -> String {
-        let client = self.client.with_timeout(GLANCE);
+    fn leader_summary(&self) -> String {
+        let client = self.client.with_timeout(PROMPT_REQUEST_TIMEOUT);
         let views = self.runtime.block_on(client.status_of_all());
         let all = views.len();
         let known: Vec<_> = views.into_iter().filter_map(|view| view.status.ok()).collect();
         let newest =
             known.iter().filter(|status| status.leader_id.is_some()).max_by_key(|status| status.term);
         match newest.and_then(|status| Some((status.leader_id.as_ref()?, status.term))) {
-            _ if known.is_empty() => "no endpoint answers; status shows why".to_owned(),
+            _ if known.is_empty() => "no endpoint responds; status shows why".to_owned(),
             None => "no leader is known; why explains it".to_owned(),
             Some((leader, term)) => {
-                format!("{leader} leads in term {term}; {} of {all} endpoints answer", known.len())
+                format!("{leader} leads in term {term}; {} of {all} endpoints respond", known.len())
             }
         }
     }

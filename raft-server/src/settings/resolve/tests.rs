@@ -24,7 +24,7 @@ fn settings(flags: Pairs<'_>, variables: Pairs<'_>, file: &str) -> Result<NodeSe
         texts.insert(setting.name, (*text).to_owned());
     }
     texts.insert(CONFIG, path.display().to_string());
-    let layers = Layers::load(&texts, |name| variables.get(name).cloned())?;
+    let layers = SettingLayers::load(&texts, |name| variables.get(name).cloned())?;
     layers.node(NodeId::new("node_0").unwrap(), 1)
 }
 
@@ -398,14 +398,14 @@ fn a_file_that_cannot_be_meant_is_refused() {
 #[test]
 fn what_a_file_lacks_is_named() {
     for (file, want) in [
-        ("log_level = info", "line 1: a text needs quotes: log_level = \"info\""),
-        ("\nhost = 127.0.0.1 # local", "line 2: a text needs quotes: host = \"127.0.0.1\""),
-        ("host = [::1]", "a text needs quotes: host = \"[::1]\""),
-        ("log_format = “json”", "a text needs quotes: log_format = \"json\""),
-        ("[peers]\nnode_0 = h:1", "line 2: a text needs quotes: node_0 = \"h:1\""),
-        ("token = hunter2", "a text needs quotes: token = \"…\""),
-        ("token_file = 0123456789abcdef", "a text needs quotes: token_file = \"…\""),
-        ("host\u{a0}= \"::1\"", "line 1: the line has an unusual blank"),
+        ("log_level = info", "line 1: a string needs quotes: log_level = \"info\""),
+        ("\nhost = 127.0.0.1 # local", "line 2: a string needs quotes: host = \"127.0.0.1\""),
+        ("host = [::1]", "a string needs quotes: host = \"[::1]\""),
+        ("log_format = “json”", "a string needs quotes: log_format = \"json\""),
+        ("[peers]\nnode_0 = h:1", "line 2: a string needs quotes: node_0 = \"h:1\""),
+        ("token = hunter2", "a string needs quotes: token = \"…\""),
+        ("token_file = 0123456789abcdef", "a string needs quotes: token_file = \"…\""),
+        ("host\u{a0}= \"::1\"", "line 1: the line has an non-ASCII space"),
         ("max-keys = 5\nmax-keys = 5", "line 2: max-keys occurs twice"),
         ("insecure = true\ninsecure = true", "line 2: insecure occurs twice"),
         ("host = \"a\"\nhost = \"a\"", "line 2: host occurs twice"),
@@ -415,7 +415,7 @@ fn what_a_file_lacks_is_named() {
         ("insecure = True", "insecure is true or false, in lower case"),
         ("RAFT_HOST = \"::1\"", "RAFT_HOST is called host in this file"),
         ("--max-keys = 5", "--max-keys is called max_keys in this file"),
-        ("[peers]\n# a = \"h:1\"", "peers: no members stand below [peers]"),
+        ("[peers]\n# a = \"h:1\"", "peers: no members are listed below [peers]"),
         ("[peers]\nnode_0 = \"h:1\"\njoin = \"h:2\"", "peers: join is below [peers]"),
         ("[peers]\nnode_0 = \"h:1\"\nio-threads = 1", "peers: io-threads is below [peers]"),
     ] {
@@ -435,8 +435,8 @@ fn a_comment_behind_a_variable_is_no_part_of_a_path() {
 #[test]
 fn a_file_that_was_named_must_be_there() {
     let nowhere = BTreeMap::from([(CONFIG, "/nowhere/raft.toml".to_owned())]);
-    assert!(Layers::load(&nowhere, |_| None).unwrap_err().to_string().contains("/nowhere/raft.toml"));
-    assert!(Layers::load(&BTreeMap::new(), |_| None).is_ok());
+    assert!(SettingLayers::load(&nowhere, |_| None).unwrap_err().to_string().contains("/nowhere/raft.toml"));
+    assert!(SettingLayers::load(&BTreeMap::new(), |_| None).is_ok());
 }
 
 #[test]

@@ -1,0 +1,163 @@
+//! The errors of calls, and the functions that keep panics from reaching C.
+
+use std::any::Any;
+use std::cell::RefCell;
+use std::ffi::{CStr, CString, c_char};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use raft_node::blocking::Failure;
+
+use crate::calling_thread;
+use crate::status::raft_status;
+use crate::status::raft_status::{RAFT_OK, RAFT_PANIC};
+
+/// Why a call returned another status than `RAFT_OK`.
+#[derive(Debug)]
+pub(crate) struct CallError {
+    status: raft_status,
+    message: String,
+    /// The key's current state, in JSON, if the condition of a write does not hold.
+    current: Option<String>,
+}
+
+/// How a call ends. C gets it as a `raft_status`.
+pub(crate) type CallResult = Result<(), CallError>;
+
+impl CallError {
+    pub(crate) fn new(status: raft_status, message: impl Into<String>) -> CallError {
+        CallError { status, message: message.into(), current: None }
+    }
+
+    pub(crate) fn message(&self) -> &str {
+        &self.message
+    }
+}
+
+impl From<Failure> for CallError {
+    fn from(failure: Failure) -> CallError {
+        CallError { status: failure.code.into(), message: failure.message, current: failure.current }
+    }
+}
+
+const NO_ERROR_YET: &CStr = c"";
+
+/// The texts of a thread's last failure.
+struct LastError {
+    message: CString,
+    current: Option<CString>,
+}
+
+thread_local! {
+    static LAST_ERROR: RefCell<Option<LastError>> = const { RefCell::new(None) };
+}
+
+/// Stores the texts for the calling thread. Does nothing if that thread is ending, because it could not read
+/// them any more.
+fn record(message: &str, current: Option<&str>) {
+    let text = |text: &str| CString::new(text.replace('\0', "\\0")).unwrap_or_default();
+    let new = LastError { message: text(message), current: current.map(text) };
+    let _ = LAST_ERROR.try_with(|last| drop(last.replace(Some(new))));
+}
+
+/// Returns a text of the calling thread's last failure.
+fn recorded(text: impl FnOnce(&LastError) -> Option<*const c_char>) -> Option<*const c_char> {
+    guard(None, || LAST_ERROR.try_with(|last| last.borrow().as_ref().and_then(text)).ok().flatten())
+}
+
+/// Runs a call. Turns every error and panic into a status, and stores the message.
+pub(crate) fn status_of(work: impl FnOnce() -> CallResult) -> raft_status {
+    let recorded = |work: CallResult| match work {
+        Ok(()) => RAFT_OK,
+        Err(error) => {
+            record(&error.message, error.current.as_deref());
+            error.status
+        }
+    };
+    match catch_unwind(AssertUnwindSafe(|| recorded(calling_thread::run(work)))) {
+        Ok(status) => status,
+        Err(payload) => {
+            guard((), || record(&format!("a bug in libraft: {}", panic_message(&*payload)), None));
+            forget(payload);
+            RAFT_PANIC
+        }
+    }
+}
+
+/// Runs a call that returns no status. Returns `otherwise` if it panics.
+pub(crate) fn guard<T>(otherwise: T, work: impl FnOnce() -> T) -> T {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|payload| {
+        forget(payload);
+        otherwise
+    })
+}
+
+/// Leaks the payload of a panic, because dropping it may panic again.
+fn forget(payload: Box<dyn Any + Send>) {
+    std::mem::forget(payload);
+}
+
+fn panic_message(payload: &(dyn Any + Send)) -> &str {
+    let text = payload.downcast_ref::<&str>().copied();
+    text.or_else(|| payload.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message")
+}
+
+/// The message of this thread's last call that did not return RAFT_OK: one line of UTF-8 that names what
+/// failed, with which values, and what to do. "" if no call has failed yet; never NULL.
+///
+/// The string belongs to the library. Do not free it. It stays valid until the next call of this thread that
+/// does not return RAFT_OK. Successful calls and calls that free something do not change it, so it may be
+/// read after cleaning up.
+///
+/// Threads: any, at any time; each thread has its own message.
+#[unsafe(no_mangle)]
+pub extern "C" fn raft_last_error_message() -> *const c_char {
+    recorded(|last| Some(last.message.as_ptr())).unwrap_or(NO_ERROR_YET.as_ptr())
+}
+
+/// The key's current state, if this thread's last call that did not return RAFT_OK returned
+/// RAFT_CONDITION_FAILED: a JSON text such as {"key":"k","value":1,"revision":7,"created":5,"version":2}, or
+/// "null" if the key is not set. NULL after any other failure.
+///
+/// The string belongs to the library. Do not free it. It stays valid as long as that of
+/// raft_last_error_message().
+///
+/// Threads: any, at any time; each thread has its own text.
+#[unsafe(no_mangle)]
+pub extern "C" fn raft_last_error_current() -> *const c_char {
+    recorded(|last| last.current.as_ref().map(|text| text.as_ptr())).unwrap_or(std::ptr::null())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::status::raft_status::RAFT_BAD_REQUEST;
+
+    fn message() -> String {
+        // SAFETY: the text is NUL-terminated and lives until the next failure of this thread.
+        unsafe { CStr::from_ptr(raft_last_error_message()) }.to_str().unwrap().to_owned()
+    }
+
+    #[test]
+    fn a_message_stays_until_the_next_failure_of_its_thread() {
+        assert_eq!(message(), "");
+        let refused = || Err(CallError::new(RAFT_BAD_REQUEST, "with a \0 in it"));
+        assert_eq!(status_of(refused), RAFT_BAD_REQUEST);
+        assert_eq!(status_of(|| Ok(())), RAFT_OK);
+        assert_eq!(message(), "with a \\0 in it");
+        std::thread::spawn(|| assert_eq!(message(), "")).join().unwrap();
+    }
+
+    #[test]
+    fn a_panic_is_a_status() {
+        struct Nasty;
+        impl Drop for Nasty {
+            fn drop(&mut self) {
+                panic!("even its payload panics");
+            }
+        }
+        assert_eq!(status_of(|| panic!("number {}", 7)), RAFT_PANIC);
+        assert_eq!(message(), "a bug in libraft: number 7");
+        assert_eq!(status_of(|| std::panic::panic_any(Nasty)), RAFT_PANIC);
+        assert_eq!(guard(5, || panic!("quietly")), 5);
+    }
+}

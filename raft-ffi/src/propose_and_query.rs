@@ -1,0 +1,265 @@
+//! Commands and queries for a custom state machine.
+
+use std::ffi::c_void;
+use std::time::Instant;
+
+use bytes::Bytes;
+use raft_node::blocking::{Call, Cluster, Failure, Item, Value};
+use raft_node::core::types::LogIndex;
+
+use crate::arguments::{self, CStrArg, setting};
+use crate::consistency;
+use crate::error::{CallError, CallResult, status_of};
+use crate::export_for_node_and_client::export_for_node_and_client;
+use crate::handle::Handle;
+use crate::out_params::OutParam;
+use crate::status::raft_status;
+use crate::status::raft_status::{RAFT_SHUTTING_DOWN, RAFT_TIMEOUT};
+use crate::value::raft_value;
+
+fn value_of(result: Bytes) -> raft_value {
+    raft_value::from(Item { value: Value::Bytes(result), revision: LogIndex(0) })
+}
+
+/// Reads the name of an object. NULL stands for the founding object.
+pub(crate) fn name_of(on: &CStrArg) -> Result<Option<&str>, CallError> {
+    (!on.is_null()).then(|| on.read(setting("the object's name"))).transpose()
+}
+
+/// Receives the result of an asynchronous call, such as raft_node_propose_async(): the status that
+/// raft_node_propose() would have returned, and the state machine's result, to be freed with
+/// raft_value_free(). After a failure, the result is NULL, and raft_last_error_message() returns the reason
+/// during the callback.
+///
+/// The callback runs on a thread of the library, and several callbacks may run at a time. It may call any
+/// function, but further calls may have to wait until it returns. An event loop uses a raft_queue
+/// instead. The callback must not throw an exception or leave by longjmp().
+pub type raft_done_callback =
+    Option<unsafe extern "C" fn(status: raft_status, result: *mut raft_value, user_data: *mut c_void)>;
+
+/// The callback with its data.
+struct Completion {
+    callback: unsafe extern "C" fn(raft_status, *mut raft_value, *mut c_void),
+    user_data: *mut c_void,
+}
+
+// SAFETY: the pointer is only passed back to the host, which knows that another thread does so.
+unsafe impl Send for Completion {}
+
+impl Completion {
+    /// # Safety
+    /// `callback` is NULL, or may be called once from any thread with `user_data`.
+    unsafe fn new(callback: raft_done_callback, user_data: *mut c_void) -> Result<Completion, CallError> {
+        Ok(Completion { callback: callback.ok_or_else(|| arguments::null("the callback"))?, user_data })
+    }
+
+    fn call(self, status: raft_status, result: *mut raft_value) {
+        // SAFETY: the host has promised that one call may come from any thread.
+        unsafe { (self.callback)(status, result, self.user_data) }
+    }
+}
+
+/// Runs `send` on another thread, and then the callback.
+fn run_async(
+    handle: &dyn Handle,
+    timeout_ms: u32,
+    done: Completion,
+    send: impl FnOnce(&dyn Cluster, Call<'_>) -> Result<Bytes, Failure> + Send + 'static,
+) -> CallResult {
+    let begun = Instant::now();
+    let name = handle.name();
+    let (cluster, thread_pool) = handle.thread_pool()?;
+    let is_freed = thread_pool.is_shutting_down();
+    thread_pool.submit(Box::new(move || {
+        let mut result = std::ptr::null_mut();
+        let status = status_of(|| {
+            if is_freed() {
+                let message = format!("{name} was freed before this call was begun");
+                return Err(CallError::new(RAFT_SHUTTING_DOWN, message));
+            }
+            let limit = arguments::call(timeout_ms).timeout.unwrap_or_else(|| cluster.time_limit());
+            let left = limit.saturating_sub(begun.elapsed());
+            if left.is_zero() {
+                let message =
+                    format!("too many calls of {name} were waiting: this one was not begun in time");
+                return Err(CallError::new(RAFT_TIMEOUT, message));
+            }
+            let call = Call { timeout: Some(left), interrupted: Some(&is_freed), ..Call::default() };
+            result = Box::into_raw(Box::new(value_of(send(&*cluster, call)?)));
+            Ok(())
+        });
+        // First, because the callback may free the handle.
+        drop(cluster);
+        done.call(status, result);
+    }))
+}
+
+export_for_node_and_client!(
+    /// Proposes a command of `size` bytes to the cluster's state machine. Returns once the command is durable
+    /// on a quorum and applied. It is applied only once, even if it is retried.
+    ///
+    /// `command` may be NULL if `size` is 0. `timeout_ms`: the timeout of the call; 0 for the node's default.
+    /// `*result` receives what `apply` wrote, as bytes, to be freed with raft_value_free(), or NULL on
+    /// failure. Returns RAFT_OTHER_STATE_MACHINE if the cluster has no such state machine.
+    ///
+    /// Client: Threads: any, at any time.
+    ///
+    /// Node: Threads: any, at any time, but not from a callback of the node's own state machine.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `command` is NULL or points at `size`
+    /// bytes; `result` is NULL or may be written to.
+    fn propose(
+        handle: &dyn Handle,
+        command: *const c_void,
+        size: usize,
+        timeout_ms: u32,
+        result: OutParam<*mut raft_value>,
+    ) -> CallResult {
+        result.require("the result")?;
+        // SAFETY: guaranteed by the caller.
+        let command = unsafe { arguments::bytes(command, size, "the command") }?;
+        result.set_boxed(value_of(handle.cluster()?.propose(command, arguments::call(timeout_ms))?));
+        Ok(())
+    }
+
+    /// Sends a read-only query of `size` bytes to the cluster's state machine.
+    ///
+    /// `query` may be NULL if `size` is 0. `consistency`: a raft_consistency. `timeout_ms`: the timeout of
+    /// the call; 0 for the node's default. `*result` receives what `query` wrote, as bytes, to be freed with
+    /// raft_value_free(), or NULL on failure. Returns RAFT_OTHER_STATE_MACHINE if the cluster has no such
+    /// state machine.
+    ///
+    /// Client: Threads: any, at any time.
+    ///
+    /// Node: Threads: any, at any time, but not from a callback of the node's own state machine.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `query` is NULL or points at `size`
+    /// bytes; `result` is NULL or may be written to.
+    fn query(
+        handle: &dyn Handle,
+        query: *const c_void,
+        size: usize,
+        consistency: u32,
+        timeout_ms: u32,
+        result: OutParam<*mut raft_value>,
+    ) -> CallResult {
+        result.require("the result")?;
+        // SAFETY: guaranteed by the caller.
+        let query = unsafe { arguments::bytes(query, size, "the query") }?;
+        let call = consistency::call(consistency, timeout_ms)?;
+        result.set_boxed(value_of(handle.cluster()?.query(query, call)?));
+        Ok(())
+    }
+
+    /// Like raft_node_propose(), for the state machine named `on`. With NULL, it is raft_node_propose().
+    /// Returns RAFT_OTHER_STATE_MACHINE if the cluster has none of this name, or if a member still lacks it.
+    ///
+    /// Client: Threads: any, at any time.
+    ///
+    /// Node: Threads: any, at any time, but not from a callback of the node's own state machines.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `on` is NULL or a NUL-terminated string;
+    /// `command` is NULL or points at `size` bytes; `result` is NULL or may be written to.
+    fn propose_on(
+        handle: &dyn Handle,
+        on: CStrArg,
+        command: *const c_void,
+        size: usize,
+        timeout_ms: u32,
+        result: OutParam<*mut raft_value>,
+    ) -> CallResult {
+        result.require("the result")?;
+        let on = name_of(&on)?;
+        // SAFETY: guaranteed by the caller.
+        let command = unsafe { arguments::bytes(command, size, "the command") }?;
+        result.set_boxed(value_of(handle.cluster()?.propose_on(on, command, arguments::call(timeout_ms))?));
+        Ok(())
+    }
+
+    /// Like raft_node_query(), for the state machine named `on`. With NULL, it is raft_node_query().
+    ///
+    /// Client: Threads: any, at any time.
+    ///
+    /// Node: Threads: any, at any time, but not from a callback of the node's own state machines.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `on` is NULL or a NUL-terminated string;
+    /// `query` is NULL or points at `size` bytes; `result` is NULL or may be written to.
+    fn query_on(
+        handle: &dyn Handle,
+        on: CStrArg,
+        query: *const c_void,
+        size: usize,
+        consistency: u32,
+        timeout_ms: u32,
+        result: OutParam<*mut raft_value>,
+    ) -> CallResult {
+        result.require("the result")?;
+        let on = name_of(&on)?;
+        // SAFETY: guaranteed by the caller.
+        let query = unsafe { arguments::bytes(query, size, "the query") }?;
+        let call = consistency::call(consistency, timeout_ms)?;
+        result.set_boxed(value_of(handle.cluster()?.query_on(on, query, call)?));
+        Ok(())
+    }
+
+    /// Like raft_node_propose(), but returns immediately. If it returns RAFT_OK, `callback` runs exactly
+    /// once, with the result and `user_data`. After an error, it never runs.
+    ///
+    /// Node: The callback runs even if the node is stopped or freed first.
+    ///
+    /// Client: The callback runs even if the client is freed first: then with RAFT_INTERRUPTED, or with
+    /// RAFT_SHUTTING_DOWN if the command was not sent.
+    ///
+    /// Calls that are in progress together may be applied in any order. Returns RAFT_OVERLOADED if 10,000
+    /// calls are waiting.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `command` is NULL or points at `size`
+    /// bytes; `callback` is NULL, or may be called once from any thread with `user_data`.
+    fn propose_async(
+        handle: &dyn Handle,
+        command: *const c_void,
+        size: usize,
+        timeout_ms: u32,
+        callback: raft_done_callback,
+        user_data: *mut c_void,
+    ) -> CallResult {
+        // SAFETY: guaranteed by the caller.
+        let done = unsafe { Completion::new(callback, user_data) }?;
+        // SAFETY: guaranteed by the caller.
+        let command = unsafe { arguments::bytes(command, size, "the command") }?;
+        run_async(handle, timeout_ms, done, |cluster, call| cluster.propose(command, call))
+    }
+
+    /// Like raft_node_query(), but returns immediately. The callback runs as with raft_node_propose_async().
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `query` is NULL or points at `size`
+    /// bytes; `callback` is NULL, or may be called once from any thread with `user_data`.
+    fn query_async(
+        handle: &dyn Handle,
+        query: *const c_void,
+        size: usize,
+        consistency: u32,
+        timeout_ms: u32,
+        callback: raft_done_callback,
+        user_data: *mut c_void,
+    ) -> CallResult {
+        // SAFETY: guaranteed by the caller.
+        let done = unsafe { Completion::new(callback, user_data) }?;
+        // SAFETY: guaranteed by the caller.
+        let query = unsafe { arguments::bytes(query, size, "the query") }?;
+        let consistency = consistency::read(consistency)?;
+        run_async(handle, timeout_ms, done, move |cluster, call| {
+            cluster.query(query, Call { consistency, ..call })
+        })
+    }
+);

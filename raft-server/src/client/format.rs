@@ -1,0 +1,342 @@
+//! Formats the results of client commands as text or JSON.
+
+use std::collections::BTreeSet;
+use std::fmt::{Display, Write as _};
+
+use raft_node::client::{
+    Changed, Deleted, Explanation, Item, Members, NodeView, Snapshot, Status, Transferred, Value,
+};
+use raft_node::machine::Bytes;
+use raft_node::value::{BytesAs, to_json};
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use super::args::OutputFormat;
+use super::escape;
+use crate::text_table::align_columns;
+
+/// The fields of a write's response that text output shows.
+pub(super) const WRITE_RESULT_FIELDS: &[&str] = &["revision", "version", "lease"];
+
+/// Formats a line of text, or a JSON document.
+pub(super) fn line(text: impl Display) -> Vec<u8> {
+    format!("{text}\n").into_bytes()
+}
+
+/// Formats either the text or the JSON document.
+pub(super) fn either(output: OutputFormat, text: impl Display, json: impl Display) -> Vec<u8> {
+    if output == OutputFormat::Json { line(json) } else { line(text) }
+}
+
+/// Formats a JSON response. Text output has only these fields, with their names.
+pub(super) fn fields(response: &str, output: OutputFormat, names: &[&str]) -> Vec<u8> {
+    let document: serde_json::Value = serde_json::from_str(response).unwrap_or_default();
+    let parts = names.iter().filter_map(|name| Some(format!("{name} {}", document.get(name)?)));
+    either(output, parts.collect::<Vec<_>>().join(", "), response)
+}
+
+/// Formats a JSON response. Text output has only its number.
+pub(super) fn number(response: &str, output: OutputFormat) -> Vec<u8> {
+    let document: serde_json::Value = serde_json::from_str(response).unwrap_or_default();
+    either(output, &document["value"], response)
+}
+
+/// Formats the result of setting a key.
+pub(super) fn written(key: &str, revision: u64, output: OutputFormat) -> Vec<u8> {
+    let json = json!({ "success": true, "key": key, "revision": revision });
+    either(output, format!("set, revision {revision}"), json)
+}
+
+/// Formats the result of deleting a key. If the key was not set, the text is empty.
+pub(super) fn deleted(key: &str, Deleted { deleted, revision }: Deleted, output: OutputFormat) -> Vec<u8> {
+    if !deleted && output == OutputFormat::Text {
+        return Vec::new();
+    }
+    let json = json!({ "success": true, "key": key, "deleted": deleted, "revision": revision.0 });
+    either(output, format!("deleted, revision {revision}"), json)
+}
+
+/// Formats the result of a leadership transfer.
+pub(super) fn transferred(Transferred { leader_id, term }: &Transferred, output: OutputFormat) -> Vec<u8> {
+    let json = json!({ "success": true, "leader_id": leader_id, "term": term });
+    either(output, format!("{leader_id} leads term {term}"), json)
+}
+
+/// Formats the result of taking a snapshot.
+pub(super) fn snapshot(Snapshot { index, bytes, took_ms }: Snapshot, output: OutputFormat) -> Vec<u8> {
+    let json = json!({ "success": true, "index": index, "bytes": bytes, "took_ms": took_ms });
+    either(output, format!("snapshot taken at log index {index}: {bytes} bytes, in {took_ms} ms"), json)
+}
+
+/// Formats the members of the cluster.
+pub(super) fn members(members: &Members, output: OutputFormat) -> Vec<u8> {
+    if output == OutputFormat::Json {
+        return line(json!(members));
+    }
+    let mut rows = vec![["NODE", "ADDRESS", "ROLE", "PRIORITY"].map(str::to_owned)];
+    rows.extend(members.members.iter().map(|member| {
+        [member.node_id.clone(), member.address.clone(), member.role.clone(), member.priority.to_string()]
+    }));
+    align_columns(&rows).into_bytes()
+}
+
+/// Formats the result of a membership change.
+pub(super) fn changed(changed: Changed, output: OutputFormat) -> Vec<u8> {
+    let index = changed.configuration_index;
+    let json = json!({ "success": true, "configuration_index": index });
+    either(output, format!("done, configuration at log index {index}"), json)
+}
+
+/// Formats a value. If the key is not set, the text is empty. The JSON is that of `GET /api/get/{key}`.
+pub(super) fn item(key: &str, item: Option<&Item>, output: OutputFormat) -> Vec<u8> {
+    match (item, output) {
+        (None, OutputFormat::Text) => Vec::new(),
+        (None, OutputFormat::Json) => line(json!({ "key": key, "value": null, "found": false })),
+        (Some(item), OutputFormat::Text) => plain_text(&item.value),
+        (Some(Item { value, revision }), OutputFormat::Json) => {
+            let value = as_json(value);
+            line(format!(
+                r#"{{"key":{},"value":{},"found":true,"revision":{revision}}}"#,
+                json!(key),
+                value.trim()
+            ))
+        }
+    }
+}
+
+/// Formats a string without quotes, and other JSON as it is, each with a newline. Bytes stay as they are.
+fn plain_text(value: &Value) -> Vec<u8> {
+    let mut text = raw(value);
+    if matches!(value, Value::Json(_)) {
+        text.push(b'\n');
+    }
+    text
+}
+
+/// Returns a string without quotes, and any other value unchanged.
+pub(super) fn raw(value: &Value) -> Vec<u8> {
+    match value {
+        Value::Bytes(data) => data.to_vec(),
+        Value::Json(text) => serde_json::from_slice(text).map_or_else(|_| text.to_vec(), String::into_bytes),
+    }
+}
+
+/// Returns a value as JSON. Bytes become a string if they are UTF-8, and otherwise base64.
+pub(super) fn as_json(value: &Value) -> String {
+    to_json(value, BytesAs::Text)
+}
+
+/// Formats the result of a state machine: JSON as [`item`] does, anything else unchanged.
+pub(super) fn state_machine_result(response: Bytes, output: OutputFormat) -> Vec<u8> {
+    let is_json = serde_json::from_slice::<&RawValue>(&response).is_ok();
+    let value = if is_json { Value::Json(response) } else { Value::Bytes(response) };
+    match output {
+        OutputFormat::Text => plain_text(&value),
+        OutputFormat::Json => line(format!("{{\"answer\":{}}}", to_json(&value, BytesAs::Base64))),
+    }
+}
+
+/// Formats keys, one in each line. Those that would not stay on their line are JSON strings.
+pub(super) fn keys(keys: &[String], output: OutputFormat) -> Vec<u8> {
+    match output {
+        OutputFormat::Text => keys.iter().flat_map(|key| line(escape::line(key))).collect(),
+        OutputFormat::Json => line(json!({ "keys": keys })),
+    }
+}
+
+/// Formats the status of the endpoints and of the other members. Scripts rely on `nodes` having one entry for
+/// each endpoint.
+pub(super) fn status(views: &[NodeView], others: &[NodeView], output: OutputFormat) -> Vec<u8> {
+    match output {
+        OutputFormat::Text => table(&[views, others].concat()).into_bytes(),
+        OutputFormat::Json => {
+            let entry = |NodeView { endpoint, status }: &NodeView| match status {
+                Ok(status) => json!({ "endpoint": endpoint, "status": status }),
+                Err(error) => json!({ "endpoint": endpoint, "error": error.to_string() }),
+            };
+            let entries = |views: &[NodeView]| views.iter().map(entry).collect::<Vec<_>>();
+            line(json!({ "nodes": entries(views), "other_members": entries(others) }))
+        }
+    }
+}
+
+const COLUMNS: [&str; 10] =
+    ["NODE", "ENDPOINT", "STATE", "TERM", "LEADER", "COMMITTED", "APPLIED", "LOG", "KEYS", "UPTIME"];
+
+/// Returns a table with a row for each node. Errors follow below it.
+pub(super) fn table(views: &[NodeView]) -> String {
+    let mut rows = vec![COLUMNS.map(str::to_owned)];
+    let mut notes = String::new();
+    // Several nodes can report the same problem.
+    let mut named = BTreeSet::new();
+    for NodeView { endpoint, status } in views {
+        match status {
+            Ok(status) => {
+                rows.push(row(endpoint, status));
+                if let Some(reason) = &status.failed {
+                    let _ = writeln!(notes, "{} has failed: {reason}", status.node_id);
+                    continue;
+                }
+                for problem in &status.problems {
+                    let subject = problem.node_id.as_deref().unwrap_or_default();
+                    if named.insert((problem.code.as_str(), subject)) {
+                        let _ =
+                            writeln!(notes, "{} [{}]", with_subject(subject, &problem.detail), problem.code);
+                    }
+                }
+            }
+            Err(error) => {
+                rows.push(["-", endpoint, "no answer", "-", "-", "-", "-", "-", "-", "-"].map(str::to_owned));
+                let _ = writeln!(notes, "{}", with_subject(endpoint, &error.to_string()));
+            }
+        }
+    }
+    let gap = if notes.is_empty() { "" } else { "\n" };
+    format!("{}{gap}{notes}", align_columns(&rows))
+}
+
+/// Prefixes the subject to a message that does not contain it.
+fn with_subject(subject: &str, message: &str) -> String {
+    if message.contains(subject) { message.to_owned() } else { format!("{subject}: {message}") }
+}
+
+fn row(endpoint: &str, status: &Status) -> [String; 10] {
+    [
+        status.node_id.clone(),
+        endpoint.to_owned(),
+        if status.failed.is_some() { "failed".to_owned() } else { status.state.clone() },
+        status.term.to_string(),
+        status.leader_id.clone().unwrap_or_else(|| "none".to_owned()),
+        status.commit_index.to_string(),
+        status.last_applied.to_string(),
+        status.last_log_index.to_string(),
+        status.keys.to_string(),
+        duration(status.uptime_ms),
+    ]
+}
+
+/// Formats a duration in its two largest units.
+fn duration(ms: u64) -> String {
+    let seconds = ms / 1000;
+    let minutes = ms / 60_000;
+    let hours = ms / 3_600_000;
+    match (minutes, hours, hours / 24) {
+        (0, _, _) => format!("{seconds} s"),
+        (_, 0, _) => format!("{minutes} min {} s", seconds % 60),
+        (_, _, 0) => format!("{hours} h {} min", minutes % 60),
+        (_, _, days) => format!("{days} d {} h", hours % 24),
+    }
+}
+
+/// Formats an explanation of what is wrong and what the operator can do.
+pub(super) fn why(explanation: &Explanation, output: OutputFormat) -> Vec<u8> {
+    if output == OutputFormat::Json {
+        return line(json!(explanation));
+    }
+    let mut text = format!("{}\n", explanation.summary);
+    for reason in &explanation.reasons {
+        let detail = with_subject(reason.node_id.as_deref().unwrap_or_default(), &reason.detail);
+        let _ = writeln!(text, "\n- {detail} [{}]", reason.code);
+        if !reason.advice.is_empty() {
+            let _ = writeln!(text, "  {}", reason.advice);
+        }
+    }
+    text.into_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_node::client::{ClientError, Reason};
+    use raft_node::core::types::LogIndex;
+
+    use super::*;
+
+    fn found(value: Value, output: OutputFormat) -> String {
+        let item = Item { value, revision: LogIndex(7) };
+        String::from_utf8(super::item("k", Some(&item), output)).unwrap()
+    }
+
+    #[test]
+    fn values() {
+        let json = |text: &'static str| Value::Json(text.into());
+        for (value, text, as_json) in [
+            (json("\"a\\nb\""), "a\nb\n", "\"a\\nb\""),
+            (json("1.0"), "1.0\n", "1.0"),
+            (json("12345678901234567890123"), "12345678901234567890123\n", "12345678901234567890123"),
+            (json("{\"b\":1,\"a\":[null]}"), "{\"b\":1,\"a\":[null]}\n", "{\"b\":1,\"a\":[null]}"),
+            (Value::Bytes("text".into()), "text", "\"text\""),
+        ] {
+            assert_eq!(found(value.clone(), OutputFormat::Text), text);
+            let want = format!("{{\"key\":\"k\",\"value\":{as_json},\"found\":true,\"revision\":7}}\n");
+            assert_eq!(found(value, OutputFormat::Json), want);
+        }
+        assert_eq!(as_json(&Value::Bytes(vec![0xff].into())), r#"{"$base64":"/w=="}"#);
+    }
+
+    #[test]
+    fn a_missing_key() {
+        assert_eq!(item("k", None, OutputFormat::Text), b"");
+        let json = item("k", None, OutputFormat::Json);
+        assert_eq!(json, b"{\"found\":false,\"key\":\"k\",\"value\":null}\n");
+    }
+
+    #[test]
+    fn durations() {
+        for (ms, text) in [
+            (999, "0 s"),
+            (59_999, "59 s"),
+            (61_000, "1 min 1 s"),
+            (3_720_000, "1 h 2 min"),
+            (90_000_000, "1 d 1 h"),
+        ] {
+            assert_eq!(duration(ms), text);
+        }
+    }
+
+    #[test]
+    fn the_table_has_a_row_for_each_endpoint_and_says_what_is_wrong() {
+        let silent = Reason {
+            code: "peer_silent".into(),
+            detail: "d is connected but has not answered".into(),
+            node_id: Some("d".into()),
+            advice: String::new(),
+        };
+        let problems = vec![silent.clone(), silent];
+        let leader =
+            Status { node_id: "a".into(), state: "leader".into(), term: 3, problems, ..Status::default() };
+        let failed = Status { node_id: "b".into(), failed: Some("disk".into()), ..Status::default() };
+        let views = [
+            NodeView { endpoint: "h:1".into(), status: Ok(leader) },
+            NodeView { endpoint: "h:2".into(), status: Ok(failed) },
+            NodeView { endpoint: "h:3".into(), status: Err(ClientError::System("refused".into())) },
+        ];
+        let text = table(&views);
+        let rows: Vec<Vec<&str>> = text.lines().map(|line| line.split_whitespace().collect()).collect();
+        assert_eq!(rows[0][..3], ["NODE", "ENDPOINT", "STATE"]);
+        assert_eq!(rows[1][..5], ["a", "h:1", "leader", "3", "none"]);
+        assert_eq!(rows[2][..3], ["b", "h:2", "failed"]);
+        assert_eq!(rows[3][..4], ["-", "h:3", "no", "answer"]);
+        let notes = "d is connected but has not answered [peer_silent]\nb has failed: disk\nh:3: refused\n";
+        assert!(text.ends_with(&format!("\n\n{notes}")), "{text}");
+    }
+
+    #[test]
+    fn nobody_is_named_twice() {
+        assert_eq!(with_subject("b", "refused"), "b: refused");
+        assert_eq!(with_subject("node_0", "node_0 cannot be reached"), "node_0 cannot be reached");
+        assert_eq!(with_subject("", "the disk is full"), "the disk is full");
+    }
+
+    #[test]
+    fn reasons_come_with_advice() {
+        let reason = Reason {
+            code: "peer_unreachable".into(),
+            detail: "disk full".into(),
+            node_id: Some("b".into()),
+            advice: "start it".into(),
+        };
+        let explanation = Explanation { ok: false, summary: "no majority".into(), reasons: vec![reason] };
+        let text = String::from_utf8(why(&explanation, OutputFormat::Text)).unwrap();
+        assert_eq!(text, "no majority\n\n- b: disk full [peer_unreachable]\n  start it\n");
+    }
+}

@@ -1,0 +1,70 @@
+//! `raft-server client record`: saves a node's recording in a file.
+
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use raft_node::client::{Client, Download};
+use serde::Serialize;
+
+use super::args::OutputFormat;
+use super::format;
+use crate::atomic_file::AtomicFile;
+use crate::failure::{EXIT_FAILURE, Failure};
+
+#[derive(Serialize)]
+struct SavedRecording<'a> {
+    file: &'a Path,
+    endpoint: &'a str,
+    bytes: u64,
+}
+
+/// Saves a recording in a file. Returns the text to print, which is empty if the recording went to stdout.
+///
+/// # Errors
+/// When no node provides a recording, or the file cannot be written.
+pub(super) async fn fetch(
+    client: &Client,
+    file: Option<PathBuf>,
+    output: OutputFormat,
+) -> Result<Vec<u8>, Failure> {
+    if file.as_deref() == Some(Path::new("-")) {
+        copy(client.recording().await?, &mut io::stdout()).await?;
+        return Ok(Vec::new());
+    }
+    let download = client.recording().await?;
+    let path = match file {
+        Some(path) => path,
+        None => default_file(&download)?,
+    };
+    let endpoint = download.endpoint().to_owned();
+    let mut part = AtomicFile::create(&path)?;
+    let bytes = copy(download, &mut part).await?;
+    part.finish()?;
+    let json = serde_json::to_string(&SavedRecording { file: &path, endpoint: &endpoint, bytes });
+    match output {
+        OutputFormat::Text => {
+            Ok(format::line(format!("{bytes} bytes from {endpoint} in {}", path.display())))
+        }
+        OutputFormat::Json => json.map(format::line).map_err(|error| Failure::new(EXIT_FAILURE, error)),
+    }
+}
+
+/// Returns a file name with the node's id. Fails if the file exists, because the user may still need it.
+fn default_file(download: &Download) -> Result<PathBuf, Failure> {
+    let name = download.node_id().map_or("node", |id| id.as_str());
+    let path = PathBuf::from(format!("{name}.raftrec"));
+    match path.try_exists() {
+        Ok(false) => Ok(path),
+        _ => Err(Failure::usage(format!("{} already exists: name another file", path.display()))),
+    }
+}
+
+async fn copy(mut download: Download, to: &mut impl Write) -> Result<u64, Failure> {
+    let mut all = 0;
+    while let Some(bytes) = download.next().await? {
+        to.write_all(&bytes)?;
+        all += bytes.len() as u64;
+    }
+    to.flush()?;
+    Ok(all)
+}
