@@ -42,13 +42,13 @@ pub(crate) struct DashboardArgs {
 /// When the port is not available, or an endpoint or the token is invalid.
 pub(crate) fn run(args: &DashboardArgs) -> Result<(), Failure> {
     let nodes = endpoints(args.endpoints.as_deref());
-    let alone = bind(args.port, nodes, args.token.credentials()?).map_err(|error| {
-        match (&error, &args.endpoints) {
+    let credentials = args.token.credentials()?;
+    let alone =
+        bind(args.port, nodes, credentials.clone()).map_err(|error| match (&error, &args.endpoints) {
             (DashboardError::Listen(_), _) => Failure::usage(format!("{error} with --port")),
-            (_, Some(_)) => Failure::usage(endpoints_error_message(&error)),
+            (_, Some(_)) => Failure::usage(endpoints_error_message(&error, credentials)),
             (_, None) => Failure::usage(error),
-        }
-    })?;
+        })?;
     crate::runtime()?.block_on(serve(alone))
 }
 

@@ -20,9 +20,11 @@ mod watch;
 pub(crate) use args::{ClientArgs, ConnectionArgs};
 pub(crate) use tokens::TokenArgs;
 
+use std::fmt::Display;
 use std::time::Duration;
 
-use raft_node::client::{Client, ClientConfig, ClientError, Consistency, split_endpoints};
+use raft_node::client::{Client, ClientConfig, ClientError, Consistency, Credentials, split_endpoints};
+use raft_node::config::documented_cluster;
 
 use crate::failure::{EXIT_UNAVAILABLE, EXIT_USAGE, Failure};
 
@@ -50,18 +52,25 @@ impl ConnectionArgs {
     /// When an endpoint or the token is invalid.
     pub(crate) fn client(&self, timeout: Duration, consistency: Consistency) -> Result<Client, Failure> {
         let config = ClientConfig { endpoints: endpoints(self.endpoints.as_deref()), timeout, consistency };
-        let client = Client::with_credentials(config, self.token.credentials()?);
+        let credentials = self.token.credentials()?;
+        let client = Client::with_credentials(config, credentials.clone());
         client.map_err(|error| match self.endpoints {
-            Some(_) => Failure::usage(endpoints_error_message(&error)),
+            Some(_) => Failure::usage(endpoints_error_message(&error, credentials)),
             None => Failure::from(error),
         })
     }
 }
 
-/// Names the flag with the endpoints, unless the error concerns a certificate or token.
-pub(crate) fn endpoints_error_message(error: &impl ToString) -> String {
-    let text = error.to_string();
-    if text.contains("endpoint") { format!("--endpoints: {text}") } else { text }
+/// Formats the error of creating a client, and names `--endpoints` unless the credentials are at fault.
+///
+/// Both faults are `InvalidInput`. Creating a client opens no connection, so valid endpoints isolate them.
+pub(crate) fn endpoints_error_message(error: &impl Display, credentials: Credentials) -> String {
+    let valid =
+        ClientConfig { endpoints: documented_cluster().into_values().collect(), ..ClientConfig::default() };
+    match Client::with_credentials(valid, credentials) {
+        Ok(_) => format!("--endpoints: {error}"),
+        Err(_) => error.to_string(),
+    }
 }
 
 /// Returns the endpoints: those after `--endpoints`, or else the client's defaults.
@@ -83,7 +92,16 @@ impl From<ClientError> for Failure {
 
 #[cfg(test)]
 mod tests {
+    use raft_node::client::ClientTls;
+
     use super::*;
+
+    #[test]
+    fn a_bad_certificate_is_not_blamed_on_the_endpoints() {
+        let tls = Some(ClientTls { ca: "/missing/endpoint-ca.crt".into(), identity: None });
+        let error = "cannot read /missing/endpoint-ca.crt";
+        assert_eq!(endpoints_error_message(&error, Credentials { token: None, tls }), error);
+    }
 
     #[test]
     fn each_error_has_the_exit_code_of_the_contract() {

@@ -40,9 +40,7 @@ pub(super) fn describe_notable(note: &Note) -> Option<String> {
             let entries =
                 if from == to { format!("entry {from}") } else { format!("entries {from} to {to}") };
             let writes = if *writes == 1 { "1 write".to_owned() } else { format!("{writes} writes") };
-            format!(
-                "replaced {entries} with those of {leader}: this undid {writes} (never acknowledged)"
-            )
+            format!("replaced {entries} with those of {leader}: this undid {writes} (never acknowledged)")
         }
         Happening::Paused { since_us } => format!("was paused or busy for {}", lasted(since_us)),
         Happening::Stopping => "received a stop request".to_owned(),
