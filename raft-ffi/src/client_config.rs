@@ -18,11 +18,11 @@ use crate::out_params::{OutParam, free};
 /// a call may take 5 seconds; reads are linearizable.
 #[derive(Debug)]
 pub struct raft_client_config {
-    settings: Mutex<Settings>,
+    settings: Mutex<ClientSettings>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Settings {
+struct ClientSettings {
     config: ClientConfig,
     credentials: Credentials,
 }
@@ -34,13 +34,13 @@ impl DisplayName for raft_client_config {
 impl raft_client_config {
     /// Creates a client with these settings.
     pub(crate) fn open(&self) -> Result<Client, Failure> {
-        let Settings { config, credentials } = self.settings.lock().clone();
+        let ClientSettings { config, credentials } = self.settings.lock().clone();
         Client::with_credentials(config, credentials)
     }
 }
 
 /// Changes a configuration. Any thread may do so at any time.
-fn change(config: &HandlePtr<raft_client_config>, apply: impl FnOnce(&mut Settings)) -> CallResult {
+fn change(config: &HandlePtr<raft_client_config>, apply: impl FnOnce(&mut ClientSettings)) -> CallResult {
     apply(&mut config.get()?.settings.lock());
     Ok(())
 }

@@ -149,15 +149,15 @@ mod tests {
 
     #[test]
     fn a_panic_is_a_status() {
-        struct Nasty;
-        impl Drop for Nasty {
+        struct PanicsOnDrop;
+        impl Drop for PanicsOnDrop {
             fn drop(&mut self) {
                 panic!("even its payload panics");
             }
         }
         assert_eq!(status_of(|| panic!("number {}", 7)), RAFT_PANIC);
         assert_eq!(message(), "a bug in libraft: number 7");
-        assert_eq!(status_of(|| std::panic::panic_any(Nasty)), RAFT_PANIC);
+        assert_eq!(status_of(|| std::panic::panic_any(PanicsOnDrop)), RAFT_PANIC);
         assert_eq!(guard(5, || panic!("quietly")), 5);
     }
 }

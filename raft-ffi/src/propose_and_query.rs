@@ -38,19 +38,25 @@ pub type raft_done_callback =
     Option<unsafe extern "C" fn(status: raft_status, result: *mut raft_value, user_data: *mut c_void)>;
 
 /// The callback with its data.
-struct Completion {
+struct CompletionCallback {
     callback: unsafe extern "C" fn(raft_status, *mut raft_value, *mut c_void),
     user_data: *mut c_void,
 }
 
 // SAFETY: the pointer is only passed back to the host, which knows that another thread does so.
-unsafe impl Send for Completion {}
+unsafe impl Send for CompletionCallback {}
 
-impl Completion {
+impl CompletionCallback {
     /// # Safety
     /// `callback` is NULL, or may be called once from any thread with `user_data`.
-    unsafe fn new(callback: raft_done_callback, user_data: *mut c_void) -> Result<Completion, CallError> {
-        Ok(Completion { callback: callback.ok_or_else(|| arguments::null("the callback"))?, user_data })
+    unsafe fn new(
+        callback: raft_done_callback,
+        user_data: *mut c_void,
+    ) -> Result<CompletionCallback, CallError> {
+        Ok(CompletionCallback {
+            callback: callback.ok_or_else(|| arguments::null("the callback"))?,
+            user_data,
+        })
     }
 
     fn call(self, status: raft_status, result: *mut raft_value) {
@@ -63,7 +69,7 @@ impl Completion {
 fn run_async(
     handle: &dyn Handle,
     timeout_ms: u32,
-    done: Completion,
+    done: CompletionCallback,
     send: impl FnOnce(&dyn Cluster, Call<'_>) -> Result<Bytes, Failure> + Send + 'static,
 ) -> CallResult {
     let begun = Instant::now();
@@ -231,7 +237,7 @@ export_for_node_and_client!(
         user_data: *mut c_void,
     ) -> CallResult {
         // SAFETY: guaranteed by the caller.
-        let done = unsafe { Completion::new(callback, user_data) }?;
+        let done = unsafe { CompletionCallback::new(callback, user_data) }?;
         // SAFETY: guaranteed by the caller.
         let command = unsafe { arguments::bytes(command, size, "the command") }?;
         run_async(handle, timeout_ms, done, |cluster, call| cluster.propose(command, call))
@@ -254,7 +260,7 @@ export_for_node_and_client!(
         user_data: *mut c_void,
     ) -> CallResult {
         // SAFETY: guaranteed by the caller.
-        let done = unsafe { Completion::new(callback, user_data) }?;
+        let done = unsafe { CompletionCallback::new(callback, user_data) }?;
         // SAFETY: guaranteed by the caller.
         let query = unsafe { arguments::bytes(query, size, "the query") }?;
         let consistency = consistency::read(consistency)?;

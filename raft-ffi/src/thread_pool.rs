@@ -18,7 +18,7 @@ const MAX_QUEUED_CALLS: usize = 10_000;
 /// How long a thread waits for another call.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-type Work = Box<dyn FnOnce() + Send>;
+type PoolTask = Box<dyn FnOnce() + Send>;
 
 /// The threads of a node or a client. Dropping this waits until all calls have finished.
 #[derive(Debug, Default)]
@@ -40,7 +40,7 @@ impl std::fmt::Debug for SharedPool {
 
 #[derive(Default)]
 struct PoolState {
-    waiting: VecDeque<Work>,
+    waiting: VecDeque<PoolTask>,
     /// The number of worker threads, and how many of them are idle.
     workers: usize,
     idle: usize,
@@ -50,7 +50,7 @@ struct PoolState {
 
 impl ThreadPool {
     /// Runs `work` on another thread. After an error, it never runs.
-    pub(crate) fn submit(&self, work: Work) -> Result<(), CallError> {
+    pub(crate) fn submit(&self, work: PoolTask) -> Result<(), CallError> {
         let mut state = self.shared.state.lock();
         if state.waiting.len() >= MAX_QUEUED_CALLS {
             let message = format!("{MAX_QUEUED_CALLS} calls are already queued: try again later");

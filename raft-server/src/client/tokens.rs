@@ -64,7 +64,7 @@ pub(crate) enum TokensCommand {
         name: String,
         /// What its owner may do
         #[arg(long, value_enum)]
-        role: Role,
+        role: TokenRoleArg,
         /// Only keys that start with this; can be given several times [default: all keys]
         #[arg(long = "prefix", value_name = "PREFIX", value_parser = args::prefix)]
         prefixes: Vec<String>,
@@ -80,7 +80,7 @@ pub(crate) enum TokensCommand {
 
 /// What the owner of a token may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Role {
+pub(crate) enum TokenRoleArg {
     /// Read keys, and the state of the cluster
     Read,
     /// Also write keys

@@ -12,7 +12,7 @@ use crate::failure::Failure;
 
 /// How the leader fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fault {
+enum LeaderFault {
     Kill,
     Pause,
 }
@@ -42,14 +42,14 @@ pub(super) async fn run(nodes: &mut DemoCluster, console: &Console, rounds: usiz
     console.line(
         "   Its kernel closes its connections, so the followers notice at once, without a timeout.\n",
     )?;
-    faults(nodes, console, &mut writers, Fault::Kill, rounds).await?;
+    faults(nodes, console, &mut writers, LeaderFault::Kill, rounds).await?;
 
     console.pause().await?;
     console.title("2. The leader is paused (SIGSTOP), and continues (SIGCONT)")?;
     console.line(
         "   Its connections stay open. Only heartbeats are missing, so an election timeout has to pass.\n",
     )?;
-    faults(nodes, console, &mut writers, Fault::Pause, rounds).await?;
+    faults(nodes, console, &mut writers, LeaderFault::Pause, rounds).await?;
 
     console.pause().await?;
     console.title("3. Nothing that was acknowledged is lost")?;
@@ -90,12 +90,12 @@ async fn faults(
     nodes: &mut DemoCluster,
     console: &Console,
     writers: &mut WriteLoad,
-    fault: Fault,
+    fault: LeaderFault,
     rounds: usize,
 ) -> Result<(), Failure> {
     let (did, back) = match fault {
-        Fault::Kill => ("killed", "started again: caught up after"),
-        Fault::Pause => ("paused", "continues: caught up after"),
+        LeaderFault::Kill => ("killed", "started again: caught up after"),
+        LeaderFault::Pause => ("paused", "continues: caught up after"),
     };
     console.line(&format!("   {did:<18} no write for   elected            {back}"))?;
     let mut gaps = Vec::new();
@@ -118,15 +118,15 @@ async fn faults(
 async fn fail_once(
     nodes: &mut DemoCluster,
     writers: &mut WriteLoad,
-    fault: Fault,
+    fault: LeaderFault,
 ) -> Result<FailoverRound, Failure> {
     let all: Vec<usize> = (0..nodes.all.len()).collect();
     let before = agreement(&nodes.all, &all).await?;
     let survivors: Vec<usize> = all.into_iter().filter(|n| *n != before.node).collect();
     let hit = Instant::now();
     match fault {
-        Fault::Kill => nodes.kill(before.node).await?,
-        Fault::Pause => nodes.pause(before.node).await?,
+        LeaderFault::Kill => nodes.kill(before.node).await?,
+        LeaderFault::Pause => nodes.pause(before.node).await?,
     }
     // Ignore writes that began earlier: the old leader may have acknowledged them just before it failed.
     let next = writers.first_after(Instant::now()).await?;
@@ -140,8 +140,8 @@ async fn fail_once(
     }
     let returned = Instant::now();
     match fault {
-        Fault::Kill => nodes.start(before.node)?,
-        Fault::Pause => nodes.resume(before.node)?,
+        LeaderFault::Kill => nodes.start(before.node)?,
+        LeaderFault::Pause => nodes.resume(before.node)?,
     }
     let now = caught_up(&nodes.all, before.node).await?;
     if now.node == before.node {

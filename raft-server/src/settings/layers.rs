@@ -45,7 +45,7 @@ pub(crate) enum SettingsError {
 
 /// The sources of settings. Later ones override earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Layer {
+pub(crate) enum SettingSource {
     File,
     Environment,
     Flag,
@@ -116,15 +116,18 @@ impl SettingLayers {
 
     /// Returns the value that applies, without surrounding characters that the user did not mean, and its
     /// source.
-    pub(crate) fn effective_value(&self, name: &str) -> Option<(Layer, &str)> {
+    pub(crate) fn effective_value(&self, name: &str) -> Option<(SettingSource, &str)> {
         self.given(name).map(|(layer, text)| (layer, meant(text)))
     }
 
     /// Returns the value that applies, unchanged, and its source.
-    fn given(&self, name: &str) -> Option<(Layer, &str)> {
+    fn given(&self, name: &str) -> Option<(SettingSource, &str)> {
         debug_assert!(SETTINGS.iter().any(|setting| setting.name == name), "{name} is not in the table");
-        let layers =
-            [(Layer::Flag, &self.flags), (Layer::Environment, &self.environment), (Layer::File, &self.file)];
+        let layers = [
+            (SettingSource::Flag, &self.flags),
+            (SettingSource::Environment, &self.environment),
+            (SettingSource::File, &self.file),
+        ];
         layers.into_iter().find_map(|(layer, texts)| Some((layer, texts.get(name)?.as_str())))
     }
 
@@ -147,12 +150,15 @@ impl SettingLayers {
     pub(crate) fn read_path(&self, name: &str) -> Result<Option<PathBuf>, SettingsError> {
         // Programs that read a file of variables may keep a comment after a value. A path would silently
         // include it, while all other kinds of value would be invalid.
-        if let Some((Layer::Environment, text)) = self.given(name)
+        if let Some((SettingSource::Environment, text)) = self.given(name)
             && text.split_once('#').is_some_and(|(before, _)| before.ends_with(char::is_whitespace))
             && !Path::new(text).exists()
         {
             let reason = format!("{:?} contains a comment: put it on a line of its own", shown(text));
-            return Err(SettingsError::Value { origin: self.origin(Layer::Environment, name), reason });
+            return Err(SettingsError::Value {
+                origin: self.origin(SettingSource::Environment, name),
+                reason,
+            });
         }
         self.read_given(name, path_expansion::parse)
     }
@@ -171,12 +177,12 @@ impl SettingLayers {
     }
 
     /// Returns the name of a setting in the source, for messages.
-    pub(crate) fn origin(&self, layer: Layer, name: &str) -> String {
+    pub(crate) fn origin(&self, layer: SettingSource, name: &str) -> String {
         let key = name.replace('-', "_");
         match layer {
-            Layer::Flag => format!("--{name}"),
-            Layer::Environment => format!("RAFT_{}", key.to_uppercase()),
-            Layer::File => format!("{}: {key}", self.path.display()),
+            SettingSource::Flag => format!("--{name}"),
+            SettingSource::Environment => format!("RAFT_{}", key.to_uppercase()),
+            SettingSource::File => format!("{}: {key}", self.path.display()),
         }
     }
 }

@@ -63,9 +63,9 @@ mod tests {
     }
 
     /// Provides one line. Panics if more is read, because the other side would first wait for the response.
-    struct Conversation(Cursor<&'static [u8]>);
+    struct OneLinePipe(Cursor<&'static [u8]>);
 
-    impl Read for Conversation {
+    impl Read for OneLinePipe {
         fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
             match self.0.read(buffer)? {
                 0 => panic!("waits for more than a line"),
@@ -78,7 +78,7 @@ mod tests {
     fn a_line_is_there_before_the_next_is_written() {
         for (text, line) in [(&b"\n"[..], "\n"), (b"why\n", "why\n"), (b"\xef\xbb\xbfwhy\n", "why\n")] {
             let mut read = String::new();
-            commands(Conversation(Cursor::new(text))).unwrap().read_line(&mut read).unwrap();
+            commands(OneLinePipe(Cursor::new(text))).unwrap().read_line(&mut read).unwrap();
             assert_eq!(read, line);
         }
     }
