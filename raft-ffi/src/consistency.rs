@@ -38,5 +38,5 @@ pub(crate) fn read(given: u32) -> Result<Option<Consistency>, CallError> {
 
 /// Returns the options of a read.
 pub(crate) fn call(consistency: u32, timeout_ms: u32) -> Result<Call<'static>, CallError> {
-    Ok(Call { consistency: read(consistency)?, ..input::call(timeout_ms) })
+    Ok(Call { consistency: read(consistency)?, ..arguments::call(timeout_ms) })
 }

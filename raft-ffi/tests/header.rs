@@ -1,8 +1,8 @@
 //! Checks that `include/raft.h` is what cbindgen generates from the source. `UPDATE_HEADER=1 cargo test -p
 //! raft-ffi --test header` writes it.
 //!
-//! cbindgen does not expand macros. So it reads a copy of the source, in which the functions of `export_to_c!`
-//! and `export_for_node_and_client!` are written out.
+//! cbindgen does not expand macros. So it reads a copy of the source, in which the functions of
+//! `export_to_c!` and `export_for_node_and_client!` are written out.
 
 use std::fs;
 use std::path::Path;
@@ -31,8 +31,8 @@ const PREAMBLE: &str = "\
  * child has no copy of the parent's ports, connections and files. A program that becomes a daemon should
  * start its node after that.
  *
- * Strings are UTF-8. Other interfaces allow keys that contain a NUL byte. From C, such keys can be listed, but
- * not read or written.
+ * Strings are UTF-8. Other interfaces allow keys that contain a NUL byte. From C, such keys can be listed,
+ * but not read or written.
  *
  * The library installs no signal handlers, does not change how signals are handled, and never ends the
  * process, except when memory runs out. Its threads block all signals, so yours receive them. You may leave
