@@ -5,7 +5,7 @@
 
 use std::ops::RangeInclusive;
 
-use raft_node::core::chronicle::{Beat, EventCause, Happening, Note};
+use raft_node::core::event_history::{EventCause, Heartbeat, HistoryEvent, HistoryRecord};
 use raft_node::core::notice::Role;
 use serde::Serialize;
 
@@ -94,11 +94,11 @@ impl<'a> OutageEvidence<'a> {
             |event: &&MemberEvent<'_>| window.contains(&event.at_us) && self.is_transfer(event.note);
         if let Some(transfer) = self.events.iter().rfind(is_transfer) {
             let was_stopped =
-                self.recorded(|event| *event == Happening::Stopping) || self.died_by(*window.end());
+                self.recorded(|event| *event == HistoryEvent::Stopping) || self.died_by(*window.end());
             let planned = if was_stopped { OutageCause::Stopped } else { OutageCause::Transfer };
             return self.disk_fault_at(transfer.at_us).unwrap_or(planned);
         }
-        if self.recorded(|event| matches!(event, Happening::Failed { .. })) {
+        if self.recorded(|event| matches!(event, HistoryEvent::Failed { .. })) {
             OutageCause::Failed
         } else if self.last_heartbeats().is_none() && self.died_by(self.end_us()) {
             self.cause_of_death()
@@ -112,7 +112,7 @@ impl<'a> OutageEvidence<'a> {
     /// Returns when a quorum last responded to the leader, if the leader has recorded that.
     pub(super) fn last_response_us(&self) -> Option<u64> {
         let sent = self.last_heartbeats()?;
-        let Happening::Sent { answered, .. } = &sent.note.happening else { return None };
+        let HistoryEvent::Sent { answered, .. } = &sent.note.happening else { return None };
         let responses = answered.values().map(|at_us| sent.by.origin_us.saturating_add(*at_us));
         Some(last_quorum_us(responses.collect(), sent.by.voters.len()).unwrap_or(self.old.since_us))
     }
@@ -135,7 +135,7 @@ impl<'a> OutageEvidence<'a> {
     }
 
     /// Whether the leader recorded such an event shortly before or during the outage.
-    fn recorded(&self, is_match: impl Fn(&Happening) -> bool) -> bool {
+    fn recorded(&self, is_match: impl Fn(&HistoryEvent) -> bool) -> bool {
         let period = *self.window().start()..=self.end_us();
         self.leader_events().any(|event| period.contains(&event.at_us) && is_match(&event.note.happening))
     }
@@ -143,16 +143,16 @@ impl<'a> OutageEvidence<'a> {
     /// Returns the event that a leader records when it stops leading.
     fn last_heartbeats(&self) -> Option<&'a MemberEvent<'a>> {
         self.leader_events().find(|event| {
-            event.note.term == self.old.term && matches!(event.note.happening, Happening::Sent { .. })
+            event.note.term == self.old.term && matches!(event.note.happening, HistoryEvent::Sent { .. })
         })
     }
 
     /// After both leaders have restarted, only the vote requests that other members received show a transfer.
-    fn is_transfer(&self, note: &Note) -> bool {
+    fn is_transfer(&self, note: &HistoryRecord) -> bool {
         let next_term = self.old.term.0.saturating_add(1);
         match note.happening {
-            Happening::HandOver { .. } => note.term == self.old.term,
-            Happening::Asked { transfer, for_term, .. } => transfer && for_term.0 == next_term,
+            HistoryEvent::HandOver { .. } => note.term == self.old.term,
+            HistoryEvent::Asked { transfer, for_term, .. } => transfer && for_term.0 == next_term,
             _ => false,
         }
     }
@@ -160,7 +160,7 @@ impl<'a> OutageEvidence<'a> {
     fn died_by(&self, by_us: u64) -> bool {
         let period = *self.window().start()..=by_us;
         self.events.iter().any(|event| match &event.note.happening {
-            Happening::Disconnected { peer, process_died: true } => {
+            HistoryEvent::Disconnected { peer, process_died: true } => {
                 peer == self.old.leader && period.contains(&event.at_us)
             }
             _ => false,
@@ -173,13 +173,13 @@ impl<'a> OutageEvidence<'a> {
         let (mut full, mut hung) = (None, None);
         for MemberEvent { note, .. } in self.leader_events().take_while(|event| event.at_us <= at_us) {
             match note.happening {
-                Happening::DiskFull { .. } if note.cause() == Some(EventCause::DataGone) => {
+                HistoryEvent::DiskFull { .. } if note.cause() == Some(EventCause::DataGone) => {
                     full = Some(OutageCause::DataGone);
                 }
-                Happening::DiskFull { .. } => full = Some(OutageCause::DiskFull),
-                Happening::DiskHasRoom => full = None,
-                Happening::DiskHangs { .. } => hung = Some(OutageCause::DiskHangs),
-                Happening::DiskAnswers { .. } => hung = None,
+                HistoryEvent::DiskFull { .. } => full = Some(OutageCause::DiskFull),
+                HistoryEvent::DiskHasRoom => full = None,
+                HistoryEvent::DiskHangs { .. } => hung = Some(OutageCause::DiskHangs),
+                HistoryEvent::DiskAnswers { .. } => hung = None,
                 _ => {}
             }
         }
@@ -195,11 +195,13 @@ impl<'a> OutageEvidence<'a> {
             let is_own = event.by.node_id == *leader;
             match &event.note.happening {
                 // A rolled-back node takes a new incarnation, which its peers report as a new disk.
-                Happening::WentBack { .. } if is_own => return OutageCause::WentBack,
-                Happening::Wiped { .. } if is_own => cause = OutageCause::LostDisk,
-                Happening::NewDisk { peer } if peer == leader => cause = OutageCause::LostDisk,
-                Happening::Connected { peer } if peer == leader => has_restarted = true,
-                Happening::Disconnected { peer, process_died: true } if peer == leader && has_restarted => {
+                HistoryEvent::WentBack { .. } if is_own => return OutageCause::WentBack,
+                HistoryEvent::Wiped { .. } if is_own => cause = OutageCause::LostDisk,
+                HistoryEvent::NewDisk { peer } if peer == leader => cause = OutageCause::LostDisk,
+                HistoryEvent::Connected { peer } if peer == leader => has_restarted = true,
+                HistoryEvent::Disconnected { peer, process_died: true }
+                    if peer == leader && has_restarted =>
+                {
                     break;
                 }
                 _ => {}
@@ -215,7 +217,7 @@ impl<'a> OutageEvidence<'a> {
 
     /// Whether this is a pause that began before the outage ended, and lasted an election timeout into it.
     fn is_long_pause(&self, event: &MemberEvent<'_>) -> bool {
-        let Happening::Paused { since_us } = event.note.happening else { return false };
+        let HistoryEvent::Paused { since_us } = event.note.happening else { return false };
         event.at_us >= self.start_us().saturating_add(event.by.timing.timeout_min_us)
             && event.by.origin_us.saturating_add(since_us) < self.end_us()
     }
@@ -227,7 +229,7 @@ impl<'a> OutageEvidence<'a> {
             event.at_us >= ended_us
                 && matches!(
                     event.note.happening,
-                    Happening::Role { role: Role::Follower | Role::Learner, .. }
+                    HistoryEvent::Role { role: Role::Follower | Role::Learner, .. }
                 )
         })?;
         match step_down.note.cause()? {
@@ -249,7 +251,7 @@ impl<'a> OutageEvidence<'a> {
     /// Whether a follower has recorded the last heartbeat that it received.
     fn was_missed(&self) -> bool {
         self.events.iter().any(|event| {
-            event.note.term == self.old.term && matches!(event.note.happening, Happening::Heard { .. })
+            event.note.term == self.old.term && matches!(event.note.happening, HistoryEvent::Heard { .. })
         })
     }
 
@@ -261,14 +263,14 @@ impl<'a> OutageEvidence<'a> {
             event.at_us >= start_us
                 && matches!(
                     event.note.happening,
-                    Happening::Role { role: Role::PreCandidate | Role::Candidate, .. }
+                    HistoryEvent::Role { role: Role::PreCandidate | Role::Candidate, .. }
                 )
         }) else {
             return false;
         };
         let mut of_follower = self.events.iter().filter(|event| event.by.node_id == first.by.node_id);
         of_follower.any(|event| {
-            let Happening::Paused { since_us } = event.note.happening else { return false };
+            let HistoryEvent::Paused { since_us } = event.note.happening else { return false };
             let since_us = event.by.origin_us.saturating_add(since_us).max(start_us);
             event.at_us.min(first.at_us).saturating_sub(since_us) > (first.at_us - start_us) / 2
         })
@@ -280,7 +282,7 @@ impl<'a> OutageEvidence<'a> {
         }
         let window_end_us = *self.window().end();
         let has_election = self.events.iter().any(|event| match event.note.happening {
-            Happening::Asked { for_term, .. } => for_term > self.old.term && event.at_us <= window_end_us,
+            HistoryEvent::Asked { for_term, .. } => for_term > self.old.term && event.at_us <= window_end_us,
             _ => false,
         });
         let is_remembered = has_election && self.was_missed();
@@ -290,9 +292,9 @@ impl<'a> OutageEvidence<'a> {
     /// Whether the leader sent several heartbeats after the last one that reached a quorum.
     fn kept_sending(&self) -> bool {
         let Some(sent) = self.last_heartbeats() else { return false };
-        let Happening::Sent { beats, .. } = &sent.note.happening else { return false };
+        let HistoryEvent::Sent { beats, .. } = &sent.note.happening else { return false };
         let lost_from_us = self.start_us().saturating_add(HEARTBEAT_LATENCY_US);
-        let is_lost = |beat: &&Beat| sent.by.origin_us.saturating_add(beat.at_us) > lost_from_us;
+        let is_lost = |beat: &&Heartbeat| sent.by.origin_us.saturating_add(beat.at_us) > lost_from_us;
         beats.iter().filter(is_lost).count() > 1
     }
 }

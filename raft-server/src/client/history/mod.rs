@@ -11,7 +11,7 @@ use std::fmt::Write as _;
 use std::time::{Duration, UNIX_EPOCH};
 
 use raft_node::client::MemberHistory;
-use raft_node::core::chronicle::{Report, Sample};
+use raft_node::core::event_history::{MetricsSample, Report};
 use raft_node::core::types::NodeId;
 use serde_json::json;
 
@@ -162,14 +162,14 @@ fn rates(reports: &[&Report]) -> String {
     align_columns(&rows)
 }
 
-fn rate(samples: &[Sample]) -> String {
+fn rate(samples: &[MetricsSample]) -> String {
     let seconds: f64 = samples.iter().map(|sample| sample.span_us as f64 / 1e6).sum();
     let writes: f64 = samples.iter().map(|sample| sample.writes as f64).sum();
     if seconds > 0.0 { format!("{:.1}", writes / seconds) } else { "-".to_owned() }
 }
 
 /// The median of the samples' mean times.
-fn sync(samples: &[Sample]) -> String {
+fn sync(samples: &[MetricsSample]) -> String {
     let mut times: Vec<u64> = samples.iter().filter_map(|sample| sample.sync_us).collect();
     times.sort_unstable();
     times.get(times.len() / 2).map_or("-".to_owned(), |took_us| duration(*took_us))

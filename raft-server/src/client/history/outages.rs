@@ -1,6 +1,6 @@
 //! Finds the periods in which the cluster had no working leader.
 
-use raft_node::core::chronicle::{Happening, Report};
+use raft_node::core::event_history::{HistoryEvent, Report};
 use raft_node::core::types::NodeId;
 
 use super::causes::{EVIDENCE_WINDOW_US, OutageCause, OutageEvidence, last_quorum_us};
@@ -57,11 +57,11 @@ fn between<'a>(
 /// Whether a member remembers the election of this leader, and it was not the first one of a new cluster.
 fn is_later_election(new: Leadership<'_>, events: &[MemberEvent<'_>]) -> bool {
     let is_vote = |event: &MemberEvent<'_>| match event.note.happening {
-        Happening::Asked { for_term, .. } => for_term == new.term,
+        HistoryEvent::Asked { for_term, .. } => for_term == new.term,
         _ => false,
     };
     let is_new_winner = |event: &MemberEvent<'_>| {
-        let is_empty = matches!(event.note.happening, Happening::Started { empty: true, .. });
+        let is_empty = matches!(event.note.happening, HistoryEvent::Started { empty: true, .. });
         is_empty && event.by.node_id == *new.leader && event.at_us <= new.since_us
     };
     new.term.0 > 1 && events.iter().any(is_vote) && !events.iter().any(is_new_winner)
@@ -74,13 +74,13 @@ fn last_confirmed(old: Leadership<'_>, until_us: u64, events: &[MemberEvent<'_>]
     let mut voters = 0;
     for event in events.iter().filter(|event| event.note.term == old.term) {
         match &event.note.happening {
-            Happening::Heard { .. } => drop(heard.insert(&event.by.node_id, event.at_us)),
-            Happening::Sent { answered, .. } => {
+            HistoryEvent::Heard { .. } => drop(heard.insert(&event.by.node_id, event.at_us)),
+            HistoryEvent::Sent { answered, .. } => {
                 for (peer, at_us) in answered {
                     heard.entry(peer).or_insert(event.by.origin_us.saturating_add(*at_us));
                 }
             }
-            Happening::HandOver { .. } => handed_over = Some(event.at_us),
+            HistoryEvent::HandOver { .. } => handed_over = Some(event.at_us),
             _ => continue,
         }
         voters = event.by.voters.len();

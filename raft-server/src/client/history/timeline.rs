@@ -1,6 +1,6 @@
 //! Merges the events of all members into one timeline, and finds the terms that had a leader.
 
-use raft_node::core::chronicle::{Happening, Note, Report};
+use raft_node::core::event_history::{HistoryEvent, HistoryRecord, Report};
 use raft_node::core::notice::Role;
 use raft_node::core::types::{NodeId, Term};
 
@@ -10,7 +10,7 @@ pub(super) struct MemberEvent<'a> {
     pub(super) at_us: u64,
     /// The history of the member that recorded the event.
     pub(super) by: &'a Report,
-    pub(super) note: &'a Note,
+    pub(super) note: &'a HistoryRecord,
 }
 
 /// A term that had a leader.
@@ -25,8 +25,11 @@ pub(super) struct Leadership<'a> {
 /// Returns the events of all members, oldest first.
 pub(super) fn merge<'a>(reports: &[&'a Report]) -> Vec<MemberEvent<'a>> {
     let of = |by: &'a Report| {
-        let at_unix_time =
-            move |note: &'a Note| MemberEvent { at_us: by.origin_us.saturating_add(note.at_us), by, note };
+        let at_unix_time = move |note: &'a HistoryRecord| MemberEvent {
+            at_us: by.origin_us.saturating_add(note.at_us),
+            by,
+            note,
+        };
         by.events.iter().map(at_unix_time)
     };
     let mut all: Vec<MemberEvent<'a>> = reports.iter().copied().flat_map(of).collect();
@@ -40,15 +43,15 @@ pub(super) fn leaderships<'a>(events: &[MemberEvent<'a>]) -> Vec<Leadership<'a>>
     for event in events {
         let term = event.note.term;
         let leader = match &event.note.happening {
-            Happening::Role { role: Role::Leader, .. } | Happening::Sent { .. } => &event.by.node_id,
-            Happening::Following { leader } | Happening::Heard { leader, .. } => leader,
+            HistoryEvent::Role { role: Role::Leader, .. } | HistoryEvent::Sent { .. } => &event.by.node_id,
+            HistoryEvent::Following { leader } | HistoryEvent::Heard { leader, .. } => leader,
             _ => continue,
         };
         if all.iter().any(|known| known.term == term) {
             continue;
         }
         let mut of_term = events.iter().filter(|other| other.note.term == term);
-        let committed = of_term.find(|other| matches!(other.note.happening, Happening::Committed { .. }));
+        let committed = of_term.find(|other| matches!(other.note.happening, HistoryEvent::Committed { .. }));
         // A leader that was elected and committed nothing did not end the outage.
         if committed.is_some() || all.is_empty() {
             all.push(Leadership { leader, term, since_us: committed.unwrap_or(event).at_us });
