@@ -118,9 +118,9 @@ groups:
         annotations:
           summary: "The nodes have run {{ $value }} different releases for a day"
       - alert: RaftNotWell
-        # The codes that other alerts stand for are left out.
+        # The codes that other alerts stand for are left out, and link_slow, which is normal between regions.
         expr: >-
-          raft_problem{code!~"peer_unreachable|peer_silent|lagging|failed|diverged|peer_diverged|disk_.*|machine_hung|writes_slow|snapshot_failed|near_limit|mixed_releases|certificate_expires"}
+          raft_problem{code!~"peer_unreachable|peer_silent|lagging|failed|diverged|peer_diverged|disk_.*|machine_hung|link_slow|writes_slow|snapshot_failed|near_limit|mixed_releases|certificate_expires"}
           == 1
         for: 15m
         labels: { severity: warning }

@@ -1,14 +1,35 @@
-"""Network latency that exceeds the default timeouts."""
+"""Links with a high latency or a low bandwidth."""
 
 import re
 from functools import partial
 
 from raft_harness import MakeCluster, Node, eventually
-from raft_harness.high_latency import HighLatencyCluster
+from raft_harness.high_latency import BYTES_PER_SECOND, HighLatencyCluster, LowBandwidthCluster
 
 
-def test_the_timeouts_are_named_and_the_suggested_ones_work(make_cluster: MakeCluster) -> None:
+def test_default_timeouts_adapt_and_every_node_serves_reads(make_cluster):
     cluster = make_cluster(kind=HighLatencyCluster)
+    cluster.start(30)
+    term = cluster.wait_for_leader().status()["term"]
+    for n, node in enumerate(cluster):
+        node.http.set_key("k", n).ok()
+        assert [other.http.get_key("k").ok()["value"] for other in cluster] == [n] * 3
+    assert cluster.wait_for_leader().status()["term"] == term
+
+
+def test_a_value_that_takes_many_election_timeouts_to_arrive_causes_no_election(make_cluster):
+    timeouts = ["--election-timeout-min", "1000", "--election-timeout-max", "1100"]
+    cluster = make_cluster(kind=LowBandwidthCluster, arguments=[*timeouts, "--request-timeout", "60s"])
+    cluster.start(30)
+    leader = cluster.wait_for_leader()
+    term = leader.status()["term"]
+    for node in leader, next(node for node in cluster if node is not leader):
+        node.http.set_key("large", "x" * 3 * BYTES_PER_SECOND, timeout=60).ok()
+    assert cluster.wait_for_leader().status()["term"] == term
+
+
+def test_fixed_timeouts_that_are_too_short_are_named_and_the_suggested_ones_work(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(kind=HighLatencyCluster, arguments=["--election-timeout-max", "250"])
     for node in cluster:
         node.start()
 
@@ -21,7 +42,7 @@ def test_the_timeouts_are_named_and_the_suggested_ones_work(make_cluster: MakeCl
     assert cluster.leader() is None
     why = cluster[0].why()
     assert "peer_silent" not in [reason["code"] for reason in why["reasons"]]
-    assert "the election timeout is 150 to 300 ms" in why["summary"]
+    assert "the election timeout is 150 to 250 ms" in why["summary"]
 
     suggested = re.findall(r"(--[a-z-]+) (\d+)", advice[0])
     assert [name for name, _ in suggested] == [

@@ -218,9 +218,16 @@ def other_members(make_cluster: MakeCluster, _: Path) -> str:
     return why_of(node.wait_responding(), "unwelcome")
 
 
+@provokes("Slow link to a member")
+def slow_link(make_cluster: MakeCluster, _: Path) -> str:
+    cluster = make_cluster(kind=HighLatencyCluster)
+    cluster.start(30)
+    return why_of(cluster[0], "link_slow")
+
+
 @provokes("High network latency")
 def high_latency(make_cluster: MakeCluster, _: Path) -> str:
-    cluster = make_cluster(kind=HighLatencyCluster)
+    cluster = make_cluster(kind=HighLatencyCluster, arguments=["--election-timeout-max", "250"])
     for node in cluster:
         node.start()
     cluster[0].wait_responding()

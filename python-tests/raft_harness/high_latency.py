@@ -1,19 +1,20 @@
-"""A cluster with high network latency between its nodes."""
+"""Clusters with slow links between their nodes."""
 
 from pathlib import Path
 
 from raft_harness.cluster import Cluster, Node
-from raft_harness.proxy import LatencyProxy
+from raft_harness.proxy import LatencyProxy, ThrottlingProxy
 
 ROUND_TRIP = 0.4
+BYTES_PER_SECOND = 200_000
 
 
-class HighLatencyNode(Node):
+class ProxiedNode(Node):
     """A node that the others reach only through a proxy."""
 
-    def __init__(self, cluster: Cluster, node_id: str, port: int) -> None:
-        super().__init__(cluster, node_id, port)
-        self.proxy = LatencyProxy(port, ROUND_TRIP / 2)
+    def __init__(self, cluster: Cluster, node_id: str, proxy: ThrottlingProxy) -> None:
+        super().__init__(cluster, node_id, proxy.target)
+        self.proxy = proxy
 
     @property
     def address(self) -> str:
@@ -23,14 +24,28 @@ class HighLatencyNode(Node):
         return [*super().command(), "--advertise", self.address]
 
 
-class HighLatencyCluster(Cluster):
+class ProxiedCluster(Cluster):
     """A cluster of such nodes."""
 
+    def _make_proxy(self, port: int) -> ThrottlingProxy:
+        raise NotImplementedError
+
     def _make_nodes(self, size: int) -> list[Node]:
-        return [HighLatencyNode(self, node.node_id, node.port) for node in super()._make_nodes(size)]
+        nodes = super()._make_nodes(size)
+        return [ProxiedNode(self, node.node_id, self._make_proxy(node.port)) for node in nodes]
 
     def close(self) -> None:
         super().close()
         for node in self.nodes:
-            assert isinstance(node, HighLatencyNode)
+            assert isinstance(node, ProxiedNode)
             node.proxy.__exit__(None, None, None)
+
+
+class HighLatencyCluster(ProxiedCluster):
+    def _make_proxy(self, port: int) -> ThrottlingProxy:
+        return LatencyProxy(port, ROUND_TRIP / 2)
+
+
+class LowBandwidthCluster(ProxiedCluster):
+    def _make_proxy(self, port: int) -> ThrottlingProxy:
+        return ThrottlingProxy(port, BYTES_PER_SECOND)

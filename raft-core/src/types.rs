@@ -267,6 +267,9 @@ impl Level {
     /// The store never generates a lease id twice (`kv/lease_ids.rs`).
     pub const UNIQUE_IDS: Level = Level(5);
 
+    /// Nodes respond to pings on their connections. This needs only the two peers to understand it.
+    pub const PINGS: Level = Level(5);
+
     /// The highest level that this release understands.
     pub const LATEST: Level = Level::UNIQUE_IDS;
 }

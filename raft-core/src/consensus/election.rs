@@ -14,7 +14,7 @@ use crate::types::{NodeId, Term, Time};
 /// After a leader's process died, the follower with the highest priority and lowest id starts an election at
 /// once, the next one this much later, and so on. The delay is long enough for the first to win, so that they
 /// do not split the vote.
-const STAGGER: Duration = Duration::from_millis(12);
+const MIN_STAGGER: Duration = Duration::from_millis(12);
 
 impl Consensus {
     /// When this server starts an election, unless it leads, or hears from a leader first.
@@ -61,7 +61,8 @@ impl Consensus {
         self.leader_heard = None;
         self.campaign(Role::PreCandidate, false);
         if let Some(until) = self.eager_until {
-            let again = self.now + STAGGER * u32::try_from(self.configuration().voter_count()).unwrap_or(1);
+            let again =
+                self.now + self.stagger() * u32::try_from(self.configuration().voter_count()).unwrap_or(1);
             if again < until {
                 self.election_deadline = self.election_deadline.min(again);
             } else {
@@ -184,6 +185,25 @@ impl Consensus {
         }
     }
 
+    /// The time that a candidate needs until its requests for real votes have arrived, with some margin.
+    fn stagger(&self) -> Duration {
+        MIN_STAGGER.max(self.latency.voter_round_trip(self.configuration()) * 2)
+    }
+
+    /// Ends this server's pre-vote in favour of a rival to whom it has just granted one. On a slow link, two
+    /// election timeouts often expire within one round trip. Both pre-votes would succeed, and split the vote.
+    /// Of two rivals with equal logs, only the one with the higher id yields.
+    pub(super) fn yield_to(&mut self, rival: &NodeId, request: &RequestVote) {
+        let has_equal_log =
+            (request.last_log_term, request.last_log_index) == (self.log.last_term(), self.log.last_index());
+        if matches!(self.role, RoleState::PreCandidate(_))
+            && self.stagger() > MIN_STAGGER
+            && (!has_equal_log || *rival < self.id)
+        {
+            self.step_down("another pre-candidate goes first");
+        }
+    }
+
     /// How many voters start an election before this one once `leader` is gone: all with a higher priority,
     /// and those with the same priority and a lower id.
     fn rank_without(&self, leader: &NodeId) -> usize {
@@ -202,10 +222,11 @@ impl Consensus {
         self.connected.remove(peer);
         self.admission.disconnected(peer);
         self.levels.disconnected(peer);
+        self.forget_round_trips(peer);
         if !process_died || self.leader() != Some(peer) {
             return;
         }
-        let wait = STAGGER * u32::try_from(self.rank_without(peer)).unwrap_or(0);
+        let wait = self.stagger() * u32::try_from(self.rank_without(peer)).unwrap_or(0);
         self.leader_heard = None;
         if let RoleState::Follower(following) = &mut self.role {
             following.leader = None;

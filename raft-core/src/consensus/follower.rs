@@ -62,9 +62,8 @@ impl Consensus {
         if term > self.term() || self.leader() != Some(from) {
             self.adopt_term(term.max(self.term()), Some(from), role_reason::LEADER_HEARD);
         }
-        self.leader_heard = Some(self.now);
         self.admission.heard_from_leader();
-        self.reset_election_deadline();
+        self.restart_election_timer();
     }
 
     /// Drops the part of the message that lies at or before the log's base. Those entries are committed, so

@@ -287,10 +287,13 @@ impl Consensus {
             return None;
         }
         let of_this_term = term == self.term();
-        let now = self.now;
         let RoleState::Leader(leadership) = &mut self.role else { return None };
         let progress = leadership.progress.get_mut(from).filter(|_| of_this_term)?;
-        progress.last_contact = now;
+        let previous = core::mem::replace(&mut progress.last_contact, self.now);
+        // The first response of a term takes a whole round trip, which is no stall.
+        if progress.answered && self.latency.record_gap(previous, self.now) {
+            self.latency.adapt(&mut self.timing, self.configurations.current());
+        }
         progress.answered = true;
         progress.round = progress.round.max(round.min(leadership.round));
         Some(progress)

@@ -3,6 +3,7 @@
 //! | file | question that it answers | source |
 //! | --- | --- | --- |
 //! | `timing` | how long do servers wait for each other? | paper §5.6, §9.3 |
+//! | `adaptive_timing` | how do timeouts follow slow links and busy hosts? | paper §5.6 |
 //! | [`members`](crate::members) | who is a member, who votes, and how may that change? | paper §5.1, §6 |
 //! | `configuration_history` | which configuration is in effect? | paper §6 |
 //! | `membership` | how does a leader execute a membership change? | paper §6, dissertation §4.2 |
@@ -31,6 +32,7 @@
 //! safe because a follower acknowledges only durable entries, and a leader counts its own copy only once that
 //! copy is durable.
 
+mod adaptive_timing;
 mod admission;
 mod checkpoint;
 mod cluster_version;
@@ -48,6 +50,7 @@ mod membership;
 pub(crate) mod model;
 pub mod progress;
 mod reads;
+mod role_state;
 mod snapshots;
 mod timing;
 mod transfer;
@@ -62,6 +65,8 @@ use core::time::Duration;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
+use adaptive_timing::Latency;
+pub use adaptive_timing::Observation;
 pub use admission::{Admission, AdmissionState, PeerIntroduction, Refusal, SuspensionReason};
 use cluster_version::KnownLevels;
 use configuration_history::ConfigurationHistory;
@@ -71,6 +76,7 @@ pub use forks::Fork;
 use forks::Lineages;
 pub use leader::Leadership;
 pub use membership::Removed;
+pub(crate) use role_state::{FollowerState, RoleState, Votes};
 use serde::{Deserialize, Serialize};
 pub(crate) use snapshots::{ChunkRead, SnapshotOfferResponse};
 pub use timing::{InvalidTiming, Timing};
@@ -79,7 +85,7 @@ use crate::disk::DiskHealth;
 use crate::entry::Entry;
 use crate::log::Record;
 pub use crate::members::{Change, ChangeRefused, ChangeState, Configuration, Member, MemberRole, Promotion};
-use crate::message::{Message, RequestId, Round, VoteRefusal};
+use crate::message::{Message, RequestId, VoteRefusal};
 use crate::notice::{Notice, Role};
 use crate::rollback_detection::{DiskRecords, Writers};
 use crate::types::{
@@ -131,36 +137,6 @@ pub struct Start {
     pub now: Time,
 }
 
-/// A server's role, with the state that only this role needs.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum RoleState {
-    Follower(FollowerState),
-    PreCandidate(Votes),
-    Candidate(Votes),
-    Leader(Leadership),
-}
-
-/// A follower's state.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct FollowerState {
-    pub(crate) leader: Option<NodeId>,
-    /// The log is known to equal the leader's up to this index.
-    pub(crate) verified: LogIndex,
-    /// The last match index that was reported to the leader.
-    pub(crate) reported: LogIndex,
-    pub(crate) round: Round,
-    /// Whether the next flush has to send a response to the leader.
-    pub(crate) reply_due: bool,
-}
-
-/// The votes and refusals received in an election or pre-vote.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Votes {
-    pub(crate) granted: BTreeSet<NodeId>,
-    pub(crate) refused: BTreeMap<NodeId, VoteRefusal>,
-    pub(crate) transfer: bool,
-}
-
 /// The protocol's state on one server.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Consensus {
@@ -168,6 +144,7 @@ pub struct Consensus {
     pub(crate) incarnation: Incarnation,
     pub(crate) configurations: ConfigurationHistory,
     pub(crate) timing: Timing,
+    latency: Latency,
     rng: ChaCha8Rng,
     pub(crate) now: Time,
     hard_state: HardState,
@@ -235,6 +212,7 @@ impl Consensus {
             incarnation: start.incarnation,
             configurations,
             timing: start.timing,
+            latency: Latency::default(),
             rng: ChaCha8Rng::seed_from_u64(start.seed),
             now: start.now,
             hard_state: start.hard_state,
@@ -483,7 +461,7 @@ impl Consensus {
         &self.id
     }
 
-    /// This server's election timeouts and heartbeat interval.
+    /// This server's current election timeouts and heartbeat interval.
     #[must_use]
     pub fn timing(&self) -> &Timing {
         &self.timing

@@ -26,6 +26,7 @@ impl Consensus {
         self.election_deadline = now + self.timing.election_timeout_max;
         self.leader_heard = None;
         self.eager_until = None;
+        self.latency = super::Latency::default();
         self.admission.repeat_introductions_at(now + self.timing.heartbeat_interval);
         if let RoleState::Leader(leadership) = &mut self.role {
             leadership.quorum_check_at = now + self.timing.heartbeat_interval;
@@ -59,6 +60,7 @@ impl Consensus {
             incarnation: _,
             configurations: _,
             timing: _,
+            latency: _,
             rng: _,
             now: _,
             hard_state,

@@ -14,6 +14,8 @@ impl Consensus {
                 self.adopt_term(request.term, None, role_reason::LATER_TERM_OF_CANDIDATE);
             }
             self.grant(from);
+        } else if refusal.is_none() {
+            self.yield_to(from, request);
         } else if !request.pre_vote && request.term > self.term() && !self.keeps_its_term(refusal.as_ref()) {
             // The candidate's log is behind, but its later term counts anyway (paper §5.1).
             self.adopt_term(request.term, None, role_reason::LATER_TERM_OF_CANDIDATE);

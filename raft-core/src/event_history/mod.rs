@@ -55,7 +55,6 @@ pub struct EventHistory {
     ring: HistoryBuffer,
     meter: MetricsSampler,
     beats: RecentHeartbeats,
-    timing: TimingSettings,
     /// When the replica last ran.
     awake_us: u64,
     seen: ObservedState,
@@ -114,11 +113,6 @@ impl EventHistory {
             ring,
             meter: MetricsSampler::new(now_us, consensus),
             beats: RecentHeartbeats::new(micros(timing.heartbeat_interval)),
-            timing: TimingSettings {
-                heartbeat_us: micros(timing.heartbeat_interval),
-                timeout_min_us: micros(timing.election_timeout_min),
-                timeout_max_us: micros(timing.election_timeout_max),
-            },
             awake_us: now_us,
             seen: ObservedState::of(consensus),
             leader: consensus.leader().cloned(),
@@ -199,6 +193,7 @@ impl EventHistory {
     #[must_use]
     pub fn report(&self, now: Time, replica: &Replica, since: u64, with_text: bool) -> Report {
         let consensus = replica.consensus();
+        let timing = consensus.timing();
         let (voters, learners) = report::members(consensus);
         Report {
             node_id: consensus.id().clone(),
@@ -206,7 +201,11 @@ impl EventHistory {
             origin_us: 0,
             now_us: now.as_micros(),
             seq: self.ring.seq,
-            timing: self.timing,
+            timing: TimingSettings {
+                heartbeat_us: micros(timing.heartbeat_interval),
+                timeout_min_us: micros(timing.election_timeout_min),
+                timeout_max_us: micros(timing.election_timeout_max),
+            },
             role: consensus.role(),
             term: consensus.term(),
             leader: consensus.leader().cloned(),
@@ -229,7 +228,7 @@ impl EventHistory {
     /// Moves on to a later time, and notes a pause if the replica should have run long before.
     fn wake(&mut self, now: Time, replica: &Replica) {
         let since_us = core::mem::replace(&mut self.awake_us, now.as_micros());
-        let patience_us = self.timing.timeout_min_us / 2;
+        let patience_us = micros(replica.consensus().timing().election_timeout_min) / 2;
         let is_late = |due_us: u64| now.as_micros().saturating_sub(due_us) > patience_us;
         if is_late(since_us) && is_late(replica.deadline().as_micros()) {
             self.note(replica.consensus().term(), HistoryEvent::Paused { since_us });

@@ -29,6 +29,7 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::consensus::Observation;
 use crate::replica::{Replica, Role};
 use crate::types::{Applied, LogIndex, NodeId, Term};
 
@@ -64,6 +65,8 @@ enum TurnItem<E> {
         /// Present if it has changed.
         mark: Option<ReplicaPosition>,
     },
+    /// A measurement of the network, and the microseconds since the previous item.
+    Observed { after: u64, observation: Observation },
 }
 
 /// The position of a replica, which a replay must reproduce.

@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 
 use super::frame::{self, FrameKind};
 use super::{Header, ReplicaPosition, TurnItem};
+use crate::consensus::Observation;
 use crate::entry::Entry;
 use crate::replica::{Checkpoint, Event, Replica};
 use crate::types::{EntryId, Time};
@@ -42,11 +43,24 @@ impl Recorder {
 
     /// Records an event. Call this before the replica handles the event.
     pub fn step(&mut self, now: Time, event: &Event) {
+        let after = self.advance_time(now);
+        frame::put(&mut self.frame, &TurnItem::Step { after, event });
+    }
+
+    /// Records a measurement. Call this before [`Replica::observe`].
+    pub fn observe(&mut self, now: Time, observation: &Observation) {
+        let item =
+            TurnItem::<&Event>::Observed { after: self.advance_time(now), observation: observation.clone() };
+        frame::put(&mut self.frame, &item);
+    }
+
+    /// Begins a turn if none is open. Returns the microseconds since the previous item.
+    fn advance_time(&mut self, now: Time) -> u64 {
         self.open();
         // The replica ignores a clock that goes backwards, too.
         let after = now.as_micros().saturating_sub(self.time.as_micros());
         self.time = self.time.max(now);
-        frame::put(&mut self.frame, &TurnItem::Step { after, event });
+        after
     }
 
     /// Ends a turn after the replica returned this many actions. Returns the turn's bytes.

@@ -431,6 +431,10 @@ impl ReplayState {
                     observer.before_step(self.time, &self.replica, &event);
                     self.replica.step(self.time, event);
                 }
+                TurnItem::Observed { after, observation } => {
+                    self.time = self.time + core::time::Duration::from_micros(after);
+                    self.replica.observe(self.time, observation);
+                }
                 TurnItem::Drained { actions, mark } => return self.drained(actions, mark, observer),
             }
         }

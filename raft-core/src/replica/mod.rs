@@ -57,7 +57,7 @@ pub use snapshots::{SnapshotEvery, SnapshotPart, SnapshotProgress};
 pub use self::{CheckpointBase as Beginning, RecoveredState as Stored, TaskResult as Administered};
 
 use crate::access::{AccessGuard, Tokens};
-use crate::consensus::{Configuration, Consensus, Start, Timing};
+use crate::consensus::{Configuration, Consensus, Observation, Start, Timing};
 use crate::log::Identity;
 use crate::message::{DurableMessage, Message, SnapshotReceipt};
 use crate::parts::CompositeMachine;
@@ -223,11 +223,31 @@ impl Replica {
         self.consensus.expect_other_voters(true);
     }
 
-    /// Handles an event. [`Replica::drain`] returns the actions that follow from it.
-    pub fn step(&mut self, now: Time, event: Event) {
+    /// Lets the election timeouts grow above the configured ones while links are slow or heartbeats are often
+    /// late. Call this before the first [`Replica::step`], and report round trips to [`Replica::observe`].
+    pub fn enable_adaptive_timing(&mut self) {
+        self.consensus.enable_adaptive_timing();
+    }
+
+    /// Handles a measurement of the network. Like an event, it may cause actions. Measurements are optional:
+    /// they only prevent needless elections.
+    pub fn observe(&mut self, now: Time, observation: Observation) {
+        self.advance_time(now);
+        if self.failed.is_none() {
+            self.consensus.observe(observation);
+        }
+    }
+
+    #[inline]
+    fn advance_time(&mut self, now: Time) {
         self.now = self.now.max(now);
         self.consensus.now = self.now;
         self.machine.time_is(self.now);
+    }
+
+    /// Handles an event. [`Replica::drain`] returns the actions that follow from it.
+    pub fn step(&mut self, now: Time, event: Event) {
+        self.advance_time(now);
         if self.failed.is_some() {
             return self.step_failed(event);
         }

@@ -72,7 +72,7 @@ impl Replica {
         self.reads.retry_at = None;
         self.administration.retry_at = None;
         if let Some(asked) = &mut self.reads.asked {
-            asked.give_up = now + FAR_FUTURE;
+            (asked.batch_until, asked.resend_at) = (now + FAR_FUTURE, now + FAR_FUTURE);
         }
     }
 
@@ -273,8 +273,10 @@ fn project_reads(reads: &PendingReads, names: NodeNumbering<'_>, mut out: &mut d
         project(reads, out);
     }
     if let Some(asked) = asked {
-        (2u8, asked.request, names(&asked.leader)).hash(&mut out);
-        project(&asked.reads, out);
+        for (request, reads) in &asked.batches {
+            (2u8, request, names(&asked.leader)).hash(&mut out);
+            project(reads, out);
+        }
     }
     next_request.hash(&mut out);
     for (index, reads) in ready {

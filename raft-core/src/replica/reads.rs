@@ -23,7 +23,7 @@ pub(super) struct PendingReads {
     /// Reads in the current round.
     pub(super) round: Option<ReadRound>,
     /// Reads that wait for the leader to send an index.
-    pub(super) asked: Option<ReadIndexRequest>,
+    pub(super) asked: Option<ReadIndexRequests>,
     pub(super) next_request: RequestId,
     /// Reads that wait until the log is dispatched up to this index.
     pub(super) ready: Vec<(LogIndex, Vec<Read>)>,
@@ -45,12 +45,24 @@ pub(super) struct ReadRound {
     pub(super) reads: Vec<Read>,
 }
 
+/// A follower's unanswered requests for a read index. On a slow link, a response may arrive after further
+/// requests were sent, so those never replace earlier ones.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct ReadIndexRequest {
-    pub(super) request: RequestId,
+pub(super) struct ReadIndexRequests {
     pub(super) leader: NodeId,
-    pub(super) reads: Vec<Read>,
-    pub(super) give_up: Time,
+    /// Reads, oldest first, with the first request that was sent after they arrived. The response to that
+    /// request or to any later one serves them.
+    pub(super) batches: VecDeque<(RequestId, Vec<Read>)>,
+    /// Until then, new reads wait for the response, so that many of them share the next request.
+    pub(super) batch_until: Time,
+    /// When to send another request even without new reads, because messages may be lost.
+    pub(super) resend_at: Time,
+}
+
+impl ReadIndexRequests {
+    fn next_request_at(&self, has_new_reads: bool) -> Time {
+        if has_new_reads { self.batch_until } else { self.resend_at }
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -67,6 +79,10 @@ impl PendingReads {
             Read::Peer { .. } => true,
         };
         self.fresh.retain(is_open);
+        if let Some(asked) = &mut self.asked {
+            asked.batches.retain(|(_, reads)| reads.iter().any(is_open));
+        }
+        self.asked.take_if(|asked| asked.batches.is_empty());
         for (_, reads) in &mut self.ready {
             reads.retain(is_open);
         }
@@ -82,9 +98,9 @@ impl PendingReads {
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        let asked = self.asked.as_ref().map(|asked| asked.give_up);
-        let retry = self.retry_at.filter(|_| !self.fresh.is_empty()).map(|(at, _)| at);
-        Time::sooner(asked, retry)
+        let asked = self.asked.as_ref().map(|asked| asked.next_request_at(!self.fresh.is_empty()));
+        let is_waiting = asked.is_some() || !self.fresh.is_empty();
+        self.retry_at.filter(|_| is_waiting).map(|(at, _)| at).or(asked)
     }
 }
 
@@ -153,26 +169,29 @@ impl Replica {
             return;
         }
         self.leave_round();
-        let give_up =
-            self.reads.asked.as_ref().is_some_and(|asked| {
-                asked.give_up <= self.now || self.consensus.leader() != Some(&asked.leader)
-            });
-        if give_up {
+        if self.reads.asked.as_ref().is_some_and(|asked| self.consensus.leader() != Some(&asked.leader)) {
             self.retry_read_index();
         }
-        if self.reads.asked.is_none() && !self.reads.fresh.is_empty() && self.reads.retry_at.is_none() {
+        let has_new_reads = !self.reads.fresh.is_empty();
+        let asked = self.reads.asked.as_ref();
+        let is_due = asked.map_or(has_new_reads, |asked| asked.next_request_at(has_new_reads) <= self.now);
+        if is_due && self.reads.retry_at.is_none() {
             self.request_read_index();
         }
     }
 
     fn request_read_index(&mut self) {
-        let Some(leader) = self.other_leader() else { return };
+        let Some(leader) = self.other_leader() else { return self.retry_read_index() };
         let request = self.reads.next_request;
         self.reads.next_request = RequestId(request.0 + 1);
-        let give_up = self.now + self.consensus.timing.election_timeout_min;
         self.consensus.send(&leader, Message::ReadIndex { request });
-        let reads = core::mem::take(&mut self.reads.fresh);
-        self.reads.asked = Some(ReadIndexRequest { request, leader, reads, give_up });
+        let mut batches = self.reads.asked.take().map(|asked| asked.batches).unwrap_or_default();
+        if !self.reads.fresh.is_empty() {
+            batches.push_back((request, core::mem::take(&mut self.reads.fresh)));
+        }
+        let batch_until = self.now + self.consensus.timing.heartbeat_interval;
+        let resend_at = self.now + self.consensus.timing.election_timeout_min;
+        self.reads.asked = Some(ReadIndexRequests { leader, batches, batch_until, resend_at });
     }
 
     /// Abandons the current round, because this server has lost its leadership and the round proves nothing
@@ -192,7 +211,7 @@ impl Replica {
 
     fn retry_read_index(&mut self) {
         if let Some(asked) = self.reads.asked.take() {
-            self.reads.fresh.extend(asked.reads);
+            self.reads.fresh.extend(asked.batches.into_iter().flat_map(|(_, reads)| reads));
         }
     }
 
@@ -205,15 +224,21 @@ impl Replica {
 
     /// Handles the leader's response: an index, or `None` if it could not confirm its leadership.
     pub(super) fn read_index_known(&mut self, from: &NodeId, request: RequestId, index: Option<LogIndex>) {
-        let answers = |asked: &mut ReadIndexRequest| asked.request == request && asked.leader == *from;
-        let Some(asked) = self.reads.asked.take_if(answers) else { return };
-        match index {
-            Some(index) => self.reads.ready.push((index, asked.reads)),
-            None => {
-                self.reads.fresh.extend(asked.reads);
-                self.reads.retry_at = Some(self.retry_after());
+        // The response may belong to an earlier process, whose request numbers began elsewhere.
+        if request >= self.reads.next_request {
+            return;
+        }
+        let Some(mut asked) = self.reads.asked.take_if(|asked| asked.leader == *from) else { return };
+        while let Some((_, reads)) = asked.batches.pop_front_if(|(first, _)| *first <= request) {
+            match index {
+                Some(index) => self.reads.ready.push((index, reads)),
+                None => {
+                    self.reads.fresh.extend(reads);
+                    self.reads.retry_at = Some(self.retry_after());
+                }
             }
         }
+        self.reads.asked = Some(asked).filter(|asked| !asked.batches.is_empty());
     }
 
     /// Ends the current round once a majority has confirmed it. Peers get the round's index. The reads of

@@ -24,6 +24,7 @@ mod forwards;
 mod message_filtering;
 mod non_members;
 mod objects;
+mod slow_links;
 mod tasks;
 
 const MEMBERS: [&str; 3] = ["n1", "n2", "n3"];

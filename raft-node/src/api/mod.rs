@@ -396,7 +396,8 @@ pub struct Reason {
     /// A stable code for programs: `peer_unreachable`, `peer_silent`, `vote_refused`, `votes_late`, `wiped`,
     /// `not_admitted`, `not_added`, `removed`, `failed`, `stopping`, `disk_hung`, `disk_full`, `diverged`,
     /// `peer_diverged`, `unwelcome`, `lagging`, `majority_lost`, `went_back`, `peer_went_back`, `duplicate`,
-    /// `mixed_releases`, `catching_up`, `disk_slow`, `writes_slow`, `snapshot_failed`, `near_limit`,
+    /// `mixed_releases`, `catching_up`, `disk_slow`, `writes_slow`, `link_slow`,
+    /// `snapshot_failed`, `near_limit`,
     /// `separate_cluster`, `certificate`, `certificate_expires`, `copies_differ`, `machine_hung`,
     /// `store_waits`, `object_unused`, `data_gone`, `forked`, `peer_forked`, `alone_with_join` …
     pub code: &'static str,

@@ -272,6 +272,11 @@ impl Driver {
                 Event::PeerLevel { peer, level }
             }
             Input::Disconnected { peer, process_died } => Event::Disconnected { peer, process_died },
+            Input::Observed(observation) => {
+                self.recorder.observe(now, &observation);
+                self.replica.observe(now, observation);
+                return ControlFlow::Continue(());
+            }
             Input::Heard { peer, address } => {
                 self.membership.heard(peer, address);
                 return ControlFlow::Continue(());

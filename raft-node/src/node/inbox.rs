@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raft_core::chronicle::Report;
+use raft_core::consensus::Observation;
 use raft_core::entry::{Command, Entry};
 use raft_core::log::StoredEntries;
 use raft_core::message::Message;
@@ -74,6 +75,8 @@ pub(crate) enum Input {
         /// The names of its objects, each with the highest version that it supports.
         objects: Vec<(String, u32)>,
     },
+    /// A measurement of the network.
+    Observed(Observation),
     Disconnected {
         peer: NodeId,
         process_died: bool,

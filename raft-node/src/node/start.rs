@@ -9,6 +9,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use raft_core::consensus::Configuration;
+use raft_core::consensus::Timing;
 use raft_core::log::{Identity, LogOptions, Recovery, create, recover};
 use raft_core::parts;
 use raft_core::replica::{Options, Replica, Stored};
@@ -171,6 +172,9 @@ fn replica_of(
     }
     if !join::other_addresses(config).is_empty() {
         replica.expect_other_voters();
+    }
+    if config.timing == Timing::default() {
+        replica.enable_adaptive_timing();
     }
     if let Storage::Directory(_) = config.storage {
         replica.limit_log_memory(LOG_CACHE_BYTES);

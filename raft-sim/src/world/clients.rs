@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft_core::entry::{ClientId, Command, Sequence, SessionStep};
 use raft_core::kv::{self, Query};
-use raft_core::replica::{Consistency, Event, Reply, Token};
+use raft_core::replica::{Consistency, Event, Refused, Reply, Token};
 use raft_core::types::Level;
 
 use super::World;
@@ -304,7 +304,8 @@ impl World {
         } else {
             self.clients.rng.between(300, 2000)
         };
-        let deadline = node.clock.read(self.now) + Duration::from_millis(patience);
+        let deadline = node.clock.read(self.now)
+            + self.links.guaranteed_within.unwrap_or(Duration::from_millis(patience));
         let token = Token(number);
         let event = match attempt.question {
             ClientRequest::Propose(command) => Event::Propose { token, deadline, command },
@@ -318,6 +319,13 @@ impl World {
         let attempt = &self.clients.attempts[index(token.0)];
         let is_its = attempt.at == at && attempt.generation == self.nodes[at].generation;
         assert!(is_its, "Answers: {} answers what it was not asked", self.nodes[at].id);
+        let is_timeout =
+            matches!(reply, Reply::Refused(Refused::NoLeader | Refused::Unknown | Refused::ReadTimeout));
+        assert!(
+            !is_timeout || self.links.guaranteed_within.is_none(),
+            "Availability: {} responds with {reply:?}",
+            self.nodes[at].id
+        );
         if let Reply::Done(outcome) = &reply {
             self.checks.check_acknowledgement(outcome.index);
         }

@@ -12,6 +12,8 @@ pub(crate) enum SimEvent {
     Wake { at: usize, generation: u64 },
     /// A message arrives.
     Arrival { from: usize, to: usize, stream: u64, is_late: bool, packet: Packet },
+    /// A part of a message arrives over a link with limited bandwidth.
+    PartialArrival { from: usize, to: usize },
     /// A process tries to connect to another server.
     Dial { from: usize, to: usize, generation: u64 },
     /// A process learns that its connection has ended.

@@ -3,6 +3,7 @@
 //! reach the same state to the last byte.
 
 use bytes::Bytes;
+use raft_core::consensus::Observation;
 use raft_core::disk::SnapshotFile;
 use raft_core::kv::{self, Listed, QueryAnswer, Store};
 use raft_core::record::{Header, Recorder, ReplayError, Told, replay};
@@ -35,6 +36,10 @@ pub(crate) struct Recording {
 impl Recording {
     pub(crate) fn step(&mut self, now: Time, event: &Event) {
         self.recorder.step(now, event);
+    }
+
+    pub(crate) fn observe(&mut self, now: Time, observation: &Observation) {
+        self.recorder.observe(now, observation);
     }
 
     fn begin(&mut self, node_id: &NodeId, replica: &Replica) {

@@ -63,6 +63,7 @@ impl World {
             let most = if rng.one_in(8) { 5_000_000 } else { 600_000 };
             arrival = arrival + Duration::from_micros(rng.between(5000, most));
         }
+        arrival = self.limit_bandwidth(from, to, packet.message.len(), arrival);
         let overtaken = self.faults.strikes(Fault::Overtake);
         let link = self.network.link(from, to);
         if overtaken {

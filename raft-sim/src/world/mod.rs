@@ -25,6 +25,7 @@ mod operators;
 mod process;
 mod rollback;
 mod settings;
+mod slow_links;
 mod timeline_capture;
 mod transactions;
 
@@ -53,6 +54,7 @@ pub(crate) use interactive::{InitialLog, ServerAction, UserAction};
 use network::Network;
 use node::Node;
 use operators::Operators;
+use slow_links::LinkSettings;
 
 /// A run with more events than this counts as endless.
 const MAX_EVENTS: u64 = 3_000_000;
@@ -63,6 +65,7 @@ pub(crate) struct World {
     queue: EventQueue<SimEvent>,
     nodes: Vec<Node>,
     network: Network,
+    links: LinkSettings,
     clients: Clients,
     etcd: EtcdClients,
     /// A custom state machine. `None` if the servers have the key-value store.
@@ -121,6 +124,7 @@ impl World {
             now: Time::ZERO,
             queue: EventQueue::new(),
             network: Network::new(machines),
+            links: LinkSettings::default(),
             clients: Clients::new(seed, plan.clients, options.operations.unwrap_or(plan.operations)),
             etcd: EtcdClients::new(seed),
             objects: Objects::none(),
@@ -155,7 +159,11 @@ impl World {
     pub(crate) fn of_seed(seed: u64, options: &Options) -> World {
         let mut plan = SimulationPlan::draw(seed);
         let objects = Objects::draw(seed, &mut plan);
-        World { settings_rng: settings::draw(seed), ..World::new(seed, plan, options, None).with(objects) }
+        World {
+            settings_rng: settings::draw(seed),
+            links: LinkSettings::draw(seed),
+            ..World::new(seed, plan, options, None).with(objects)
+        }
     }
 
     pub(crate) fn forcing(mut self, faults: &[Fault]) -> World {
@@ -214,6 +222,7 @@ impl World {
             SimEvent::Arrival { from, to, stream, is_late, packet } => {
                 self.arrive(from, to, stream, is_late, &packet);
             }
+            SimEvent::PartialArrival { from, to } => self.arrive_partially(from, to),
             SimEvent::Dial { from, to, generation } => self.dial(from, to, generation),
             SimEvent::Ended { from, to, generation, stream, process_died } => {
                 self.ended(from, to, generation, stream, process_died);

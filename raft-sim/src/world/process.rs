@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use raft_core::consensus::Timing;
 use raft_core::describe;
 use raft_core::disk::{DiskBatch, DiskOp, WriteSeq};
 use raft_core::log::{Identity, Record as LogRecord, create};
@@ -89,6 +90,9 @@ impl World {
         };
         if has_short_log {
             replica.limit_log_memory(SMALL_LOG_CACHE_BYTES);
+        }
+        if self.links.is_adaptive && timing == Timing::default() {
+            replica.enable_adaptive_timing();
         }
         let node = &mut self.nodes[at];
         if node.joins {
@@ -197,8 +201,12 @@ impl World {
             self.trace.note_event(self.now, at, &event);
             let level = self.peer_level_event(at, &event);
             let objects = self.peer_objects_event(&event);
+            let round_trip = self.ping(&event);
             for event in [Some(event), level, objects].into_iter().flatten() {
                 self.handle_event(at, now, event);
+            }
+            if let Some(round_trip) = round_trip {
+                self.observe(at, round_trip);
             }
         }
         let early = self.faults.strikes(Fault::EarlyTick);

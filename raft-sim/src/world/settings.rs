@@ -6,6 +6,7 @@ use raft_core::consensus::Timing;
 use raft_core::replica::SnapshotEvery;
 
 use super::World;
+use super::slow_links::MAX_ADAPTED_TIMEOUT;
 use crate::rng::SeededRng;
 
 /// One in this many worlds has unequal settings.
@@ -37,6 +38,8 @@ impl World {
 
     /// The longest election timeout that a process can have.
     pub(super) fn longest_election_timeout(&self) -> Duration {
-        self.plan.timing.election_timeout_max * if self.settings_rng.is_some() { MAX_FACTOR } else { 1 }
+        let factor = if self.settings_rng.is_some() { MAX_FACTOR } else { 1 };
+        let configured = self.plan.timing.election_timeout_max * factor;
+        if self.links.is_adaptive { configured.max(MAX_ADAPTED_TIMEOUT) } else { configured }
     }
 }

@@ -19,6 +19,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use raft_core::consensus::Observation;
 use raft_core::record::{self, Header};
 use raft_core::replica::{Event, Replica};
 use raft_core::types::{NodeId, Time};
@@ -117,6 +118,13 @@ impl Recorder {
     pub(crate) fn step(&mut self, now: Time, event: &Event) {
         if let Some(running) = self.running().filter(|running| running.stage == RecorderState::Turns) {
             running.encoder.step(now, event);
+        }
+    }
+
+    /// Records a measurement. Call it before each [`Replica::observe`].
+    pub(crate) fn observe(&mut self, now: Time, observation: &Observation) {
+        if let Some(running) = self.running().filter(|running| running.stage == RecorderState::Turns) {
+            running.encoder.observe(now, observation);
         }
     }
 

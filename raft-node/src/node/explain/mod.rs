@@ -11,6 +11,7 @@ mod lost_data;
 mod membership;
 mod mixed_versions;
 mod peers;
+mod slow_links;
 mod slow_writes;
 mod snapshots;
 mod state_machines;
@@ -111,6 +112,7 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
     let complaints = view.objects.iter().filter_map(|object| object.complaint.get());
     reasons.extend(complaints.map(|complaint| failures::copies_differ(&config.node_id, &complaint)));
     reasons.extend(slow_writes::writes(view));
+    reasons.extend(others(consensus).filter_map(|peer| slow_links::slow_link(view, peer)));
     reasons.extend(limits::store(view));
     reasons.extend(certificates::expires(&config.node_id, door));
     reasons.extend(mixed_versions::mixed_levels(consensus));

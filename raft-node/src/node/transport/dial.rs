@@ -11,11 +11,12 @@ use http_body_util::{BodyExt, Empty, Limited};
 use hyper::header::{AUTHORIZATION, CONNECTION, HOST, UPGRADE};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
+use raft_core::consensus::Observation;
 use raft_core::types::{Incarnation, Level, NodeId};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::link_state::{ConnectFailureKind, LinkStates, RemotePeer};
 use super::outage_log::OutageLog;
@@ -43,6 +44,9 @@ const MAX_BACKOFF: Duration = Duration::from_millis(400);
 /// The maximum backoff for a peer on this host. It is shorter than an election timeout, so that this node
 /// reaches a peer that has lost its disk before the peer bootstraps another cluster.
 const MAX_LOOPBACK_BACKOFF: Duration = Duration::from_millis(80);
+
+/// The time from the response to one ping to the next ping.
+const PING_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Frames that are shorter than this are written together.
 const WRITE_BUFFER_BYTES: usize = 16 << 10;
@@ -209,26 +213,39 @@ impl PeerDialer {
         if self.inbox.send(Input::Connected { peer: self.peer.clone(), level, objects }).await.is_err() {
             return "this node is stopping".to_owned();
         }
-        let (error, process_died) = self.send_all(stream).await;
+        let (error, process_died) = self.send_all(stream, level >= Level::PINGS).await;
         tracing::debug!(peer = %self.peer, error, "a stream to a peer ended");
         let ended = Input::Disconnected { peer: self.peer.clone(), process_died };
         let _ = self.inbox.send(ended).await;
         error
     }
 
-    async fn send_all(&mut self, stream: Stream) -> (String, bool) {
+    async fn send_all(&mut self, stream: Stream, supports_pings: bool) -> (String, bool) {
         let (mut reader, writer) = tokio::io::split(stream);
         let mut writer = BufWriter::with_capacity(WRITE_BUFFER_BYTES, writer);
-        let mut unexpected = [0; 64];
+        let mut response = [0; 64];
+        let mut next_ping = std::pin::pin!(sleep(Duration::ZERO));
+        let mut pinged_at = None;
         loop {
             let batch = tokio::select! {
                 batch = self.queue.recv() => batch,
                 Ok(()) = self.caller.incarnation.changed() => {
                     return ("this node has a new incarnation".to_owned(), false);
                 }
-                // The peer sends nothing on this connection, so a read returns only when it ends.
-                read = reader.read(&mut unexpected) => match read {
+                () = &mut next_ping, if supports_pings && pinged_at.is_none() => {
+                    pinged_at = Some(Instant::now());
+                    Some(vec![Bytes::from_static(&frame::PING)])
+                }
+                read = reader.read(&mut response) => match read {
                     Ok(0) => return ("the peer closed the connection".to_owned(), true),
+                    Ok(1) if response[0] == frame::PONG && let Some(sent) = pinged_at => {
+                        pinged_at = None;
+                        let observation = Observation::RoundTrip { peer: self.peer.clone(), time: sent.elapsed() };
+                        // An overloaded node does without this measurement, so that its messages need not wait.
+                        let _ = self.inbox.try_send(Input::Observed(observation));
+                        next_ping.as_mut().reset(Instant::now() + PING_INTERVAL);
+                        continue;
+                    }
                     Ok(_) => return ("the peer sent unexpected data".to_owned(), false),
                     Err(error) => return (describe(&error), is_closed_by_peer(&error)),
                 },

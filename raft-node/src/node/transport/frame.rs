@@ -21,6 +21,13 @@ const MAX_RESERVE_BYTES: usize = 1 << 20;
 /// Length and CRC-32C of the message, little-endian.
 const HEADER: usize = 8;
 
+/// Asks a peer of cluster version 5 or later for a [`PONG`], to measure the round-trip time. It looks like the
+/// header of an empty message, which does not exist.
+pub(super) const PING: [u8; HEADER] = *b"\0\0\0\0ping";
+
+/// The response to a [`PING`], and the only data that the receiving side of a connection sends.
+pub(super) const PONG: u8 = b'P';
+
 /// Why received data is not a message.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FrameError {
@@ -42,6 +49,15 @@ pub(crate) fn encode(message: &Message, out: &mut Vec<u8>) {
     let checksum = crc32c::crc32c(body);
     out[start..start + 4].copy_from_slice(&length.to_le_bytes());
     out[start + 4..start + HEADER].copy_from_slice(&checksum.to_le_bytes());
+}
+
+/// Removes a ping from the received bytes. Returns whether they began with one.
+pub(super) fn take_ping(received: &mut BytesMut) -> bool {
+    let is_ping = received.starts_with(&PING);
+    if is_ping {
+        received.advance(PING.len());
+    }
+    is_ping
 }
 
 /// Removes the next message from the received bytes. Returns `None` if it is incomplete.

@@ -20,6 +20,7 @@ mod golden;
 mod link_state;
 mod outage_log;
 mod outgoing;
+mod receive;
 
 use std::collections::BTreeMap;
 
@@ -28,6 +29,7 @@ use raft_core::types::NodeId;
 pub(crate) use connections::PeerConnections;
 pub(crate) use link_state::{ConnectFailureKind, Duplicate, LinkStates, RemotePeer};
 pub(crate) use outgoing::OutgoingQueues;
+pub(crate) use receive::receive;
 
 /// The addresses of each peer. A node tries them in turn until one responds.
 pub(crate) type Addresses = BTreeMap<NodeId, Vec<String>>;

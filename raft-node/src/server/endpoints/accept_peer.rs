@@ -1,21 +1,17 @@
-//! Accepts connections from peers: authenticates the peer, then passes its messages to the node.
+//! Accepts a connection from a peer, after checking the caller.
 
-use bytes::BytesMut;
 use hyper::header::{AUTHORIZATION, CONNECTION, HeaderMap, UPGRADE};
 use hyper::http::Extensions;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use raft_core::types::{Incarnation, Level, NodeId};
-use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::duplicate_process::other_process;
 use crate::machine::SupportedObjects;
 use crate::node::Node;
-use crate::node::inbox::Input;
 use crate::node::transport::header::{self, level, text};
-use crate::node::transport::{DUPLICATE_REASON, Duplicate, frame};
+use crate::node::transport::{DUPLICATE_REASON, Duplicate, frame, receive};
 use crate::server::http::body::RequestBody;
 use crate::server::http::problem::{Code, Problem};
 use crate::settings::config::Config;
@@ -24,9 +20,6 @@ const LOG_TARGET: &str = "raft_node::server::endpoints::accept";
 
 /// How long an accepted HTTP connection may take to switch protocols.
 const UPGRADE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
-
-/// The minimum free buffer space for a read, in bytes.
-const MIN_READ_SPACE: usize = 64 << 10;
 
 /// Answers a request to open a connection. If it is accepted, a task receives the messages.
 ///
@@ -65,12 +58,13 @@ pub(crate) async fn accept(request: Request<RequestBody>, node: &Node) -> Result
     let introduction = SupportedObjects::of(node.objects());
     let process = node.process();
     let inbox = node.inbox();
+    let heartbeat = node.config().timing.heartbeat_interval;
     let node = node.clone();
     tokio::spawn(async move {
         match timeout(UPGRADE_TIMEOUT, hyper::upgrade::on(request)).await {
             Ok(Ok(upgraded)) => {
                 let reason = tokio::select! {
-                    reason = receive(TokioIo::new(upgraded), &from, incarnation, &inbox) => reason,
+                    reason = receive(TokioIo::new(upgraded), (&from, incarnation), heartbeat, &inbox) => reason,
                     // Close the connection as if the process had died. Then the others need not wait for a
                     // timeout.
                     () = node.until_failed() => "this node has failed".to_owned(),
@@ -167,38 +161,4 @@ pub(crate) fn check(headers: &HeaderMap, config: &Config) -> Result<(NodeId, Inc
     let incarnation = text(header::INCARNATION).and_then(|text| u64::from_str_radix(text, 16).ok());
     let incarnation = incarnation.ok_or_else(|| bad("the caller's incarnation is missing".to_owned()))?;
     Ok((from, Incarnation(incarnation)))
-}
-
-/// Passes messages to the node until the connection ends. Returns why it ended.
-async fn receive(
-    mut stream: impl AsyncRead + Unpin,
-    from: &NodeId,
-    incarnation: Incarnation,
-    inbox: &mpsc::Sender<Input>,
-) -> String {
-    let mut received = BytesMut::with_capacity(2 * MIN_READ_SPACE);
-    loop {
-        let mut messages = Vec::new();
-        loop {
-            match frame::decode(&mut received) {
-                Ok(Some(message)) => messages.push(message),
-                Ok(None) => break,
-                Err(error) => return error.to_string(),
-            }
-        }
-        if !messages.is_empty() {
-            let input = Input::Received { from: from.clone(), incarnation, messages };
-            // If the node is busy, this makes the peer wait, too: its connection fills up.
-            if inbox.send(input).await.is_err() {
-                return "this node is stopping".to_owned();
-            }
-        }
-        // This uses the same memory again. At the end of the buffer, a short read would split a message.
-        received.reserve(MIN_READ_SPACE);
-        match stream.read_buf(&mut received).await {
-            Ok(0) => return "closed by the peer".to_owned(),
-            Ok(_) => {}
-            Err(error) => return error.to_string(),
-        }
-    }
 }
