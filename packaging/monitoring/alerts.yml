@@ -63,7 +63,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} does not answer"
       - alert: RaftMachineHangs
-        expr: raft_problem{code="machine_hung"} == 1
+        expr: raft_problem{code=~"machine_hung|object_failed"} == 1
         for: 15s
         labels: { severity: critical }
         annotations:
@@ -120,7 +120,7 @@ groups:
       - alert: RaftNotWell
         # The codes that other alerts stand for are left out, and link_slow, which is normal between regions.
         expr: >-
-          raft_problem{code!~"peer_unreachable|peer_silent|lagging|failed|diverged|peer_diverged|disk_.*|machine_hung|link_slow|writes_slow|snapshot_failed|near_limit|mixed_releases|certificate_expires"}
+          raft_problem{code!~"peer_unreachable|peer_silent|lagging|failed|diverged|peer_diverged|disk_.*|machine_hung|object_failed|link_slow|writes_slow|snapshot_failed|near_limit|mixed_releases|certificate_expires"}
           == 1
         for: 15m
         labels: { severity: warning }

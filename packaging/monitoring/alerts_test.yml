@@ -18,6 +18,7 @@ tests:
       - { series: 'raft_disk_hangs{instance="a"}', values: "1x40" }
       - { series: 'raft_disk_full{instance="a"}', values: "1x40" }
       - { series: 'raft_problem{instance="a", code="machine_hung", member="a"}', values: "1x40" }
+      - { series: 'raft_problem{instance="b", code="object_failed", member="b"}', values: "1x40" }
       - { series: 'raft_http_requests_total{instance="a", status="2xx"}', values: "0+90x40" }
       - { series: 'raft_http_requests_total{instance="a", status="5xx"}', values: "0+10x40" }
       - { series: 'raft_http_responses_total{instance="a", code="429"}', values: "0+15x40" }
@@ -71,6 +72,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, instance: a, code: machine_hung, member: a }
             exp_annotations: { summary: "The state machine of a does not answer" }
+          - exp_labels: { severity: critical, instance: b, code: object_failed, member: b }
+            exp_annotations: { summary: "The state machine of b does not answer" }
       - eval_time: 9m
         alertname: RaftDiskFull
         exp_alerts:

@@ -14,7 +14,7 @@ import textwrap
 from collections.abc import Iterator
 from typing import Any
 
-MODULES = ["raft_py", "raft_py.batteries", "raft_py.database", "raft_py.testing"]
+MODULES = ["raft_py", "raft_py.batteries", "raft_py.database", "raft_py.deterministic", "raft_py.testing"]
 LISTED_FIRST = ["RaftClient", "AsyncRaftClient", "RaftNode"]
 INTRODUCTION = """\
 The public classes, methods and functions of `raft_py`. For an introduction, see the

@@ -53,7 +53,12 @@ def _overwrite(file: Path, offset: int) -> None:
 
 
 def _failure(node: RaftNode) -> Any:
-    return eventually(lambda: node.status().get("failed"), "the node stops", 30)
+    def reason() -> Any:
+        status = node.status()
+        isolated = (it["detail"] for it in status.get("problems", []) if it["code"] == "object_failed")
+        return status.get("failed") or next(isolated, None)
+
+    return eventually(reason, "the node or its object fails", 30)
 
 
 def test_a_restart_does_not_read_the_copy_in_the_snapshot(tmp_path: Path) -> None:
@@ -64,7 +69,7 @@ def test_a_restart_does_not_read_the_copy_in_the_snapshot(tmp_path: Path) -> Non
         assert blobs.seeds()[0] == 1, "a read waits until the database is open"
         assert latest(blobs).seeds() == [1, 2]
         with contextlib.closing(sqlite3.connect(file)) as other:
-            assert other.execute("SELECT seed FROM blobs").fetchall() == [(1,)], "as of the snapshot"
+            assert other.execute("SELECT seed FROM blobs").fetchall() == [(1,), (2,)]
     with pytest.raises(NotRunningError):
         blobs.seeds()
     assert not (tmp_path / "database-Blobs").stat().st_mode & 0o077
@@ -84,26 +89,28 @@ def test_a_folder_that_is_gone_or_corrupt_is_made_anew(tmp_path: Path) -> None:
         with node:
             assert latest(blobs).seeds() == [1, 2]
 
-    _overwrite(file, 2 * 4096)  # The first page of the table: only a command detects this.
+    _overwrite(file, 2 * 4096)  # The first page of the table: only a command finds that.
     with node:
-        assert "was damaged: database disk image is malformed. Restart the node" in _failure(node)
+        with pytest.raises(RaftError):
+            blobs.add(3)
+        assert "is corrupt: database disk image is malformed. Restart the node" in _failure(node)
     with node:
-        assert latest(blobs).seeds() == [1, 2]
+        assert latest(blobs).seeds() == [1, 2, 3]
 
     _overwrite(file, 10 * 4096)  # Within the first blob: no command detects this.
     with node, pytest.raises(RaftError, match="cannot be copied"):
         node.snapshot()
     with node:
-        assert latest(blobs).seeds() == [1, 2]
+        assert latest(blobs).seeds() == [1, 2, 3]
 
 
-def test_corruption_that_a_read_finds_stops_the_node(tmp_path: Path) -> None:
+def test_corruption_that_a_read_finds_isolates_the_object(tmp_path: Path) -> None:
     node, blobs, file = _filled(tmp_path, 100_000)
     _overwrite(file, 10 * 4096)  # Within the first blob: no command detects this.
     with node:
         with pytest.raises(sqlite3.DatabaseError, match="malformed"):
             latest(blobs).seeds()
-        assert "was damaged" in _failure(node)
+        assert "is corrupt" in _failure(node)
     with node:
         assert latest(blobs).seeds() == [1, 2]
 
@@ -128,24 +135,22 @@ def test_a_new_cluster_begins_with_the_version_of_its_class() -> None:
         assert latest(shared).db.execute("SELECT note FROM blobs").fetchall() == []
 
 
-def test_a_call_that_would_wait_for_its_own_block_fails_at_once() -> None:
+def test_a_read_block_keeps_its_state_and_blocks_no_command() -> None:
     blobs = Blobs()
-    with solo(ephemeral=True, state_machine=blobs, **QUICK) as node:
+    with solo(ephemeral=True, state_machine=blobs, request_timeout=30, **QUICK) as node:
         with latest(blobs).db:
-            for call in (lambda: blobs.add(1), lambda: latest(blobs), lambda: node.query({"call": "seeds"})):
-                with pytest.raises(RuntimeError, match="after the block"):
-                    call()
-        blobs.add(2)
-        assert blobs.seeds() == [2]
+            blobs.add(1)
+            assert (latest(blobs).seeds(), node.query({"call": "seeds"})) == ([], [1])
+        assert blobs.seeds() == [1]
 
 
-def test_a_full_disk_stops_the_node_although_the_command_ignores_it(tmp_path: Path) -> None:
+def test_a_full_disk_isolates_the_object_although_the_command_ignores_it(tmp_path: Path) -> None:
     node, blobs, _ = _filled(tmp_path, 10)
     blobs.most_pages = 20
     with node:
         with pytest.raises(RaftError):
             blobs.add(3, 100_000)
-        assert "database or disk is full. No command is lost. Make room" in _failure(node)
+        assert "database or disk is full. No command is lost. Free disk space" in _failure(node)
     blobs.most_pages = 100
     with node:
         assert latest(blobs).seeds() == [1, 2, 3]
@@ -177,16 +182,19 @@ def test_a_member_gets_the_database_in_a_snapshot(tmp_path: Path, monkeypatch: p
     assert not list(temporary.iterdir())
 
 
-def test_a_backup_has_the_database(tmp_path: Path) -> None:
-    node, _, _ = _filled(tmp_path / "old", 10)
-    backup, new = str(tmp_path / "backup"), str(tmp_path / "new")
-    with node:
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_a_backup_has_the_database_and_restore_prints_how_to_start_it(
+    tmp_path: Path, is_shared: bool
+) -> None:
+    backup, new, old = str(tmp_path / "backup"), str(tmp_path / "new"), Blobs()
+    objects: dict[str, Any] = {"shared": {"blobs": old}} if is_shared else {"state_machine": old}
+    with solo(data_dir=tmp_path / "old", request_timeout=30, **objects, **QUICK) as node:
+        old.add(1)
         done = raft_server("backup", "--output", backup, "--endpoints", node.address)
         assert done.code == 0, done
+    done = raft_server("restore", backup, "solo", node.address, "--data-dir", new)
+    (start,) = [line.strip() for line in done.out.splitlines() if "RaftNode(" in line]
     blobs = Blobs()
-    restored = solo(data_dir=new, state_machine=blobs, request_timeout=30, **QUICK)
-    done = raft_server("restore", backup, "solo", restored.address, "--data-dir", new)
-    assert done.code == 0, done
-    with restored:
-        blobs.add(3)
-        assert blobs.seeds() == [1, 2, 3]
+    with eval(start, {"RaftNode": RaftNode, "blobs": blobs}):
+        latest(blobs, timeout=30).add(2)
+        assert blobs.seeds() == [1, 2]

@@ -1,4 +1,4 @@
-"""Ledgers in SQLite under kill -9: each payment is there once, and a restart needs only the latest log.
+"""Ledgers in SQLite under kill -9: each payment is there once, and a restart executes no command again.
 
 RAFT_LEDGER_KILLS sets how many kills (4; 100 for the full proof), with 10,000 payments for each. RAFT_SEED
 reproduces a run's random choices.
@@ -78,14 +78,14 @@ def test_each_payment_is_there_once(make_cluster: MakeCluster, capsys: pytest.Ca
         )
 
 
-def _restart(node: LedgerNode, log: int) -> float:
-    """Returns how long a restart takes. It must apply just the payments in the log, and keep the folder."""
+def _restart(node: LedgerNode) -> float:
+    """Returns how long a restart takes. It must keep the folder, and execute no payment again."""
     times = []
     for _ in range(3 if KILLS >= 100 else 1):
         node.kill()
         node.start()
         took, applied = node.caught_up()
-        assert (applied, node.has_unpacked()) == (log, False)
+        assert (applied, node.has_unpacked()) == (0, False)
         times.append(took)
     return min(times)
 
@@ -103,9 +103,9 @@ def test_a_restart_needs_only_the_log(make_cluster: MakeCluster, capsys: pytest.
             client.snapshot()
             client.snapshot()  # A node keeps the log after its second-to-last snapshot.
             _pay(client, size, IN_A_COMMAND)  # Now the log has a durable record of the snapshot.
-            short = _restart(node, IN_A_COMMAND)
+            short = _restart(node)
             _pay(client, size + IN_A_COMMAND, log - IN_A_COMMAND)
-            times.append((short, _restart(node, log)))
+            times.append((short, _restart(node)))
             paid = size + log
             with capsys.disabled():
                 print(

@@ -5,7 +5,6 @@ import json
 import os
 import random
 import resource
-import shutil
 import sqlite3
 import tempfile
 import threading
@@ -15,11 +14,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from raft_harness.database_host import OpenDatabase
 from raft_harness.doc_runner import blocks
 from raft_harness.process import REPOSITORY
 from raft_py import BadRequestError, ConfigError, replicated
 from raft_py._machine_host import MachineFailure
-from raft_py._on_disk import OnDiskHost, create_host
+from raft_py._on_disk import create_host
+from raft_py._outcome_record import Step
 from raft_py.batteries import ReplCounter
 from raft_py.database import Database, OnDisk
 from raft_py.testing import SimulationError, simulate
@@ -61,37 +62,6 @@ class Bank(Database):
         return self.db.execute(sql).fetchall()
 
 
-class OpenDatabase:
-    """A database with its host."""
-
-    def __init__(self, database: Database, folder: Path) -> None:
-        self.host = OnDiskHost(database)
-        self.db = database.db
-        self.folder = folder / "current"
-        self.folder.mkdir(parents=True, exist_ok=True)
-        self.host.open(self.folder)
-
-    def call(self, name: str, *arguments: Any) -> Any:
-        command = json.dumps({"call": name, "args": arguments}).encode()
-        return self.host.protocol.decode_result(self.host.apply([(self.host.index + 1, command)])[0])
-
-    def ask(self, name: str, *arguments: Any) -> Any:
-        question = json.dumps({"call": name, "args": arguments}).encode()
-        return self.host.protocol.decode_result(self.host.query(question))
-
-    def reopen(self) -> str | None:
-        self.host.close()
-        return self.host.open(self.folder)
-
-    def discard(self) -> None:
-        """Does what a restart without a snapshot does to the files."""
-        self.host.close()
-        shutil.rmtree(self.folder)
-
-    def column(self, name: str, table: str) -> list[Any]:
-        return [value for (value,) in self.db.execute(f"SELECT {name} FROM {table} ORDER BY rowid")]
-
-
 @pytest.fixture
 def bank(tmp_path: Path) -> Iterator[OpenDatabase]:
     opened = OpenDatabase(Bank(), tmp_path)
@@ -114,7 +84,7 @@ def test_a_command_that_fails_half_way_changes_nothing(bank: OpenDatabase) -> No
     assert (bank.column("balance", "accounts"), bank.column("text", "notes")) == ([70, 30], [])
 
 
-def test_only_save_commits(bank: OpenDatabase) -> None:
+def test_a_restart_keeps_whole_commands(bank: OpenDatabase) -> None:
     bank.call("script", "INSERT INTO notes (text) VALUES ('a;b'); INSERT INTO notes (text) VALUES ('saved');")
     bank.host.save("mark")
     bank.call("attempt", "DELETE FROM notes; INSERT INTO accounts VALUES ('ann', 1)")
@@ -123,7 +93,8 @@ def test_only_save_commits(bank: OpenDatabase) -> None:
         "script", "CREATE TRIGGER t AFTER DELETE ON notes BEGIN SELECT 1; SELECT 2; END; DELETE FROM notes"
     )
     assert bank.column("text", "notes") == []
-    assert (bank.reopen(), bank.host.index, bank.column("text", "notes")) == ("mark", 1, ["a;b", "saved"])
+    assert (bank.reopen(), bank.host.index, bank.column("text", "notes")) == ("mark", 1, [])
+    assert bank.replay(*bank.log[1:]) == [b"null", b"null"], "the trigger is not created again"
     with pytest.raises(sqlite3.ProgrammingError, match=r"commit\(\) is refused"):
         bank.call("commit")
 
@@ -136,13 +107,7 @@ REFUSED = [
     "INSERT OR ROLLBACK INTO notes (text) VALUES ('a')",
     "CREATE TABLE t (a UNIQUE ON CONFLICT ROLLBACK)",
     "CREATE TABLE t (a REFERENCES accounts DEFERRABLE INITIALLY DEFERRED)",
-    "CREATE TABLE t (a DEFAULT current_timestamp)",
-    "CREATE TABLE t (a DEFAULT (random()))",
-    'SELECT "random"()',
     "SELECT total_changes()",
-    "SELECT datetime('NOW', '+1 day')",
-    "SELECT strftime('%s')",
-    "SELECT date()",
     "SELECT date(0, 'unixepoch', 'localtime')",
     "CREATE TABLE temp.t (a)",
     "CREATE TEMP VIEW v AS SELECT 1",
@@ -152,11 +117,22 @@ REFUSED = [
     "DROP TABLE raft_state",
     "ALTER TABLE raft_state RENAME TO mine",
 ]
+REFUSED_BY_RELEASES = [
+    "CREATE TABLE t (a DEFAULT current_timestamp)",
+    "CREATE TABLE t (a DEFAULT (random()))",
+    'SELECT "random"()',
+    "SELECT datetime('NOW', '+1 day')",
+    "SELECT strftime('%s')",
+    "SELECT date()",
+]
 
 
 def test_what_would_commit_or_differ_is_refused(bank: OpenDatabase) -> None:
     bank.host.save("so that the node's own COMMIT is compiled")
     assert bank.ask("read", "SELECT total_changes()"), "a read may, and compiles it"
+    for sql in REFUSED + REFUSED_BY_RELEASES:
+        with pytest.raises(sqlite3.ProgrammingError, match=r"refused|belongs to the node"):
+            bank.call_as_released("run", sql)
     for sql in REFUSED:
         with pytest.raises(sqlite3.ProgrammingError, match=r"refused|belongs to the node"):
             bank.call("run", sql)
@@ -174,22 +150,22 @@ FAILING = {
 }
 
 
-def test_an_error_that_all_nodes_have_fails_only_its_command(bank: OpenDatabase) -> None:
-    bank.call("run", "CREATE VIRTUAL TABLE texts USING fts5(text)")
+def test_errors_of_released_commands_do_not_depend_on_sqlite(bank: OpenDatabase) -> None:
+    bank.call_as_released("run", "CREATE VIRTUAL TABLE texts USING fts5(text)")
     for sql, reason in FAILING.items():
         with pytest.raises(sqlite3.OperationalError, match=reason) as failed:
-            bank.call("script", f"INSERT INTO notes (text) VALUES ('undone');{sql}")
+            bank.call_as_released("script", f"INSERT INTO notes (text) VALUES ('undone');{sql}")
         assert "near" not in str(failed.value), "SQLite's own words vary with its version"
     for sql in ("SELECT 1; SELECT 2", "SELECT '\0'"):
         with pytest.raises(sqlite3.OperationalError, match="log has the reason"):
-            bank.call("run", sql)
+            bank.call_as_released("run", sql)
     assert bank.column("text", "notes") == []
 
 
-def test_code_that_does_not_fit_the_tables_stops_the_node(bank: OpenDatabase) -> None:
+def test_a_released_command_that_does_not_fit_the_tables_fails_the_object(bank: OpenDatabase) -> None:
     for sql in ("SELECT lost FROM notes", "SELECT lost(1)", "INSERT INTO notes VALUES (1)"):
         with pytest.raises(MachineFailure, match="Correct the code"):
-            bank.call("run", sql)
+            bank.call_as_released("run", sql)
 
 
 def test_statistics_do_not_depend_on_snapshots(bank: OpenDatabase) -> None:
@@ -233,7 +209,10 @@ def test_a_pragma_works_or_is_refused(tmp_path: Path) -> None:
         with pytest.raises(ConfigError, match=r"Configured\.configure cannot be used: PRAGMA"):
             create_host(_configured(pragma))
     bank = OpenDatabase(_configured("journal_mode = WAL", "page_size = 8192", "auto_vacuum = FULL"), tmp_path)
-    found = [bank.db._internal(f"PRAGMA {name}") for name in ("journal_mode", "page_size", "auto_vacuum")]
+    found = [
+        bank.db._writer.run_internal(f"PRAGMA {name}")
+        for name in ("journal_mode", "page_size", "auto_vacuum")
+    ]
     assert found == [[("wal",)], [(8192,)], [(1,)]]
     bank.host.close()
 
@@ -298,14 +277,13 @@ def test_a_forked_child_leaves_the_transaction_alone(bank: OpenDatabase) -> None
     assert bank.column("n", "large") == list(range(1, 2001))
 
 
-def test_a_save_without_disk_space_says_what_to_do_and_leaves_the_last_one(bank: OpenDatabase) -> None:
+def test_a_commit_without_disk_space_says_what_to_do_and_leaves_the_last_one(bank: OpenDatabase) -> None:
     bank.host.save("before")
-    bank.call("run", "INSERT INTO notes (text) VALUES (zeroblob(500000))")
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (200_000, limits[1]))
     try:
-        with pytest.raises(MachineFailure, match="Make room or repair the disk, and restart the node"):
-            bank.host.save("too large")
+        with pytest.raises(MachineFailure, match="Free disk space or repair the disk, and restart the node"):
+            bank.call("run", "INSERT INTO notes (text) VALUES (zeroblob(500000))")
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
     assert (bank.reopen(), bank.column("text", "notes")) == ("before", [])
@@ -359,7 +337,7 @@ class Family(Bank):
 def test_a_rebuilt_table_keeps_its_children(tmp_path: Path) -> None:
     family = OpenDatabase(Family(), tmp_path)
     family.host.save("before")
-    family.host.run_version(2)
+    assert family.upgrade(2) == ""
     assert family.column("parent", "children") == [1]
     family.call("run", "DELETE FROM parents")
     assert family.column("parent", "children") == [], "foreign keys work again"
@@ -377,6 +355,7 @@ def test_a_version_cannot_leave_orphans(tmp_path: Path) -> None:
     careless = Family()
     careless.change = "DELETE FROM parents"
     family = OpenDatabase(careless, tmp_path)
+    assert "a row of children refers to no row of parents" in family.upgrade(2)
     with pytest.raises(MachineFailure, match="a row of children refers to no row of parents"):
         family.host.run_version(2)
     assert family.column("id", "parents") == [1]
@@ -399,11 +378,11 @@ def test_edited_tables_are_noticed_before_the_first_snapshot(tmp_path: Path) -> 
     class Edited(Bank):
         tables = Bank.tables.replace("100", "200")
 
-    call = [(1, b'{"call": "move", "args": ["ann", "bob", 1], "wait": true}')]
+    call = (1, False, b'{"call": "move", "args": ["ann", "bob", 1], "wait": true}', b"")
     answers = []
     for folder, database in (("old", Bank()), ("old", Bank()), ("new", Edited())):
         bank = OpenDatabase(database, tmp_path / folder)
-        answers.append(bank.host.apply(call))
+        answers.append(bank.request(Step.DIRECT, call))
         bank.discard()
     assert answers[0] == answers[1] != answers[2], "nodes compare their answers"
     edited = Edited()
@@ -418,7 +397,7 @@ def test_the_later_version_of_the_manual(tmp_path: Path) -> None:
     exec(program.text.partition("ledger = ")[0] + later.text, names)
     ledger = OpenDatabase(names["Ledger"](), tmp_path)
     ledger.call("pay", "first", 1)
-    ledger.host.run_version(2)
+    assert ledger.upgrade(2) == ""
     ledger.call("pay", "second", 2)
     assert ledger.column("note", "payments") == [None, None]
     ledger.host.close()

@@ -16,7 +16,6 @@ from typing import Any
 
 import pytest
 from raft_harness import eventually
-from raft_harness.http import Http
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import run, solo
 from raft_py import (
@@ -143,25 +142,23 @@ def test_the_other_state_machine(echo: list[RaftNode]) -> None:
                 ask(1)
 
 
-def _two_reasons(nodes: list[Http]) -> list[str] | None:
-    reasons = [node.get("/api/status").json().get("failed") for node in nodes]
-    found = [reason for reason in reasons if reason]
-    return found if len(found) > 1 else None
+def _isolation_reason(node: RaftNode) -> str | None:
+    problems = node.status().get("problems", [])
+    return next((problem["detail"] for problem in problems if problem["code"] == "object_failed"), None)
 
 
-def test_another_exception_stops_a_majority_and_status_says_why() -> None:
+def test_another_exception_isolates_the_object_everywhere_and_status_says_why() -> None:
     with three(Echo) as nodes:
         nodes[0].propose(1)
         with pytest.raises(RaftError) as error:
             nodes[0].propose("bug", timeout=3)
         assert error.value.maybe_happened
-        # The third node learns only from a new leader that the command is committed.
-        failed = [Http("127.0.0.1", node.port) for node in nodes]
-        reasons = eventually(partial(_two_reasons, failed), "a majority has stopped")
-        for reason in reasons:
+        for node in nodes:
+            reason = eventually(partial(_isolation_reason, node), "it isolates the object")
             assert "RuntimeError: as planned" in reason
             assert "Correct the code of Echo, and restart every node with it" in reason
             assert 'raise RuntimeError("as planned")' in reason
+            node.set("the store", "works")
 
 
 def test_a_node_continues_while_the_program_holds_the_gil() -> None:

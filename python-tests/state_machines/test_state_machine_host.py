@@ -103,13 +103,13 @@ def test_no_client_can_stop_the_cluster_with_what_is_no_command(command: bytes) 
     assert applied(host, ["ann", 1]) == 4
 
 
-def test_another_exception_stops_the_node_and_says_the_way_out() -> None:
+def test_another_exception_fails_the_object_and_says_the_way_out() -> None:
     host = MachineHost(Bank())
     with pytest.raises(MachineFailure) as stop:
         applied(host, ["ann", 1], ["ann"])
     reason = str(stop.value)
     assert reason.startswith("Bank.apply, for the command at log index 2, raised ValueError: not enough")
-    assert "stop it again at each restart. Correct the code of Bank, and restart every node with it" in reason
+    assert "and again at each restart. Correct the code of Bank, and restart every node with it" in reason
     assert "name, amount = command" in reason
     assert "_machine.py" not in reason, "the traceback begins in the class"
 

@@ -75,10 +75,10 @@ impl raft_node {
         let is_aborted = || self.abort_start_at.lock().is_some_and(|at| at <= Instant::now());
         let call = Call { interrupted: Some(&is_aborted), ..Call::default() };
         if let Some(node) = self.running() {
-            if node.inner().is_running() {
+            if node.inner().is_running() && !node.inner().has_failed_object() {
                 return Ok(());
             }
-            // It has failed, or raft_node_stop() did not wait for its end.
+            // It or an object has failed, or raft_node_stop() did not wait for its end.
             node.stop(call)?;
             *self.running.write() = None;
         }

@@ -31,10 +31,9 @@ use crate::status::raft_status::RAFT_TOO_LARGE;
 /// counted, so a text can be used as a C string. What a callback returns, it passes to raft_reply_write(),
 /// which copies it.
 ///
-/// Errors: after raft_reply_fail() in `query`, only that query fails. In `restore`, the old state remains. In
-/// all other callbacks, the node fails permanently with this reason, which its status and log show. A command
-/// that must be rejected, such as a transfer without sufficient funds, is not an error: report the rejection
-/// in its result.
+/// Errors: after raft_reply_fail() in `query`, only that query fails. In all other callbacks, the node
+/// isolates the object with this reason, which its status and log show. A command that must be rejected, such
+/// as a transfer without sufficient funds, is not an error: report the rejection in its result.
 ///
 /// State on disk: leave `snapshot` and `restore` NULL, and set `open`, `save`, `copy` and `close`. The state
 /// may then be larger than the memory. Its changes must not become durable until `save`, because after a
@@ -54,7 +53,7 @@ pub struct raft_state_machine {
     pub user_data: *mut c_void,
     /// Applies `count` commands in order. Write each command's result to its `reply`. If nothing is written,
     /// the result is empty. An error means that this node cannot apply the commands. If the state machine has
-    /// a bug, every node stops with the same error, and again after each restart, until it is corrected.
+    /// a bug, it fails in the same way on every node, and again after each restart, until it is corrected.
     pub apply:
         Option<unsafe extern "C" fn(user_data: *mut c_void, commands: *const raft_command, count: usize)>,
     /// Evaluates a query of `size` bytes without changing the state. After an error, the caller gets

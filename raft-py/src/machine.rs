@@ -24,10 +24,12 @@ pub(crate) fn save_interrupt(py: Python<'_>, raised: &PendingException, error: &
 }
 
 /// A `raft_py._machine_host.MachineHost`. Each method takes the GIL once.
+#[derive(Clone)]
 pub(crate) struct Machine {
     pub(crate) raised: PendingException,
     pub(crate) is_on_disk: bool,
-    host: Py<PyAny>,
+    pub(crate) records_outcomes: bool,
+    host: Arc<Py<PyAny>>,
     name: String,
     version: u32,
     complaint: Complaint,
@@ -38,12 +40,26 @@ impl Machine {
         let name = host.getattr("name")?.extract()?;
         let version = host.getattr("version")?.extract()?;
         let is_on_disk = host.getattr("is_on_disk")?.extract()?;
+        let records_outcomes = host.getattr("records_outcomes")?.extract()?;
         let raised = PendingException::default();
         let complaint = Complaint::default();
-        Ok(Machine { raised, is_on_disk, host: host.clone().unbind(), name, version, complaint })
+        Ok(Machine {
+            raised,
+            is_on_disk,
+            records_outcomes,
+            host: Arc::new(host.clone().unbind()),
+            name,
+            version,
+            complaint,
+        })
     }
 
-    /// Calls Python. The text of an exception is the reason why the node stops.
+    /// Any thread may call this for a `Database`.
+    pub(crate) fn run_query(&self, question: &Bytes) -> Result<Bytes, String> {
+        self.call(|host| bytes(&host.call_method1("query", (PyBytes::new(host.py(), question),))?))
+    }
+
+    /// Calls Python. The text of an exception is the reason why the object is isolated.
     pub(crate) fn call<R>(&self, work: impl FnOnce(&Bound<'_, PyAny>) -> PyResult<R>) -> Result<R, String> {
         let done = interpreter_exit::attach(|py| {
             work(self.host.bind(py)).map_err(|error| {
@@ -81,7 +97,7 @@ impl Hosted for Machine {
     }
 
     fn query(&mut self, question: &Bytes) -> Result<Bytes, String> {
-        self.call(|host| bytes(&host.call_method1("query", (PyBytes::new(host.py(), question),))?))
+        self.run_query(question)
     }
 
     fn snapshot(&mut self) -> Result<Bytes, String> {

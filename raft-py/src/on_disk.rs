@@ -17,7 +17,13 @@ impl Machine {
         }
         let name = self.name();
         let version = self.version();
-        machine::Machine::on_disk(name, OnDiskMachine { host: self, has_digest: false }).with_version(version)
+        let reader = self.records_outcomes.then(|| self.clone());
+        let files = OnDiskMachine { host: self, has_digest: false };
+        let object = machine::Machine::on_disk(name, files).with_version(version);
+        let Some(reader) = reader else { return object };
+        object
+            .with_outcome_records(reader.complaint())
+            .with_concurrent_queries(move |query| reader.run_query(query))
     }
 
     /// Returns what a simulated server runs. Only a state on disk uses the folder.
@@ -39,6 +45,10 @@ struct OnDiskMachine {
 impl OnDisk for OnDiskMachine {
     fn open(&mut self, folder: &Path) -> Result<Option<String>, String> {
         self.host.call(|host| host.call_method1("open", (folder,))?.extract())
+    }
+
+    fn can_resume(&mut self, folder: &Path) -> bool {
+        self.host.call(|host| host.call_method1("can_resume", (folder,))?.extract()).unwrap_or(false)
     }
 
     fn apply(&mut self, batch: &[Committed<'_>]) -> Result<Vec<Bytes>, String> {

@@ -107,16 +107,21 @@ pub(crate) fn join_command(node_id: &str, address: &str, members: &str) -> Strin
 
 /// Returns the words that start a node at this address.
 fn node(node_id: &str, address: &str, members: [&str; 2]) -> Vec<String> {
-    let (host, port) = split_address(address).unwrap_or_default();
-    let port = port.to_string();
+    let port = split_address(address).unwrap_or_default().1.to_string();
     let mut words = name();
     words.extend([node_id, &port].into_iter().chain(members).map(str::to_owned));
-    let is_name = !host.contains(':') && host.parse::<Ipv4Addr>().is_err();
-    let host = if is_name && !is_loopback(host) { ALL_INTERFACES } else { host };
-    if host != "127.0.0.1" && host != "localhost" {
+    if let Some(host) = listen_host(address) {
         words.extend(["--host", host].map(str::to_owned));
     }
     words
+}
+
+/// The host on which a node with this address listens, unless that is the default.
+pub(crate) fn listen_host(address: &str) -> Option<&str> {
+    let (host, _) = split_address(address).unwrap_or_default();
+    let is_name = !host.contains(':') && host.parse::<Ipv4Addr>().is_err();
+    let host = if is_name && !is_loopback(host) { ALL_INTERFACES } else { host };
+    (host != "127.0.0.1" && host != "localhost").then_some(host)
 }
 
 /// What a user adds to the commands that start members at these addresses. Empty if only this host can reach

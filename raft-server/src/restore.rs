@@ -6,14 +6,15 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use raft_node::config::{ConfigError, split_address};
+use raft_node::core::parts::Address;
 use raft_node::core::types::NodeId;
-use raft_node::offline::{Restored, restore};
+use raft_node::offline::{Restored, restore, restored_objects};
 use raft_node::text::variable;
 use serde_json::json;
 
 use crate::client::args::OutputFormat;
 use crate::failure::{Failure, print_stderr};
-use crate::invocation::{join_advice, security_advice, start_command};
+use crate::invocation::{join_advice, listen_host, security_advice, start_command};
 use crate::path_expansion;
 use crate::settings::SettingLayers;
 
@@ -60,13 +61,20 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let directory = data_dir.clone().unwrap_or_else(|| PathBuf::from("raft-data").join(node_id.as_str()));
     let Restored { from, cluster_id, at, state_hash } =
         restore(file, node_id, &directory, address).map_err(Failure::usage)?;
+    let objects = restored_objects(&directory).map_err(Failure::usage)?;
+    let start = match objects.is_empty() {
+        true => {
+            let command = start_command(node_id, address, &format!("{node_id}={address}"), &directory);
+            format!("Start it with: {command}")
+        }
+        false => program_advice(node_id, address, &directory, &objects),
+    };
     let text = match output {
         OutputFormat::Text => format!(
             "Made {}, the data directory of {node_id} in the new cluster {cluster_id}, with the state of \
-             cluster {from} at index {}, hash {state_hash}.\nStart it with: {}\n{}{}{REVOKED_TOKENS_WARNING}",
+             cluster {from} at index {}, hash {state_hash}.\n{start}\n{}{}{REVOKED_TOKENS_WARNING}",
             directory.display(),
             at.index,
-            start_command(node_id, address, &format!("{node_id}={address}"), &directory),
             security_advice([address]),
             join_advice(node_id, address)
         ),
@@ -84,6 +92,31 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<(), Failure> {
         warn_of_settings(&directory);
     }
     Ok(())
+}
+
+/// Says how to start a node with custom state machines, which `raft-server` lacks.
+fn program_advice(node_id: &NodeId, address: &str, directory: &Path, objects: &[Address]) -> String {
+    let directory = std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned());
+    let (_, port) = split_address(address).unwrap_or_default();
+    let mut arguments = vec![format!(r#""{node_id}", {port}, peers={{"{node_id}": "{address}"}}"#)];
+    arguments.extend(listen_host(address).map(|host| format!(r#"host="{host}""#)));
+    arguments.push(format!("data_dir={}", json!(directory.to_string_lossy())));
+    // Each object appears as a variable that is named after it.
+    let variable = |object: &Address| object.name().to_lowercase().replace(['.', '-'], "_");
+    let (founding, shared): (Vec<_>, Vec<_>) = objects.iter().partition(|object| object.is_founding());
+    arguments.extend(founding.into_iter().map(|object| format!("state_machine={}", variable(object))));
+    if !shared.is_empty() {
+        let entry = |object: &Address| format!(r#""{}": {}"#, object.name(), variable(object));
+        arguments
+            .push(format!("shared={{{}}}", shared.into_iter().map(entry).collect::<Vec<_>>().join(", ")));
+    }
+    let names: Vec<&str> = objects.iter().map(Address::name).collect();
+    format!(
+        "It has custom state machines ({}), so start your own program with these settings. In Python:\n  \
+         RaftNode({}).start()",
+        names.join(", "),
+        arguments.join(", ")
+    )
 }
 
 /// Warns if a node that is started here as usual would use another directory.

@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | `object_address` | how does a command name its object? |
 //! | `object_queue` | how does an object get its work? |
+//! | `outcome_records` | how does the leader decide the outcome of a command? |
 //! | `snapshot` | how do the parts share a snapshot? |
 //!
 //! A part counts in digests and snapshots only once it is *in use*. So a server with a further object agrees
@@ -20,6 +21,7 @@
 
 mod object_address;
 mod object_queue;
+mod outcome_records;
 mod snapshot;
 
 use alloc::boxed::Box;
@@ -36,12 +38,14 @@ pub use object_address::{Address, InvalidName, is_for_object, is_of_founding, is
 pub use self::CompositeMachine as Parts;
 pub(crate) use object_address::{ObjectRequest, UNKNOWN, describe_with, forget};
 pub(crate) use object_queue::{ObjectQueue, ObjectResult};
+pub use snapshot::SnapshotObjects;
 
 use crate::access::{AccessGuard, REFUSED, machine_command};
 use crate::state_machine::StateMachine;
-use crate::types::{Level, LogIndex, Time};
+use crate::types::{Level, LogIndex, Term, Time};
 use object_address::ObjectIdentity;
 use object_queue::ObjectTask;
+use outcome_records::OutcomeRecords;
 
 /// Advice for a node that lacks an object.
 const SAME_OBJECTS: &str = "start it with the same objects as the other members";
@@ -145,6 +149,26 @@ impl CompositeMachine {
         self
     }
 
+    /// Adds an object whose outcomes the log records. It gets its commands in the requests that
+    /// `outcome_records.rs` describes. All servers must add it in this way.
+    ///
+    /// # Panics
+    /// As [`CompositeMachine::with`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_outcome_records(self, object: Object) -> CompositeMachine {
+        let address = object.address.clone();
+        let mut parts = self.with(object);
+        let at = parts.named(address.name()).expect("it has just been added");
+        parts.lanes[at].records = Some(OutcomeRecords::default());
+        parts
+    }
+
+    /// The records of an object, if it needs them at the current level.
+    fn records(&mut self, at: usize) -> Option<&mut OutcomeRecords> {
+        self.lanes[at].records.as_mut().filter(|_| self.store.level() >= Level::UNIQUE_IDS)
+    }
+
     fn founding(&self) -> Option<usize> {
         self.lanes.iter().position(|lane| lane.address.is_founding())
     }
@@ -178,7 +202,9 @@ impl CompositeMachine {
             ObjectRequest::To(Some(name), _) => {
                 self.named(name).filter(|at| !self.lanes[*at].address.is_founding())
             }
-            ObjectRequest::Nothing(name) => self.named(name),
+            ObjectRequest::Nothing(name)
+            | ObjectRequest::Outcomes(name, _)
+            | ObjectRequest::Upgrade(name, _) => self.named(name),
             ObjectRequest::Version(_) | ObjectRequest::Forget(_) | ObjectRequest::Unreadable => None,
         }
     }
@@ -239,8 +265,20 @@ impl CompositeMachine {
         let receiver = self.receiver(addressed).filter(|at| self.lanes[*at].is_in_use());
         match (addressed, receiver) {
             (ObjectRequest::To(_, command), Some(at)) => {
+                if let Some(records) = self.records(at) {
+                    records.expect(index, None);
+                }
                 self.lanes[at].add_command(index, called.slice_ref(command));
                 Ok(DispatchOutcome::Waits)
+            }
+            (ObjectRequest::Upgrade(_, version), Some(at)) if let Some(records) = self.records(at) => {
+                records.expect(index, Some(version));
+                self.lanes[at].add_command(index, Bytes::copy_from_slice(&version.to_le_bytes()));
+                Ok(DispatchOutcome::Waits)
+            }
+            (ObjectRequest::Outcomes(_, outcomes), Some(at)) if let Some(records) = self.records(at) => {
+                records.add(outcomes);
+                Ok(DispatchOutcome::Answer(Bytes::new()))
             }
             (ObjectRequest::To(None, _), None) => Err(self.log_of("a state machine of somebody's own")),
             (ObjectRequest::Version(named), _) => {
@@ -290,15 +328,21 @@ impl CompositeMachine {
     }
 
     /// Runs the objects. Returns their results, each object's in the order of the log.
-    pub(crate) fn work(&mut self, may_begin: bool) -> Vec<(LogIndex, ObjectResult)> {
+    pub(crate) fn work(&mut self, may_begin: bool, leads: Option<Term>) -> Vec<(LogIndex, ObjectResult)> {
         let mut found = Vec::new();
-        self.lanes.iter_mut().for_each(|lane| lane.work(may_begin, &mut found));
+        self.lanes.iter_mut().for_each(|lane| lane.work(may_begin, leads, &mut found));
         found
     }
 
     /// The index up to which all objects have done their work.
     pub(crate) fn applied(&self, handed_out: LogIndex) -> LogIndex {
         self.lanes.iter().map(|lane| lane.applied(handed_out)).min().unwrap_or(handed_out)
+    }
+
+    /// Whether an object that is furthest behind waits for a later entry of the log.
+    pub(crate) fn awaits_record(&self) -> bool {
+        let behind = self.lanes.iter().min_by_key(|lane| lane.applied(LogIndex(u64::MAX)));
+        behind.is_some_and(ObjectQueue::awaits_record)
     }
 
     /// The end of the oldest batch on which an object works.

@@ -9,6 +9,8 @@
 //! ff 03 · version u32 · name             names a shared object, or raises its version
 //! ff 04 · index u64                      sessions that were last used before the index evict their responses
 //! ff 05 · name                           only a query: it waits for the object, and asks nothing
+//! ff 06 · length u8 · name · records     the outcomes of earlier commands (`outcome_records.rs`), level 5
+//! ff 07 · version u32 · name             migrates such an object, before its version is raised; level 5
 //! ```
 
 use alloc::format;
@@ -29,6 +31,8 @@ const FOR_SHARED: u8 = 2;
 const SHARED_VERSION: u8 = 3;
 const FORGET: u8 = 4;
 const NOTHING: u8 = 5;
+const OUTCOMES: u8 = 6;
+const UPGRADE: u8 = 7;
 
 /// The response to a command or a query for an object that is not there. It had no effect.
 pub(crate) const UNKNOWN: &[u8] = b"\xff\xac\xce\x55the cluster has no such object";
@@ -102,6 +106,16 @@ impl Address {
         Caller::Member.call(&[&[OBJECTS, NOTHING], self.name.as_bytes()].concat().into())
     }
 
+    /// Encodes the command that records outcomes.
+    pub(crate) fn outcomes(&self, records: &[u8]) -> Bytes {
+        [&[OBJECTS, OUTCOMES, self.name.len() as u8], self.name.as_bytes(), records].concat().into()
+    }
+
+    /// Encodes the command that migrates the object.
+    pub(crate) fn upgrade(&self, version: u32) -> Bytes {
+        [&[OBJECTS, UPGRADE][..], &version.to_le_bytes(), self.name.as_bytes()].concat().into()
+    }
+
     /// Encodes the command that names the object, or raises its version.
     pub(crate) fn version(&self, version: u32) -> Bytes {
         let kind = if self.is_founding { FOUNDING_VERSION } else { SHARED_VERSION };
@@ -139,6 +153,8 @@ pub(crate) enum ObjectRequest<'a> {
     Version(ObjectIdentity<'a>),
     Forget(LogIndex),
     Nothing(&'a str),
+    Outcomes(&'a str, &'a [u8]),
+    Upgrade(&'a str, u32),
     Unreadable,
 }
 
@@ -162,6 +178,13 @@ impl<'a> ObjectRequest<'a> {
             [SHARED_VERSION, named @ ..] => ObjectIdentity::decode(false, named).map(ObjectRequest::Version),
             [FORGET, index @ ..] => {
                 Some(ObjectRequest::Forget(LogIndex(u64::from_le_bytes(index.try_into().ok()?))))
+            }
+            [OUTCOMES, length, rest @ ..] => {
+                let (name, records) = rest.split_at_checked(usize::from(*length))?;
+                Some(ObjectRequest::Outcomes(text(name)?, records))
+            }
+            [UPGRADE, named @ ..] => {
+                ObjectIdentity::decode(false, named).map(|it| ObjectRequest::Upgrade(it.name, it.version))
             }
             [NOTHING, name @ ..] => text(name).map(ObjectRequest::Nothing),
             _ => None,
@@ -208,6 +231,8 @@ pub(crate) fn describe_with(command: &Bytes, show: impl Fn(&Bytes) -> String) ->
         ObjectRequest::Forget(before) => {
             Some(format!("forgets the answers of sessions unused since {before}"))
         }
+        ObjectRequest::Outcomes(name, _) => Some(format!("records the outcomes of commands for {name}")),
+        ObjectRequest::Upgrade(name, version) => Some(format!("migrates {name} to version {version}")),
         ObjectRequest::Nothing(_) | ObjectRequest::Unreadable => None,
     }
 }

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::object_address::Address;
+use super::outcome_records::OutcomeRecords;
 use crate::entry::Entry;
 use crate::state_machine::{Committed, StateMachine};
 use crate::types::{Level, LogIndex, Term, Time};
@@ -46,6 +47,8 @@ pub(crate) struct ObjectQueue {
     pub(super) is_frozen: bool,
     /// The term in which this server, as the leader, started the object's timers.
     timers_of: Term,
+    /// `None` unless the log records the outcomes of its commands.
+    pub(crate) records: Option<OutcomeRecords>,
 }
 
 impl ObjectQueue {
@@ -61,6 +64,7 @@ impl ObjectQueue {
             waiting_bytes: 0,
             is_frozen: false,
             timers_of: Term::default(),
+            records: None,
         }
     }
 
@@ -77,6 +81,18 @@ impl ObjectQueue {
     /// The last of the commands on which the object works.
     pub(crate) fn works_on(&self) -> Option<LogIndex> {
         self.steps.get(self.submitted.checked_sub(1)?).map(|(index, _)| *index)
+    }
+
+    /// The first of the commands that the object prepares as the leader.
+    pub(crate) fn prepares(&self) -> Option<LogIndex> {
+        self.records.as_ref().filter(|records| records.is_preparing())?;
+        self.steps.front().map(|(index, _)| *index)
+    }
+
+    /// Whether the object is idle until a later entry brings the record of its next command.
+    pub(super) fn awaits_record(&self) -> bool {
+        let next = self.records.as_ref().zip(self.steps.front());
+        self.submitted == 0 && next.is_some_and(|(records, (index, _))| records.lacks_record(*index))
     }
 
     /// The number of commands that the object has not answered, and their bytes.
@@ -116,21 +132,33 @@ impl ObjectQueue {
     }
 
     /// Collects the object's responses, and takes steps until the object works on another thread. It gets
-    /// further commands only if it `may_begin`.
-    pub(super) fn work(&mut self, may_begin: bool, found: &mut Vec<(LogIndex, ObjectResult)>) {
+    /// further commands only if it `may_begin`. `leads` is the term if this server may decide outcomes.
+    pub(super) fn work(
+        &mut self,
+        may_begin: bool,
+        leads: Option<Term>,
+        found: &mut Vec<(LogIndex, ObjectResult)>,
+    ) {
         while !self.steps.is_empty() {
             let answers = match self.submitted {
-                0 if may_begin => self.submit(),
+                0 if may_begin => self.submit(leads),
                 0 => None,
                 _ => self.machine.answers(),
             };
             let Some(answers) = answers else { return };
             let submitted = core::mem::take(&mut self.submitted);
             assert_eq!(answers.len(), submitted, "the state machine gives one answer for each command");
+            if let Some(records) = self.records.as_mut().filter(|records| records.is_preparing()) {
+                records.prepared(self.steps.iter().map(|(index, _)| *index).zip(answers));
+                continue;
+            }
             for ((index, step), answer) in self.steps.drain(..submitted).zip(answers) {
                 let ObjectTask::Command(command) = step else { unreachable!("only commands are submitted") };
                 self.waiting -= 1;
                 self.waiting_bytes -= Entry::OVERHEAD + command.len();
+                if let Some(records) = &mut self.records {
+                    records.completed(index, &answer);
+                }
                 found.push((index, ObjectResult::Answer(answer)));
             }
             let is_no_command =
@@ -142,14 +170,20 @@ impl ObjectQueue {
     }
 
     /// Submits the commands before the next other step. A digest is such a step, so no batch extends past it.
-    fn submit(&mut self) -> Option<Vec<Bytes>> {
+    fn submit(&mut self, leads: Option<Term>) -> Option<Vec<Bytes>> {
         let commands = self.steps.iter().map_while(|(index, step)| match step {
             ObjectTask::Command(command) => Some(Committed { index: *index, command }),
             _ => None,
         });
-        let batch: Vec<Committed<'_>> = commands.collect();
+        let mut batch: Vec<Committed<'_>> = commands.collect();
+        let requests;
+        if let Some(records) = &mut self.records {
+            requests = records.next_requests(&batch, leads);
+            let wrap = |(given, command): (Committed<'_>, _)| Committed { index: given.index, command };
+            batch = batch.into_iter().zip(&requests).map(wrap).collect();
+        }
         self.submitted = batch.len();
-        self.machine.submit(&batch)
+        if batch.is_empty() { None } else { self.machine.submit(&batch) }
     }
 
     /// Abandons the snapshot, whether or not the object has reached its mark.
@@ -168,6 +202,7 @@ impl ObjectQueue {
         self.waiting_bytes = 0;
         self.is_frozen = false;
         self.version = version;
+        self.records = self.records.take().map(|_| OutcomeRecords::default());
         if version > 1 {
             self.machine.version_raised(version);
         }

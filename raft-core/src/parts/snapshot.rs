@@ -22,7 +22,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::CompositeMachine;
-use super::object_address::{OBJECTS, ObjectIdentity};
+use super::object_address::{Address, OBJECTS, ObjectIdentity};
 use super::object_queue::{ObjectQueue, ObjectTask};
 use crate::state_machine::{PiecesWanted, RestoreError, StateMachine as _};
 use crate::types::{Level, LogIndex};
@@ -53,6 +53,37 @@ pub(super) struct SnapshotRestorer {
     is_at_last: bool,
     /// The objects whose heads have arrived, with their versions.
     objects: Vec<(usize, u32)>,
+}
+
+/// Finds the objects in a snapshot, without their code.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct SnapshotObjects {
+    /// The objects so far.
+    pub objects: Vec<Address>,
+    /// Whether all further pieces belong to the last object.
+    is_complete: bool,
+}
+
+impl SnapshotObjects {
+    /// Reads the next piece of the state machine.
+    pub fn add_piece(&mut self, piece: &[u8]) {
+        let (flags, named) = match piece {
+            _ if self.is_complete => return,
+            [TAGGED, HEAD, flags, named @ ..] => (*flags, named),
+            [OBJECTS, named @ ..] => (FOUNDING | LAST, named),
+            _ => return,
+        };
+        self.is_complete = flags & LAST != 0;
+        let address = if flags & FOUNDING == 0 { Address::shared } else { Address::founding };
+        self.objects.extend(ObjectIdentity::decode(false, named).and_then(|it| address(it.name).ok()));
+    }
+
+    /// Whether no further object can follow.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        self.is_complete
+    }
 }
 
 fn head(lane: &ObjectQueue, is_tagged: bool, is_last: bool) -> Bytes {

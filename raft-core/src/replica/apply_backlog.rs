@@ -145,7 +145,10 @@ impl Replica {
     /// Runs the objects, and settles the next entries that all parts have applied. Returns whether it has
     /// settled any.
     pub(super) fn drain_backlog(&mut self) -> bool {
-        for (index, found) in self.machine.work(!self.is_installing()) {
+        // The records of earlier leaders come first.
+        let leads = self.consensus.leadership().filter(|leadership| leadership.term_start <= self.handed_out);
+        let leads = leads.map(|_| self.consensus.term());
+        for (index, found) in self.machine.work(!self.is_installing(), leads) {
             match found {
                 ObjectResult::Answer(answer) => self.object_answered(index, answer),
                 ObjectResult::Digest(digest) => {

@@ -8,17 +8,29 @@
 //! If the same command stops every replica, none is ahead. The leader then remains: elections would not help.
 //! Each transfer goes to a server that is further ahead, so even replicas that hang at different commands end
 //! with a leader that remains.
+//!
+//! No follower can be ahead of a command whose outcome the leader has yet to decide. The leader then waits
+//! longer, because the command may only be slow, and hands over at most once for that command.
+//!
+//! The node reports a state machine that has failed in the same way.
 
 use alloc::collections::BTreeMap;
+use core::time::Duration;
 
 use super::Replica;
+use crate::parts::ObjectQueue;
 use crate::types::{LogIndex, NodeId, Time};
+
+/// How long a leader keeps preparing a hung command before another server tries it.
+const MAX_PREPARATION: Duration = Duration::from_secs(5);
 
 /// A state machine that hangs.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HungMachine {
     /// Since when this server has known that a follower is ahead.
     ahead: BTreeMap<NodeId, Time>,
+    /// The undecided command for which this server has transferred its leadership.
+    yielded_at: Option<LogIndex>,
 }
 
 impl Replica {
@@ -39,13 +51,23 @@ impl Replica {
         let max_wait = self.consensus.timing.election_timeout_max;
         let Some(hung) = &mut self.hung_machine else { return };
         let works_on = self.submitted.as_ref().map(|submitted| submitted.last).or(self.machine.work_on());
-        if !self.consensus.leads() || works_on.is_none_or(|last| applied < last) {
+        let prepares = self.machine.lanes.iter().filter_map(ObjectQueue::prepares).min();
+        let (needed, delay) = match prepares.filter(|first| hung.yielded_at != Some(*first)) {
+            Some(first) if works_on.is_some_and(|last| applied < last) => {
+                (Some(LogIndex(first.0 - 1)), MAX_PREPARATION)
+            }
+            _ => (works_on, max_wait),
+        };
+        if !self.consensus.leads() || needed.is_none_or(|needed| applied < needed) {
             return;
         }
         let since = *hung.ahead.entry(follower.clone()).or_insert(now);
-        if now >= since + max_wait && !self.consensus.is_transferring() {
-            // Ignore the error: a learner cannot lead.
-            let _ = self.consensus.begin_transfer(Some(follower), now + max_wait);
+        // A learner cannot lead, so the transfer may be refused.
+        if now >= since + delay
+            && !self.consensus.is_transferring()
+            && self.consensus.begin_transfer(Some(follower), now + max_wait).is_ok()
+        {
+            hung.yielded_at = prepares;
         }
     }
 }

@@ -28,6 +28,7 @@ impl Replica {
         if self.machine.lanes.is_empty() || self.consensus.is_transferring() {
             return;
         }
+        self.append_outcome_records();
         let Some(leadership) = self.consensus.leadership() else { return };
         // First dispatch the entries that may have done the same.
         let term = self.consensus.term();
@@ -37,15 +38,66 @@ impl Replica {
         {
             return;
         }
-        let versions = self.machine.lanes.iter().filter_map(|lane| {
-            let version = self.version_for(lane).filter(|version| *version > lane.version)?;
-            Some(lane.address.version(version))
-        });
+        let mut commands = Vec::new();
+        for at in 0..self.machine.lanes.len() {
+            self.raise_version(at, &mut commands);
+        }
         let excess = self.machine.run_independently().then(|| self.sessions.excess()).flatten();
-        let commands: Vec<Bytes> = versions.chain(excess.map(parts::forget)).collect();
+        commands.extend(excess.map(parts::forget));
         for command in commands {
             self.naming.appended = EntryId { index: self.append_own(command), term };
         }
+    }
+
+    /// Adds the commands that name an object or raise its version, if it needs any.
+    fn raise_version(&mut self, at: usize, commands: &mut Vec<Bytes>) {
+        let target = self.version_for(&self.machine.lanes[at]);
+        let ObjectQueue { address, version, records, .. } = &mut self.machine.lanes[at];
+        let target = target.filter(|target| target > version);
+        let Some(records) = records else {
+            return commands.extend(target.map(|target| address.version(target)));
+        };
+        if records.upgraded > *version {
+            return commands.push(address.version(records.upgraded));
+        }
+        let Some(target) = target else { return };
+        if *version == 0 {
+            commands.push(address.version(1));
+        }
+        let can_upgrade = target > 1 && self.consensus.level() >= Level::UNIQUE_IDS;
+        if can_upgrade && records.begin_upgrade(self.consensus.term(), self.now) {
+            commands.push(address.upgrade(target));
+        }
+    }
+
+    /// Appends the outcomes that the objects have prepared, if this server leads.
+    fn append_outcome_records(&mut self) {
+        if !self.has_outcome_records() {
+            return;
+        }
+        let term = self.consensus.term();
+        for at in 0..self.machine.lanes.len() {
+            let lane = &mut self.machine.lanes[at];
+            if let Some(records) = lane.records.as_mut().and_then(|records| records.take_ready(term)) {
+                let command = lane.address.outcomes(&records);
+                self.append_own(command);
+            }
+        }
+    }
+
+    /// Whether this server has outcomes to append now.
+    pub(super) fn has_outcome_records(&self) -> bool {
+        let mut records = self.machine.lanes.iter().filter_map(|lane| lane.records.as_ref());
+        records.any(|records| records.is_ready(self.consensus.term())) && self.timers_begin().is_some()
+    }
+
+    /// The name, the target version and the reason for each object whose migration has failed. An object is
+    /// listed only while this server has the code of that version.
+    pub fn failed_upgrades(&self) -> impl Iterator<Item = (&str, u32, &str)> {
+        self.machine.lanes.iter().filter_map(|lane| {
+            let (version, reason) = lane.records.as_ref()?.upgrade_error.as_ref()?;
+            (*version <= lane.latest).then_some((lane.address.name(), *version, reason.as_str()))
+        })
     }
 
     /// The version of an object that the cluster can run, if that is known.

@@ -34,7 +34,7 @@ impl Replica {
     }
 
     /// The index that a part has to apply before its timers run. `None` if no timers may run.
-    fn timers_begin(&self) -> Option<LogIndex> {
+    pub(super) fn timers_begin(&self) -> Option<LogIndex> {
         let term_start = self.consensus.leadership()?.term_start;
         let is_hindered =
             self.consensus.is_transferring() || self.consensus.disk.is_full() || self.is_restoring();
@@ -53,6 +53,9 @@ impl Replica {
     /// When the next timer is due that this server acts on.
     pub(super) fn timers_deadline(&self) -> Option<Time> {
         self.timers_begin()?;
+        if self.has_outcome_records() {
+            return Some(self.now);
+        }
         let term = self.consensus.term();
         let of_store = self.machine.store.next_due().filter(|_| self.timers_of == term);
         let of_objects = self.machine.lanes.iter().filter_map(|lane| lane.next_due(term));

@@ -5,6 +5,17 @@ use raft_core::message::LevelTooLow;
 use raft_core::replica::TaskRefused;
 use raft_core::types::{LogIndex, NodeId};
 
+/// Begins the reason of `Failed` and `FailedMeanwhile` if only one object has failed. The released enum
+/// cannot gain a variant for that.
+pub(crate) const ISOLATED_OBJECT: &str = "it has isolated the object ";
+
+fn what_failed(reason: &str) -> &'static str {
+    match reason.starts_with(ISOLATED_OBJECT) {
+        true => "a state machine has failed on this node",
+        false => "this node has stopped working",
+    }
+}
+
 /// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
@@ -22,7 +33,7 @@ pub enum RequestError {
     )]
     Unknown,
     /// The node failed after a write was sent. The write may have happened, or may still happen.
-    #[error("this node has stopped working, and the write may or may not have happened: {reason}")]
+    #[error("{}, and the write may or may not have happened: {reason}", what_failed(reason))]
     FailedMeanwhile {
         /// The reason of the failure.
         reason: String,
@@ -65,7 +76,7 @@ pub enum RequestError {
     #[error("this node is shutting down")]
     ShuttingDown,
     /// The node has failed.
-    #[error("this node has stopped working: {reason}")]
+    #[error("{}: {reason}", what_failed(reason))]
     Failed {
         /// The reason.
         reason: String,

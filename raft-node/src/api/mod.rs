@@ -399,7 +399,8 @@ pub struct Reason {
     /// `mixed_releases`, `catching_up`, `disk_slow`, `writes_slow`, `link_slow`,
     /// `snapshot_failed`, `near_limit`,
     /// `separate_cluster`, `certificate`, `certificate_expires`, `copies_differ`, `machine_hung`,
-    /// `store_waits`, `object_unused`, `data_gone`, `forked`, `peer_forked`, `alone_with_join` …
+    /// `object_failed`, `upgrade_failed`, `store_waits`, `object_unused`, `data_gone`, `forked`,
+    /// `peer_forked`, `alone_with_join` …
     pub code: &'static str,
     /// What is wrong.
     pub detail: String,

@@ -1,4 +1,7 @@
-//! Wraps a user's state machine to track the active call and catch panics.
+//! Wraps a user's state machine to track the active call, and to isolate it after a failure.
+//!
+//! An isolated object gets no further commands, so to the replica it looks like one that hangs: the store and
+//! the other objects continue, and no snapshot completes. A restart replays the log, with corrected code.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -6,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine};
-use raft_core::types::{Level, LogIndex, Time};
+use raft_core::types::{Level, Time};
 
 use super::pending_queries::failed;
 use super::running_objects::RunningObject;
@@ -16,10 +19,10 @@ use crate::system::threads::panic_text;
 /// The released log target, which users' filters name.
 const LOG_TARGET: &str = "raft_node::machine::envelope";
 
-/// Why a node stops permanently. It is raised as a panic, but does not indicate a bug in the node.
+/// Why a state machine cannot continue. It is raised as a panic, but does not indicate a bug in the node.
 pub(crate) struct FatalError(pub(crate) String);
 
-/// Stops the node for this reason.
+/// Ends the state machine's call. [`GuardedMachine`] isolates the object for this reason.
 pub(super) fn stop(reason: String) -> ! {
     // Unlike a panic, this prints nothing.
     resume_unwind(Box::new(FatalError(reason)))
@@ -41,42 +44,63 @@ impl GuardedMachine {
         GuardedMachine { machine, running, _watchdog: watchdog }
     }
 
-    /// Stops the node after a panic in the user's code, during these commands.
-    fn stop_after_panic(&self, first: LogIndex, last: LogIndex, panic: Box<dyn Any + Send>) -> ! {
-        if panic.is::<FatalError>() {
-            resume_unwind(panic);
+    /// Makes a call unless the object is isolated. Isolates it if the call fails.
+    fn guard<T>(&mut self, kind: CallKind, call: impl FnOnce(&mut dyn StateMachine) -> T) -> Option<T> {
+        if self.running.has_failed() {
+            return None;
         }
-        let text = panic_text(&*panic);
-        stop(format!(
-            "the state machine {} panicked during the commands {first} to {last} of the log: {text}. The \
-             same command would stop every node, and stop it again after each restart: correct the state \
-             machine, and restart every node with it",
-            self.running.name()
-        ))
+        let active_call = self.running.calls.begin(kind);
+        let result = catch_unwind(AssertUnwindSafe(|| call(&mut *self.machine)));
+        drop(active_call);
+        result.map_err(|panic| self.isolate(self.describe_panic(kind, &*panic))).ok()
+    }
+
+    fn describe_panic(&self, kind: CallKind, panic: &(dyn Any + Send)) -> String {
+        if let Some(FatalError(reason)) = panic.downcast_ref() {
+            return reason.clone();
+        }
+        format!(
+            "the state machine {} panicked during {kind}: {}. The same would happen on every node, and again \
+             after each restart: correct the state machine, and restart every node with it",
+            self.running.name(),
+            panic_text(panic)
+        )
+    }
+
+    fn isolate(&self, reason: String) {
+        let name = self.running.name();
+        tracing::error!(target: LOG_TARGET, "the object {name} has failed, and is isolated: {reason}");
+        self.running.set_failure(Some(reason));
     }
 }
 
 impl StateMachine for GuardedMachine {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
-        let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return Vec::new() };
-        let work = CallKind::Commands { first: first.index, last: last.index, count: batch.len() };
-        let active_call = self.running.calls.begin(work);
-        let applied = catch_unwind(AssertUnwindSafe(|| self.machine.apply(batch)));
-        drop(active_call);
-        match applied {
-            Ok(answers) if answers.len() == batch.len() => answers,
-            Ok(answers) => stop(format!(
+        self.submit(batch).unwrap_or_else(|| stop(self.running.failure().unwrap_or_default()))
+    }
+
+    /// Returns `None` once the object is isolated. The answers then never come.
+    fn submit(&mut self, batch: &[Committed<'_>]) -> Option<Vec<Bytes>> {
+        let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return Some(Vec::new()) };
+        let kind = CallKind::Commands { first: first.index, last: last.index, count: batch.len() };
+        let answers = self.guard(kind, |machine| machine.apply(batch))?;
+        if answers.len() != batch.len() {
+            self.isolate(format!(
                 "the state machine {} gave {} answers to {} commands: it has to give one to each",
                 self.running.name(),
                 answers.len(),
                 batch.len()
-            )),
-            Err(panic) => self.stop_after_panic(first.index, last.index, panic),
+            ));
+            return None;
         }
+        Some(answers)
     }
 
     /// A panic fails only this query: the client could ask the same of every node.
     fn query(&self, query: &Bytes) -> Bytes {
+        if let Some(reason) = self.running.failure() {
+            return failed(&reason);
+        }
         let _active_call = self.running.calls.begin(CallKind::Question);
         let answer = catch_unwind(AssertUnwindSafe(|| self.machine.query(query)));
         answer.unwrap_or_else(|panic| {
@@ -92,8 +116,7 @@ impl StateMachine for GuardedMachine {
     }
 
     fn version_raised(&mut self, version: u32) {
-        let _active_call = self.running.calls.begin(CallKind::Version(version));
-        self.machine.version_raised(version);
+        self.guard(CallKind::Version(version), |machine| machine.version_raised(version));
     }
 
     fn time_is(&mut self, now: Time) {
@@ -105,7 +128,7 @@ impl StateMachine for GuardedMachine {
     }
 
     fn next_due(&self) -> Option<Time> {
-        self.machine.next_due()
+        if self.running.has_failed() { None } else { self.machine.next_due() }
     }
 
     fn due(&mut self) -> Option<Bytes> {
@@ -129,13 +152,11 @@ impl StateMachine for GuardedMachine {
     }
 
     fn freeze(&mut self) {
-        let _active_call = self.running.calls.begin(CallKind::Snapshot);
-        self.machine.freeze();
+        self.guard(CallKind::Snapshot, |machine| machine.freeze());
     }
 
     fn next_piece(&mut self) -> Option<Bytes> {
-        let _active_call = self.running.calls.begin(CallKind::Snapshot);
-        self.machine.next_piece()
+        self.guard(CallKind::Snapshot, |machine| machine.next_piece())?
     }
 
     fn is_busy(&self) -> bool {
@@ -143,7 +164,7 @@ impl StateMachine for GuardedMachine {
     }
 
     fn snapshot_problem(&self) -> Option<String> {
-        self.machine.snapshot_problem()
+        self.running.failure().or_else(|| self.machine.snapshot_problem())
     }
 
     fn thaw(&mut self) {
@@ -154,9 +175,16 @@ impl StateMachine for GuardedMachine {
         self.machine.restore_piece(piece)
     }
 
+    /// A snapshot replaces a failed state. If the user's code cannot read one, the other parts still take it.
     fn restored(&mut self) -> Result<(), RestoreError> {
         let _active_call = self.running.calls.begin(CallKind::Restore);
-        self.machine.restored()
+        match self.machine.restored() {
+            Ok(()) => self.running.set_failure(None),
+            // Its files were not unpacked, which the next attempt may manage.
+            Err(error) if self.machine.is_on_disk() => return Err(error),
+            Err(error) => self.isolate(format!("the snapshot cannot be restored: {error}")),
+        }
+        Ok(())
     }
 
     fn abandon_restore(&mut self) {

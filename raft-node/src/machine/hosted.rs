@@ -10,7 +10,7 @@ use raft_core::state_machine::{Committed, RestoreError, StateMachine};
 pub(super) const PIECE_BYTES: usize = 64 << 10;
 
 /// A state machine that works on a dedicated thread, so its calls may take long. The node waits only for
-/// `restore`. An error from any call but `query` and `restore` stops the node, with the error as the reason.
+/// `restore`. An error from any call but `query` isolates the object, with the error as the reason.
 pub trait Hosted: Send + 'static {
     /// The name, which all nodes of a cluster share.
     fn name(&self) -> String;
@@ -21,7 +21,7 @@ pub trait Hosted: Send + 'static {
     /// Applies commands in order and returns one answer for each.
     ///
     /// # Errors
-    /// The reason why the node must stop.
+    /// Why it cannot continue. The node then isolates it.
     fn apply(&mut self, batch: &[Committed<'_>]) -> Result<Vec<Bytes>, String>;
 
     /// Answers a query without changing the state.
@@ -33,19 +33,19 @@ pub trait Hosted: Send + 'static {
     /// Returns the whole state as bytes.
     ///
     /// # Errors
-    /// The reason why the node must stop.
+    /// Why it cannot continue. The node then isolates it.
     fn snapshot(&mut self) -> Result<Bytes, String>;
 
     /// Replaces the state by the one in a snapshot.
     ///
     /// # Errors
-    /// Why the snapshot cannot be used. The old state then remains.
+    /// Why the snapshot cannot be used. The node then isolates the object.
     fn restore(&mut self, snapshot: &Bytes) -> Result<(), String>;
 
     /// The cluster runs this version from the next command on. It begins with version 1, without this call.
     ///
     /// # Errors
-    /// The reason why the node must stop.
+    /// Why it cannot continue. The node then isolates it.
     fn run_version(&mut self, version: u32) -> Result<(), String>;
 
     /// Returns the handle through which the state machine reports a non-fatal problem. The node calls this

@@ -112,7 +112,8 @@ impl MachineSet {
                 machine = Box::new(ThreadedMachine::spawn(machine, queries, move |event| notify(event))?);
             }
             let address = running.address.clone();
-            parts = parts.with(parts::Object { address, version: object.version, machine });
+            let part = parts::Object { address, version: object.version, machine };
+            parts = if object.records_outcomes { parts.with_outcome_records(part) } else { parts.with(part) };
         }
         Ok((parts, Arc::new(RunningObjects::new(all))))
     }
@@ -121,5 +122,5 @@ impl MachineSet {
 fn running(object: &Object) -> io::Result<Arc<RunningObject>> {
     let address = object.address().map_err(io::Error::other)?;
     let running = RunningObject::new(address, object.version, object.has_thread);
-    Ok(Arc::new(running.with(object.app, object.complaint.clone())))
+    Ok(Arc::new(running.with(object)))
 }

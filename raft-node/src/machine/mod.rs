@@ -15,6 +15,12 @@
 //! deterministic. So a state machine must not read a clock, generate random numbers, or depend on the
 //! iteration order of a hash map. Put such values into the command instead.
 //!
+//! # Failures
+//!
+//! If a state machine panics or returns an error, the node isolates it. Its commands and queries then fail,
+//! and the status reports `object_failed`. The store and the other objects continue. Correct the code, and
+//! restart every node with it.
+//!
 //! # Versions
 //!
 //! To change what a command does, or to add one, raise the version of the state machine, and keep the earlier
@@ -23,6 +29,7 @@
 //! every node, and again when a node replays its log.
 
 mod app;
+mod concurrent_queries;
 mod guarded;
 mod hosted;
 mod machine_set;
@@ -48,6 +55,7 @@ pub use on_disk::CopyTask as Copying;
 pub use hosted::HealthWarning as Complaint;
 
 pub(crate) use app::{decode, encode};
+pub(crate) use concurrent_queries::ConcurrentQueries;
 pub(crate) use guarded::FatalError;
 pub(crate) use machine_set::MachineSet;
 pub(crate) use pending_queries::{PendingQueries, failure};
@@ -77,6 +85,8 @@ struct Object {
     app: Option<app::AppTypeInfo>,
     has_thread: bool,
     complaint: HealthWarning,
+    records_outcomes: bool,
+    concurrent_queries: Option<ConcurrentQueries>,
     /// Where it keeps its files, if it has any.
     place: on_disk::DirectoryLocation,
 }
@@ -100,6 +110,8 @@ impl Object {
             app: None,
             has_thread: false,
             complaint: HealthWarning::default(),
+            records_outcomes: false,
+            concurrent_queries: None,
             place: on_disk::DirectoryLocation::default(),
         }
     }
@@ -167,6 +179,31 @@ impl Machine {
     #[must_use]
     pub fn on_its_own_thread(mut self) -> Machine {
         self.objects.iter_mut().for_each(|object| object.has_thread = true);
+        self
+    }
+
+    /// Makes the log record the outcomes of the object that was added last, which has to implement the
+    /// protocol of the core's `outcome_records.rs`. For Python's `Database`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_outcome_records(mut self, complaint: HealthWarning) -> Machine {
+        if let Some(last) = self.objects.last_mut() {
+            (last.records_outcomes, last.complaint) = (true, complaint);
+        }
+        self
+    }
+
+    /// Lets other threads answer the queries of the object that was added last, while it applies commands.
+    /// The object's own `query` then gets only empty ones. For Python's `Database`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_concurrent_queries(
+        mut self,
+        query: impl Fn(&Bytes) -> Result<Bytes, String> + Send + Sync + 'static,
+    ) -> Machine {
+        if let Some(last) = self.objects.last_mut() {
+            last.concurrent_queries = Some(ConcurrentQueries::new(std::sync::Arc::new(query)));
+        }
         self
     }
 

@@ -32,6 +32,11 @@ pub(crate) struct RunningObject {
     /// What is known about its type, if it is an [`App`](super::App).
     pub(crate) app: Option<AppTypeInfo>,
     pub(crate) complaint: HealthWarning,
+    /// Whether the log records the outcome of each command.
+    pub(crate) records_outcomes: bool,
+    pub(crate) concurrent_queries: Option<super::ConcurrentQueries>,
+    /// Why it is isolated.
+    failure: watch::Sender<Option<String>>,
     /// The commands and queries of this node's callers that wait for it.
     requests: AtomicUsize,
 }
@@ -46,12 +51,38 @@ impl RunningObject {
             queries: has_thread.then(Arc::default),
             app: None,
             complaint: HealthWarning::default(),
+            records_outcomes: false,
+            concurrent_queries: None,
+            failure: watch::Sender::new(None),
             requests: AtomicUsize::new(0),
         }
     }
 
-    pub(super) fn with(self, app: Option<AppTypeInfo>, complaint: HealthWarning) -> RunningObject {
-        RunningObject { app, complaint, ..self }
+    /// Adds what the program has said about the object.
+    pub(super) fn with(self, object: &super::Object) -> RunningObject {
+        let super::Object { app, records_outcomes, .. } = *object;
+        let (complaint, concurrent_queries) = (object.complaint.clone(), object.concurrent_queries.clone());
+        RunningObject { app, complaint, records_outcomes, concurrent_queries, ..self }
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failure.borrow().is_some()
+    }
+
+    /// Returns why the object is isolated, if it is.
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.failure.borrow().clone()
+    }
+
+    pub(super) fn set_failure(&self, reason: Option<String>) {
+        self.failure.send_replace(reason);
+    }
+
+    /// Returns the reason once the object is isolated.
+    pub(crate) async fn until_failed(&self) -> String {
+        let mut failure = self.failure.subscribe();
+        // Cannot fail: the sender lives as long as this.
+        failure.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone()).unwrap_or_default()
     }
 
     pub(crate) fn name(&self) -> &str {

@@ -482,7 +482,10 @@ fn a_panic_names_the_command_and_the_way_out() {
         for part in ["the state machine sum panicked", "a bad number", "restart every node with it"] {
             assert!(message.contains(part), "{part}: {message}");
         }
-        assert_eq!(node.stopped().unwrap_err().message, message);
+        assert_eq!(node.propose(Bytes::from_static(b"1"), patient()).unwrap_err().message, message);
+        assert!(node.inner().is_running() && node.inner().has_failed_object());
+        assert!(node.explain(patient()).unwrap().contains("object_failed"));
+        node.set("the store", crate::Value::Json("1".into()), patient()).unwrap();
     }
 }
 

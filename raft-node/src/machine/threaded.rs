@@ -390,7 +390,8 @@ impl MachineWorker {
             MachineJob::Apply(commands) => {
                 let batch: Vec<Committed<'_>> =
                     commands.iter().map(|(index, command)| Committed { index: *index, command }).collect();
-                let answers = self.machine.apply(&batch);
+                // Without answers, the object was isolated.
+                let Some(answers) = self.machine.submit(&batch) else { return true };
                 JobResult::Applied { answers, digest: self.machine.digest() }
             }
             MachineJob::Query(number) => {

@@ -214,9 +214,10 @@ impl Driver {
         has_messages
     }
 
-    /// Tells the replica whether an object on its own thread hangs.
+    /// Tells the replica whether an object hangs, or is isolated.
     fn check_hung_objects(&mut self, now: Time) {
-        let hangs = self.node.objects().iter().any(|object| object.calls.hung().is_some());
+        let hangs =
+            self.node.objects().iter().any(|object| object.calls.hung().is_some() || object.has_failed());
         if hangs != self.replica.machine_hangs() {
             self.step(now, if hangs { Event::MachineHangs } else { Event::MachineAnswers });
         }

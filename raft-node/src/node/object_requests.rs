@@ -10,7 +10,7 @@ use raft_core::types::{Level, NodeId};
 use super::timeouts::{self, within};
 use super::{Explanation, Node, ReadOptions, WriteOptions, explain, session_answer};
 use crate::api::Applied;
-use crate::api::error::RequestError;
+use crate::api::error::{ISOLATED_OBJECT, RequestError};
 use crate::machine::{PendingQueries, RunningObject, RunningObjects, failure};
 use crate::node::transport::RemotePeer;
 
@@ -19,6 +19,9 @@ const HANG_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The time left for a command that has waited for its object until its deadline.
 const MIN_TIMEOUT: Duration = Duration::from_millis(1);
+
+/// How long a command waits for a new cluster to reach the level at which it gets a timestamp and a seed.
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(1);
 
 const NOT_SENT: &str = "this node could not catch up with the others in time, so the command was not sent";
 
@@ -62,13 +65,25 @@ impl Node {
         self.caller.check_all_keys()?;
         self.check_size("the command", command.len())?;
         let since = object.app.map_or(Ok(1), |app| (app.since)(&command)).map_err(RequestError::Invalid)?;
+        check_not_isolated(object)?;
         let _request = object.begin_request();
         if object.current() < since.max(1) {
             let budget = self.budget(options.timeout);
             Box::pin(self.wait_for_version(object, since, budget)).await?;
             options.timeout = Some(budget.left());
         }
-        let outcome = self.commit(object.address.command(&command), &options).await?;
+        if object.records_outcomes && !self.objects().has_store() {
+            let budget = self.budget(options.timeout);
+            Box::pin(within(LEVEL_TIMEOUT.min(budget.left() / 2), self.objects().store_opens())).await;
+            options.timeout = Some(budget.left());
+        }
+        let outcome = tokio::select! {
+            biased;
+            outcome = self.commit(object.address.command(&command), &options) => outcome?,
+            reason = object.until_failed() => {
+                return Err(RequestError::FailedMeanwhile { reason: isolated(object, &reason) });
+            }
+        };
         let answer = session_answer(&outcome)?.clone();
         if is_unknown(&answer) {
             return Err(not_in_use(object, "the log has not named it"));
@@ -174,9 +189,18 @@ impl Node {
         self.caller.check_all_keys()?;
         self.check_size("the question", question.len())?;
         let _request = object.begin_request();
-        let answer = match &object.queries {
-            None => self.query_machine(object.address.query(&question), options).await?,
-            Some(queries) => self.query_threaded(object, queries, question, options).await?,
+        let answer = async {
+            match &object.queries {
+                None => self.query_machine(object.address.query(&question), options).await,
+                Some(queries) => self.query_threaded(object, queries, question, options).await,
+            }
+        };
+        let answer = tokio::select! {
+            biased;
+            reason = object.until_failed() => {
+                return Err(RequestError::Failed { reason: isolated(object, &reason) });
+            }
+            answer = answer => answer?,
         };
         failure(&answer).map_or(Ok(answer), |reason| Err(RequestError::Invalid(reason)))
     }
@@ -190,16 +214,23 @@ impl Node {
         options: ReadOptions,
     ) -> Result<Bytes, RequestError> {
         let budget = self.budget(options.timeout);
-        let Some(mut asked) = queries.open(question, self.config().limits.requests) else {
+        // An empty query then only waits until the object is open and has applied the earlier commands.
+        let concurrent = object.concurrent_queries.as_ref().filter(|_| !question.is_empty());
+        let for_thread = if concurrent.is_some() { Bytes::new() } else { question.clone() };
+        let Some(mut asked) = queries.open(for_thread, self.config().limits.requests) else {
             self.figures().crowded.add_one();
             return Err(RequestError::Overloaded);
         };
         self.query_machine(object.address.query(&asked.ticket()), options).await?;
         let answer = async {
-            tokio::select! {
+            let answer = tokio::select! {
                 biased;
-                Ok(answer) = &mut asked.answer => Ok(answer),
-                _ = self.stopped_or_failed() => Err(self.gone()),
+                Ok(answer) = &mut asked.answer => answer,
+                _ = self.stopped_or_failed() => return Err(self.gone()),
+            };
+            match concurrent {
+                Some(concurrent) if failure(&answer).is_none() => Ok(concurrent.run(question).await),
+                _ => Ok(answer),
             }
         };
         within(budget.left(), answer).await.unwrap_or(Err(RequestError::ReadTimeout))
@@ -213,7 +244,7 @@ impl Node {
             let options = ReadOptions { timeout: Some(budget.left()), ..ReadOptions::default() };
             tokio::select! {
                 biased;
-                () = until(|| object.calls.is_slow()) => {}
+                () = until(|| object.calls.is_slow() || object.has_failed()) => {}
                 caught_up = self.pass_query(object.address.nothing(), options) => match caught_up {
                     // The object has as many requests as it may have.
                     Ok(_) | Err(RequestError::Overloaded) => {}
@@ -243,6 +274,13 @@ impl Node {
     /// Explains why the event loop does not respond.
     pub(super) fn explain_unresponsive(&self, failure: Option<&str>) -> Explanation {
         explain::of_unresponsive(&self.config().node_id, failure, self.objects())
+    }
+
+    /// Whether an object has failed, and is isolated. The node continues to run: `explain` has the reason,
+    /// and a restart with corrected code repairs the object.
+    #[must_use]
+    pub fn has_failed_object(&self) -> bool {
+        self.objects().iter().any(RunningObject::has_failed)
     }
 
     /// Returns the objects that the node was started with.
@@ -281,6 +319,14 @@ impl Node {
         let limit = self.config().max_value_bytes;
         if size > limit { Err(RequestError::TooLarge { what, size, limit }) } else { Ok(()) }
     }
+}
+
+fn check_not_isolated(object: &RunningObject) -> Result<(), RequestError> {
+    object.failure().map_or(Ok(()), |reason| Err(RequestError::Failed { reason: isolated(object, &reason) }))
+}
+
+fn isolated(object: &RunningObject, reason: &str) -> String {
+    format!("{ISOLATED_OBJECT}{}: {reason}", object.name())
 }
 
 /// Returns the error for a command of an object that the cluster does not run yet.

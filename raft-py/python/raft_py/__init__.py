@@ -13,6 +13,7 @@ program configures `logging`.
 
 import raft_py._forbid_subinterpreter
 import raft_py._log  # noqa: F401
+from raft_py._async_calls import call_async
 from raft_py._async_client import AsyncRaftClient
 from raft_py._client import RaftClient
 from raft_py._errors import (
@@ -149,6 +150,7 @@ __all__ = [
     "Value",
     "Watch",
     "__version__",
+    "call_async",
     "latest",
     "replicated",
 ]

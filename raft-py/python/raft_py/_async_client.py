@@ -146,7 +146,7 @@ class AsyncRaftClient(CommonApi):
     async def propose(self, command: Any, *, on: str | None = None, timeout: float | None = None) -> Any:
         """As `RaftClient.propose`."""
         protocol = self._protocols[on]
-        data = protocol.codec.encode(command, "the command")
+        data = protocol.encode_command(command)
         response = await self._wait(self._native.propose, data, timeout, on)
         return protocol.decode_result(response)
 

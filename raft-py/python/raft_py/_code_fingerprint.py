@@ -54,22 +54,28 @@ def fingerprint_of(owners: Iterable[type]) -> CodeFingerprint:
     return CodeFingerprint(f"{_PROCESS} {os.getpid()}", _hash(repr(numbers).encode()), _files(modules))
 
 
-def _files(modules: Iterable[str]) -> str:
-    """Hashes all files of code that are loaded: an imported value does not tell where it is from."""
-    standard = getattr(sys, "stdlib_module_names", ())
-    loaded = [
-        (name, getattr(module, "__dict__", {}))
-        for name, module in sorted(sys.modules.items())
-        if name.partition(".")[0] not in standard or name in modules
-    ]
-    files = {name: space["__file__"] for name, space in loaded if type(space.get("__file__")) is str}
-    if not files.keys() >= set(modules):
+def _files(modules: set[str]) -> str:
+    """Hashes all loaded source files: an imported value does not tell where it is from. The standard library
+    and compiled extensions are left out, because they differ between builds of Python."""
+    spaces = {name: getattr(module, "__dict__", {}) for name, module in sorted(sys.modules.items())}
+    files = {name: space["__file__"] for name, space in spaces.items() if type(space.get("__file__")) is str}
+    if not files.keys() >= modules:
         return ""
     try:
-        code = [(name, _file(name, file)) for name, file in files.items()]
+        code = [
+            (name, _file(name, file)) for name, file in files.items() if name in modules or _is_portable(file)
+        ]
     except Exception:  # Loaders can raise anything.
         return ""
-    return _hash(repr((sys.version, code)).encode())
+    return _hash(repr(code).encode())
+
+
+@functools.cache
+def _is_portable(file: str) -> bool:
+    path = Path(file)
+    is_installed = bool({"site-packages", "dist-packages"} & set(path.parts))
+    is_standard = not is_installed and path.is_relative_to(Path(os.__file__).parent)
+    return path.suffix in (".py", ".pyc") and not is_standard and path.stem != "sitecustomize"
 
 
 @functools.cache
@@ -77,8 +83,7 @@ def _file(module: str, name: str) -> str:
     file = Path(name)
     if not file.is_file():  # It is in an archive.
         return _hash(sys.modules[module].__spec__.loader.get_data(name))  # type: ignore[union-attr]
-    # Compiled libraries are too large to hash.
-    return _hash(file.read_bytes()) if file.suffix in (".py", ".pyc") else str(file.stat().st_size)
+    return _hash(file.read_bytes())
 
 
 def _hash(data: bytes) -> str:

@@ -3,6 +3,7 @@ of the node."""
 
 from __future__ import annotations
 
+import inspect
 import re
 import threading
 import time
@@ -10,18 +11,17 @@ import traceback
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from types import TracebackType
 from typing import Any
 
 from raft_py._codec import DecodeError
 from raft_py._divergence import DivergenceDetector, StateHashes, hash_state
 from raft_py._errors import BadRequestError, ConfigError
+from raft_py._execution_context import CommandStamp, context
 from raft_py._log import warn_in_background
 from raft_py._machine_protocol import MachineProtocol, has_method, setting
 from raft_py._replicated import (
     MUST_BE_SYNCHRONOUS,
     MethodDispatcher,
-    context,
     find_misnamed_method,
     is_async_or_generator,
     is_replicated,
@@ -42,10 +42,12 @@ _MAX_SAMPLED_METHODS = 256
 class MachineHost:
     """A state machine as the native module uses it: everything that it takes and returns is encoded.
 
-    A method that raises stops the node. The text of the exception is the reason that the node gives.
+    A method that raises makes the node isolate the object. The text of the exception is the reason.
     """
 
     is_on_disk = False
+    records_outcomes = False
+    """Whether the leader executes each command first, and the log records its outcome."""
 
     def __init__(self, machine: object, on: str | None = None) -> None:
         self.machine = machine
@@ -54,7 +56,7 @@ class MachineHost:
         self._parts = dict(sorted(parts_of(machine).items()))
         if not self._parts:
             raise ConfigError("state_machine is an empty dictionary: give it the objects to replicate")
-        self._dispatcher = _create_dispatcher(self._parts)
+        self._dispatcher = self._create_dispatcher()
         self.protocol = MachineProtocol(machine)
         self.name, self.version = _name_and_version(self._parts, on)
         self.index = 0
@@ -64,7 +66,8 @@ class MachineHost:
         self.has_run = False
         """Whether a node has run with this state machine."""
         self.failure = ""
-        """Why a command or a snapshot has stopped the node."""
+        """Why the object cannot continue."""
+        self.is_simulated = False
         self.detector: DivergenceDetector | None = None
         """Compares the state with that of other nodes. A simulation does that itself."""
         self._samples_by_method: dict[tuple[str, str], int] = {}
@@ -86,6 +89,9 @@ class MachineHost:
                 f"{self.name} cannot be replicated: {stop.__cause__}. Its methods snapshot(self) and "
                 "restore(self, state) can give its state another form"
             ) from None
+
+    def _create_dispatcher(self) -> Any:
+        return _create_dispatcher(self._parts)
 
     def reset(self) -> None:
         """Restores the initial state. The node then restores its snapshot and its log."""
@@ -115,49 +121,54 @@ class MachineHost:
 
     def _is_due(self, before: int) -> bool:
         """Whether to check that a snapshot can contain the state: after the first commands, and each time the
-        log has doubled. If it cannot, all nodes stop at the same command, and early.
+        log has doubled. If it cannot, the object fails on all nodes at the same command, and early.
 
         A command with a TypeError for its caller is not an alternative. Nodes with corrected code would
         execute it on replay, and then differ from the others.
         """
         is_checkpoint = self.index <= _ALWAYS_CHECKED_ENTRIES or self.index.bit_length() > before.bit_length()
-        return is_checkpoint and self.index << 16 > len(
-            self._initial
-        )  # Each check of a large state takes long.
+        # Each check of a large state takes long.
+        return is_checkpoint and self.index << 16 > len(self._initial)
 
     def _apply(self, data: bytes, is_due: bool) -> bytes:
         protocol = self.protocol
         if self.detector and (differing := self.detector.differs(data)):
             return protocol.error(BadRequestError(f"this node differs: {differing}"))
         try:
-            command = protocol.codec.decode(data)
-        except DecodeError as error:
-            # Clients can send anything. That must not stop the cluster.
-            if error.mismatch:
-                why = error.mismatch
-                warn_in_background(
-                    f"The command at log index {self.index} has no effect: {why}", once=why.split()[0]
-                )
-            return protocol.error(BadRequestError(f"the command cannot be read: {error}"))
-        try:
-            result = self._run(command, is_due)
+            result = self._run(self._decode_command(data), is_due)
         except protocol.errors as error:
             return protocol.error(error)
         except BaseException as error:
             where = f"apply, for the command at log index {self.index},"
-            why = "The same command stops every node, and would stop it again at each restart. "
-            stop = self._stop(where, error, "every", why)
-            self.failure = str(stop)
-            raise stop from error
+            why = "The same command fails on every node, and again at each restart. "
+            raise self._stop(where, error, "every", why) from error
         try:
             return protocol.codec.encode(result, "the answer of apply")
         except TypeError as error:
             return protocol.error(TypeError(f"the command was applied, but {error}"))
 
+    def _decode_command(self, data: bytes) -> Any:
+        try:
+            return self.protocol.codec.decode(data)
+        except DecodeError as error:
+            # Clients can send anything. That must not fail the object.
+            if why := error.mismatch:
+                warn_in_background(
+                    f"The command at log index {self.index} has no effect: {why}", once=why.split()[0]
+                )
+            raise BadRequestError(f"the command cannot be read: {error}") from None
+
+    def _enter_command(self, command: Any) -> None:
+        if isinstance(self._dispatcher, MethodDispatcher) and type(command) is dict:
+            stamp = CommandStamp.from_json(command.get("stamp"))
+            context.stamp = stamp or (CommandStamp.simulated(self.index) if self.is_simulated else None)
+            context.is_strict = command.get("strict") is True
+
     def _run(self, command: Any, is_due: bool) -> Any:
         """Applies a command. Keeps what it changes if the state is checked anyway, and for the first calls of
         each method."""
-        call = _call_of(command)
+        self._enter_command(command)
+        call = call_of(command)
         count = self._samples_by_method.get(call, 0)
         is_new = count < _SAMPLES_PER_METHOD and len(self._samples_by_method) < _MAX_SAMPLED_METHODS
         if not (is_due or is_new) or self.detector is None or self._length > _MAX_COMPARED_BYTES:
@@ -177,7 +188,7 @@ class MachineHost:
             return None  # The next snapshot says what is wrong with the state.
 
     def query(self, question: bytes) -> bytes:
-        """Runs a query. No exception of the state machine stops the node."""
+        """Runs a query. An exception fails only the query."""
         protocol = self.protocol
         try:
             with context.entered("query", self):
@@ -190,7 +201,7 @@ class MachineHost:
         except protocol.errors as error:
             return protocol.error(error)
         except BaseException as error:
-            return protocol.error(BadRequestError(f"query failed: {_describe_error(error)}"))
+            return protocol.error(BadRequestError(f"query failed: {describe_error(error)}"))
 
     def snapshot(self) -> bytes:
         """Returns the state."""
@@ -208,9 +219,7 @@ class MachineHost:
             return state
         except BaseException as error:
             why = "No node can take a snapshot of this state. "
-            stop = self._stop("snapshot", error, "every", why)
-            self.failure = str(stop)
-            raise stop from error
+            raise self._stop("snapshot", error, "every", why) from error
 
     def restore(self, snapshot: bytes) -> None:
         """Replaces the state."""
@@ -224,12 +233,12 @@ class MachineHost:
                     _set_state(part, state, new, deleted.get(name, ()))
         except DecodeError as error:
             why = f"{self.name} cannot read its snapshot: {error}"
-            raise MachineFailure(
+            raise self._fail(
                 f"{why}. Correct the code of {self.name}, and restart the node with it"
             ) from None
         except BaseException as error:
             raise self._stop("restore", error, "the") from error
-        self.index, self.running, self._length = index, running, len(snapshot)
+        self.index, self.running, self._length, self.failure = index, running, len(snapshot), ""
         self._notify_waiters()
 
     def run_version(self, version: int) -> None:
@@ -253,24 +262,32 @@ class MachineHost:
         return self.protocol.codec.encode(state, f"the state of {name or self.name}", is_state=True)
 
     def _stop(self, where: str, error: BaseException, which: str, why: str = "") -> MachineFailure:
-        trace = "".join(traceback.format_exception(type(error), error, _user_traceback(error))).rstrip()
-        return MachineFailure(
-            f"{self.name}.{where} raised {_describe_error(error)}. {why}Correct the code of {self.name}, "
-            f"and restart {which} node with it.\n{trace}"
+        return self._fail(
+            f"{self.name}.{where} raised {describe_error(error)}. {why}Correct the code of {self.name}, "
+            f"and restart {which} node with it.\n{format_user_traceback(error)}"
         )
+
+    def _fail(self, reason: str) -> MachineFailure:
+        self.failure = reason
+        return MachineFailure(reason)
 
     def _notify_waiters(self) -> None:
         self._applied = self.index
         while self._waiting:
             self._waiting.popleft().release()
 
-    def check_no_deadlock(self) -> None:
-        """Raises RuntimeError if the current thread must not wait for the state machine."""
+    def check_start(self, data_dir: Path | None) -> None:
+        """Raises ConfigError if the object is certain to fail with this data directory."""
 
     def wait_for(self, index: int, timeout: float, is_running: Callable[[], bool]) -> None:
         """Waits until the command at a log index was applied here."""
         until = time.monotonic() + timeout
-        while self._applied < index and is_running() and (left := until - time.monotonic()) > 0:
+        while (
+            self._applied < index
+            and is_running()
+            and not self.failure
+            and (left := until - time.monotonic()) > 0
+        ):
             wakeup = threading.Lock()
             wakeup.acquire()
             self._waiting.append(wakeup)
@@ -279,25 +296,25 @@ class MachineHost:
 
 
 class MachineFailure(Exception):
-    """Stops the node. The text is the reason."""
+    """Makes the node isolate the object. The text is the reason."""
 
 
-def _call_of(command: Any) -> tuple[str, str]:
+def call_of(command: Any) -> tuple[str, str]:
     """Returns the object and the method that a command calls. Both are "" if it calls none."""
     if type(command) is not dict or type(command.get("call")) is not str:
         return "", ""
     return str(command.get("on", ""))[:64], command["call"][:64]
 
 
-def _user_traceback(error: BaseException) -> TracebackType | None:
-    """Returns the traceback from the first frame on that is not of this package."""
+def format_user_traceback(error: BaseException) -> str:
+    """Formats an exception, from the first frame on that is not of this package."""
     frames = error.__traceback__
     while frames and Path(frames.tb_frame.f_code.co_filename).parent == Path(__file__).parent:
         frames = frames.tb_next
-    return frames or error.__traceback__
+    return "".join(traceback.format_exception(type(error), error, frames or error.__traceback__)).rstrip()
 
 
-def _describe_error(error: BaseException) -> str:
+def describe_error(error: BaseException) -> str:
     try:
         text = str(error)
     except Exception:
@@ -315,8 +332,7 @@ def _create_dispatcher(parts: Mapping[str, Any]) -> Any:
                 f"a {type(part).__name__} cannot be replicated: it needs a method apply(self, command), or "
                 "@replicated before each method that changes it"
             )
-        if not is_replicated(part) and is_async_or_generator(part.apply):
-            raise ConfigError(f"{type(part).__name__}.apply cannot be used: {MUST_BE_SYNCHRONOUS}")
+        _check_hooks(part)
         if found := find_misnamed_method(part):
             attribute, name = found
             raise ConfigError(
@@ -325,6 +341,42 @@ def _create_dispatcher(parts: Mapping[str, Any]) -> Any:
             )
     only = parts.get("")
     return MethodDispatcher(parts) if only is None or is_replicated(only) else only
+
+
+def check_hook(part: object, name: str, *parameters: str) -> None:
+    """Raises ConfigError unless the node can call a method with these parameters, if the class has it."""
+    if not has_method(part, name):
+        return
+    method, where = getattr(part, name), f"{type(part).__name__}.{name}"
+    if is_async_or_generator(method):
+        raise ConfigError(f"{where} cannot be used: {MUST_BE_SYNCHRONOUS}")
+    try:
+        # A wrapper's own signature counts, and annotations may name classes that do not exist yet.
+        inspect.signature(method, follow_wrapped=False).bind(*parameters)
+    except TypeError:
+        raise ConfigError(
+            f"{where} clashes with the method {name}({', '.join(('self', *parameters))}), which the node "
+            "calls: give your method another name"
+        ) from None
+    except (NameError, ValueError):
+        pass
+
+
+def _check_hooks(part: object) -> None:
+    if not is_replicated(part):
+        check_hook(part, "apply", "command")
+        check_hook(part, "query", "question")
+    if (setting(part, "version") or 1) > 1:
+        check_hook(part, "run_version", "version")
+    if hasattr(part, "_raft_node_only_methods"):
+        return  # Its state is on disk, so the node calls neither of the following.
+    if hasattr(getattr(type(part), "snapshot", None), "_raft_parameters"):
+        raise ConfigError(
+            f"{type(part).__name__}.snapshot cannot be @replicated, because the node calls it to save the "
+            "state: give your method another name"
+        )
+    check_hook(part, "snapshot")
+    check_hook(part, "restore", "state")
 
 
 def _name_and_version(parts: Mapping[str, Any], on: str | None) -> tuple[str, int]:

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import builtins
+import contextlib
 import inspect
+import sqlite3
 from collections.abc import Iterable, Mapping
 from typing import Any
 
 from raft_py._class_registry import ClassRegistry
 from raft_py._codec import Codec, DecodeError
 from raft_py._errors import BadRequestError, ConfigError, ConflictError, ProtocolError
-from raft_py._replicated import parts_of
+from raft_py._execution_context import CommandStamp
+from raft_py._replicated import is_replicated, parts_of
 from raft_py._type_arguments import class_of, type_arguments
 
 _ERROR = b'{"$error":'
@@ -21,6 +25,10 @@ _SETTINGS: dict[str, tuple[Any, str]] = {
     "errors": ((type, tuple, list), "a tuple of exceptions"),
     "types": ((type, tuple, list), "a tuple of classes"),
 }
+
+
+class CommandTraceback(Exception):
+    """The cause of an exception that a command has raised on the leader. Its text is the traceback there."""
 
 
 class MachineProtocol:
@@ -41,6 +49,23 @@ class MachineProtocol:
         self.codec = Codec(ClassRegistry(owners, types))
         self.owners = (*owners, *types)
         """All classes with which the program describes the state machine."""
+        self.stamps_calls = any(map(_takes_caller_stamp, owners))
+        """Whether the caller chooses the time and seed of a command."""
+
+    def encode_command(self, command: Any) -> bytes:
+        """Encodes a command. Releases without stamps ignore the additional key."""
+        if self.stamps_calls and type(command) is dict and "call" in command and "stamp" not in command:
+            command = {**command, "stamp": CommandStamp.generate().to_json()}
+        return self.codec.encode(command, "the command")
+
+    def undeclared_error(self, error: BaseException, trace: str) -> bytes:
+        """Encodes an exception that is not in `errors`, after its command was rolled back."""
+        content = {"type": type(error).__name__, "args": list(error.args), "traceback": trace}
+        try:
+            text = self.codec.encode(content, "the exception")
+        except TypeError:
+            text = self.codec.encode({**content, "args": trace.splitlines()[-1:]}, "the exception")
+        return _ERROR + text + b"}"
 
     def error(self, error: BaseException) -> bytes:
         """Encodes an exception as a result."""
@@ -69,6 +94,8 @@ class MachineProtocol:
 
     def _exception(self, content: dict[str, Any]) -> BaseException:
         name, arguments = content["type"], content["args"]
+        if "traceback" in content:
+            return _undeclared_exception(name, arguments, content["traceback"])
         if name in _BUILTIN_ERRORS:
             return _BUILTIN_ERRORS[name](*arguments)
         kind = _named(name, self.errors)
@@ -83,6 +110,26 @@ class MachineProtocol:
         error.args = tuple(arguments)
         vars(error).update(content.get("attributes", {}))
         return error
+
+
+def _undeclared_exception(name: str, arguments: list[Any], trace: str) -> Exception:
+    error: Exception = ConflictError(
+        f"the command raised {name}({', '.join(map(repr, arguments))}), and was rolled back. List the class "
+        "in `errors` to receive the exception itself"
+    )
+    kind = getattr(builtins, name, None) or getattr(sqlite3, name, None)
+    # In the caller, StopIteration would silently end a loop.
+    if isinstance(kind, type) and issubclass(kind, Exception) and not name.startswith("Stop"):
+        with contextlib.suppress(TypeError, ValueError):
+            error = kind(*arguments)
+    error.__cause__ = CommandTraceback(f"\n{trace}")
+    return error
+
+
+def _takes_caller_stamp(owner: type) -> bool:
+    """The package's own classes need none, and the leader stamps the commands of a `Database`."""
+    is_ours = owner.__module__.startswith("raft_py.")
+    return is_replicated(owner) and not is_ours and not getattr(owner, "_raft_leader_stamps", False)
 
 
 def setting(machine: object, name: str) -> Any:
@@ -100,7 +147,10 @@ def setting(machine: object, name: str) -> Any:
 
 def has_method(machine: object, name: str) -> bool:
     """Whether a state machine has one of the optional methods."""
-    return callable(getattr(type(machine), name, None))
+    method = getattr(type(machine), name, None)
+    if name == "restore" and hasattr(method, "_raft_parameters"):
+        return has_method(machine, "snapshot")  # Otherwise it is a command that happens to have this name.
+    return callable(method)
 
 
 class ProtocolsByObject:

@@ -25,13 +25,14 @@ from raft_py._errors import (
     RaftError,
     RaftTimeoutError,
 )
+from raft_py._execution_context import context
 from raft_py._machine_host import MachineHost
 from raft_py._machine_protocol import ProtocolsByObject
 from raft_py._node_registry import running_nodes
-from raft_py._replicated import connect, context
+from raft_py._replicated import connect
 from raft_py._shared_objects import RestrictedNode, create_hosts
 from raft_py._store import Store, addresses
-from raft_py._types import Consistency, Tls
+from raft_py._types import Tls
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -217,13 +218,14 @@ class RaftNode(Store):
     def start(self, *, timeout: float | None = None) -> Self:
         """Starts the node and returns it. Does not wait for a leader, but the first calls do.
 
-        Does nothing if the node runs. A node that was stopped or has failed starts again with the same data
-        directory.
+        Does nothing if the node runs. A node that was stopped, has failed or has a failed object starts again
+        with the same data directory.
 
         Args:
             timeout: the timeout for reading the log, in seconds; a day by default.
 
         Raises:
+            ConfigError: the `tables` of a `Database` have changed since the data directory was created.
             ListenError: the port is in use, or the address does not belong to this machine.
             DataDirectoryError, DamagedError: the log cannot be used.
             RaftTimeoutError: the start took too long.
@@ -276,14 +278,16 @@ class RaftNode(Store):
         return self._is_wanted or time.monotonic() < self._grace_until
 
     def _has_ended(self, node: _native.Node) -> bool:
-        """Whether the node has failed, or was told to stop."""
+        """Whether the node or one of its objects has failed, or it was told to stop."""
         try:
-            return not self._is_wanted or "failed" in node.status(1)
+            has_failed_object = any(host.failure for host in self._hosts)
+            return not self._is_wanted or has_failed_object or "failed" in node.status(1)
         except RaftTimeoutError:  # It is busy.
             return False
 
     def _prepare_hosts(self) -> None:
         for host in self._hosts:
+            host.check_start(self.data_dir)
             connect(self, host)
             if self._was_started:
                 host.reset()
@@ -354,39 +358,23 @@ class RaftNode(Store):
         return self._is_wanted
 
     def propose(self, command: Any, *, on: str | None = None, timeout: float | None = None) -> Any:
-        """As `RaftClient.propose`. If the command stops this node, the error says why."""
-        hosts = self._checked_hosts(on)
+        """As `RaftClient.propose`. If the command makes its object fail, the error says why."""
+        hosts = [host for host in self._hosts if on in (host.on, host.name)]
         try:
             response = super().propose(command, on=on, timeout=timeout)
             for host in hosts:
                 self._report(host, timeout)
             return response
         except (NoLeaderError, OutcomeUnknownError, RaftTimeoutError) as error:
-            failure = next((host.failure for host in self._hosts if host.failure), "")
+            failure = next((host.failure for host in hosts if host.failure), "")
             if failure and isinstance(error, OutcomeUnknownError):
-                raise FailedError(f"this node has stopped working: {failure}", maybe_happened=True) from None
+                message = (
+                    f"the object has failed on this node, and the command may still be applied: {failure}"
+                )
+                raise FailedError(message, maybe_happened=True) from None
             if self._hosts and _DIFFER not in error.message:
                 error.message += self._difference()
             raise
-
-    def query(
-        self,
-        question: Any,
-        *,
-        on: str | None = None,
-        consistency: Consistency | None = None,
-        timeout: float | None = None,
-    ) -> Any:
-        """As `RaftClient.query`."""
-        self._checked_hosts(on)
-        return super().query(question, on=on, consistency=consistency, timeout=timeout)
-
-    def _checked_hosts(self, on: str | None) -> list[MachineHost]:
-        """Returns the hosts of this name. Raises RuntimeError if one waits for the current thread."""
-        hosts = [host for host in self._hosts if on in (host.on, host.name)]
-        for host in hosts:
-            host.check_no_deadlock()
-        return hosts
 
     def _difference(self) -> str:
         """Returns what to do if other nodes have stopped because their copies of the state machine differ."""

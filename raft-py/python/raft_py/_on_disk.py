@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import abc
 import contextlib
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 from raft_py._errors import ConfigError
-from raft_py._machine_host import MachineFailure, MachineHost
+from raft_py._execution_context import context
+from raft_py._machine_host import MachineFailure, MachineHost, check_hook
 from raft_py._machine_protocol import has_method
-from raft_py._replicated import MethodDispatcher, context, parts_of
+from raft_py._replicated import parts_of
 
 
 class OnDisk(abc.ABC):
@@ -28,10 +29,6 @@ class OnDisk(abc.ABC):
 
     # Only the node calls these methods. Clients cannot.
     _raft_node_only_methods: tuple[str, ...] = ("open", "save", "copy", "close", "run_version")
-    # Result types that cannot be sent, each with a function that converts it.
-    _raft_conversions: tuple[tuple[type, Callable[[Any], Any]], ...] = ()
-    # A hash of the initial state, which must be the same on all nodes.
-    _raft_origin = ""
 
     @abc.abstractmethod
     def open(self, folder: Path) -> str | None:
@@ -41,7 +38,7 @@ class OnDisk(abc.ABC):
     @abc.abstractmethod
     def save(self, mark: str) -> None:
         """Commits all changes since the last `save`, together with the mark, in one transaction. An exception
-        stops the node."""
+        isolates the object."""
 
     @abc.abstractmethod
     def copy(self, folder: Path) -> None:
@@ -53,24 +50,8 @@ class OnDisk(abc.ABC):
         """Closes the files, and drops the changes since the last `save`. One call follows each `open`, also
         one that has raised."""
 
-    def _raft_check(self) -> None:  # noqa: B027
-        """Raises ConfigError if no node could create the initial state."""
-
-    def _raft_changing(self, _version: int) -> contextlib.AbstractContextManager[object]:
-        """Surrounds each command of this version, and the switch to it."""
-        return contextlib.nullcontext()
-
-    def _raft_is_held(self) -> bool:
-        """Whether commands wait for the current thread."""
-        return False
-
-    def _raft_problem(self) -> str:
-        """Why the node must stop, even if a command has caught the exception."""
-        return ""
-
-    def _raft_digest(self) -> int:
-        """A number of 64 bits, by which a simulation compares states."""
-        return 0
+    def _raft_create_host(self, on: str | None) -> OnDiskHost:
+        return OnDiskHost(self, on)
 
 
 class OnDiskHost(MachineHost):
@@ -87,24 +68,21 @@ class OnDiskHost(MachineHost):
                     f"{type(machine).__name__}.{name} cannot be @replicated, because the node calls it to "
                     "manage the files: give your method another name"
                 )
+        for name, parameter in (("open", "folder"), ("save", "mark"), ("copy", "folder")):
+            check_hook(machine, name, parameter)
+        check_hook(machine, "close")
         super().__init__(machine, on)
-        for kind, convert in machine._raft_conversions:
-            self.protocol.codec.write_as(kind, convert)
 
-    def check_no_deadlock(self) -> None:
-        """Refuses to wait for the object while it waits for the current thread."""
-        if self.machine._raft_is_held():
-            raise RuntimeError(
-                f"{self.name} waits for the end of `with ….db:`, so this call would never return: make it "
-                "before or after the block. To read and write in one step, use one @replicated method"
-            )
+    def can_resume(self, _folder: str | Path) -> bool:
+        """Whether a node without a snapshot can keep this folder."""
+        return False
 
     def open(self, folder: str | Path) -> str | None:
         """Opens a state, and returns the node's mark."""
         with self._calling("open", folder):
             saved = self.machine.open(Path(folder))
             mark, index, running = ("", "0", "1") if saved is None else saved.split()
-            self.index, self.running = int(index), int(running)
+            self.index, self.running, self.failure = int(index), int(running), ""
         self._notify_waiters()
         return mark or None
 
@@ -128,7 +106,7 @@ class OnDiskHost(MachineHost):
 
     def digest(self) -> int:
         """Hashes the state, in a simulation."""
-        return self.machine._raft_digest()
+        return 0
 
     @contextlib.contextmanager
     def _calling(self, name: str, folder: str | Path = "") -> Iterator[None]:
@@ -136,9 +114,9 @@ class OnDiskHost(MachineHost):
             with context.entered("snapshot", self):
                 yield
         except Exception as error:
-            raise MachineFailure(
-                f"{self.name}.{name}({folder}) raised {type(error).__name__}: {error}"
-            ) from error
+            reason = f"{self.name}.{name}({folder}) raised {type(error).__name__}: {error}"
+            # The node retries a failed copy, and only logs a failure to close.
+            raise (self._fail if name in ("open", "save") else MachineFailure)(reason) from error
 
     def snapshot(self) -> bytes:
         """Returns nothing: the state is not in the object."""
@@ -149,48 +127,34 @@ class OnDiskHost(MachineHost):
         self.failure = ""
         self._applied = 0
 
-    def _apply(self, data: bytes, is_due: bool) -> bytes:
-        try:
-            return super()._apply(data, is_due)
-        finally:
-            self._check_files()
-
     def _run(self, command: Any, _is_due: bool) -> Any:
-        with self.machine._raft_changing(self.running):
-            result = self._dispatcher.apply(command)
-        if (
-            self.machine._raft_origin
-            and isinstance(self._dispatcher, MethodDispatcher)
-            and command.get("wait") is True
-        ):
-            # The caller does not see this, but nodes compare it.
-            result["tables"] = self.machine._raft_origin
-        return result
+        self._enter_command(command)
+        return self._dispatcher.apply(command)
 
     def run_version(self, version: int) -> None:
         """Switches to each version in turn, because each may convert the state of the one before."""
         while self.running < version:
             self.running += 1
             try:
-                with context.entered("apply", self), self.machine._raft_changing(self.running):
-                    if has_method(self.machine, "run_version"):
-                        self.machine.run_version(self.running)  # type: ignore[attr-defined]
+                with context.entered("apply", self):
+                    self._switch_version()
             except BaseException as error:
                 raise self._stop(f"run_version({self.running})", error, "every") from error
             finally:
                 self._check_files()
 
+    def _switch_version(self) -> None:
+        if has_method(self.machine, "run_version"):
+            self.machine.run_version(self.running)  # type: ignore[attr-defined]
+
     def _check_files(self) -> None:
-        if problem := self.machine._raft_problem():
-            self.failure = f"{self.name} cannot go on: {problem}"
-            raise MachineFailure(self.failure) from None
+        """Fails the object after a failure of its storage, even if a command has caught the exception."""
 
 
 def create_host(machine: object, on: str | None = None) -> MachineHost:
     """Returns the host for a state machine of either kind."""
     if isinstance(machine, OnDisk):
-        machine._raft_check()
-        return OnDiskHost(machine, on)
+        return machine._raft_create_host(on)
     for name, part in parts_of(machine).items():
         if isinstance(part, OnDisk):
             raise ConfigError(

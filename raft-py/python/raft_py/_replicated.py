@@ -15,10 +15,12 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from raft_py import _interpreter_exit
 from raft_py._errors import BadRequestError, ConfigError, NotRunningError, RaftError
+from raft_py._execution_context import context
+from raft_py._log import warn_in_background
+from raft_py._node_registry import running_nodes
 
 if sys.version_info >= (3, 14):
     import annotationlib
-from raft_py._node_registry import running_nodes
 
 if TYPE_CHECKING:
     from raft_py._machine_host import MachineHost
@@ -30,35 +32,51 @@ _Shared = TypeVar("_Shared")
 _LOCAL_APPLY_TIMEOUT = 5.0
 # How long the first call waits for a new cluster to switch to the version of the class.
 _UPGRADE_TIMEOUT = 5.0
+# The cluster version from which all members enforce `"strict"` in a call.
+_STRICT_LEVEL = 5
 # Methods that only the node calls.
 _NODE_ONLY_METHODS = ("restore", "run_version", "snapshot")
-
-
-class _ExecutionContext(threading.local):
-    """What the current thread does for a state machine."""
-
-    mode = ""
-    host: MachineHost | None = None
-    is_changing = False
-    """Whether it runs a `@replicated` method of an object without a node."""
-
-    @contextlib.contextmanager
-    def entered(self, mode: str, host: MachineHost) -> Iterator[None]:
-        before = self.mode, self.host
-        self.mode, self.host = mode, host
-        try:
-            yield
-        finally:
-            self.mode, self.host = before
-
-
-context = _ExecutionContext()
 
 
 def check_may_wait(call: str) -> None:
     """Refuses to wait for the cluster within a state machine, for which the cluster waits."""
     if context.mode:
         raise RuntimeError(f"a state machine cannot call {call}: the cluster waits for it")
+
+
+def check_own_object(part: object) -> None:
+    """Refuses a command's read of another object, whose replicas are at different log positions."""
+    binding = _bindings.get(id(part)) if context.mode == "apply" else None
+    if binding is None or context.host is None or binding.host is context.host:
+        return
+    message = (
+        f"a command of {context.host.name} reads the object {binding.host.name}. Each object applies the log "
+        "independently, so replicas and replays would read different values: pass the value as an argument, "
+        "or keep both in one object"
+    )
+    if context.is_strict:
+        raise RuntimeError(message)
+    warn_in_background(message, once=message)
+
+
+class GuardedAttribute:
+    """An instance attribute that commands of other objects cannot read. Its value stays in `vars`."""
+
+    def __set_name__(self, _owner: type, name: str) -> None:
+        self._name = name
+
+    def __get__(self, part: object, _owner: type | None = None) -> Any:
+        if part is None:
+            return self
+        if context.mode == "apply":
+            check_own_object(part)
+        try:
+            return part.__dict__[self._name]
+        except KeyError:
+            raise AttributeError(f"{type(part).__name__!r} object has no attribute {self._name!r}") from None
+
+    def __set__(self, part: object, value: Any) -> None:
+        part.__dict__[self._name] = value
 
 
 @overload
@@ -77,8 +95,9 @@ def replicated(method: Any = None, *, since: int = 1) -> Any:
     until it is not. A call returns only after this node has applied it, so later reads here see it. If the
     node is far behind, the call waits for it for 5 seconds.
 
-    The method must be deterministic, and its arguments and result are copied. Before a node replicates the
-    object, the method runs here only. Once the node is gone, it raises NotRunningError.
+    The method must be deterministic (see `raft_py.deterministic`), and its arguments and result are copied.
+    Before a node replicates the object, the method runs here only. Once the node is gone, it raises
+    NotRunningError.
 
     `@replicated(since=2)` marks a method that is new in version 2 of the class. As long as the cluster runs
     version 1, all nodes refuse calls of it, because some of them may not have the method yet.
@@ -122,7 +141,7 @@ def latest(shared: _Shared, *, timeout: float | None = None) -> _Shared:
     call, on whichever node. Later commands continue changing it, so two reads can see two states. A new
     cluster gets up to 5 seconds to switch to the `version` of the class.
 
-    It blocks its thread: a coroutine writes `await asyncio.to_thread(latest, users)`.
+    It blocks its thread: a coroutine writes `await call_async(latest, users)`.
 
     >>> from raft_py import latest
     >>> from raft_py.batteries import ReplDict
@@ -158,8 +177,8 @@ def latest(shared: _Shared, *, timeout: float | None = None) -> _Shared:
 
 
 def wake(shared: object) -> None:
-    """Lets an object's node find out that it must stop. Only a command can stop it, so this proposes one that
-    no codec can read. It does not wait: the caller may hold up the object."""
+    """Lets a node find out that its object has failed. Only a command can report that, so this proposes one
+    that no codec can read. It does not wait: the caller may be the object's own thread."""
     binding = _bindings.get(id(shared))
     if binding is not None:
         with contextlib.suppress(RuntimeError):  # The interpreter is about to end.
@@ -248,7 +267,7 @@ class NodeBinding:
 
     def __init__(self, node: RaftNode, host: MachineHost, name: str) -> None:
         self.node, self.host, self.name = weakref.ref(node), host, name
-        self._has_caught_up = False
+        self._has_caught_up = self._is_strict = False
 
     def send(self, name: str, arguments: tuple[Any, ...], named: dict[str, Any], since: int) -> Any:
         """Makes a call on every node, and returns its result."""
@@ -266,13 +285,8 @@ class NodeBinding:
             raise _node_gone_error(parts_of(self.host.machine)[self.name])
         if not self._has_caught_up and self.host.running < self.host.version:
             self.catch_up(node, None)
-        command: dict[str, Any] = {"call": name, "args": list(arguments), "wait": True}
-        if named:
-            command["named"] = named
-        if self.name:
-            command["on"] = self.name
         try:
-            done = node.propose(command, on=self.host.on)
+            done = node.propose(self._command(node, name, arguments, named), on=self.host.on)
         except BadRequestError as error:
             if str(error) != _unknown_method_message(name):
                 raise
@@ -286,10 +300,25 @@ class NodeBinding:
         self.host.wait_for(done["index"], _LOCAL_APPLY_TIMEOUT, lambda: node.is_running)
         return done["answer"]
 
+    def _command(self, node: RaftNode, name: str, arguments: Sequence[Any], named: Mapping[str, Any]) -> Any:
+        command: dict[str, Any] = {"call": name, "args": list(arguments), "wait": True}
+        if named:
+            command["named"] = named
+        if self.name:
+            command["on"] = self.name
+        if self.host.protocol.stamps_calls and self._can_be_strict(node):
+            command["strict"] = True
+        return command
+
+    def _can_be_strict(self, node: RaftNode) -> bool:
+        if not self._is_strict:
+            with contextlib.suppress(RaftError):  # The call itself reports what is wrong with the node.
+                self._is_strict = node.status()["level"] >= _STRICT_LEVEL
+        return self._is_strict
+
     def catch_up(self, node: RaftNode, timeout: float | None) -> None:
         """Waits until this node's copy has all acknowledged commands."""
         host = self.host
-        host.check_no_deadlock()
         began = time.monotonic()
         self._read_barrier(node, timeout)
         if not self._has_caught_up and self._is_upgrade_imminent(node):
@@ -312,7 +341,7 @@ class NodeBinding:
         return host.running < host.version and (host.index == 0 or len(node.status()["members"]) == 1)
 
     def wake(self) -> None:
-        """Proposes a command without effect, until one has stopped the node or was applied."""
+        """Proposes a command without effect, until one was applied or the object has failed."""
         node = self.node()
         running = None if node is None else node._node
         while node is not None and running is not None and node._node is running and not self.host.failure:
@@ -410,8 +439,9 @@ def _unknown_method_message(name: str) -> str:
 class MethodDispatcher:
     """A state machine whose commands are calls of methods: `{"call": "add", "args": [1]}`.
 
-    `"named"` contains arguments by name, and `"on"` the name of the object if there are several. queries
-    have the same form, and call public methods without `@replicated`.
+    `"named"` contains arguments by name, and `"on"` the name of the object if there are several. `"stamp"`
+    has the caller's time and seed, and `"strict"` forbids reading other objects. queries have the same form,
+    and call public methods without `@replicated`.
     """
 
     def __init__(self, parts: Mapping[str, Any]) -> None:

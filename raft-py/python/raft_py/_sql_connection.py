@@ -1,64 +1,49 @@
-"""The connection of a `Database`.
-
-One transaction lasts from each snapshot to the next, and each command is a savepoint in it. Only this
-connection sees that transaction, so other threads read through it too, between two commands.
-"""
+"""`Database.db`: routes a command's statements to the writer, and all others to read-only connections."""
 
 from __future__ import annotations
 
-import contextlib
 import itertools
 import os
 import sqlite3
 import threading
 import weakref
-from collections.abc import Callable, Iterable, Iterator
-from pathlib import Path
+from collections import deque
+from collections.abc import Callable, Iterable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from raft_py._errors import BadRequestError
-from raft_py._sql_errors import CORRUPT, HOST_FAILURE, MISSING, UNBOUND, failed
-from raft_py._sql_rules import (
-    COMMITS,
-    NODE_TABLE,
-    is_transaction_control,
-    refused_action,
-    refused_text,
-    statements,
-)
+from raft_py._sql_errors import SQLITE_ERRORS, portable_error
+from raft_py._sql_readers import Reader, ReaderPool
+from raft_py._sql_rules import COMMITS, statements
+from raft_py._sql_writer import Writer
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-# The rows of the node's table.
-_SCRATCH, MARK, TABLES, VERSION = range(4)
-
-_numbers = itertools.count()
+# A result with fewer rows releases its connection at once.
+_PREFETCH_ROWS = 64
 
 
 class Cursor:
-    """Works like an `sqlite3.Cursor`, but fetches all rows of a statement at once."""
+    """Works like an `sqlite3.Cursor`. In a command it fetches all rows at once. Elsewhere it streams them,
+    from the state at which the statement began."""
 
     def __init__(self, connection: Connection) -> None:
+        self._stream: tuple[ReaderPool, Reader, sqlite3.Cursor] | None = None
         self.connection = connection
         self.arraysize = 1
         self.description: Any = None
         self.lastrowid: int | None = None
         self.rowcount = -1
-        self._rows: Iterator[Any] = iter(())
+        self._rows: deque[Any] = deque()
 
     def execute(self, sql: str, parameters: Any = ()) -> Self:
         """As `Connection.execute`."""
-        self.close()
-        self.connection._run(sqlite3.Cursor.execute, sql, parameters, self)
-        return self
+        return self._run(sqlite3.Cursor.execute, sql, parameters)
 
     def executemany(self, sql: str, parameters: Iterable[Any]) -> Self:
         """As `Connection.executemany`."""
-        self.close()
-        self.connection._run(sqlite3.Cursor.executemany, sql, parameters, self)
-        return self
+        return self._run(sqlite3.Cursor.executemany, sql, parameters)
 
     def executescript(self, script: str) -> Self:
         """As `Connection.executescript`."""
@@ -68,54 +53,95 @@ class Cursor:
 
     def close(self) -> None:
         """Drops the remaining rows."""
-        self._rows = iter(())
+        self._rows = deque()
+        self._end_stream()
 
-    def _take(self, cursor: sqlite3.Cursor) -> None:
-        self._rows = iter(cursor.fetchall())
-        self.description = cursor.description
-        self.lastrowid = cursor.lastrowid
-        self.rowcount = cursor.rowcount
+    def _run(self, run: Callable[..., object], sql: str, parameters: Any) -> Self:
+        self.close()
+        if (writer := self.connection._own_writer()) is not None:
+            rows, self.description, self.lastrowid, self.rowcount = writer.execute(run, sql, parameters)
+            self._rows = deque(rows)
+            return self
+        pool, reader = self.connection._acquire_reader()
+        cursor = reader.sqlite.cursor()
+        self._stream, reader.refusal = (pool, reader, cursor), ""
+        self._fetch(lambda: run(cursor, sql, parameters))
+        self.description, self.lastrowid, self.rowcount = (
+            cursor.description,
+            cursor.lastrowid,
+            cursor.rowcount,
+        )
+        return self
+
+    def _fetch(self, start: Callable[[], object] = lambda: None) -> None:
+        if self._stream is None:
+            return
+        _, reader, cursor = self._stream
+        try:
+            start()
+            self._rows.extend(cursor.fetchmany(_PREFETCH_ROWS))
+        except SQLITE_ERRORS as error:
+            refusal = reader.refusal
+            self._end_stream()
+            raise self.connection._read_error(error, refusal) from None
+        if len(self._rows) < _PREFETCH_ROWS:
+            self._end_stream()
+
+    def _end_stream(self) -> None:
+        stream, self._stream = self._stream, None
+        if stream is not None:
+            pool, reader, cursor = stream
+            if reader.sqlite in pool.connections:
+                cursor.close()
+            pool.release(reader)
+
+    def __del__(self) -> None:
+        self._end_stream()
 
     def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> Any:
-        return next(self._rows)
+        if not self._rows:
+            self._fetch()
+        if not self._rows:
+            raise StopIteration
+        return self._rows.popleft()
 
     def fetchone(self) -> Any:
         """Returns the next row, or None."""
-        return next(self._rows, None)
+        return next(self, None)
 
     def fetchmany(self, size: int | None = None) -> list[Any]:
-        """Returns up to so many rows; `arraysize` by default."""
-        return list(itertools.islice(self._rows, self.arraysize if size is None else size))
+        """Returns up to `size` rows; `arraysize` by default."""
+        return list(itertools.islice(self, self.arraysize if size is None else size))
 
     def fetchall(self) -> list[Any]:
         """Returns the remaining rows."""
-        return list(self._rows)
+        rows: list[Any] = []
+        while self._rows or self._stream is not None:
+            rows += self._rows
+            self._rows.clear()
+            self._fetch()
+        return rows
 
 
 class Connection:
     """Works like an `sqlite3.Connection`. Commands can change the database. Everything else can read it, from
-    any thread: each statement runs between two commands."""
+    any thread. Reads see whole commands, and never block them."""
 
-    def __init__(self, await_open: Callable[[], object], on_corruption: Callable[[], object]) -> None:
-        self._await_open = await_open
-        self._on_corruption = on_corruption
-        self._lock = threading.RLock()
-        self._sqlite: sqlite3.Connection | None = None
-        self._saved: sqlite3.Connection | None = None
-        """Reads the state of the last `_save`, until the copy has it."""
-        self._file: Path | None = None
-        self._readers: list[int] = []
-        """The thread that is in `with` outside of a command, once for each block."""
-        self._is_migrating = False
-        self._is_command = False
-        self._is_read_only = False
-        self._is_internal = False
-        self._refusal = ""
-        self._problem = ""
-        _all.add(self)
+    def __init__(
+        self,
+        await_open: Callable[[], object],
+        on_corruption: Callable[[], object],
+        check_access: Callable[[], object] = lambda: None,
+    ) -> None:
+        self._await_open, self._on_corruption, self._check_access = await_open, on_corruption, check_access
+        self._writer: Writer | None = None
+        self._readers: ReaderPool | None = None
+        # By thread: the reader of its `with` block, once for each level of nesting.
+        self._blocks: dict[int, list[tuple[ReaderPool, Reader]]] = {}
+        _connections.add(self)
 
     def cursor(self) -> Cursor:
         """Returns a new cursor."""
@@ -126,9 +152,9 @@ class Connection:
 
         Raises:
             sqlite3.IntegrityError: it violates a constraint.
-            BadRequestError: the parameters do not fit it.
-            sqlite3.ProgrammingError: it is refused. The message says why.
-            StatementError: SQLite cannot run it in a command, for another reason that all nodes have.
+            BadRequestError: the parameters do not match it.
+            sqlite3.ProgrammingError: it is not allowed. The message says why.
+            StatementError: SQLite cannot run it in a command, for any other reason.
         """
         return self.cursor().execute(sql, parameters)
 
@@ -141,285 +167,99 @@ class Connection:
         return self.cursor().executescript(script)
 
     def commit(self) -> None:
-        """Raises `sqlite3.ProgrammingError`: after a restart, committed commands would be applied twice."""
+        """Raises `sqlite3.ProgrammingError`: the node commits each command."""
         raise sqlite3.ProgrammingError(f"commit() is refused: {COMMITS}")
 
     def rollback(self) -> None:
-        """Raises `sqlite3.ProgrammingError`: earlier commands would be undone too."""
+        """Raises `sqlite3.ProgrammingError`: raise an exception to roll a command back."""
         raise sqlite3.ProgrammingError(f"rollback() is refused: {COMMITS}")
 
     def __enter__(self) -> Self:
-        """In a command, an exception undoes the changes of the block. Elsewhere, commands wait for the end of
-        the block, so all its statements read one state."""
-        self._acquire()
-        try:
-            if self._is_command:
-                self._internal(f"SAVEPOINT {NODE_TABLE}_block")
-            else:
-                self._readers.append(threading.get_ident())
-        except BaseException:
-            self._lock.release()
-            raise
+        """In a command, an exception rolls back the changes of the block. Elsewhere, all statements of the
+        block read the same state."""
+        if (writer := self._own_writer()) is not None:
+            writer.begin_block()
+            return self
+        pool, reader = self._acquire_reader()
+        if not reader.sqlite.in_transaction:
+            try:
+                reader.run_internal("BEGIN")
+                reader.run_internal("SELECT count(*) FROM sqlite_master")
+            except BaseException:
+                pool.release(reader)
+                raise
+        self._blocks.setdefault(threading.get_ident(), []).append((pool, reader))
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        if (writer := self._own_writer()) is not None:
+            writer.end_block(keep=kind is None)
+            return
+        blocks = self._blocks[threading.get_ident()]
+        pool, reader = blocks.pop()
         try:
-            if self._is_command:
-                self._end_savepoint(f"{NODE_TABLE}_block", is_kept=kind is None)
-            else:
-                self._readers.pop()
+            if not blocks:
+                del self._blocks[threading.get_ident()]
+                if reader.sqlite in pool.connections and reader.sqlite.in_transaction:
+                    reader.run_internal("COMMIT")
         finally:
-            self._lock.release()
+            pool.release(reader)
 
-    def _acquire(self) -> None:
-        """Takes the lock, once the database is open."""
+    def _own_writer(self) -> Writer | None:
+        """Returns the writer if the current thread runs one of this database's commands."""
+        writer = self._writer
+        return writer if writer is not None and writer.command_thread == threading.get_ident() else None
+
+    def _acquire_reader(self) -> tuple[ReaderPool, Reader]:
+        """Waits until the database is open."""
+        self._check_access()
+        if blocks := self._blocks.get(threading.get_ident()):
+            pool, reader = blocks[-1]
+            pool.share(reader)
+            return pool, reader
         while True:
-            self._lock.acquire()
-            if self._sqlite is not None:
-                return
-            self._lock.release()
+            writer, readers = self._writer, self._readers
+            if writer is not None and writer.is_corrupt:
+                raise sqlite3.OperationalError(writer.host_failure)
+            if readers is not None and (acquired := readers.acquire()) is not None:
+                return readers, acquired
             self._await_open()
 
-    def _run(self, run: Callable[..., object], sql: str, parameters: Any, result: Cursor) -> None:
-        self._acquire()
-        try:
-            if self._is_migrating and is_transaction_control(sql):
-                return
-            if self._is_command and (refusal := refused_text(sql)):
-                raise sqlite3.ProgrammingError(refusal)
-            self._allow_writes(self._is_command)
-            self._refusal = ""
-            with contextlib.closing(self._cursor()) as cursor:
-                try:
-                    run(cursor, sql, parameters)
-                    result._take(cursor)
-                except (sqlite3.Error, sqlite3.Warning, MemoryError, OverflowError, ValueError) as error:
-                    raise self._translate_error(sql, error) from None
-        finally:
-            self._lock.release()
-
-    def _cursor(self) -> sqlite3.Cursor:
-        """Returns a cursor, unless the transaction is lost: each statement would then commit."""
-        assert self._sqlite is not None
-        if not self._problem and not self._sqlite.in_transaction:
-            self._problem = f"SQLite has undone the latest commands in {self._file}. Restart the node"
-        if self._problem:
-            raise sqlite3.OperationalError(self._problem)
-        return self._sqlite.cursor()
-
-    def _translate_error(self, sql: str, error: Exception) -> Exception:
-        """Returns the exception for the program. One that can be a result is the same on every Python."""
-        text = str(error)
-        if self._refusal:
-            return sqlite3.ProgrammingError(self._refusal)
-        if isinstance(error, sqlite3.IntegrityError):
-            return sqlite3.IntegrityError(text)
-        is_misuse = isinstance(error, (sqlite3.ProgrammingError, sqlite3.InterfaceError, ValueError))
-        if isinstance(error, (OverflowError, UnicodeEncodeError)) or (is_misuse and UNBOUND.search(text)):
-            return BadRequestError("the number or the types of the values do not fit the SQL statement")
-        if not self._is_command and "readonly" in text:
+    def _read_error(self, error: Exception, refusal: str) -> Exception:
+        if (portable := portable_error(error, refusal)) is not None:
+            return portable
+        if "readonly" in str(error):
             return sqlite3.ProgrammingError("only apply and @replicated methods can change the database")
-        self._record_host_failure(error)
-        if self._problem:
-            return type(error)(self._problem)
-        if not self._is_command or self._is_migrating:
-            return error
-        # A ValueError may also come from the program's iterator for `executemany`.
-        is_foreign = isinstance(error, ValueError) and "null character" not in text
-        if is_foreign or (MISSING.match(text) and not self._compiles(sql)):
-            return error
-        return failed(sql, error)
-
-    def _compiles(self, sql: str) -> bool:
-        """Whether only the values are at fault. The search term of a MATCH can name a missing column too."""
-        with contextlib.closing(self._cursor()) as cursor:
-            try:
-                # With the number, SQLite has not compiled this for earlier tables.
-                cursor.execute(f"EXPLAIN /* {next(_numbers)} */ {sql}")
-            except sqlite3.Error as error:
-                self._record_host_failure(error)
-                return not isinstance(error, sqlite3.OperationalError)  # It lacks its parameters.
-        return True
-
-    def _record_host_failure(self, error: Exception) -> None:
-        """Remembers a failure that other nodes do not have. No result may depend on it."""
-        is_local = isinstance(error, MemoryError) or HOST_FAILURE.match(str(error))
-        if CORRUPT.match(str(error)) and self._file is not None:
-            self._problem = f"{self._file} was damaged: {error}. Restart the node, which makes it anew"
-            with contextlib.suppress(OSError):
-                self._file.unlink()
-            if not self._is_command and not self._is_internal:
-                self._on_corruption()
-        elif is_local and (self._is_command or self._is_internal):
-            self._problem = (
-                f"cannot write {self._file}: {str(error) or 'out of memory'}. No command is lost. Make room "
-                "or repair the disk, and restart the node"
-            )
-
-    def _authorize(
-        self, action: int, first: str | None, second: str | None, schema: str | None, _trigger: object
-    ) -> int:
-        if self._is_internal:
-            return sqlite3.SQLITE_OK
-        if action == sqlite3.SQLITE_ANALYZE and first == NODE_TABLE:
-            return sqlite3.SQLITE_IGNORE  # Its number of rows differs between nodes.
-        refusal = refused_action(action, first, second, schema, is_command=self._is_command)
-        self._refusal = self._refusal or refusal
-        return sqlite3.SQLITE_DENY if refusal else sqlite3.SQLITE_OK
-
-    def _allow_writes(self, are_allowed: bool) -> None:
-        """The pragma also makes SQLite compile all statements again, so the authorizer sees them again."""
-        if self._is_read_only == are_allowed:
-            self._internal(f"PRAGMA query_only = {not are_allowed}")
-            self._is_read_only = not are_allowed
-
-    def _internal(self, sql: str, *parameters: object) -> list[Any]:
-        """Runs a statement that the rules do not apply to."""
-        with contextlib.closing(self._cursor()) as cursor:
-            return self._unchecked(cursor, sql, parameters)
-
-    def _unchecked(self, cursor: sqlite3.Cursor, sql: str, parameters: Any = ()) -> list[Any]:
-        cursor.row_factory = None
-        self._is_internal = True
-        try:
-            # With the comment, the program's statements never find this one compiled and authorized.
-            return cursor.execute(f"{sql} -- {NODE_TABLE}", parameters).fetchall()
-        except (sqlite3.Error, MemoryError) as error:
-            self._record_host_failure(error)
-            raise
-        finally:
-            self._is_internal = False
-
-    def _end_savepoint(self, name: str, *, is_kept: bool) -> None:
-        if not is_kept:
-            self._internal(f"ROLLBACK TO {name}")
-        self._internal(f"RELEASE {name}")
-
-    def _get(self, row: int) -> Any:
-        """Returns a value from the node's table, or None."""
-        found = self._internal(f"SELECT value FROM {NODE_TABLE} WHERE id = ?", row)
-        return found[0][0] if found else None
-
-    def _put(self, row: int, value: object) -> None:
-        self._internal(f"REPLACE INTO {NODE_TABLE} VALUES (?, ?)", row, value)
-
-    def _open(self, sqlite: sqlite3.Connection, file: Path) -> None:
-        """Takes over a connection, and begins its transaction. The caller has the lock."""
-        self._sqlite, self._file = sqlite, file
-        self._problem, self._is_read_only = "", False
-        sqlite.set_authorizer(self._authorize)
-        self._begin()
-        self._internal(f"CREATE TABLE IF NOT EXISTS {NODE_TABLE} (id INTEGER PRIMARY KEY, value)")
-
-    @contextlib.contextmanager
-    def _command(self) -> Iterator[None]:
-        """Allows changes, and undoes them after an exception."""
-        with self._lock:
-            self._is_command = True
-            try:
-                self._allow_writes(True)
-                self._internal(f"SAVEPOINT {NODE_TABLE}")
-                # Otherwise `lastrowid` and `changes()` tell of earlier commands, but not after a restart.
-                self._put(_SCRATCH, None)
-                try:
-                    yield
-                except BaseException:
-                    self._end_savepoint(NODE_TABLE, is_kept=False)
-                    raise
-                self._end_savepoint(NODE_TABLE, is_kept=True)
-            finally:
-                self._is_command = False
-
-    @contextlib.contextmanager
-    def _migration(self) -> Iterator[None]:
-        """A command that creates or alters tables. Foreign keys are checked only at its end, and have no
-        actions: otherwise, dropping a table to rebuild it would delete the rows that refer to it."""
-        with self._lock:
-            ((has_keys,),) = self._internal("PRAGMA foreign_keys")
-            if has_keys:
-                self._switch_keys("OFF")
-            self._is_migrating = True
-            try:
-                with self._command():
-                    yield
-                    if has_keys:
-                        self._check_keys()
-            finally:
-                self._is_migrating = False
-                if has_keys and not self._problem:
-                    self._switch_keys("ON")
-
-    def _switch_keys(self, setting: str) -> None:
-        """SQLite allows this only between transactions. The file then is no snapshot's state, so it loses its
-        mark: until the next snapshot, a restart unpacks the last one."""
-        self._commit(None)
-        self._begin(f"PRAGMA foreign_keys = {setting}")
-
-    def _check_keys(self) -> None:
-        for table, parent in self._internal('SELECT "table", parent FROM pragma_foreign_key_check LIMIT 1'):
-            raise sqlite3.IntegrityError(
-                f"a row of {table} refers to no row of {parent}. Foreign keys have no actions in `tables` "
-                "and `run_version`: delete or update such rows yourself"
-            )
-
-    def _commit(self, mark: str | None) -> None:
-        self._allow_writes(True)
-        self._put(MARK, mark)
-        self._internal("COMMIT")
-
-    def _begin(self, *before: str) -> None:
-        assert self._sqlite is not None
-        for sql in (*before, "BEGIN IMMEDIATE"):
-            self._unchecked(self._sqlite.cursor(), sql)
-
-    def _save(self, mark: str) -> None:
-        with self._lock:
-            assert self._file is not None
-            self._drop_saved()
-            self._commit(mark)
-            self._begin()
-            # A conversion may commit before the copy begins. An open read keeps the saved state for it.
-            uri = f"{self._file.absolute().as_uri()}?mode=ro"
-            self._saved = sqlite3.connect(uri, uri=True, isolation_level=None, check_same_thread=False)
-            for sql in ("BEGIN", f"SELECT count(*) FROM {NODE_TABLE}"):
-                self._unchecked(self._saved.cursor(), sql)
-
-    def _copy(self, target: sqlite3.Connection) -> None:
-        """Copies the saved state, once. It needs no lock: `_save` and `_close` wait for it."""
-        assert self._saved is not None
-        try:
-            self._saved.backup(target)
-        finally:
-            self._drop_saved()
-
-    def _drop_saved(self) -> None:
-        saved, self._saved = self._saved, None
-        if saved is not None:
-            saved.close()
+        writer = self._writer
+        if writer is not None and writer.discard_if_corrupt(error):
+            self._on_corruption()
+            return type(error)(writer.host_failure)
+        return error
 
     def _close(self) -> None:
-        with self._lock:
-            self._drop_saved()
-            sqlite, self._sqlite = self._sqlite, None
-            if sqlite is not None:
-                sqlite.close()
+        writer, readers, self._writer, self._readers = self._writer, self._readers, None, None
+        for part in (readers, writer):
+            if part is not None:
+                part.close()
 
 
-_all: weakref.WeakSet[Connection] = weakref.WeakSet()
+_connections: weakref.WeakSet[Connection] = weakref.WeakSet()
 
 
 def _leave_to_parent() -> None:
-    """Keeps a forked child from ever closing a connection. That would undo the parent's transaction in the
-    memory that they share."""
-    for connection in list(_all):
-        connection._lock = threading.RLock()
-        if connection._sqlite is not None:
+    """Keeps a forked child from ever closing a connection. That would roll back the parent's transaction in
+    the memory that they share."""
+    for connection in list(_connections):
+        writer, readers = connection._writer, connection._readers
+        if writer is not None:
             import ctypes
 
-            ctypes.pythonapi.Py_IncRef(ctypes.py_object((connection._sqlite, connection._saved)))
-            connection._sqlite = connection._saved = None
+            ctypes.pythonapi.Py_IncRef(ctypes.py_object((writer, readers and readers.connections)))
+        if readers is not None:
+            readers.abandon()
+        connection._writer = connection._readers = None
 
 
 os.register_at_fork(after_in_child=_leave_to_parent)

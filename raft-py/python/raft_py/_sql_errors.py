@@ -1,6 +1,6 @@
-"""Tells SQLite's errors apart: those that every node has, and those of one machine.
+"""Distinguishes SQLite's errors that every node has from failures of one host.
 
-Before Python 3.11, only the text does that.
+Before Python 3.11, `sqlite3` exposes no error codes, so these patterns match the text.
 """
 
 from __future__ import annotations
@@ -8,8 +8,10 @@ from __future__ import annotations
 import re
 import sqlite3
 
+from raft_py._errors import BadRequestError
 from raft_py._log import warn_in_background
 
+SQLITE_ERRORS = (sqlite3.Error, sqlite3.Warning, MemoryError, OverflowError, ValueError)
 CORRUPT = re.compile(
     "database disk image is malformed|file is not a database|malformed database schema|fts5: corrupt"
 )
@@ -18,7 +20,7 @@ HOST_FAILURE = re.compile(
     "database (table |schema )?is locked|locking protocol|access permission denied|large file support|"
     "interrupted|vtable constructor failed"
 )
-UNBOUND = re.compile("binding|parameters are of unsupported type", re.IGNORECASE)
+_UNBOUND = re.compile("binding|parameters are of unsupported type", re.IGNORECASE)
 # The statement needs something that this node's tables, `configure` or SQLite do not have.
 MISSING = re.compile(r"no such |table .* has (no column named|\d+ columns but)")
 
@@ -35,15 +37,36 @@ _MAX_QUOTED_LENGTH = 200
 
 
 class StatementError(sqlite3.OperationalError):
-    """SQLite cannot run a statement of a command, for example because a value is malformed JSON. Every node
-    undoes the command, and continues. The nodes' logs have SQLite's own words."""
+    """SQLite cannot run a statement of a command, for example because a column does not exist or a value is
+    malformed JSON. The command is rolled back."""
 
 
-def failed(sql: str, error: Exception) -> StatementError:
+def portable_error(error: Exception, refusal: str) -> Exception | None:
+    """Translates refusals, constraint violations and bad parameters to the same exception on every Python."""
+    if refusal:
+        return sqlite3.ProgrammingError(refusal)
+    if isinstance(error, sqlite3.IntegrityError):
+        return sqlite3.IntegrityError(str(error))
+    is_misuse = isinstance(error, (sqlite3.ProgrammingError, sqlite3.InterfaceError, ValueError))
+    if isinstance(error, (OverflowError, UnicodeEncodeError)) or (is_misuse and _UNBOUND.search(str(error))):
+        return BadRequestError("the number or the types of the values do not fit the SQL statement")
+    return None
+
+
+def quote_statement(sql: str) -> str:
+    """Shortens a statement for a message."""
+    return f"`{' '.join(sql.split())[:_MAX_QUOTED_LENGTH]}`"
+
+
+def detailed_statement_error(sql: str, error: Exception) -> StatementError:
+    """Returns an exception with SQLite's own message."""
+    return StatementError(f"SQLite cannot run {quote_statement(sql)}: {str(error)[:_MAX_QUOTED_LENGTH]}")
+
+
+def portable_statement_error(sql: str, error: Exception) -> StatementError:
     """Returns an exception that is the same with every version of SQLite and Python."""
     known = (reason for part, reason in _REASONS.items() if part in str(error))
     reason = next(known, "the node's log has the reason")
-    statement = " ".join(sql.split())[:_MAX_QUOTED_LENGTH]
-    text = f"SQLite cannot run `{statement}`: {reason}"
-    warn_in_background(f"SQLite cannot run `{statement}`: {str(error)[:_MAX_QUOTED_LENGTH]}", once=text)
+    text = f"SQLite cannot run {quote_statement(sql)}: {reason}"
+    warn_in_background(str(detailed_statement_error(sql, error)), once=text)
     return StatementError(text)

@@ -1,7 +1,10 @@
-"""The SQL that a `Database` refuses, because its copies would differ or its commands would apply twice.
+"""The SQL that a `Database` refuses, because its replicas would differ or its transactions would break.
 
 SQLite's authorizer sees statements, tables and the names of functions. It sees neither arguments, nor default
 values, nor conflict clauses: those are found in the text.
+
+A command without a stamp cannot use time and randomness. It comes from before cluster version 5, so it must
+be refused on replay as 0.3.0 refused it, with the same text.
 """
 
 from __future__ import annotations
@@ -17,9 +20,8 @@ NODE_TABLE = "raft_state"
 COMMITS = "the node commits at each snapshot, and undoes a command that raises. `with self.db:` undoes a part"
 _DIFFERS = "it differs between nodes. Pass the value as an argument of the command"
 
-_NONDETERMINISTIC = re.compile(
-    r"random(blob)?|current_(date|time|timestamp)|total_changes|sqlite_(version|source_id)"
-)
+_STAMPED_FUNCTIONS = ("random", "randomblob", "current_date", "current_time", "current_timestamp")
+_HOST_FUNCTIONS = ("total_changes", "sqlite_version", "sqlite_source_id")
 # Pragmas that only read: with any argument, and without one. Virtual tables use the latter.
 _DESCRIBING = re.compile(r"(table|index)_(x?info|list)|foreign_key_(list|check)|(integrity|quick)_check")
 _SETTINGS = ("data_version", "page_count", "page_size", "user_version")
@@ -27,10 +29,18 @@ _SETTINGS = ("data_version", "page_count", "page_size", "user_version")
 # Comments, texts and quoted names.
 _QUOTED = re.compile(r"""--[^\n]*|/\*.*?\*/|'(?:[^']|'')*'|"[^"]*"|`[^`]*`|\[[^\]]*\]""", re.DOTALL)
 _CLOCK_WORDS = ("'now'", "'localtime'", "'utc'")
-_IN_TEXT = (
-    (r"\bCURRENT_(DATE|TIME|TIMESTAMP)\b|\brandom(blob)?(?=\s*\()", _DIFFERS),
-    (r"\b(date|time|datetime|julianday|unixepoch)\s*\(\s*\)|\bstrftime\s*\(\s*(''|\?)\s*\)", _DIFFERS),
-    (r"\b(date|time|datetime|julianday|unixepoch|strftime|timediff)\s*\([^()]*'\w+'", _DIFFERS),
+_NEEDS_STAMP = (
+    r"\bCURRENT_(DATE|TIME|TIMESTAMP)\b|\brandom(blob)?(?=\s*\()",
+    r"\b(date|time|datetime|julianday|unixepoch)\s*\(\s*\)|\bstrftime\s*\(\s*(''|\?)\s*\)",
+    r"\b(date|time|datetime|julianday|unixepoch|strftime|timediff)\s*\([^()]*'\w+'",
+)
+_SCHEMA_CHANGE = re.compile(r"[;\s]*(CREATE|ALTER|DROP)\b", re.IGNORECASE)
+# Where an expression begins that SQLite evaluates again later, and expects to be constant.
+_CONSTANT_EXPRESSION = re.compile(
+    r"^CREATE\s+(UNIQUE\s+)?INDEX\b|\b(CHECK|AS)\s*\((?!\s*SELECT)", re.IGNORECASE
+)
+_DEFINES_TABLE = re.compile(r"(CREATE|ALTER)\s+(TABLE|(UNIQUE\s+)?INDEX)\b", re.IGNORECASE)
+_BREAKS_TRANSACTION = (
     (r"\b(OR\s|CONFLICT\s|RAISE\s*\()\s*ROLLBACK\b", "it would undo earlier commands too. Use ABORT"),
     (r"\bINITIALLY\s+DEFERRED\b", "it would be checked only at the next snapshot. Leave it out"),
     (r"^VACUUM\b", "it would commit. Set PRAGMA auto_vacuum = FULL in the method `configure`"),
@@ -63,7 +73,13 @@ def is_transaction_control(sql: str) -> bool:
 
 
 def refused_action(
-    action: int, first: str | None, second: str | None, schema: str | None, *, is_command: bool
+    action: int,
+    first: str | None,
+    second: str | None,
+    schema: str | None,
+    *,
+    is_command: bool,
+    has_stamp: bool = False,
 ) -> str:
     """Returns why SQLite must not do something, or "". The arguments are those of an authorizer."""
     name = (first or "").lower()
@@ -79,23 +95,48 @@ def refused_action(
         is_reading = _DESCRIBING.fullmatch(name) or (name in _SETTINGS and second is None)
         return "" if is_reading else f"PRAGMA {first} is refused here: set it in the method `configure`"
     if action == sqlite3.SQLITE_FUNCTION:
-        return (
-            f"{second}() is refused: {_DIFFERS}"
-            if is_command and _NONDETERMINISTIC.fullmatch(second or "")
-            else ""
-        )
+        differs = second in _HOST_FUNCTIONS or (second in _STAMPED_FUNCTIONS and not has_stamp)
+        return f"{second}() is refused: {_DIFFERS}" if is_command and differs else ""
     is_ours = name == NODE_TABLE or (action == sqlite3.SQLITE_ALTER_TABLE and second == NODE_TABLE)
     return f"the table {NODE_TABLE} belongs to the node" if is_ours and action != sqlite3.SQLITE_READ else ""
 
 
 @functools.lru_cache(maxsize=256)
-def refused_text(sql: str) -> str:
+def refused_text(sql: str, *, has_stamp: bool) -> str:
     """Returns why a command must not run this statement, or ""."""
     bare = _bare(sql)
-    for pattern, reason in _IN_TEXT:
-        if found := re.search(pattern, bare, re.IGNORECASE):
-            return f"{found[0]} is refused: {reason}"
+    if not has_stamp and (found := _find_stamp_use(bare)):
+        return f"{found} is refused: {_DIFFERS}"
+    for expression in _constant_expressions(bare):
+        if found := _find_stamp_use(expression):
+            return f"{found} is refused: an index, a CHECK or a generated column must not change over time"
+    for pattern, reason in _BREAKS_TRANSACTION:
+        if match := re.search(pattern, bare, re.IGNORECASE):
+            return f"{match[0]} is refused: {reason}"
     return ""
+
+
+@functools.lru_cache(maxsize=256)
+def changes_schema(sql: str) -> bool:
+    """Whether a statement creates, alters or drops something."""
+    return _SCHEMA_CHANGE.match(_bare(sql)) is not None
+
+
+def _find_stamp_use(bare: str) -> str:
+    matches = (re.search(pattern, bare, re.IGNORECASE) for pattern in _NEEDS_STAMP)
+    return next((match[0] for match in matches if match), "")
+
+
+def _constant_expressions(bare: str) -> Iterator[str]:
+    """Yields indexes, CHECKs and generated columns. SQLite rejects 'now' there, but not in our overrides."""
+    if not _DEFINES_TABLE.match(bare):
+        return
+    for start in _CONSTANT_EXPRESSION.finditer(bare):
+        end, depth = start.end(), 1
+        while end < len(bare) and depth:
+            depth += (bare[end] == "(") - (bare[end] == ")")
+            end += 1
+        yield bare[start.end() : end]
 
 
 def _bare(sql: str) -> str:

@@ -84,7 +84,7 @@ class Store(BlockingCommonApi):
         """
         check_may_wait("propose")
         protocol = self._protocols[on]
-        response = self._calls().propose(protocol.codec.encode(command, "the command"), timeout, on)
+        response = self._calls().propose(protocol.encode_command(command), timeout, on)
         return protocol.decode_result(response)
 
     def query(

@@ -3,38 +3,44 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import hashlib
+import inspect
 import sqlite3
-import threading
-from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from raft_py._database_host import DATABASE_FILE, DatabaseHost
 from raft_py._errors import ConfigError
 from raft_py._log import warn_in_background
-from raft_py._machine_protocol import has_method
+from raft_py._machine_host import check_hook
 from raft_py._on_disk import OnDisk
-from raft_py._replicated import latest, wake
-from raft_py._sql_connection import MARK, TABLES, VERSION, Connection, Cursor
+from raft_py._replicated import check_own_object, latest, wake
+from raft_py._sql_connection import Connection, Cursor
+from raft_py._sql_dump import load_script
 from raft_py._sql_errors import StatementError
+from raft_py._sql_functions import DeterministicFunctions
+from raft_py._sql_readers import ReaderPool
 from raft_py._sql_rules import NODE_TABLE, refused_setting
+from raft_py._sql_writer import NodeRow, SqlRules, Writer, connect_read_only
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
 __all__ = ["Connection", "Cursor", "Database", "OnDisk", "StatementError"]
 
-_FILE = "state.sqlite3"
 _IN_MEMORY = Path(":memory:")
-# It lies beside the state's folder, which a restart without a snapshot empties.
+# It lies beside the state's folder, which a restart may empty.
 _FIRST_TABLES = "tables"
 _ADVICE = "Change it back, raise the version, and alter the tables in run_version"
 _PRAGMAS = (
     "journal_size_limit = 67108864",
-    # A commit that a power failure undoes only makes the node unpack its snapshot.
+    # A commit that a power failure undoes is replayed from the log.
     "synchronous = NORMAL",
     "foreign_keys = ON",
 )
+# These change the file, so they are ignored on read-only connections.
+_FILE_PRAGMAS = ("auto_vacuum", "page_size", "user_version", "application_id")
 
 
 def _hash(tables: str) -> str:
@@ -58,10 +64,9 @@ class Database(OnDisk):
     ...     latest(ledger).db.execute("SELECT * FROM payments").fetchall()
     [('ann', 30)]
 
-    Each command is applied as a whole or not at all. Its caller gets `sqlite3.IntegrityError`,
-    `StatementError`, `sqlite3.ProgrammingError` for a refused statement, `BadRequestError`, and what the
-    class lists in `errors`. Any other exception stops the node, as does a statement that names a missing
-    table, column or function. An `sqlite3.Row` in an answer arrives as a dictionary.
+    Each command is atomic. Any exception rolls it back and reaches the caller: built-in ones, those of
+    `sqlite3` and those in `errors` as themselves, and others as ConflictError. An `sqlite3.Row` in a result
+    arrives as a dictionary.
 
     Only the database is state: attributes of the object are neither saved nor restored.
     """
@@ -70,17 +75,22 @@ class Database(OnDisk):
     """The SQL that creates the first state, such as a dump. Never change it: raise `version`, and alter the
     tables in `run_version`."""
     errors: Any = (sqlite3.IntegrityError, sqlite3.ProgrammingError, StatementError)
+    verify_changes = True
+    """Whether a replica must change the same rows as the leader did. Disable it only to rebuild a database
+    from a log whose commands were not deterministic."""
     db: Connection
     """The database. Commands can change it, and every thread can read it."""
 
     _raft_node_only_methods = (*OnDisk._raft_node_only_methods, "configure")
-    _raft_conversions = ((sqlite3.Row, dict),)
+    _raft_leader_stamps = True
+    # A hash of the `tables` that created the file, which must be the same on all nodes.
+    _raft_origin = ""
     _raft_version = 1
 
     def __new__(cls, *_arguments: Any, **_named: Any) -> Self:
         # Not in `__init__`, which a subclass may replace.
         self = super().__new__(cls)
-        self.db = Connection(lambda: latest(self), lambda: wake(self))
+        self.db = Connection(lambda: latest(self), lambda: wake(self), lambda: check_own_object(self))
         return self
 
     def __init__(self) -> None:
@@ -92,50 +102,38 @@ class Database(OnDisk):
         return self._raft_version
 
     def configure(self, connection: sqlite3.Connection) -> None:
-        """Prepares each new connection. Override it to set pragmas or `row_factory`, or to add functions."""
+        """Prepares each new connection, including the read-only ones. Override it to set pragmas or
+        `row_factory`, or to add functions."""
 
     def open(self, folder: Path) -> str | None:
         """The node calls this; see `OnDisk`."""
-        db = self.db
-        with db._lock:
-            # With WAL, a copy reads the last commit while commands continue.
-            db._open(self._connect(folder / _FILE, "WAL"), folder / _FILE)
-            mark: str | None = db._get(MARK)
-            self._raft_version = db._get(VERSION) or 1
-            if db._get(TABLES) is None:
-                self._raft_check_first_tables(folder.parent / _FIRST_TABLES)
-                with db._migration():
-                    db.executescript(self.tables)
-                    db._put(TABLES, _hash(self.tables))
-                    db._put(VERSION, 1)
-            self._raft_origin = db._get(TABLES)
-            if self._raft_origin != _hash(self.tables):
-                kind = type(self).__name__
-                warn_in_background(
-                    f"{kind}.tables has changed, which has no effect on the existing database. {_ADVICE}"
-                )
-        return mark
-
-    def _raft_check_first_tables(self, file: Path) -> None:
-        """Refuses to apply the log to other tables than the last time."""
-        first = file.read_text(errors="replace").strip("\0") if file.exists() else ""
-        if not first:
-            file.write_text(_hash(self.tables))
-        elif first != _hash(self.tables):
-            raise ConfigError(
-                f"{type(self).__name__}.tables has changed since this node first ran, so its copy would "
-                f"differ. {_ADVICE}. If the earlier tables were a mistake of this node only, delete {file}"
+        file = folder / DATABASE_FILE
+        # With WAL, readers and the copy see the last commit while commands continue.
+        writer = self.db._writer = Writer(file, functools.partial(self._raft_connect, file, "WAL"))
+        if not writer.run_internal("SELECT 1 FROM sqlite_master WHERE name = ?", NODE_TABLE):
+            self._raft_check_first_tables(folder.parent, create=True)
+            self._raft_create_tables(writer)
+        self._raft_version, self._raft_origin = writer.get(NodeRow.VERSION), writer.get(NodeRow.TABLES)
+        if self._raft_origin != _hash(self.tables):
+            warn_in_background(
+                f"{type(self).__name__}.tables has changed, which has no effect on the existing database. "
+                f"{_ADVICE}"
             )
+        self.db._readers = ReaderPool(functools.partial(self._raft_connect_reader, file))
+        mark: str | None = writer.get(NodeRow.MARK)
+        return mark
 
     def save(self, mark: str) -> None:
         """The node calls this; see `OnDisk`."""
-        self.db._save(mark)
+        assert self.db._writer is not None
+        self.db._writer.save(mark)
 
     def copy(self, folder: Path) -> None:
         """The node calls this; see `OnDisk`."""
-        with contextlib.closing(self._connect(folder / _FILE, "OFF")) as target:
+        assert self.db._writer is not None
+        with contextlib.closing(self._raft_connect(folder / DATABASE_FILE, "OFF", None)) as target:
             target.execute("PRAGMA synchronous = OFF")
-            self.db._copy(target)
+            self.db._writer.copy(target)
             # A backup copies pages without looking at them. Corruption must not reach the other nodes.
             target.row_factory = None
             (verdict,) = target.execute("PRAGMA quick_check(1)").fetchone()
@@ -146,12 +144,37 @@ class Database(OnDisk):
         """The node calls this; see `OnDisk`."""
         self.db._close()
 
-    def _connect(self, file: Path, journal_mode: str) -> sqlite3.Connection:
+    def _raft_create_tables(self, writer: Writer) -> None:
+        writer.begin(is_migration=True)
+        writer.run_internal(f"CREATE TABLE {NODE_TABLE} (id INTEGER PRIMARY KEY, value)")
+        with writer.command(SqlRules.STAMPED):
+            load_script(writer, self.tables)
+        writer.put(NodeRow.TABLES, _hash(self.tables))
+        writer.put(NodeRow.VERSION, 1)
+        writer.end(commit=True)
+
+    def _raft_check_first_tables(self, root: Path, *, create: bool = False) -> None:
+        """Refuses to apply the log to another initial schema than the last time."""
+        file = root / _FIRST_TABLES
+        first = file.read_text(errors="replace").strip("\0") if file.exists() else ""
+        if not first and create:
+            file.write_text(_hash(self.tables))
+        elif first and first != _hash(self.tables):
+            raise ConfigError(
+                f"{type(self).__name__}.tables has changed since this node first ran, so its copy would "
+                f"differ. {_ADVICE}. If the earlier tables were a mistake of this node only, delete {root}"
+            )
+
+    def _raft_connect(
+        self, file: Path, journal_mode: str, functions: DeterministicFunctions | None
+    ) -> sqlite3.Connection:
         connection = sqlite3.connect(file, isolation_level=None, check_same_thread=False)
         try:
             for pragma in _PRAGMAS:
                 connection.execute(f"PRAGMA {pragma}").close()
-            self._raft_configure(connection)
+            if functions is not None:
+                functions.install(connection)
+            self._raft_check_pragmas(connection, self._raft_configure(connection, ignored=()))
             # This comes last: it writes the file's header, which fixes `auto_vacuum` and `page_size`.
             connection.execute(f"PRAGMA journal_mode = {journal_mode}").close()
         except BaseException:
@@ -159,20 +182,32 @@ class Database(OnDisk):
             raise
         return connection
 
-    def _raft_configure(self, connection: sqlite3.Connection) -> None:
-        """Calls `configure`, and watches its pragmas."""
-        kind = type(self).__name__
+    def _raft_connect_reader(self, file: Path) -> sqlite3.Connection:
+        connection = connect_read_only(file)
+        try:
+            self._raft_configure(connection, ignored=_FILE_PRAGMAS)
+        except BaseException:
+            connection.close()
+            raise
+        return connection
+
+    def _raft_configure(self, connection: sqlite3.Connection, ignored: tuple[str, ...]) -> dict[str, str]:
+        """Calls `configure`, and returns the pragmas that it has set."""
         settings: dict[str, str] = {}
 
         def authorize(action: int, name: str | None, value: str | None, *_: object) -> int:
             if action != sqlite3.SQLITE_PRAGMA or name is None or value is None:
                 return sqlite3.SQLITE_OK
             settings[name.lower()] = value.lower()
-            return sqlite3.SQLITE_IGNORE if name.lower() == "journal_mode" else sqlite3.SQLITE_OK
+            return sqlite3.SQLITE_IGNORE if name.lower() in ("journal_mode", *ignored) else sqlite3.SQLITE_OK
 
         connection.set_authorizer(authorize)
         self.configure(connection)
         connection.set_authorizer(lambda *_: sqlite3.SQLITE_OK)  # None needs Python 3.11.
+        return settings
+
+    def _raft_check_pragmas(self, connection: sqlite3.Connection, settings: dict[str, str]) -> None:
+        kind = type(self).__name__
         for pragma, value in settings.items():
             if refusal := refused_setting(pragma, value):
                 raise ConfigError(f"{kind}.configure cannot be used: {refusal}")
@@ -184,42 +219,29 @@ class Database(OnDisk):
                     f"{kind}.configure sets auto_vacuum, which has no effect on the existing database"
                 )
 
-    def _raft_check(self) -> None:
-        db = Connection(lambda: None, lambda: None)
+    def _raft_create_host(self, on: str | None) -> DatabaseHost:
+        host = DatabaseHost(self, on)
+        self._raft_check_overrides()
+        writer = Writer(_IN_MEMORY, functools.partial(self._raft_connect, _IN_MEMORY, "MEMORY"))
         try:
-            db._open(self._connect(_IN_MEMORY, "MEMORY"), _IN_MEMORY)
-            with db._migration():
-                db.executescript(self.tables)
+            self._raft_create_tables(writer)
         except sqlite3.Error as error:
             raise ConfigError(f"{type(self).__name__}.tables cannot be used: {error}") from None
         finally:
-            db._close()
+            writer.close()
+        return host
 
-    @contextlib.contextmanager
-    def _raft_changing(self, version: int) -> Iterator[None]:
-        is_new = version != self._raft_version
-        with self.db._migration() if is_new and has_method(self, "run_version") else self.db._command():
-            if is_new:
-                self.db._internal(f"UPDATE {NODE_TABLE} SET value = ? WHERE id = ?", version, VERSION)
-                self._raft_version = version
-            yield
-
-    def _raft_is_held(self) -> bool:
-        return threading.get_ident() in self.db._readers
-
-    def _raft_problem(self) -> str:
-        return self.db._problem
-
-    def _raft_digest(self) -> int:
-        db = self.db
-        digest = hashlib.blake2b(digest_size=8)
-        with db._lock:
-            tables = db._internal("SELECT name, sql FROM sqlite_master WHERE type = 'table' ORDER BY name")
-            # The tables behind a virtual one, such as a text index, depend on the times of the commits.
-            hidden = [name for name, sql in tables if sql.upper().startswith("CREATE VIRTUAL")]
-            for name, _ in tables:
-                if not name.startswith((NODE_TABLE, *hidden)):
-                    quoted = name.replace('"', '""')
-                    rows = sorted(map(repr, db._internal(f'SELECT * FROM "{quoted}"')))
-                    digest.update(repr((name, rows)).encode())
-        return int.from_bytes(digest.digest(), "little")
+    def _raft_check_overrides(self) -> None:
+        kind = type(self)
+        if not isinstance(self.db, Connection):
+            raise ConfigError(f"{kind.__name__}.db belongs to Database: give your attribute another name")
+        check_hook(self, "configure", "connection")
+        bases = {"super", *(base.__name__ for base in kind.__mro__)}
+        for name in ("open", "save", "copy", "close"):
+            method = inspect.unwrap(getattr(kind, name))
+            code = getattr(method, "__code__", None)
+            if code is not None and method is not getattr(Database, name) and bases.isdisjoint(code.co_names):
+                raise ConfigError(
+                    f"{kind.__name__}.{name} replaces the method with which the node manages the database "
+                    f"file: give your method another name, or call super().{name}"
+                )

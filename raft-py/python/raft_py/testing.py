@@ -15,7 +15,7 @@ from raft_py import _native
 from raft_py._errors import BadRequestError
 from raft_py._machine_host import MachineHost
 from raft_py._node import RaftNode
-from raft_py._on_disk import OnDiskHost, create_host
+from raft_py._on_disk import create_host
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -82,10 +82,16 @@ def simulate(
     ask = None if question is None else draw("the question", question)
     wanted = list(range(seeds)) if isinstance(seeds, int) else list(seeds)
     results = _ResultSummary()
-    kind = _ObservedOnDiskHost if host.is_on_disk else _ObservedHost
     commands = draw("the command", command)
     try:
-        _native.simulate(lambda: kind(make(), results), commands, ask, host.version, wanted, host.is_on_disk)
+        _native.simulate(
+            lambda: _SimulatedHost(create_host(make()), results),
+            commands,
+            ask,
+            host.version,
+            wanted,
+            host.is_on_disk,
+        )
     except AssertionError as error:
         if len(error.args) != 2:
             raise
@@ -104,26 +110,24 @@ class _ResultSummary:
     refusal: bytes | None = None
 
 
-class _ObservedHost(MachineHost):
-    """A state machine whose results are recorded."""
+class _SimulatedHost:
+    """Wraps the host of a simulated server, and records its results."""
 
-    def __init__(self, machine: object, results: _ResultSummary) -> None:
-        super().__init__(machine)
-        self._results = results
-        self.protocol.codec.is_strict = True
+    def __init__(self, host: MachineHost, results: _ResultSummary) -> None:
+        host.is_simulated = host.protocol.codec.is_strict = True
+        self._host, self._results = host, results
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._host, name)
 
     def apply(self, batch: Sequence[tuple[int, bytes]]) -> list[bytes]:
-        results = super().apply(batch)
+        results = self._host.apply(batch)
         for result in results:
             if result.startswith(b'{"$error":{"type":"BadRequestError",'):
                 self._results.refusal = result
             else:
                 self._results.has_accepted = True
         return results
-
-
-class _ObservedOnDiskHost(_ObservedHost, OnDiskHost):
-    """The same for a state on disk."""
 
 
 class RaftCluster:

@@ -13,7 +13,8 @@ use crate::types::LogIndex;
 impl Batch<'_> {
     /// Whether this entry has to wait until the backlog, which is not empty, has shrunk.
     pub(super) fn must_wait(&mut self, entry: &Entry) -> bool {
-        if self.backlog.is_full() {
+        // A full backlog must not hold back the record that it waits for.
+        if self.backlog.is_full() && !self.machine.awaits_record() {
             return true;
         }
         if self.machine.run_independently() {

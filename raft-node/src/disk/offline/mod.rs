@@ -18,7 +18,7 @@ mod tests;
 pub use error::OfflineError;
 pub(crate) use first_start::check_first_start;
 pub use recovery_plan::{RecoveredCluster, RecoveryPlan, SurvivingMember};
-pub use restore::{Restored, restore};
+pub use restore::{Restored, restore, restored_objects};
 pub use snapshot_copy::CopyError;
 
 /// The former name of [`RecoveryPlan`].

@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use raft_core::consensus::Configuration;
+use raft_core::disk::SnapshotFile;
 use raft_core::log::{LogOptions, NewCluster, OldLog, rebuild};
+use raft_core::parts::Address;
 use raft_core::snapshot::{Header, SnapshotError};
 use raft_core::types::{ClusterId, EntryId, Incarnation, LogIndex, NodeId, StateHash};
 
@@ -75,6 +77,22 @@ pub fn restore(
         ))?;
     }
     restored
+}
+
+/// Returns the custom state machines in a data directory that [`restore`] has just created. Only a program
+/// that has them all can start the node.
+///
+/// # Errors
+/// When the directory's snapshot cannot be read.
+pub fn restored_objects(path: &Path) -> Result<Vec<Address>, CopyError> {
+    for file in fs::read_dir(path)? {
+        let file = file?;
+        let name = file.file_name().to_string_lossy().into_owned();
+        if matches!(SnapshotFile::from_file_name(&name), Some(SnapshotFile::Whole(_))) {
+            return SnapshotReader::new(&name, File::open(file.path())?).objects();
+        }
+    }
+    Ok(Vec::new())
 }
 
 const CHOWN_ADVICE: &str = "The data is complete: give it to the user as whom the node runs";

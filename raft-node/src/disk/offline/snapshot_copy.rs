@@ -7,6 +7,7 @@ use raft_core::access::has_tokens;
 use raft_core::consensus::Configuration;
 use raft_core::disk::SnapshotFile;
 use raft_core::kv::raise_revision;
+use raft_core::parts::{Address, SnapshotObjects};
 use raft_core::snapshot::{Header, Piece, Reader, SnapshotError, Writer};
 use raft_core::types::{ClusterId, LogIndex};
 
@@ -59,6 +60,20 @@ impl<R: Read> SnapshotReader<R> {
         bytes.truncate(length);
         self.reader.feed(bytes.into());
         Ok(())
+    }
+
+    /// Returns the objects that the snapshot has beside the store.
+    pub(super) fn objects(mut self) -> Result<Vec<Address>, CopyError> {
+        let mut found = SnapshotObjects::default();
+        while !found.is_complete() {
+            match self.reader.next_piece()? {
+                Some(Piece::Machine(piece)) => found.add_piece(&piece),
+                Some(Piece::Sessions(_)) => {}
+                None if self.reader.is_whole() => break,
+                None => self.read_more()?,
+            }
+        }
+        Ok(found.objects)
     }
 
     /// Writes a copy for the new cluster to a directory. Syncs the file, but not its name. With `raised`, the

@@ -95,11 +95,19 @@ pub trait OnDisk: Send + 'static {
     /// Why the files cannot be used. The node then unpacks its snapshot, and stops if that does not help.
     fn open(&mut self, folder: &Path) -> Result<Option<String>, String>;
 
+    /// Whether a node without a snapshot can keep this folder, instead of beginning with an empty one. Only
+    /// for a state machine whose log records the outcomes.
+    #[doc(hidden)]
+    fn can_resume(&mut self, folder: &Path) -> bool {
+        let _ = folder;
+        false
+    }
+
     /// Applies commands in order and returns one answer for each.
     ///
     /// # Errors
-    /// The reason why the node must stop. A failure of this host, such as a full disk, must be an error and
-    /// not an answer: the other nodes would answer differently.
+    /// Why it cannot continue. The node then isolates it. A failure of this host, such as a full disk, must
+    /// be an error and not an answer: the other nodes would answer differently.
     fn apply(&mut self, batch: &[Committed<'_>]) -> Result<Vec<Bytes>, String>;
 
     /// Answers a query without changing the state. It sees the changes that are not saved yet.
@@ -112,7 +120,7 @@ pub trait OnDisk: Send + 'static {
     /// hexadecimal digits. A power failure may undo the transaction, but only as a whole.
     ///
     /// # Errors
-    /// The reason why the node must stop.
+    /// Why it cannot continue. The node then isolates it.
     fn save(&mut self, mark: &str) -> Result<(), String>;
 
     /// Returns a task that writes the saved state, with its mark, to an empty directory. It may create files
@@ -130,7 +138,7 @@ pub trait OnDisk: Send + 'static {
     /// is then that of the version already, so do not convert it twice.
     ///
     /// # Errors
-    /// The reason why the node must stop.
+    /// Why it cannot continue. The node then isolates it.
     fn run_version(&mut self, version: u32) -> Result<(), String> {
         let _ = version;
         Ok(())

@@ -67,7 +67,9 @@ impl<S: OnDisk> OnDiskState<S> {
     fn live(&mut self) -> Result<&mut S, String> {
         if !self.is_live {
             self.close();
-            self.clear_current().map_err(|error| self.unusable(&error))?;
+            let can_resume = self.restoring.is_none() && self.machine.can_resume(&self.folders.path(CURRENT));
+            let cleared = if can_resume { self.folders.remove_leftovers() } else { self.clear_current() };
+            cleared.map_err(|error| self.unusable(&error))?;
             self.open()?;
             self.is_live = true;
         }

@@ -56,7 +56,7 @@ fn a_read_during_which_the_node_fails_says_why() {
             assert!(failed.message.contains("it sleeps"), "{failed}");
         });
         let said = node.explain(patient()).unwrap();
-        assert!(said.contains("stopped working: the state machine tired"), "{said}");
+        assert!(said.contains("isolated the object tired: the state machine tired"), "{said}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Explains custom state machines that are hung, or that the cluster does not run yet.
+//! Explains custom state machines that are hung or isolated, or that the cluster does not run yet.
 
 use raft_core::types::NodeId;
 
@@ -12,6 +12,28 @@ pub(super) fn hung(node_id: &NodeId, objects: &RunningObjects) -> Vec<Reason> {
         Some(Reason::about(node_id, "machine_hung", detail, format!("{HUNG_MACHINE_ADVICE}.")))
     };
     objects.iter().filter_map(reason).collect()
+}
+
+/// Explains the objects that have failed.
+pub(super) fn isolated(node_id: &NodeId, objects: &RunningObjects) -> Vec<Reason> {
+    let advice = "The store and the other objects continue, and no command is lost. Remove the cause, and \
+        restart the node. Until then it takes no snapshots, so its log grows.";
+    let reason = |object: &RunningObject| {
+        let detail = format!("This node has isolated the object {}: {}", object.name(), object.failure()?);
+        Some(Reason::about(node_id, "object_failed", detail, advice))
+    };
+    objects.iter().filter_map(reason).collect()
+}
+
+/// Explains the objects whose migration has failed.
+pub(super) fn failed_upgrades(NodeView { config, replica, .. }: NodeView<'_>) -> Vec<Reason> {
+    let advice = "It was rolled back, and commands continue at the old version. Correct the migration or the \
+        data, or return to the earlier code. The leader retries at least once a minute.";
+    let reason = |(name, version, error): (&str, u32, &str)| {
+        let detail = format!("The upgrade of {name} to version {version} has failed: {error}");
+        Reason::about(&config.node_id, "upgrade_failed", detail, advice)
+    };
+    replica.failed_upgrades().map(reason).collect()
 }
 
 /// Explains a store that is as far ahead of an object as it may be.

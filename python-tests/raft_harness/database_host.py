@@ -1,0 +1,73 @@
+"""Drives a `Database` as a replica does, without starting a node."""
+
+import json
+import shutil
+import struct
+from pathlib import Path
+from typing import Any
+
+from raft_py._on_disk import create_host
+from raft_py._outcome_record import Step
+from raft_py.database import Database
+
+# The log index, whether it is an upgrade, the command and the leader's record.
+Entry = tuple[int, bool, bytes, bytes]
+
+
+def encode_call(name: str, *arguments: Any) -> bytes:
+    return json.dumps({"call": name, "args": arguments}).encode()
+
+
+class OpenDatabase:
+    """A database with its host. `call` acts as the leader, and `replay` as any other node."""
+
+    def __init__(self, database: Database, folder: Path) -> None:
+        self.host: Any = create_host(database)
+        self.db = database.db
+        self.log: list[Entry] = []
+        self.folder = folder / "current"
+        self.folder.mkdir(parents=True, exist_ok=True)
+        self.host.open(self.folder)
+
+    def request(self, step: Step, *entries: Entry) -> list[bytes]:
+        batch = [
+            (index, struct.pack("<B?I", step, is_upgrade, len(record)) + record + command)
+            for index, is_upgrade, command, record in entries
+        ]
+        return self.host.apply(batch)
+
+    def prepare(self, command: bytes, *, is_upgrade: bool = False) -> Entry:
+        index = self.host.index + 1
+        (record,) = self.request(Step.PREPARE, (index, is_upgrade, command, b""))
+        return index, is_upgrade, command, record
+
+    def replay(self, *entries: Entry) -> list[bytes]:
+        self.log += entries
+        return [self.request(Step.COMMIT, entry)[0] for entry in entries]
+
+    def call(self, name: str, *arguments: Any) -> Any:
+        return self.host.protocol.decode_result(*self.replay(self.prepare(encode_call(name, *arguments))))
+
+    def call_as_released(self, name: str, *arguments: Any) -> Any:
+        """Applies a command from before cluster version 5."""
+        entry = (self.host.index + 1, False, encode_call(name, *arguments), b"")
+        return self.host.protocol.decode_result(*self.request(Step.DIRECT, entry))
+
+    def upgrade(self, version: int) -> str:
+        """Returns why the migration has failed, or ""."""
+        return self.replay(self.prepare(version.to_bytes(4, "little"), is_upgrade=True))[0].decode()
+
+    def ask(self, name: str, *arguments: Any) -> Any:
+        return self.host.protocol.decode_result(self.host.query(encode_call(name, *arguments)))
+
+    def reopen(self) -> str | None:
+        self.host.close()
+        return self.host.open(self.folder)
+
+    def discard(self) -> None:
+        """Closes the database and deletes its files."""
+        self.host.close()
+        shutil.rmtree(self.folder)
+
+    def column(self, name: str, table: str) -> list[Any]:
+        return [value for (value,) in self.db.execute(f"SELECT {name} FROM {table} ORDER BY rowid")]

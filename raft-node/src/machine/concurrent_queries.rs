@@ -1,0 +1,45 @@
+//! Runs queries beside an object's commands, if the object can read a consistent state from any thread.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::Semaphore;
+
+use super::pending_queries::failed;
+use crate::system::threads;
+
+/// How many queries of one object run at once, each on a thread of its own.
+const MAX_THREADS: usize = 8;
+
+type Query = dyn Fn(&Bytes) -> Result<Bytes, String> + Send + Sync;
+
+/// An object's thread-safe query function. Clones share the limit.
+#[derive(Clone)]
+pub(crate) struct ConcurrentQueries {
+    query: Arc<Query>,
+    permits: Arc<Semaphore>,
+}
+
+impl fmt::Debug for ConcurrentQueries {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ConcurrentQueries").finish_non_exhaustive()
+    }
+}
+
+impl ConcurrentQueries {
+    pub(super) fn new(query: Arc<Query>) -> ConcurrentQueries {
+        ConcurrentQueries { query, permits: Arc::new(Semaphore::new(MAX_THREADS)) }
+    }
+
+    /// Returns the answer. A query whose caller gives up still runs to its end.
+    pub(crate) async fn run(&self, question: Bytes) -> Bytes {
+        let permit = Arc::clone(&self.permits).acquire_owned().await;
+        let query = Arc::clone(&self.query);
+        let answer = threads::unblocked(move || {
+            let _permit = permit;
+            Ok(query(&question))
+        });
+        answer.await.unwrap_or_else(|error| Err(error.to_string())).unwrap_or_else(|reason| failed(&reason))
+    }
+}

@@ -1,0 +1,112 @@
+"""The formats of leader-executed commands, which `raft-core/src/parts/outcome_records.rs` explains.
+
+The replica's request:  step u8 · is_upgrade u8 · record length u32 · record · command or version u32
+An outcome record:      is_applied u8 · is_complete u8 · time u64 · seed · changes u64 · SQLite u24 · result
+
+Records are stored in the log. Numbers are little-endian.
+"""
+
+from __future__ import annotations
+
+import enum
+import hashlib
+import sqlite3
+import struct
+from typing import NamedTuple
+
+from raft_py._execution_context import SEED_BYTES, CommandStamp
+
+MAX_RECORDED_RESULT = 1 << 16
+"""A longer result is recorded as its hash, so that a batch of records fits in one log entry."""
+
+_REQUEST = struct.Struct("<B?I")
+_RECORD = struct.Struct(f"<??Q{SEED_BYTES}sQ3s")
+
+
+class Step(enum.IntEnum):
+    """What the replica asks for."""
+
+    DIRECT = 0
+    """Apply a command from before cluster version 5, and return its result."""
+    PREPARE = 1
+    """Execute a command without committing it, and return its record."""
+    COMMIT = 2
+    """Apply a command as its record says, and return its result."""
+
+
+class ReplicaRequest(NamedTuple):
+    """One command, as the replica passes it."""
+
+    log_index: int
+    step: Step
+    is_upgrade: bool
+    record: bytes
+    command: bytes
+
+    @classmethod
+    def decode(cls, log_index: int, data: bytes) -> ReplicaRequest:
+        """Parses a request."""
+        step, is_upgrade, length = _REQUEST.unpack_from(data)
+        end = _REQUEST.size + length
+        return cls(log_index, Step(step), is_upgrade, data[_REQUEST.size : end], data[end:])
+
+    @property
+    def version(self) -> int:
+        """The target version of an upgrade."""
+        return int.from_bytes(self.command, "little")
+
+
+class Outcome(NamedTuple):
+    """What one execution of a command did."""
+
+    is_applied: bool
+    """False if it raised, and was rolled back."""
+    changes: int
+    """A hash of the rows that it changed."""
+    result: bytes
+
+
+class OutcomeRecord(NamedTuple):
+    """The leader's outcome of a command, with what other replicas need to reproduce it."""
+
+    is_applied: bool
+    is_complete: bool
+    """Whether `result` is the result itself, and not its hash."""
+    microseconds: int
+    seed: bytes
+    changes: int
+    sqlite_version: bytes
+    result: bytes
+
+    @classmethod
+    def of(cls, outcome: Outcome, stamp: CommandStamp) -> OutcomeRecord:
+        """Records an outcome of this node."""
+        is_complete = len(outcome.result) <= MAX_RECORDED_RESULT
+        result = outcome.result if is_complete else _hash(outcome.result)
+        sqlite = bytes(sqlite3.sqlite_version_info)
+        return cls(
+            outcome.is_applied, is_complete, stamp.microseconds, stamp.seed, outcome.changes, sqlite, result
+        )
+
+    @classmethod
+    def decode(cls, data: bytes) -> OutcomeRecord:
+        """Parses a record."""
+        return cls._make((*_RECORD.unpack_from(data), data[_RECORD.size :]))
+
+    def encode(self) -> bytes:
+        """Returns the bytes for the log."""
+        return _RECORD.pack(*self[:-1]) + self.result
+
+    def stamp(self) -> CommandStamp:
+        """Returns the stamp for another execution."""
+        return CommandStamp(self.microseconds, self.seed)
+
+    def recover_result(self, own: Outcome) -> bytes | None:
+        """Returns the result that the caller received, or None if this node cannot know it."""
+        if self.is_complete:
+            return self.result
+        return own.result if _hash(own.result) == self.result else None
+
+
+def _hash(result: bytes) -> bytes:
+    return hashlib.blake2b(result, digest_size=16).digest()

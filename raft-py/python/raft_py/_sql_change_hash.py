@@ -1,0 +1,147 @@
+"""Hashes the rows that a command changes, and the whole database for simulations.
+
+Python's `sqlite3` has neither sessions nor update hooks, so temporary triggers copy each changed row to a
+temporary table. They call Python only for large values, because each call has to wait for the GIL.
+
+The change hash is stored in the log, so it must not vary with the version of SQLite or of this package.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import sqlite3
+import zlib
+from collections.abc import Callable
+from typing import Any
+
+from raft_py._sql_rules import NODE_TABLE
+
+_CHANGES = f"{NODE_TABLE}_changes"
+_CHECKSUM = f"{NODE_TABLE}_checksum"
+_PAGE_ROWS = 1000
+# Keeps expressions below SQLite's depth limit of 1000.
+_COLUMNS_PER_ROW = 200
+# The tables behind a text or spatial index. Their layout depends on when SQLite flushed.
+_INDEX_SUFFIXES = (
+    "data",
+    "idx",
+    "docsize",
+    "config",
+    "segments",
+    "segdir",
+    "stat",
+    "node",
+    "parent",
+    "rowid",
+)
+
+RunSql = Callable[..., list[Any]]
+
+
+class ChangeTracker:
+    """The triggers of one connection."""
+
+    def __init__(self, connection: sqlite3.Connection, run: RunSql) -> None:
+        connection.create_function(_CHECKSUM, 1, zlib.crc32, deterministic=True)
+        self._run = run
+        self.was_used = self._is_installed = False
+        # Whether a rollback can undo the creation or removal of the triggers.
+        self._is_uncommitted = False
+
+    def install(self) -> None:
+        """Creates the triggers for the current schema, unless they exist."""
+        if self._is_installed:
+            return
+        self.uninstall()
+        self._run(f"CREATE TEMP TABLE IF NOT EXISTS {_CHANGES} (row)")
+        tables, _ = _user_tables(self._run)
+        for number, table in enumerate(tables):
+            columns = _columns(self._run, table)
+            for event, row in (("INSERT", "new"), ("UPDATE", "new"), ("DELETE", "old")):
+                self._run(
+                    f"CREATE TEMP TRIGGER {NODE_TABLE}_{event}_{number} AFTER {event} "
+                    f"ON main.{_quote(table)} BEGIN {_copy_row(f'{event} {table}', row, columns)} END"
+                )
+        self.was_used = self._is_installed = True
+
+    def uninstall(self) -> None:
+        """Removes the triggers, which would prevent some schema changes."""
+        self._is_installed, self._is_uncommitted = False, True
+        for (name,) in self._run("SELECT name FROM sqlite_temp_master WHERE type = 'trigger'"):
+            if name.startswith(NODE_TABLE):
+                self._run(f"DROP TRIGGER temp.{name}")
+
+    def on_rollback(self) -> None:
+        """Notes a rollback of the transaction or of a savepoint."""
+        self._is_installed &= not self._is_uncommitted
+
+    def on_commit(self) -> None:
+        """Notes a commit."""
+        self._is_uncommitted = False
+
+    def take_hash(self) -> int:
+        """Returns the hash of the changes since the last call. Their order depends on the query planner, and
+        does not count."""
+        total, first, count = 0, 1, _PAGE_ROWS
+        while count == _PAGE_ROWS:
+            ((count, rows),) = self._run(
+                f"SELECT count(*), CAST(group_concat(row, char(30)) AS BLOB) FROM temp.{_CHANGES} "
+                "WHERE rowid >= ? AND rowid < ?",
+                first,
+                first + _PAGE_ROWS,
+            )
+            total += sum(map(zlib.crc32, (rows or b"").split(b"\x1e")))
+            first += count
+        if first > 1:
+            self._run(f"DELETE FROM temp.{_CHANGES}")
+        return total
+
+    def schema_hash(self) -> int:
+        """Hashes the names in the schema. Its SQL text varies with the version of SQLite."""
+        tables, virtual = _user_tables(self._run)
+        others = self._run("SELECT type, name FROM sqlite_master WHERE type != 'table' AND sql NOT NULL")
+        names = [*virtual, *(" ".join((table, *_columns(self._run, table))) for table in tables)]
+        return sum(zlib.crc32(name.encode()) for name in [*names, *map(" ".join, others)])
+
+
+def hash_database(run: RunSql) -> int:
+    """Returns 64 bits that depend on all rows."""
+    digest = hashlib.blake2b(digest_size=8)
+    counters = [name for (name,) in run("SELECT name FROM sqlite_master WHERE name = 'sqlite_sequence'")]
+    for table in _user_tables(run)[0] + counters:
+        rows = sorted(map(repr, run(f"SELECT * FROM {_quote(table)}")))
+        digest.update(repr((table, rows)).encode())
+    return int.from_bytes(digest.digest(), "little")
+
+
+def _user_tables(run: RunSql) -> tuple[list[str], list[str]]:
+    """Returns the ordinary and the virtual tables. The ordinary ones include the text of FTS tables."""
+    tables = run("SELECT name, rootpage FROM sqlite_master WHERE type = 'table' ORDER BY name")
+    virtual = [name for name, root in tables if not root]
+    skipped = {NODE_TABLE, *(f"{name}_{suffix}" for name in virtual for suffix in _INDEX_SUFFIXES)}
+    ordinary = [name for name, root in tables if root and name not in skipped]
+    return [name for name in ordinary if not name.startswith("sqlite_")], virtual
+
+
+def _columns(run: RunSql, table: str) -> list[str]:
+    return [name for (name,) in run("SELECT name FROM pragma_table_info(?, 'main') ORDER BY cid", table)]
+
+
+def _copy_row(label: str, row: str, columns: list[str]) -> str:
+    """Returns the body of a trigger."""
+    values = [_as_text(f"{row}.{_quote(column)}") for column in columns]
+    chunks = (values[at : at + _COLUMNS_PER_ROW] for at in range(0, len(values), _COLUMNS_PER_ROW))
+    texts = (" || ',' || ".join([str(zlib.crc32(label.encode())), *chunk]) for chunk in chunks)
+    return " ".join(f"INSERT INTO {_CHANGES} VALUES ({text});" for text in texts)
+
+
+def _as_text(value: str) -> str:
+    # Versions of SQLite print and sum the last digits of a real number differently.
+    return (
+        f"CASE WHEN typeof({value}) = 'real' THEN printf('%.11e', {value}) "
+        f"WHEN length({value}) > 4096 THEN {_CHECKSUM}(CAST({value} AS BLOB)) ELSE quote({value}) END"
+    )
+
+
+def _quote(name: str) -> str:
+    return '"' + name.replace('"', '""') + '"'

@@ -1,0 +1,58 @@
+"""The time, random numbers and UUIDs for commands. Every replica gets the same values, also on replay.
+
+>>> from raft_py import RaftNode, deterministic, replicated
+>>> class Tickets:
+...     def __init__(self):
+...         self.issued = {}
+...     @replicated
+...     def issue(self):
+...         ticket = deterministic.uuid()
+...         self.issued[ticket] = deterministic.now()
+...         return ticket
+>>> tickets = Tickets()
+>>> peers = {"solo": "127.0.0.1:12000"}
+>>> with RaftNode("solo", 12000, peers=peers, ephemeral=True, state_machine=tickets):
+...     tickets.issue() in tickets.issued
+True
+
+They work in the commands and migrations of a `Database`, and in the `@replicated` methods of other classes.
+In any other command they raise BadRequestError. Outside a command, they use this host's clock and randomness.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+from random import Random
+from uuid import UUID
+
+from raft_py._errors import BadRequestError
+from raft_py._execution_context import CommandStamp, context
+
+__all__ = ["now", "random", "uuid"]
+
+
+def now() -> datetime:
+    """Returns the command's timestamp in UTC. It does not advance during the command."""
+    return _stamp().now()
+
+
+def random() -> Random:
+    """Returns a new random number generator, as in `random().randint(1, 6)`."""
+    return Random(int.from_bytes(_stamp().random_bytes(32), "little"))
+
+
+def uuid() -> UUID:
+    """Returns a new random UUID (version 4)."""
+    return UUID(bytes=_stamp().random_bytes(16), version=4)
+
+
+def _stamp() -> CommandStamp:
+    if context.mode != "apply":
+        return CommandStamp.generate()
+    if context.stamp is None:
+        # This is a command's result, so the text must not change.
+        raise BadRequestError(
+            "this command has no timestamp and seed. A Database has them once all nodes run 0.4 or later. "
+            "Another class has them in @replicated methods, if the caller is a node or was given the class"
+        )
+    return context.stamp
