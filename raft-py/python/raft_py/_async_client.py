@@ -9,7 +9,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from raft_py import _interpreter_exit, _models, _native, _requests
-from raft_py._common_api import CommonApi
+from raft_py._common_api import Calls
 from raft_py._errors import NotRunningError
 from raft_py._lease import AsyncLease
 from raft_py._pagination import AsyncItems
@@ -52,7 +52,7 @@ def _fail(future: asyncio.Future[Any], error: BaseException) -> None:
         future.set_exception(error)
 
 
-class AsyncRaftClient(CommonApi):
+class AsyncRaftClient(Calls):
     """A `RaftClient` for asyncio. Thousands of calls can be in flight at once, and all use one thread.
 
     Cancelling a call stops waiting for it, but a write may still happen.

@@ -7,7 +7,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING
 
 from raft_py import _native
-from raft_py._common_api import CommonApi, blocking
+from raft_py._common_api import Calls, blocking
 from raft_py._shared_objects import create_protocols
 from raft_py._store import Store, addresses
 from raft_py._types import Consistency, Tls
@@ -76,9 +76,9 @@ class RaftClient(Store):
     def _calls(self) -> _native.Client:
         return self._native
 
-    tokens = blocking(CommonApi.tokens)
-    add_token = blocking(CommonApi.add_token)
-    revoke_token = blocking(CommonApi.revoke_token)
+    tokens = blocking(Calls.tokens)
+    add_token = blocking(Calls.add_token)
+    revoke_token = blocking(Calls.revoke_token)
 
     @property
     def endpoints(self) -> list[str]:

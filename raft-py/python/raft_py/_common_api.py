@@ -1,6 +1,6 @@
 """The methods shared by `RaftNode`, `RaftClient` and `AsyncRaftClient`.
 
-To add one, write it in `CommonApi`, and give it a line in `BlockingCommonApi`.
+To add one, write it in `Calls`, and give it a line in `BlockingCalls`.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class ProcessLocal:
+class OfProcess:
     """An object whose connections and threads belong to one process, so it cannot be pickled."""
 
     __slots__ = ()
@@ -35,7 +35,7 @@ class ProcessLocal:
         raise TypeError(f"a {type(self).__name__} cannot be pickled: create one in each process")
 
 
-class CommonApi(ProcessLocal):
+class Calls(OfProcess):
     """The calls as coroutines. `AsyncRaftClient` inherits them."""
 
     __slots__ = ()
@@ -253,9 +253,9 @@ def run_blocking(work: Coroutine[Any, Any, T]) -> T:
 
 
 def blocking(
-    call: Callable[Concatenate[CommonApi, _P], Coroutine[Any, Any, T]],
+    call: Callable[Concatenate[Calls, _P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[Any, _P], T]:
-    """Creates a blocking method from one of `CommonApi`, with the same parameters and documentation."""
+    """Creates a blocking method from one of `Calls`, with the same parameters and documentation."""
 
     @functools.wraps(call)
     def method(self: Any, /, *arguments: _P.args, **named: _P.kwargs) -> T:
@@ -267,24 +267,24 @@ def blocking(
     return method
 
 
-class BlockingCommonApi(ProcessLocal):
+class BlockingCalls(OfProcess):
     """The same calls for `RaftNode` and `RaftClient`. Their `_send_request` and `_call` block."""
 
     __slots__ = ()
 
-    item = blocking(CommonApi.item)
-    increment = blocking(CommonApi.increment)
-    txn = blocking(CommonApi.txn)
-    keys = blocking(CommonApi.keys)
-    status = blocking(CommonApi.status)
-    explain = blocking(CommonApi.explain)
-    transfer_leadership = blocking(CommonApi.transfer_leadership)
-    members = blocking(CommonApi.members)
-    add_member = blocking(CommonApi.add_member)
-    promote_member = blocking(CommonApi.promote_member)
-    set_priority = blocking(CommonApi.set_priority)
-    remove_member = blocking(CommonApi.remove_member)
-    snapshot = blocking(CommonApi.snapshot)
+    item = blocking(Calls.item)
+    increment = blocking(Calls.increment)
+    txn = blocking(Calls.txn)
+    keys = blocking(Calls.keys)
+    status = blocking(Calls.status)
+    explain = blocking(Calls.explain)
+    transfer_leadership = blocking(Calls.transfer_leadership)
+    members = blocking(Calls.members)
+    add_member = blocking(Calls.add_member)
+    promote_member = blocking(Calls.promote_member)
+    set_priority = blocking(Calls.set_priority)
+    remove_member = blocking(Calls.remove_member)
+    snapshot = blocking(Calls.snapshot)
 
     if TYPE_CHECKING:  # Type checkers cannot follow overloads through `blocking`.
 
@@ -305,4 +305,4 @@ class BlockingCommonApi(ProcessLocal):
         def delete(self, *arguments: Any, **named: Any) -> Any: ...
 
     else:
-        delete = blocking(CommonApi.delete)
+        delete = blocking(Calls.delete)

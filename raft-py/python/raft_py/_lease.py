@@ -105,16 +105,16 @@ class RecipeIo(Protocol):
     async def changes(self, condition: WatchCondition, seconds: float) -> list[Change]:
         """Waits for a revision that meets the condition, and returns its changes, or none on timeout."""
 
-    def keep(self, lease: _LeaseBase, ago: float) -> _native.Kept:
+    def keep(self, lease: _Lease, ago: float) -> _native.Kept:
         """Starts the keep-alive of a lease that was requested `ago` seconds ago."""
 
-    async def end(self, lease: _LeaseBase, limit: float = math.inf) -> None:
+    async def end(self, lease: _Lease, limit: float = math.inf) -> None:
         """Revokes a lease even if the caller is interrupted, so that others need not wait for its expiry."""
 
     def notify_lost(self, on_lost: Callable[[], object]) -> None:
         """Invokes the program's `on_lost` callback."""
 
-    def revoke_later(self, lease: _LeaseBase) -> None:
+    def revoke_later(self, lease: _Lease) -> None:
         """Revokes a lease from a native thread once the cluster is available."""
 
 
@@ -193,14 +193,14 @@ class BlockingIo:
                 return changes
         return []
 
-    def keep(self, lease: _LeaseBase, ago: float) -> _native.Kept:
+    def keep(self, lease: _Lease, ago: float) -> _native.Kept:
         """Renews a lease on a native thread, which gevent and eventlet cannot patch."""
         # A node runs without a reference, and one from here would keep a new node from replacing it.
         client = None if self._store in running_nodes else self._store
         lost = partial(_on_lease_lost, client, lease._on_lost, lease._loss)
         return self._store._calls().keep((lease.id, lease.ttl, ago), lost)
 
-    async def end(self, lease: _LeaseBase, limit: float = math.inf) -> None:
+    async def end(self, lease: _Lease, limit: float = math.inf) -> None:
         """Revokes a lease, even after cancellation."""
         io = BlockingIo(self._store)
         try:
@@ -218,7 +218,7 @@ class BlockingIo:
         """Invokes the callback on another thread."""
         _start_thread(on_lost)
 
-    def revoke_later(self, lease: _LeaseBase) -> None:
+    def revoke_later(self, lease: _Lease) -> None:
         """Revokes a lease in the background."""
         self._store._calls().revoke_later(lease.id)
 
@@ -279,7 +279,7 @@ class AsyncIo:
                     return changes
         return []
 
-    def keep(self, lease: _LeaseBase, ago: float) -> _native.Kept:
+    def keep(self, lease: _Lease, ago: float) -> _native.Kept:
         """Renews a lease on the client's thread, even if the event loop is busy."""
         if self._client._is_closed:
             raise NotRunningError("this client is closed")
@@ -289,7 +289,7 @@ class AsyncIo:
         lost = partial(_on_lease_lost, self._client, on_lost, lease._loss)
         return self._client._native.keep((lease.id, lease.ttl, ago), lost, loop)
 
-    async def end(self, lease: _LeaseBase, limit: float = math.inf) -> None:
+    async def end(self, lease: _Lease, limit: float = math.inf) -> None:
         """Revokes a lease."""
         if lease._keep_alive is not None:
             lease._keep_alive.end()  # now, because the loop may end before the task begins
@@ -301,7 +301,7 @@ class AsyncIo:
         """Invokes the callback in the event loop."""
         asyncio.get_running_loop().call_soon(on_lost)
 
-    def revoke_later(self, lease: _LeaseBase) -> None:
+    def revoke_later(self, lease: _Lease) -> None:
         """Revokes a lease in the background, also after the end of the event loop."""
         self._client._native.revoke_later(lease.id)
 
@@ -334,7 +334,7 @@ def _call_in_loop_or_thread(
         context.run(call)
 
 
-class _LeaseBase:
+class _Lease:
     """The base of blocking and async leases. The native module renews them and tracks their expiry."""
 
     __slots__ = (
@@ -481,7 +481,7 @@ class _LeaseBase:
         return f"<{type(self).__name__} {self._id or 'that has not begun'}{', lost' * is_lost}>"
 
 
-class Lease(_LeaseBase):
+class Lease(_Lease):
     """A lease that is kept alive by a thread. `RaftNode.lease` and `RaftClient.lease` create leases."""
 
     __slots__ = ("_store",)
@@ -508,7 +508,7 @@ class Lease(_LeaseBase):
         self.revoke()
 
 
-class AsyncLease(_LeaseBase):
+class AsyncLease(_Lease):
     """A `Lease` for asyncio. `AsyncRaftClient.lease` creates leases."""
 
     __slots__ = ("_io",)

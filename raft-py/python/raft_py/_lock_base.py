@@ -25,7 +25,7 @@ from raft_py._lease import (
     Deadline,
     Lease,
     RecipeIo,
-    _LeaseBase,
+    _Lease,
     now,
 )
 from raft_py._log import LockLossWarning
@@ -56,7 +56,7 @@ class _Waiter:
     def __init__(self, releases: int | None) -> None:
         # The release count when `run` began, if this attempt belongs to `run`.
         self.releases = releases
-        self.lease: _LeaseBase | None = None
+        self.lease: _Lease | None = None
         self.process = _native.Process()
         # The fencing token, or 0 while waiting.
         self.token = 0
@@ -66,7 +66,7 @@ class _Waiter:
         return self.token != 0 and self.lease is not None and not self.lease.is_lost
 
 
-class _LockBase:
+class _Turn:
     """A distributed lock. An election is a lock whose key has a value."""
 
     # Advice in the error for a repeated acquisition.
@@ -77,7 +77,7 @@ class _LockBase:
         # At most one entry. Threads may share this object, and dictionary operations are atomic.
         self._waiters: dict[str, _Waiter] = {}
         # Leases of earlier attempts. The cluster may still have them, each with a key in the wait queue.
-        self._retired_leases: list[_LeaseBase] = []
+        self._retired_leases: list[_Lease] = []
         # The number of explicit releases.
         self._releases = 0
 
@@ -130,11 +130,11 @@ class _LockBase:
     def _interrupted(self) -> CallInterruptedError:
         return CallInterruptedError(f"the lock was released while this call waited for it: {self._name}")
 
-    def _leave(self) -> _LeaseBase | None:
+    def _leave(self) -> _Lease | None:
         waiter = self._waiters.pop("", None)
         return None if waiter is None else self._retire(waiter.lease)
 
-    def _retire(self, lease: _LeaseBase | None) -> _LeaseBase | None:
+    def _retire(self, lease: _Lease | None) -> _Lease | None:
         if lease is not None and lease._id:
             self._retired_leases.append(lease)
         return lease
@@ -193,7 +193,7 @@ class _LockBase:
                     raise
                 self._retire(lease)
 
-    def _new_lease(self) -> _LeaseBase:
+    def _new_lease(self) -> _Lease:
         raise NotImplementedError
 
     async def _revoke_current_lease(self, io: RecipeIo) -> None:
@@ -219,7 +219,7 @@ class _LockBase:
         return f"<{type(self).__name__} {self._name}{', held' * self._is_holder()}>"
 
 
-class _BlockingLockBase(_LockBase):
+class _BlockingTurn(_Turn):
     def __init__(
         self, client: Store, name: str, ttl: float = 10, *, on_lost: Callable[[], object] | None = None
     ) -> None:
@@ -271,7 +271,7 @@ class _BlockingLockBase(_LockBase):
             raise
 
 
-class _AsyncLockBase(_LockBase):
+class _AsyncTurn(_Turn):
     def __init__(
         self,
         client: AsyncRaftClient,

@@ -23,7 +23,7 @@ from raft_py._errors import (
     QueueEmptyError,
     RaftTimeoutError,
 )
-from raft_py._lease import Deadline, RecipeIo, WatchCondition, _LeaseBase, now
+from raft_py._lease import Deadline, RecipeIo, WatchCondition, _Lease, now
 from raft_py._requests import Key, KeyValue
 from raft_py._watch import Change
 
@@ -54,7 +54,7 @@ async def retry_during_outage(io: RecipeIo, deadline: Deadline, attempt: Callabl
 
 
 async def _wait_for_change(
-    io: RecipeIo, condition: WatchCondition, seconds: float, lease: _LeaseBase | None
+    io: RecipeIo, condition: WatchCondition, seconds: float, lease: _Lease | None
 ) -> list[Change]:
     """Waits until the condition may be met. Returns the changes of the matching revision, if one was seen.
 
@@ -115,7 +115,7 @@ async def _list_contenders(
     return [item for item in items if await _is_contender(io, prefix, item, limit)], page.revision
 
 
-async def _enqueue(io: RecipeIo, lease: _LeaseBase, prefix: str, value: Any, deadline: Deadline) -> int:
+async def _enqueue(io: RecipeIo, lease: _Lease, prefix: str, value: Any, deadline: Deadline) -> int:
     """Joins the wait queue. Returns the creation revision of the waiter's key."""
 
     async def create() -> int:
@@ -131,7 +131,7 @@ async def _enqueue(io: RecipeIo, lease: _LeaseBase, prefix: str, value: Any, dea
 
 
 async def _list_waiters(
-    io: RecipeIo, lease: _LeaseBase, prefix: str, token: int, deadline: Deadline, values: bool = False
+    io: RecipeIo, lease: _Lease, prefix: str, token: int, deadline: Deadline, values: bool = False
 ) -> tuple[list[KeyValue], int]:
     """Lists the waiters' keys. Retries through an outage until the deadline.
 
@@ -151,7 +151,7 @@ async def _list_waiters(
     return items, revision
 
 
-async def acquire(io: RecipeIo, lease: _LeaseBase, prefix: str, value: Any, deadline: Deadline) -> int:
+async def acquire(io: RecipeIo, lease: _Lease, prefix: str, value: Any, deadline: Deadline) -> int:
     """Grants the lease and waits until all earlier waiters are gone. Returns the fencing token, or 0 on
     timeout."""
     token = await _enqueue(io, lease, prefix, value, deadline)
@@ -188,9 +188,7 @@ async def current_holder(io: RecipeIo, prefix: str) -> KeyValue | None:
     return min((await _list_contenders(io, prefix, True))[0], key=_created, default=None)
 
 
-async def wait_at_barrier(
-    io: RecipeIo, lease: _LeaseBase, prefix: str, parties: int, deadline: Deadline
-) -> int:
+async def wait_at_barrier(io: RecipeIo, lease: _Lease, prefix: str, parties: int, deadline: Deadline) -> int:
     """Grants the lease and waits until enough parties have arrived. Returns this party's arrival index.
 
     A party's value is None until one party sees enough of them and numbers them in one transaction.

@@ -213,7 +213,7 @@ class Property:
         return f"<Property {self._name} of {_object(**self._where)}>"
 
 
-class _KeySelector:
+class _Keys:
     __slots__ = ("_where",)
 
     _where: dict[str, str]
@@ -261,7 +261,7 @@ class _KeySelector:
         return f"<{type(self).__name__} {_object(**self._where)}>"
 
 
-class Key(_KeySelector):
+class Key(_Keys):
     """A key in the conditions and operations of a transaction.
 
     >>> from raft_py import Key
@@ -290,7 +290,7 @@ class Key(_KeySelector):
         return Operation(_object(get=_object(**self._where)), lambda found: _first(_items(found)))
 
 
-class Prefix(_KeySelector):
+class Prefix(_Keys):
     """All keys that start with a prefix, in the conditions and operations of a transaction. A condition must
     hold for each of them. If there are none, it must hold for a key that is not set."""
 

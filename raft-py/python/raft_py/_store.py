@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
 
 from raft_py import _models, _native, _requests
-from raft_py._common_api import BlockingCommonApi
+from raft_py._common_api import BlockingCalls
 from raft_py._lease import Lease
 from raft_py._machine_protocol import ProtocolsByObject
 from raft_py._pagination import Items
@@ -29,7 +29,7 @@ def addresses(name: str, given: Iterable[str] | None) -> list[str] | None:
     return None if given is None else list(given)
 
 
-class Store(BlockingCommonApi):
+class Store(BlockingCalls):
     """Calls on the replicated store. Any number of threads can make them at the same time.
 
     Calls wait without the GIL, and Ctrl-C interrupts them. `timeout` is in seconds, up to a day. The default

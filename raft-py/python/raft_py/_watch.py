@@ -65,7 +65,7 @@ def _change(change: Any, revision: int) -> Change:
     )
 
 
-class _WatchBase:
+class _Watch:
     __slots__ = ("_ready",)
 
     def __init__(self) -> None:
@@ -96,7 +96,7 @@ class _WatchBase:
         return changes
 
 
-class Watch(_WatchBase):
+class Watch(_Watch):
     """The changes of keys, each once and in order. `RaftNode.watch` and `RaftClient.watch` create watches.
 
     A loop over a watch continues however long the cluster is unavailable. It ends with an exception:
@@ -110,7 +110,7 @@ class Watch(_WatchBase):
     def __init__(
         self,
         native: _native.Watcher,
-        resume: Callable[[int, float | None], _native.Watcher] | None = None,
+        again: Callable[[int, float | None], _native.Watcher] | None = None,
         check_node: Callable[[], None] = lambda: None,
     ) -> None:
         super().__init__()
@@ -118,7 +118,7 @@ class Watch(_WatchBase):
         self._native, self._has_ended = native, False
         # An error ends the watch of a node, and this begins the next one. That of a client continues by
         # itself.
-        self._resume = resume
+        self._resume = again
 
     def next(self, timeout: float | None = None) -> Change | None:
         """Waits for the next change. Returns None if there is none in time. Without a timeout, waits up to a
@@ -191,7 +191,7 @@ async def _changes(client: AsyncRaftClient, native: _native.AsyncWatcher, after:
     return await client._wait(client._native.next_changes, native, after)
 
 
-class AsyncWatch(_WatchBase):
+class AsyncWatch(_Watch):
     """A `Watch` for `async for`."""
 
     __slots__ = ("_client", "_is_closed", "_last", "_native", "_pending")

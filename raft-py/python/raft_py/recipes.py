@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from raft_py import _recipe_algorithms
 from raft_py._common_api import run_blocking
 from raft_py._errors import RaftError
-from raft_py._lease import AsyncIo, AsyncLease, BlockingIo, Deadline, Lease, RecipeIo, _LeaseBase, now
-from raft_py._lock_base import _AsyncLockBase, _BlockingLockBase
+from raft_py._lease import AsyncIo, AsyncLease, BlockingIo, Deadline, Lease, RecipeIo, _Lease, now
+from raft_py._lock_base import _AsyncTurn, _BlockingTurn
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -43,14 +43,14 @@ _ASYNC_WORK = "Election.run cannot await an async function: use AsyncElection.ru
 _LOCK_ADVICE = "Do not use `with` after acquire(): call release() at the end. "
 
 
-class _NamedRecipe:
+class _Named:
     _name: str
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._name}>"
 
 
-class Lock(_BlockingLockBase):
+class Lock(_BlockingTurn):
     """A distributed lock. Waiters acquire it in first-come, first-served order.
 
     >>> from raft_py import Key, Lock, RaftNode
@@ -101,7 +101,7 @@ class Lock(_BlockingLockBase):
         self.release()
 
 
-class AsyncLock(_AsyncLockBase):
+class AsyncLock(_AsyncTurn):
     """A `Lock` for asyncio."""
 
     _advice = _LOCK_ADVICE
@@ -129,7 +129,7 @@ class AsyncLock(_AsyncLockBase):
         await self.release()
 
 
-class Election(_BlockingLockBase):
+class Election(_BlockingTurn):
     """Leader election among application processes. It is independent of the Raft cluster's leader."""
 
     def campaign(self, value: Any = None, timeout: float | None = None) -> bool:
@@ -185,7 +185,7 @@ class Election(_BlockingLockBase):
         return self._is_holder()
 
 
-class AsyncElection(_AsyncLockBase):
+class AsyncElection(_AsyncTurn):
     """An `Election` for asyncio."""
 
     async def campaign(self, value: Any = None, timeout: float | None = None) -> bool:
@@ -248,7 +248,7 @@ class AsyncElection(_AsyncLockBase):
         return self._is_holder()
 
 
-class Counter(_NamedRecipe):
+class Counter(_Named):
     """An atomic counter, stored in the key `name`."""
 
     def __init__(self, client: Store, name: str) -> None:
@@ -263,7 +263,7 @@ class Counter(_NamedRecipe):
         return int(self._client.get(self._name, 0))
 
 
-class AsyncCounter(_NamedRecipe):
+class AsyncCounter(_Named):
     """A `Counter` for asyncio."""
 
     def __init__(self, client: AsyncRaftClient, name: str) -> None:
@@ -278,10 +278,10 @@ class AsyncCounter(_NamedRecipe):
         return int(await self._client.get(self._name, 0))
 
 
-class _BarrierBase(_NamedRecipe):
+class _Meeting(_Named):
     _parties: int
 
-    async def _wait_at_barrier(self, io: RecipeIo, lease: _LeaseBase, timeout: float | None) -> int:
+    async def _wait_at_barrier(self, io: RecipeIo, lease: _Lease, timeout: float | None) -> int:
         deadline = Deadline(timeout)
         try:
             return await _recipe_algorithms.wait_at_barrier(
@@ -291,7 +291,7 @@ class _BarrierBase(_NamedRecipe):
             await io.end(lease, deadline.cleanup_timeout())
 
 
-class Barrier(_BarrierBase):
+class Barrier(_Meeting):
     """A reusable distributed barrier: processes wait until `parties` of them have arrived."""
 
     def __init__(self, client: Store, name: str, parties: int, ttl: float = 10) -> None:
@@ -320,7 +320,7 @@ class Barrier(_BarrierBase):
         return run_blocking(self._wait_at_barrier(BlockingIo(self._client, lambda: True), lease, timeout))
 
 
-class AsyncBarrier(_BarrierBase):
+class AsyncBarrier(_Meeting):
     """A `Barrier` for asyncio."""
 
     def __init__(self, client: AsyncRaftClient, name: str, parties: int, ttl: float = 10) -> None:
@@ -332,7 +332,7 @@ class AsyncBarrier(_BarrierBase):
         return await self._wait_at_barrier(lease._io, lease, timeout)
 
 
-class Queue(_NamedRecipe):
+class Queue(_Named):
     """A distributed FIFO queue. Each item is delivered to one consumer."""
 
     def __init__(self, client: Store, name: str) -> None:
@@ -358,7 +358,7 @@ class Queue(_NamedRecipe):
         )
 
 
-class AsyncQueue(_NamedRecipe):
+class AsyncQueue(_Named):
     """A `Queue` for asyncio."""
 
     def __init__(self, client: AsyncRaftClient, name: str) -> None:
