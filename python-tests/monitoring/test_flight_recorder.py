@@ -177,7 +177,7 @@ def test_what_is_no_recording_is_refused(make_cluster: MakeCluster, tmp_path: Pa
     middle = len(whole) * 2 // 3
     file.write_bytes(whole[:middle] + bytes([whole[middle] ^ 0x10]) + whole[middle + 1 :])
     line = replay(file, code=2).err
-    found = re.search(r"damaged at byte (\d+)", line)
+    found = re.search(r"corrupt at byte (\d+)", line)
     assert found, line
     assert middle - 4096 < int(found[1]) <= middle
 

@@ -147,7 +147,7 @@ def test_what_is_refused(make_cluster: MakeCluster, tmp_path: Path) -> None:
     content = bytearray(backup.read_bytes())
     content[len(content) // 2] ^= 1
     backup.write_bytes(content)
-    assert "backup is damaged at offset" in restore(backup, new[0], code=2).one_line_error()
+    assert "backup is corrupt at offset" in restore(backup, new[0], code=2).one_line_error()
     backup.write_bytes(content[:1000])
     assert restore(backup, new[0], code=2).one_line_error()
     assert not (new[0].data / "identity").exists()

@@ -248,8 +248,8 @@ def test_an_incomplete_backup_is_rejected(stable_cluster: Cluster, tmp_path: Pat
             (chunked_response(whole[:-1]), "before its end mark"),
             (chunked_response(whole[: len(whole) // 2]), "before its end mark"),
             (chunked_response(b""), "before its end mark"),
-            (chunked_response(bytes(changed)), "damaged at offset"),
-            (chunked_response(whole + b"x"), "goes on after its end"),
+            (chunked_response(bytes(changed)), "corrupt at offset"),
+            (chunked_response(whole + b"x"), "has data after its end"),
         ]
     ):
         file = tmp_path / f"file-{number}"

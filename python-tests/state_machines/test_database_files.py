@@ -75,7 +75,7 @@ def test_a_restart_does_not_read_the_copy_in_the_snapshot(tmp_path: Path) -> Non
     assert not (tmp_path / "database-Blobs").stat().st_mode & 0o077
     file.unlink()
     with node:
-        assert "is damaged" in _failure(node), "now it needs the copy"
+        assert "is corrupt" in _failure(node), "now it needs the copy"
 
 
 def test_a_folder_that_is_gone_or_corrupt_is_made_anew(tmp_path: Path) -> None:

@@ -24,7 +24,7 @@ pub struct Overlap {
 pub enum LogConflict {
     /// The logs have different entries with the same index and term.
     #[error(
-        "{0} and {1} have different entries at index {2}: they are not of one cluster, or one is damaged"
+        "{0} and {1} have different entries at index {2}: they are not of one cluster, or one is corrupt"
     )]
     DifferentEntry(NodeId, NodeId, LogIndex),
     /// One server knows an entry as committed, but the most up-to-date log lacks it or has another one there.

@@ -86,7 +86,7 @@ pub enum RecoveryError {
 
     /// The first segment has no readable frame, and the segments before it were removed.
     #[error(
-        "{file} is damaged at offset {SEGMENT_HEADER}: its first frame is unreadable, and the segments \
+        "{file} is corrupt at offset {SEGMENT_HEADER}: its first frame is unreadable, and the segments \
          before it are gone. {ADVICE}"
     )]
     FirstFrame {
@@ -95,7 +95,7 @@ pub enum RecoveryError {
     },
 
     /// The header of a segment in use is unreadable.
-    #[error("{file} is damaged at offset 0: its header is unreadable. {ADVICE}")]
+    #[error("{file} is corrupt at offset 0: its header is unreadable. {ADVICE}")]
     SegmentHeader {
         /// The segment.
         file: FileName,
@@ -136,7 +136,7 @@ pub enum RecoveryError {
 
     /// A frame that was durable is unreadable.
     #[error(
-        "{file} is damaged at offset {offset}: frame {frame} is unreadable, and {} at offset {} \
+        "{file} is corrupt at offset {offset}: frame {frame} is unreadable, and {} at offset {} \
          shows that it had been stored safely. {ADVICE}", .witness.0, .witness.1
     )]
     Damaged {
@@ -177,7 +177,7 @@ pub enum RecoveryError {
 
     /// The cluster runs at a level that this build does not understand.
     #[error(
-        "{file} belongs to a cluster that runs at level {found}, and this build understands levels up to \
+        "{file} belongs to a cluster at cluster version {found}, and this build supports versions up to \
          {}. Start the release that ran here last, or a later one",
         Level::LATEST
     )]

@@ -34,7 +34,7 @@ pub struct Identity {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
     /// The checksum or the layout is wrong.
-    #[error("damaged: {0}")]
+    #[error("corrupt: {0}")]
     Damaged(&'static str),
     /// The file has another format version.
     #[error("written in format {found}; this build reads format {supported}")]

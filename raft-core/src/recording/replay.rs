@@ -122,7 +122,7 @@ pub enum ReplayError {
         ours: String,
     },
     /// The recording is corrupt in a way that no crash explains.
-    #[error("the recording is damaged at byte {offset}: {why}")]
+    #[error("the recording is corrupt at byte {offset}: {why}")]
     Damaged {
         /// Offset of the corrupt frame.
         offset: u64,

@@ -11,7 +11,7 @@ use crate::types::Level;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
     /// A part of the file is corrupt.
-    #[error("{file} is damaged at offset {offset}: {what}. {ADVICE}")]
+    #[error("{file} is corrupt at offset {offset}: {what}. {ADVICE}")]
     Damaged {
         /// The snapshot.
         file: FileName,
@@ -41,7 +41,7 @@ pub enum SnapshotError {
     },
     /// The snapshot belongs to a cluster at a level that this build does not understand.
     #[error(
-        "{file} is from a cluster at level {found}, and this build understands levels up to {}. \
+        "{file} has cluster version {found}, and this build supports versions up to {}. \
          Use the release that wrote it, or a later one",
         Level::LATEST
     )]

@@ -150,7 +150,7 @@ impl Reader {
             return if self.fed_length == 0 {
                 Ok(false)
             } else {
-                Err(self.damaged("it goes on after its end"))
+                Err(self.damaged("it has data after its end"))
             };
         }
         let Some(prefix) = self.peek(CHUNK_PREFIX) else { return Ok(false) };

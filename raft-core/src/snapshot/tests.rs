@@ -147,7 +147,7 @@ fn every_length_but_the_right_one_is_noticed() {
     }
     let longer = [&file[..], &[0]].concat();
     let error = read(&longer, usize::MAX).expect_err("a file that goes on");
-    assert!(error.to_string().contains("it goes on after its end"), "{error}");
+    assert!(error.to_string().contains("it has data after its end"), "{error}");
 }
 
 /// The offsets of all chunks and of the end.
@@ -287,7 +287,7 @@ fn what_is_wrong_is_said_with_file_and_place_and_advice() {
     let mut file = small();
     file[100] ^= 1;
     let error = read(&file, usize::MAX).unwrap_err().to_string();
-    assert!(error.starts_with("snapshot-00000000000000000300 is damaged at offset 52:"), "{error}");
+    assert!(error.starts_with("snapshot-00000000000000000300 is corrupt at offset 52:"), "{error}");
     assert!(error.contains("Do not delete or edit single files"), "{error}");
     file[0] ^= 1;
     let error = read(&file, usize::MAX).unwrap_err().to_string();

@@ -239,7 +239,7 @@ impl Node {
         if !self.members().members.iter().all(|member| understands(&member.node_id)) {
             return RequestError::LevelTooLow(too_low);
         }
-        let reason = format!("the new leader has not raised the cluster to level {} yet", too_low.needed);
+        let reason = format!("the new leader has not raised the cluster version to {} yet", too_low.needed);
         RequestError::NoLeader { reason }
     }
 

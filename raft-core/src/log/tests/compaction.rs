@@ -259,7 +259,7 @@ fn the_first_frame_of_a_log_without_its_beginning_is_there() {
     log.disk.bytes(&first)[70] ^= 1;
     let error = log.refusal().to_string();
     assert!(
-        error.starts_with(&(first + " is damaged at offset 64: its first frame is unreadable")),
+        error.starts_with(&(first + " is corrupt at offset 64: its first frame is unreadable")),
         "{error}"
     );
 }

@@ -103,7 +103,7 @@ fn the_refusal_says_where_and_what_to_do() {
     }
     disk.bytes("log-00000000000000000001")[120] ^= 1;
     let error = refusal(&disk).to_string();
-    let expected = "log-00000000000000000001 is damaged at offset 64: frame 1 is unreadable, and \
+    let expected = "log-00000000000000000001 is corrupt at offset 64: frame 1 is unreadable, and \
         log-00000000000000000001 at offset";
     assert!(error.starts_with(expected), "{error}");
     assert!(error.contains("let the cluster replace the member"), "{error}");
@@ -393,7 +393,7 @@ fn an_identity_that_was_edited_is_damaged_and_says_what_to_do() {
     let edited = identity().encode().replace("format_version = 1", "format_version = 2");
     disk.put("identity", edited.into_bytes());
     let error = refusal(&disk).to_string();
-    assert!(error.starts_with("identity: damaged: its checksum is wrong. "), "{error}");
+    assert!(error.starts_with("identity: corrupt: its checksum is wrong. "), "{error}");
     assert!(error.contains("let the cluster replace the member"), "{error}");
 
     let newer = Identity { format_version: 2, ..identity() }.encode();

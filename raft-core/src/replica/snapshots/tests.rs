@@ -97,7 +97,7 @@ fn a_damaged_snapshot_keeps_a_server_from_starting() {
     file[600_000] ^= 1;
     let server = Server::leader("n1", &(id, file));
     let reason = server.replica.failed().expect("it has failed");
-    let expected = "the state cannot be restored: snapshot-00000000000000000041 is damaged at offset ";
+    let expected = "the state cannot be restored: snapshot-00000000000000000041 is corrupt at offset ";
     assert!(reason.starts_with(expected), "{reason}");
     assert!(reason.contains("the checksum of a chunk is wrong. Do not delete"), "{reason}");
 }
@@ -236,7 +236,7 @@ fn what_is_damaged_on_its_way_is_not_taken() {
         round(&mut leader, &mut follower, u64::MAX);
     }
     let told: Vec<String> = follower.notices.iter().map(crate::describe::notice).collect();
-    let refused = "gives up the snapshot 201: snapshot-00000000000000000201.part is damaged at offset ";
+    let refused = "gives up the snapshot 201: snapshot-00000000000000000201.part is corrupt at offset ";
     assert!(told.iter().any(|line| line.starts_with(refused)), "{told:?}");
     assert_eq!((follower.replica.last_applied(), follower.replica.failed()), (LogIndex(0), None));
     let part = follower.files.get(&SnapshotFile::Part(snapshot.0.index).file_name());

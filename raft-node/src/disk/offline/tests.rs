@@ -269,7 +269,7 @@ fn a_backup_makes_the_first_member_of_a_new_cluster() {
     let mut damaged = whole.clone();
     damaged[20_000] ^= 1;
     let said = refused(&damaged);
-    assert!(said.contains("damaged at offset") && !said.contains("this server's"), "{said}");
+    assert!(said.contains("corrupt at offset") && !said.contains("this server's"), "{said}");
     // An existing directory stays.
     fs::create_dir(&x).unwrap();
     refused(&damaged);

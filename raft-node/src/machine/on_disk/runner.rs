@@ -292,7 +292,7 @@ impl<S: OnDisk> StateMachine for OnDiskMachine<S> {
     fn snapshot_problem(&self) -> Option<String> {
         let Some(SnapshotProgress::Failed(reason)) = &self.taking else { return None };
         Some(format!(
-            "the state in {} cannot be copied: {reason}. If its files are damaged or gone, restart the \
+            "the state in {} cannot be copied: {reason}. If its files are corrupt or gone, restart the \
              node, which recreates them",
             self.state.borrow().folders.root().display()
         ))

@@ -14,7 +14,7 @@ pub(super) fn mixed_levels(consensus: &Consensus) -> Option<Reason> {
     (current < supported && !older.is_empty()).then(|| Reason {
         code: "mixed_releases",
         detail: format!(
-            "The cluster runs at level {current}, although this node understands level {supported}: {} an \
+            "The cluster version is {current}, although this node supports version {supported}: {} an \
              older release",
             list_of(&older)
         ),

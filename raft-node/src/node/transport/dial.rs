@@ -183,7 +183,7 @@ impl PeerDialer {
         let cluster = self.states.level();
         if level < cluster {
             return Err(DialError::from(format!(
-                "it runs a release that understands levels up to {level}, and the cluster runs at level \
+                "it runs a release that supports cluster versions up to {level}, and the cluster is at \
                  {cluster}: install the release of the other members on it"
             )));
         }

@@ -117,7 +117,7 @@ fn check_level(headers: &HeaderMap, from: &NodeId, cluster: Level) -> Result<(),
         return Ok(());
     }
     Err(Problem::bad_request(format!(
-        "the cluster runs at level {cluster}, and {from} runs a release that understands levels up to \
+        "the cluster version is {cluster}, and {from} runs a release that supports versions up to \
          {level}: install the release of the other members on it"
     )))
 }
