@@ -485,7 +485,7 @@ fn a_panic_names_the_command_and_the_way_out() {
         assert_eq!(node.propose(Bytes::from_static(b"1"), patient()).unwrap_err().message, message);
         assert!(node.inner().is_running() && node.inner().has_failed_object());
         assert!(node.explain(patient()).unwrap().contains("object_failed"));
-        node.set("the store", crate::Value::Json("1".into()), patient()).unwrap();
+        node.set("the store", raft_core::kv::Value::Json("1".into()), patient()).unwrap();
     }
 }
 
