@@ -1,7 +1,4 @@
-//! Loads memory into the processor's cache before the work on it begins.
-//!
-//! A command often comes from another core's cache, and an old value from main memory. A loop with long steps
-//! waits for one such load after the other. In a short loop, the processor makes many at the same time.
+//! CPU cache prefetching. Unused, and kept because it is part of the released API.
 
 use bytes::Bytes;
 

@@ -35,15 +35,6 @@ impl Entry {
             other => Self::OVERHEAD + other.cost(),
         }
     }
-
-    /// The data of the entry's command, if it has one.
-    #[inline]
-    pub(crate) fn command(&self) -> Option<&Bytes> {
-        match &self.payload {
-            Payload::Command(command) => Some(&command.data),
-            _ => None,
-        }
-    }
 }
 
 impl Payload {

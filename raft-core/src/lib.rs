@@ -101,13 +101,13 @@
 //! | [`recording`] | recordings of a replica's events, and their replay |
 //! | [`event_history`] | a server's history for its operator: elections, rare events, metrics |
 //! | [`describe`] | messages, events, actions and log entries as text |
-//! | [`cache`] | loading many commands into the processor's cache at once |
 #![no_std]
 #![forbid(unsafe_code)]
 
 extern crate alloc;
 
 pub mod access;
+#[doc(hidden)]
 pub mod cache;
 mod checksum;
 pub mod consensus;

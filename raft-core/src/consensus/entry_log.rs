@@ -11,7 +11,6 @@ use core::hint::cold_path;
 use core::ops::RangeInclusive;
 use core::slice;
 
-use crate::cache;
 use crate::entry::{Command, Entry, Payload};
 use crate::types::{EntryId, LogIndex, Term};
 
@@ -348,12 +347,9 @@ impl EntryLog {
             }
             let index = self.cold.next();
             let (chunk, position) = self.position(index).unwrap_or_default();
-            let rest = self.chunks.get_mut(chunk).and_then(|chunk| chunk.get_mut(position..));
-            let rest = rest.unwrap_or_default();
-            if position.is_multiple_of(cache::TOGETHER) {
-                cache::load(rest.iter().take(cache::TOGETHER).filter_map(Entry::command), 0);
-            }
-            let Some(entry) = rest.first_mut() else { break };
+            let Some(entry) = self.chunks.get_mut(chunk).and_then(|chunk| chunk.get_mut(position)) else {
+                break;
+            };
             let cost = entry.cost();
             entry.payload = Payload::Noop;
             (self.cold, self.warm_bytes, freed) = (index, self.warm_bytes - cost, freed + cost);

@@ -10,10 +10,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::keys::{KeyValue, Keys};
-use super::leaving::Leaving;
 use super::stored_item::StoredItem;
 use super::value::Value;
-use crate::cache;
 use crate::types::LogIndex;
 
 /// A change of one key, as the store keeps it. What it returns shares the store's memory.
@@ -73,7 +71,8 @@ impl Change {
         now + self.before.as_ref().filter(|_| previous).map_or(0, StoredItem::len)
     }
 
-    /// The memory with the key and its value, for [`cache::load`].
+    /// The encoded command with the key and its value.
+    #[doc(hidden)]
     #[must_use]
     pub fn command(&self) -> &Bytes {
         self.stored().command()
@@ -140,7 +139,6 @@ pub(super) struct ChangeHistory {
     begins: LogIndex,
     /// The history's size limit, in bytes.
     room: usize,
-    leaving: Leaving,
 }
 
 impl Default for ChangeHistory {
@@ -159,7 +157,6 @@ impl ChangeHistory {
             bytes: 0,
             begins: LogIndex::ZERO,
             room: room.max(Self::MIN_HISTORY_BYTES),
-            leaving: Leaving::default(),
         }
     }
 
@@ -173,31 +170,23 @@ impl ChangeHistory {
         *self = ChangeHistory { begins: revision, ..ChangeHistory::new(self.room) };
     }
 
-    pub(super) fn add(&mut self, changes: impl IntoIterator<Item = Change>) {
+    pub(super) fn add(&mut self, change: Change) {
         // A command can change so much that its first changes are evicted already.
-        for change in changes.into_iter().filter(|change| change.revision > self.begins) {
-            self.bytes += change.cost();
-            self.changes.push_back(change);
+        if change.revision <= self.begins {
+            return;
         }
+        self.bytes += change.cost();
+        self.changes.push_back(change);
         while self.bytes > self.room {
             self.forget_oldest();
         }
-        self.leaving.release();
     }
 
     /// Evicts the oldest revision.
     fn forget_oldest(&mut self) {
         let Some(oldest) = self.changes.front().map(|change| change.revision) else { return };
-        if oldest.0.is_multiple_of(cache::TOGETHER as u64) {
-            let next = self.changes.iter().take(cache::TOGETHER);
-            let items = next.flat_map(|change| change.before.iter().chain(&change.after));
-            cache::load(items.map(StoredItem::command), 0);
-        }
         while let Some(change) = self.changes.pop_front_if(|change| change.revision == oldest) {
             self.bytes -= change.cost();
-            if let Some(after) = change.after {
-                self.leaving.add(after.into_command());
-            }
         }
         self.begins = oldest;
     }

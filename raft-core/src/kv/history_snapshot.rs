@@ -82,7 +82,7 @@ impl Store {
         for ChangedKey { key, before } in changes {
             let after = self.stored(&key).cloned();
             if before.is_some() || after.is_some() {
-                self.history.add([Change::new(revision, before, after)]);
+                self.history.add(Change::new(revision, before, after));
             }
         }
     }

@@ -10,7 +10,6 @@ mod keys;
 mod lease;
 mod lease_ids;
 mod lease_permissions;
-mod leaving;
 mod listing;
 mod min_version;
 mod operation;

@@ -19,9 +19,9 @@ use super::stored_item::{CommandRef, StoredItem};
 use super::transaction_execution::MissingKey;
 use super::value::Key;
 use super::{lease_permissions, min_version};
+use crate::hash;
 use crate::state_machine::{Committed, RestoreError, StateMachine};
 use crate::types::{Level, LogIndex, Time};
-use crate::{cache, hash};
 
 /// Keys and values, with the log index at which each key last changed.
 #[derive(Debug, Default)]
@@ -45,8 +45,6 @@ pub struct Store {
     /// Other servers may lack the changes up to this revision, because their snapshots did not have them.
     pub(super) shared_after: LogIndex,
     pub(super) history: ChangeHistory,
-    /// Changes that `items_digest` and `history` still lack. There are none between two calls of `apply`.
-    fresh: Vec<Change>,
     pub(super) snapshots: StoreSnapshots,
 }
 
@@ -183,17 +181,8 @@ impl Store {
 
     fn note(&mut self, change: Change) {
         self.revision = change.revision();
-        self.fresh.push(change);
-        if self.fresh.len() == cache::TOGETHER {
-            self.settle_fresh();
-        }
-    }
-
-    /// Adds the fresh changes to the digest and the history. Their old items are seldom in the cache.
-    fn settle_fresh(&mut self) {
-        cache::load(self.fresh.iter().filter_map(Change::before).map(StoredItem::command), cache::USUAL);
-        self.items_digest = self.fresh.iter().map(Change::digest).fold(self.items_digest, u64::wrapping_add);
-        self.history.add(self.fresh.drain(..));
+        self.items_digest = self.items_digest.wrapping_add(change.digest());
+        self.history.add(change);
     }
 
     /// Accounts for an item that is not in the map any more.
@@ -287,9 +276,7 @@ impl Store {
 
 impl StateMachine for Store {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
-        let answers = batch.iter().map(|one| self.apply_one(one.index, one.command)).collect();
-        self.settle_fresh();
-        answers
+        batch.iter().map(|one| self.apply_one(one.index, one.command)).collect()
     }
 
     fn query(&self, query: &Bytes) -> Bytes {

@@ -124,10 +124,6 @@ impl StoredItem {
         &self.command
     }
 
-    pub(super) fn into_command(self) -> Bytes {
-        self.command
-    }
-
     /// The length of key and value.
     pub(super) fn len(&self) -> usize {
         self.command.len()

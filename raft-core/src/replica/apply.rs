@@ -14,7 +14,6 @@ use super::apply_backlog::Backlog;
 use super::hash_chain::{DIGEST_EVERY, HashChain};
 use super::sessions::{DedupDecision, Sessions};
 use super::snapshots::{FrozenState, SnapshotScheduler};
-use crate::cache;
 use crate::consensus::{EntryLog, RoleState};
 use crate::entry::{ClientId, Command, Entry, Payload, Sequence};
 use crate::outcome::{CommandResult, Outcome};
@@ -389,9 +388,6 @@ impl Replica {
         let is_first = pass == ApplyPass::First;
         let may_freeze = is_first && self.may_freeze();
         let count = (last.0 + 1 - first.0) as usize;
-        if count > 1 {
-            cache::load(self.consensus.log.range(first..=last).filter_map(Entry::command), cache::USUAL);
-        }
         let mut batch = Batch {
             log: &self.consensus.log,
             machine: &mut self.machine,

@@ -158,7 +158,6 @@ impl Driver {
                 let after = LastTurn { has_messages, has_answers, open: self.waiters.len() };
                 intake.wait(self.deadline(), after, &self.node.shared.pace).await;
             }
-            intake.load_commands();
             turn = catch_unwind(AssertUnwindSafe(|| self.turn(&mut intake.inputs, &mut intake.done)));
         }
     }

@@ -5,7 +5,6 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use raft_core::cache;
 use raft_core::replica::Event;
 use tokio::sync::mpsc;
 use tokio::task::yield_now;
@@ -118,15 +117,6 @@ impl Intake {
             self.pause().await;
             self.inputs.extend(std::iter::from_fn(|| self.inbox.try_recv().ok()));
         }
-    }
-
-    /// Loads the commands of the next turn into this core's cache. Other threads have written them.
-    pub(super) fn load_commands(&self) {
-        let commands = self.inputs.iter().filter_map(|input| match input {
-            Input::Propose { command, .. } => Some(&command.data),
-            _ => None,
-        });
-        cache::load(commands, cache::USUAL);
     }
 
     /// Polls for a moment. Other tasks and threads go first.

@@ -6,7 +6,6 @@
 use std::cell::{Cell, LazyCell};
 use std::sync::Arc;
 
-use raft_core::cache;
 use raft_core::kv::Change;
 
 use super::batch::SelectedChanges;
@@ -87,29 +86,21 @@ impl WatcherGroups {
     /// Returns the groups that watch any of these changes, each with its own.
     fn pick<'a>(
         &self,
-        mut changes: impl Iterator<Item = &'a Change>,
+        changes: impl Iterator<Item = &'a Change>,
     ) -> Vec<(&WatcherGroup, SelectedChanges<'a>)> {
         let mut all: Vec<(&WatcherGroup, SelectedChanges<'_>)> = Vec::new();
-        let mut next = Vec::new();
-        loop {
-            next.extend(changes.by_ref().take(cache::TOGETHER));
-            if next.is_empty() {
-                return all;
-            }
-            // Changes that have waited are no longer in the CPU cache.
-            cache::load(next.iter().map(|change| change.command()), 1);
-            for change in next.drain(..) {
-                self.0.each(change.key(), |group| {
-                    let position = group.position.get().unwrap_or(all.len());
-                    if group.position.replace(Some(position)).is_none() {
-                        all.push((group, SelectedChanges::new(group.previous)));
-                    }
-                    let (_, selected) = &mut all[position];
-                    if !is_too_large(selected) {
-                        selected.push(change);
-                    }
-                });
-            }
+        for change in changes {
+            self.0.each(change.key(), |group| {
+                let position = group.position.get().unwrap_or(all.len());
+                if group.position.replace(Some(position)).is_none() {
+                    all.push((group, SelectedChanges::new(group.previous)));
+                }
+                let (_, selected) = &mut all[position];
+                if !is_too_large(selected) {
+                    selected.push(change);
+                }
+            });
         }
+        all
     }
 }
