@@ -28,7 +28,9 @@ def test_a_value_that_takes_many_election_timeouts_to_arrive_causes_no_election(
     assert cluster.wait_for_leader().status()["term"] == term
 
 
-def test_fixed_timeouts_that_are_too_short_are_named_and_the_suggested_ones_work(make_cluster: MakeCluster) -> None:
+def test_fixed_timeouts_that_are_too_short_are_named_and_the_suggested_ones_work(
+    make_cluster: MakeCluster,
+) -> None:
     cluster = make_cluster(kind=HighLatencyCluster, arguments=["--election-timeout-max", "250"])
     for node in cluster:
         node.start()

@@ -47,7 +47,9 @@ def test_an_installed_debian_package_runs_a_node_and_tells_systemd(tmp_path: Pat
     }.items():
         line = line.replace(said, here)
     unfinished = subprocess.run(line.split(), capture_output=True, text=True)
-    assert "no members are listed below [peers]" in unfinished.stderr, "a node alone would be a cluster of its own"
+    assert "no members are listed below [peers]" in unfinished.stderr, (
+        "a node alone would be a cluster of its own"
+    )
     config.write_text(f'{settings}node_0 = "127.0.0.1:{port}"\n')
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(str(tmp_path / "notify"))

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import raft_py
 from raft_harness import eventually
-from raft_harness.procfs import open_descriptors, thread_names
+from raft_harness.procfs import open_descriptors, thread_ids, thread_names
 from raft_harness.python_binding import leaderless, solo
 from raft_py import AsyncRaftClient, Key, RaftNode
 
@@ -112,14 +112,14 @@ def test_closing_ends_the_calls_under_way() -> None:
 
 
 def test_a_client_serves_one_loop_after_another_and_leaves_no_thread(node: RaftNode) -> None:
-    before = thread_names()
+    before = thread_ids()
     client = AsyncRaftClient([node.address])
     for n in range(3):
         asyncio.run(client.set("loop", n))
     assert asyncio.run(client.get("loop")) == 2
-    assert "raft-py-async" in thread_names()
+    assert "raft-py-async" in thread_names(without=before)
     asyncio.run(client.close())
-    eventually(lambda: thread_names() == before, "its thread is gone")
+    eventually(lambda: not thread_names(without=before), "its thread is gone")
 
 
 def test_closing_does_not_lose_what_has_arrived(node: RaftNode) -> None:

@@ -16,9 +16,9 @@ MISSING = "every failure that raft-node knows has a class of its own"
 
 
 def test_each_failure_has_its_class() -> None:
-    assert set(_native.failure_codes()) == set(_errors.CLASSES), MISSING
-    assert len(set(_errors.CLASSES.values())) == len(_errors.CLASSES)
-    for code, kind in _errors.CLASSES.items():
+    assert set(_native.failure_codes()) == set(_errors.ERROR_CLASSES), MISSING
+    assert len(set(_errors.ERROR_CLASSES.values())) == len(_errors.ERROR_CLASSES)
+    for code, kind in _errors.ERROR_CLASSES.items():
         assert issubclass(kind, RaftError)
         assert kind.code == code
         assert kind.__doc__
@@ -26,11 +26,11 @@ def test_each_failure_has_its_class() -> None:
         assert kind.__name__ in raft_py.__all__
 
 
-@pytest.mark.parametrize("code", sorted(_errors.CLASSES))
+@pytest.mark.parametrize("code", sorted(_errors.ERROR_CLASSES))
 def test_an_error_can_be_sent_to_another_process(code: str) -> None:
     error = _requests.exception_of(code, "what happened", {"h:1": "refused"}, True)
     again = pickle.loads(pickle.dumps(error))
-    assert type(again) is type(error) is _errors.CLASSES[code]
+    assert type(again) is type(error) is _errors.ERROR_CLASSES[code]
     assert (str(again), again.code, again.endpoints, again.maybe_happened) == (
         "what happened",
         code,

@@ -12,7 +12,7 @@ import raft_py
 from raft_harness import eventually
 from raft_harness.ports import free_ports
 from raft_harness.process import PYTHON_TESTS
-from raft_harness.procfs import open_descriptors, thread_names
+from raft_harness.procfs import open_descriptors, thread_ids, thread_names
 from raft_harness.python_binding import run, running, solo
 
 # Keeps the election of a single node short.
@@ -30,10 +30,10 @@ def test_200_rounds_leave_no_thread_and_no_descriptor(tmp_path: Path) -> None:
         node.stop()
 
     one_round(0)  # the thread that forwards log records stays
-    threads, descriptors = thread_names(), open_descriptors()
+    threads, descriptors = thread_ids(), open_descriptors()
     for n in range(200):
         one_round(n)
-    eventually(lambda: thread_names() == threads, f"the threads are {threads} again: {thread_names()}")
+    eventually(lambda: not thread_names(without=threads), f"{thread_names(without=threads)} exit")
     eventually(lambda: open_descriptors() <= descriptors, f"there are {descriptors} descriptors again")
 
 

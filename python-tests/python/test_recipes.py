@@ -73,15 +73,15 @@ def test_a_watch_ends_with_its_reader(shared_cluster: Cluster) -> None:
     async def main() -> None:
         async with AsyncRaftClient(shared_cluster.endpoints.split(","), timeout=20) as client:
             readers = [asyncio.create_task(follow(client)) for _ in range(5)]
-            while await asyncio.to_thread(watchers) < before + 5:
+            while await asyncio.to_thread(watchers) < 5:
                 await asyncio.sleep(0.05)
             for reader in readers:
                 reader.cancel()
             await asyncio.wait(readers)
             del readers, reader
-            await asyncio.to_thread(eventually, lambda: watchers() == before, "the watches end")
+            await asyncio.to_thread(eventually, lambda: watchers() == 0, "the watches end")
 
-    before = watchers()
+    eventually(lambda: watchers() == 0, "the watches of earlier tests end")
     asyncio.run(main())
 
 

@@ -1,13 +1,20 @@
 """The threads and file descriptors of the test process, for finding leaks."""
 
+from collections.abc import Collection
 from pathlib import Path
 
 
-def thread_names() -> list[str]:
+def thread_ids() -> set[str]:
+    return {task.name for task in Path("/proc/self/task").iterdir()}
+
+
+def thread_names(without: Collection[str] = ()) -> list[str]:
+    """The names of the threads, except those with these IDs, which may exit at any time."""
     names = []
     for task in Path("/proc/self/task").iterdir():
         try:
-            names.append((task / "comm").read_text().strip())
+            if task.name not in without:
+                names.append((task / "comm").read_text().strip())
         except OSError:
             continue  # The thread has just exited.
     return sorted(names)

@@ -204,6 +204,8 @@ def test_a_failed_migration_keeps_the_cluster_on_the_old_version(cluster: Deploy
     with pytest.raises(sqlite3.IntegrityError):
         cluster.shops[0].order("shoes")
     assert len(cluster.agreed_rows()) == 1
+    with pytest.raises(ConfigError, match="shop was migrated to version 2"):
+        cluster.deploy(0)
 
 
 @pytest.mark.parametrize("has_snapshot", [False, True])

@@ -1,12 +1,15 @@
 """Outcome records: every replica and every replay has the leader's outcome, or fails with the reason."""
 
+import asyncio
 import contextlib
+import contextvars
 import json
 import random
 import sqlite3
 import time
 import uuid
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -35,6 +38,11 @@ MISTAKES: dict[str, tuple[Callable[[Any], object], type[Exception], str]] = {
     "exit": (lambda _: exec("raise SystemExit(3)"), ConflictError, "raised SystemExit"),
     "empty iterator": (lambda _: next(iter(())), ConflictError, "raised StopIteration"),
     "cursor as result": (lambda db: db.execute("SELECT 1"), TypeError, "has the type Cursor"),
+    "UUID as value": (
+        lambda db: db.execute("SELECT ?", (uuid.UUID(int=1),)),
+        BadRequestError,
+        "`SELECT .`.*str",
+    ),
     "huge message": (lambda _: {}["x" * 100_000], BadRequestError, "KeyError: 'xxx"),
 }
 
@@ -119,6 +127,7 @@ def test_a_replica_that_raises_fails_and_continues_after_the_fix(open_shop: Open
     [
         ["INSERT INTO orders (price) VALUES (:price)"],
         ["INSERT INTO orders (price) VALUES (:price / 7.0)"],
+        ["INSERT INTO orders (price) VALUES (1800000000 + :price / 1000000.0)"],
         ["INSERT INTO orders (price) VALUES (zeroblob(5000 + :price))"],
         ["UPDATE orders SET price = :price"],
         ["DELETE FROM orders WHERE rowid = :price"],
@@ -138,6 +147,17 @@ def test_other_data_is_detected_although_the_result_is_equal(open_shop: Open, st
     with pytest.raises(MachineFailure, match="index 3 succeeded on the leader, but changes other data"):
         other.replay(*leader.log)
     assert len(open_shop(price=11, verify_changes=False).replay(*leader.log)) == 3
+
+
+@pytest.mark.parametrize(("divisor", "is_accepted"), [(1e15, True), (1e6, False)])
+def test_another_sqlite_may_round_real_numbers_differently(
+    open_shop: Open, divisor: float, is_accepted: bool
+) -> None:
+    insert = encode_call("run", f"INSERT INTO orders (price) VALUES (1 + :price / {divisor})")
+    *entry, record = open_shop().prepare(insert)
+    record = OutcomeRecord.decode(record)._replace(sqlite_version=bytes([3, 99, 0])).encode()
+    with contextlib.nullcontext() if is_accepted else pytest.raises(MachineFailure, match="other data"):
+        open_shop(price=11).replay((*entry, record))
 
 
 def test_another_result_with_the_same_data_is_harmless(open_shop: Open) -> None:
@@ -174,9 +194,11 @@ def test_a_deposed_leader_takes_the_outcome_of_the_new_one(open_shop: Open) -> N
     assert rows(deposed) == rows(leader)
 
 
-def test_a_file_from_another_history_is_discarded(open_shop: Open) -> None:
+@pytest.mark.parametrize("lost", [1, 2, 3])
+def test_a_file_from_another_history_is_discarded(open_shop: Open, lost: int) -> None:
     stale, leader = open_shop(), open_shop()
-    stale.call("order", "lost")
+    for _ in range(lost):
+        stale.call("order", "lost")
     leader.call("order", "first")
     leader.call("order", "second")
     stale.reopen()
@@ -225,8 +247,8 @@ def test_a_stored_record_gives_the_same_values_in_every_release(open_shop: Open)
     insert = encode_call("run", "INSERT INTO orders (item, price) VALUES (random(), 1.5)")
     shop = open_shop()
     results = shop.replay(
-        (1, False, insert, bytes.fromhex(head + "caad922f010000000328015b5d")),
-        (2, False, encode_call("store", "d.uuid()"), bytes.fromhex(head + "5bb5f11b010000000328016e756c6c")),
+        (1, False, insert, bytes.fromhex(head + "caad922f0c0160b30328015b5d")),
+        (2, False, encode_call("store", "d.uuid()"), bytes.fromhex(head + "5bb5f11b5bb5f11b0328016e756c6c")),
     )
     assert results == [b"[]", b"null"]
     assert rows(shop) == [
@@ -284,6 +306,11 @@ def test_a_failed_migration_keeps_the_old_version(open_shop: Open, migration: st
     assert (follower.host.running, len(rows(fixed)[0]), rows(follower)) == (3, 6, rows(fixed))
 
 
+def test_a_stored_float_timestamp_is_rejected(open_shop: Open) -> None:
+    with pytest.raises(BadRequestError, match="is not deterministic"):
+        open_shop(price=property(lambda _: time.time())).call("order", "shoes")
+
+
 def test_a_nondeterministic_migration_fails(open_shop: Open) -> None:
     def migrate(self: Shop, _version: int) -> None:
         self.order(str(uuid.uuid4()))
@@ -303,6 +330,40 @@ def test_a_read_streams_one_state_while_commands_continue(open_shop: Open) -> No
         assert len(rows(shop)) == 1000
     assert rows(shop) == [], "an unfinished cursor holds back no other read"
     assert len(cursor.fetchmany(128)) + len(cursor.fetchall()) == 999
+
+
+def test_a_read_block_does_not_hold_back_other_tasks(open_shop: Open) -> None:
+    shop = open_shop()
+
+    async def report(ordered: asyncio.Event) -> int:
+        with shop.db:
+            await ordered.wait()
+            return len(rows(shop))
+
+    async def main() -> tuple[int, int]:
+        ordered = asyncio.Event()
+        reporting = asyncio.create_task(report(ordered))
+        await asyncio.sleep(0)
+        shop.call("order", "shoes")
+        ordered.set()
+        return len(rows(shop)), await reporting
+
+    assert asyncio.run(main()) == (1, 0)
+
+
+def test_a_read_block_in_a_streamed_response_does_not_hold_back_its_pool_thread(open_shop: Open) -> None:
+    shop = open_shop()
+
+    def export() -> Iterator[Any]:
+        with shop.db:
+            yield rows(shop)
+
+    stream = export()
+    with ThreadPoolExecutor(1) as pool:
+        assert pool.submit(contextvars.copy_context().run, next, stream).result() == []
+        shop.call("order", "shoes")
+        assert len(pool.submit(contextvars.copy_context().run, rows, shop).result()) == 1
+    assert list(stream) == [], "the block can end on another thread"
 
 
 DUMPS = {

@@ -98,7 +98,7 @@ def test_no_client_can_stop_the_cluster_with_what_is_no_command(command: bytes) 
     host = MachineHost(Bank())
     with pytest.raises(BadRequestError, match="the command cannot be read"):
         host.protocol.decode_result(host.apply([(1, command)])[0])
-    with pytest.raises(BadRequestError, match="the question cannot be read"):
+    with pytest.raises(BadRequestError, match="the query cannot be read"):
         host.protocol.decode_result(host.query(command))
     assert applied(host, ["ann", 1]) == 4
 

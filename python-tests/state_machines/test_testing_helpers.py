@@ -93,7 +93,7 @@ def test_ctrl_c_ends_a_simulation(monkeypatch: pytest.MonkeyPatch, moment: str) 
 
 
 def test_commands_of_a_wrong_form_are_no_success() -> None:
-    with pytest.raises(ValueError, match=r'refused every command.* a call has the form \{"call": "add"'):
+    with pytest.raises(ValueError, match=r'rejected every command.* a call has the form \{"call": "add"'):
         simulate(ReplCounter, lambda _: ["add", 1], seeds=1)
 
 

@@ -160,7 +160,7 @@ class AsyncRaftClient(Calls):
     ) -> Any:
         """As `RaftClient.query`."""
         protocol = self._protocols[on]
-        data = protocol.codec.encode(question, "the question")
+        data = protocol.codec.encode(question, "the query")
         response = await self._wait(self._native.query, data, consistency, timeout, on)
         return protocol.decode_result(response)
 

@@ -249,7 +249,7 @@ def run_blocking(work: Coroutine[Any, Any, T]) -> T:
     except StopIteration as done:
         return cast(T, done.value)
     work.close()
-    raise RuntimeError("a blocking call has tried to wait in an event loop")
+    raise RuntimeError("a blocking call tried to wait in an event loop")
 
 
 def blocking(

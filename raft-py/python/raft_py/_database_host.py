@@ -25,7 +25,7 @@ from raft_py._machine_protocol import has_method
 from raft_py._on_disk import OnDiskHost
 from raft_py._outcome_record import MAX_RECORDED_RESULT, Outcome, OutcomeRecord, ReplicaRequest, Step
 from raft_py._replicated import MethodDispatcher, is_replicated
-from raft_py._sql_change_hash import hash_database
+from raft_py._sql_change_hash import ChangeHash, hash_database
 from raft_py._sql_errors import quote_statement
 from raft_py._sql_rules import NODE_TABLE
 from raft_py._sql_writer import NodeRow, SqlRules, Writer, connect_read_only
@@ -87,17 +87,23 @@ class DatabaseHost(OnDiskHost):
         return f"{names} would make the copies of {self.name} differ, and was rejected" if names else None
 
     def check_start(self, data_dir: Path | None) -> None:
-        """Raises ConfigError if the node would replay its whole log on another initial schema."""
-        if data_dir is not None and not any(data_dir.glob("snapshot-*")):
-            self.machine._raft_check_first_tables(data_dir / f"database-{self.name}")
+        """Raises ConfigError if the node would replay its whole log on another initial schema, or if the
+        database was migrated to a version that this code lacks."""
+        if data_dir is None:
+            return
+        root = data_dir / f"database-{self.name}"
+        if not any(data_dir.glob("snapshot-*")):
+            self.machine._raft_check_first_tables(root)
+        if (version := _read_node_table(root / "current").get(NodeRow.VERSION, 1)) > self.version:
+            raise ConfigError(
+                f"{self.name} was migrated to version {version}, and this code supports versions up to "
+                f"{self.version}. A migration cannot be undone: deploy code with version = {version} or "
+                f"later. If the data directory was restored from an earlier backup, delete {root}"
+            )
 
     def can_resume(self, folder: str | Path) -> bool:
         """Whether a node without a snapshot can keep this folder."""
-        try:
-            with contextlib.closing(connect_read_only(Path(folder, DATABASE_FILE))) as connection:
-                rows = dict(connection.execute(f"SELECT id, value FROM {NODE_TABLE}").fetchall())
-        except sqlite3.Error:
-            return False
+        rows = _read_node_table(Path(folder))
         return bool(rows.get(NodeRow.PROGRESS)) and not (
             rows.get(NodeRow.MARK) or rows.get(NodeRow.NEEDS_REPLAY)
         )
@@ -183,17 +189,17 @@ class DatabaseHost(OnDiskHost):
             outcome = self._execute(request, expected.stamp(), keep=lambda own: _reproduces(own, expected))
             if outcome.is_applied and not _reproduces(outcome, expected):
                 return self._reject_nondeterministic(request, name)
-        if is_counted and outcome.is_applied and outcome.changes != self._schema_seed():
+        if is_counted and outcome.is_applied and outcome.changes != ChangeHash().plus(self._schema_seed()):
             self._applied_calls[name] = count + 1
         return outcome
 
     def _reject_nondeterministic(self, request: ReplicaRequest, name: str) -> Outcome:
         message = f"{name} is not deterministic: two executions changed different data. {_USE_DETERMINISTIC}"
         if request.is_upgrade:
-            return Outcome(False, 0, message.encode())
+            return Outcome.rejected(message.encode())
         self._nondeterministic.add(name)
         warn_in_background(f"{self.name}.{message}", once=f"{self.name}.{message}")
-        return Outcome(False, 0, self.protocol.error(BadRequestError(f"{message}. Nothing was changed")))
+        return Outcome.rejected(self.protocol.error(BadRequestError(f"{message}. Nothing was changed")))
 
     def _commit(self, requests: list[ReplicaRequest]) -> list[bytes]:
         records = [OutcomeRecord.decode(request.record) for request in requests]
@@ -227,7 +233,11 @@ class DatabaseHost(OnDiskHost):
 
     def _replay(self, request: ReplicaRequest, record: OutcomeRecord) -> bytes:
         """Reproduces a recorded outcome, and returns its result."""
-        if request.log_index <= self._progress.log_index:
+        # Timestamps never decrease, so a later one at an earlier index is from another log.
+        if (
+            request.log_index <= self._progress.log_index
+            and record.microseconds <= self._progress.microseconds
+        ):
             if (request.log_index, record.seed.hex()) == (self._progress.log_index, self._progress.seed):
                 self._is_ahead = False
             return record.result
@@ -236,7 +246,7 @@ class DatabaseHost(OnDiskHost):
             return record.result
 
         def is_accepted(own: Outcome) -> bool:
-            is_equal = own.changes == record.changes or not self.machine.verify_changes
+            is_equal = record.has_same_changes(own) or not self.machine.verify_changes
             return own.is_applied and is_equal and record.recover_result(own) is not None
 
         outcome = self._execute(request, record.stamp(), keep=is_accepted)
@@ -252,7 +262,7 @@ class DatabaseHost(OnDiskHost):
         try:
             with self._writer.command(SqlRules.RECORDED):
                 result = self._run_upgrade(request.version) if request.is_upgrade else self._run_call(request)
-                changes = (self._schema_seed() + self._writer.take_change_hash()) % (1 << 64)
+                changes = self._writer.take_change_hash().plus(self._schema_seed())
                 outcome = Outcome(True, changes, result)
                 if not keep(outcome):
                     raise _Discard
@@ -261,7 +271,7 @@ class DatabaseHost(OnDiskHost):
         except BaseException as error:
             self._check_files()
             self._last_error = error
-            outcome = Outcome(False, 0, self._encode_rejection(request, error))
+            outcome = Outcome.rejected(self._encode_rejection(request, error))
         return outcome
 
     def _schema_seed(self) -> int:
@@ -318,7 +328,7 @@ class DatabaseHost(OnDiskHost):
                 f". The leader had SQLite {theirs}, and this node has {sqlite3.sqlite_version}: use the newer"
             )
         if own.is_applied:
-            what = "changes other data here" if own.changes != record.changes else "has another result here"
+            what = "has another result here" if record.has_same_changes(own) else "changes other data here"
             advice += ". If the code is the same, `tables` was edited or the command is not deterministic"
             advice += ": see 'Repair a replica' in docs/database.md"
         else:
@@ -417,5 +427,14 @@ class DatabaseHost(OnDiskHost):
             raise self._fail(f"{self.name} cannot continue: {writer.host_failure}") from None
 
 
+def _read_node_table(folder: Path) -> dict[int, Any]:
+    """Returns the rows of the node's own table, or none if the file is missing or unreadable."""
+    try:
+        with contextlib.closing(connect_read_only(folder / DATABASE_FILE)) as connection:
+            return dict(connection.execute(f"SELECT id, value FROM {NODE_TABLE}").fetchall())
+    except sqlite3.Error:
+        return {}
+
+
 def _reproduces(own: Outcome, record: OutcomeRecord) -> bool:
-    return own.changes == record.changes and record.recover_result(own) is not None
+    return record.has_same_changes(own) and record.recover_result(own) is not None

@@ -369,7 +369,7 @@ class _Lease:
     def id(self) -> int:
         """The lease ID."""
         if not self._id:
-            raise BadRequestError("the lease has not begun: use it in a `with` block, or call start()")
+            raise BadRequestError("the lease has not started: use it in a `with` block, or call start()")
         return self._id
 
     @property
@@ -397,7 +397,7 @@ class _Lease:
     async def _begin(self, io: RecipeIo, limit: float = math.inf) -> None:
         """Grants the lease. The program does not rely on it yet."""
         if self._id:
-            raise BadRequestError("a lease begins only once: make another one")
+            raise BadRequestError("a lease can be started only once: create another one")
         began, self._process = now(), _native.Process()
         self._id = await io.send(_requests.grant(self._ttl), limit)
         self._keep_alive = io.keep(self, now() - began)
@@ -478,7 +478,7 @@ class _Lease:
 
     def __repr__(self) -> str:
         is_lost = self._id != 0 and self.is_lost
-        return f"<{type(self).__name__} {self._id or 'that has not begun'}{', lost' * is_lost}>"
+        return f"<{type(self).__name__} {self._id or 'that has not started'}{', lost' * is_lost}>"
 
 
 class Lease(_Lease):

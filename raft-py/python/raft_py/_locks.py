@@ -11,7 +11,7 @@ import weakref
 from typing import Any
 
 from raft_py._errors import NotRunningError, RaftError
-from raft_py._replicated import check_own_object, replicated
+from raft_py._replicated import replicated
 
 
 class ReplLockManager:
@@ -77,7 +77,6 @@ class ReplLockManager:
 
     def owner(self, lock_id: Any) -> str | None:
         """Returns who has a lock, as far as this node knows."""
-        check_own_object(self)
         owner, expires = self._locks.get(lock_id, (None, 0.0))
         return owner if time.time() < expires else None
 

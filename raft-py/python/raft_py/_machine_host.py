@@ -143,6 +143,7 @@ class MachineHost:
             why = "The same command fails on every node, and again at each restart. "
             raise self._stop(where, error, "every", why) from error
         try:
+            # Replicas compare this error as a result, so its text must not change.
             return protocol.codec.encode(result, "the answer of apply")
         except TypeError as error:
             return protocol.error(TypeError(f"the command was applied, but {error}"))
@@ -194,10 +195,10 @@ class MachineHost:
             with context.entered("query", self):
                 decoded = protocol.codec.decode(question)
                 if not has_method(self._dispatcher, "query"):
-                    raise BadRequestError(f"{self.name} has no method query, so it answers no questions")
-                return protocol.codec.encode(self._dispatcher.query(decoded), "the answer of query")
+                    raise BadRequestError(f"{self.name} has no method query, so it supports no queries")
+                return protocol.codec.encode(self._dispatcher.query(decoded), "the result of query")
         except DecodeError as error:
-            return protocol.error(BadRequestError(f"the question cannot be read: {error}"))
+            return protocol.error(BadRequestError(f"the query cannot be read: {error}"))
         except protocol.errors as error:
             return protocol.error(error)
         except BaseException as error:

@@ -87,7 +87,7 @@ class MachineProtocol:
             return self.codec.decode(data, is_state=True)
         except DecodeError as error:
             raise ProtocolError(
-                f"the answer cannot be read: {error}. A client needs state_machine=… or shared=… to "
+                f"the result cannot be read: {error}. A client needs state_machine=… or shared=… to "
                 "know them",
                 maybe_happened=True,
             ) from None
@@ -102,7 +102,7 @@ class MachineProtocol:
         if kind is None:
             shown = ", ".join(map(repr, arguments))
             return ConflictError(
-                f"the state machine refuses this: {name}({shown}). With state_machine=… or shared=…, a "
+                f"the state machine raised {name}({shown}). With state_machine=… or shared=…, a "
                 "client raises the exception itself"
             )
         # Its `__init__` may have other parameters.
@@ -128,7 +128,7 @@ def _undeclared_exception(name: str, arguments: list[Any], trace: str) -> Except
 
 def _takes_caller_stamp(owner: type) -> bool:
     """The package's own classes need none, and the leader stamps the commands of a `Database`."""
-    is_ours = owner.__module__.startswith("raft_py.")
+    is_ours = owner.__module__ in ("raft_py.batteries", "raft_py._locks")
     return is_replicated(owner) and not is_ours and not getattr(owner, "_raft_leader_stamps", False)
 
 

@@ -225,7 +225,8 @@ class RaftNode(Store):
             timeout: the timeout for reading the log, in seconds; a day by default.
 
         Raises:
-            ConfigError: the `tables` of a `Database` have changed since the data directory was created.
+            ConfigError: the `tables` of a `Database` have changed since the data directory was created, or
+                it was migrated to a later `version`.
             ListenError: the port is in use, or the address does not belong to this machine.
             DataDirectoryError, DamagedError: the log cannot be used.
             RaftTimeoutError: the start took too long.
@@ -280,8 +281,12 @@ class RaftNode(Store):
     def _has_ended(self, node: _native.Node) -> bool:
         """Whether the node or one of its objects has failed, or it was told to stop."""
         try:
-            has_failed_object = any(host.failure for host in self._hosts)
-            return not self._is_wanted or has_failed_object or "failed" in node.status(1)
+            if not self._is_wanted or any(host.failure for host in self._hosts):
+                return True
+            status = node.status(1)
+            return "failed" in status or any(
+                it["code"] == "object_failed" for it in status.get("problems", ())
+            )
         except RaftTimeoutError:  # It is busy.
             return False
 

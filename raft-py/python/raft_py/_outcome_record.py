@@ -1,7 +1,7 @@
 """The formats of leader-executed commands, which `raft-core/src/parts/outcome_records.rs` explains.
 
 The replica's request:  step u8 · is_upgrade u8 · record length u32 · record · command or version u32
-An outcome record:      is_applied u8 · is_complete u8 · time u64 · seed · changes u64 · SQLite u24 · result
+An outcome record:      is_applied u8 · is_complete u8 · time u64 · seed · changes 2 u32 · SQLite u24 · result
 
 Records are stored in the log. Numbers are little-endian.
 """
@@ -15,12 +15,14 @@ import struct
 from typing import NamedTuple
 
 from raft_py._execution_context import SEED_BYTES, CommandStamp
+from raft_py._sql_change_hash import ChangeHash
 
 MAX_RECORDED_RESULT = 1 << 16
 """A longer result is recorded as its hash, so that a batch of records fits in one log entry."""
 
 _REQUEST = struct.Struct("<B?I")
-_RECORD = struct.Struct(f"<??Q{SEED_BYTES}sQ3s")
+_RECORD = struct.Struct(f"<??Q{SEED_BYTES}sII3s")
+_SQLITE_VERSION = bytes(sqlite3.sqlite_version_info)
 
 
 class Step(enum.IntEnum):
@@ -61,9 +63,13 @@ class Outcome(NamedTuple):
 
     is_applied: bool
     """False if it raised, and was rolled back."""
-    changes: int
-    """A hash of the rows that it changed."""
+    changes: ChangeHash
     result: bytes
+
+    @classmethod
+    def rejected(cls, result: bytes) -> Outcome:
+        """Returns the outcome of a command that was rolled back."""
+        return cls(False, ChangeHash(), result)
 
 
 class OutcomeRecord(NamedTuple):
@@ -74,7 +80,7 @@ class OutcomeRecord(NamedTuple):
     """Whether `result` is the result itself, and not its hash."""
     microseconds: int
     seed: bytes
-    changes: int
+    changes: ChangeHash
     sqlite_version: bytes
     result: bytes
 
@@ -83,23 +89,28 @@ class OutcomeRecord(NamedTuple):
         """Records an outcome of this node."""
         is_complete = len(outcome.result) <= MAX_RECORDED_RESULT
         result = outcome.result if is_complete else _hash(outcome.result)
-        sqlite = bytes(sqlite3.sqlite_version_info)
-        return cls(
-            outcome.is_applied, is_complete, stamp.microseconds, stamp.seed, outcome.changes, sqlite, result
-        )
+        is_applied, changes, _ = outcome
+        return cls(is_applied, is_complete, stamp.microseconds, stamp.seed, changes, _SQLITE_VERSION, result)
 
     @classmethod
     def decode(cls, data: bytes) -> OutcomeRecord:
         """Parses a record."""
-        return cls._make((*_RECORD.unpack_from(data), data[_RECORD.size :]))
+        *head, rounded, exact, sqlite = _RECORD.unpack_from(data)
+        return cls._make((*head, ChangeHash(rounded, exact), sqlite, data[_RECORD.size :]))
 
     def encode(self) -> bytes:
         """Returns the bytes for the log."""
-        return _RECORD.pack(*self[:-1]) + self.result
+        return _RECORD.pack(*self[:4], *self.changes, self.sqlite_version) + self.result
 
     def stamp(self) -> CommandStamp:
         """Returns the stamp for another execution."""
         return CommandStamp(self.microseconds, self.seed)
+
+    def has_same_changes(self, own: Outcome) -> bool:
+        """Whether this node has changed the same rows as the leader."""
+        if self.sqlite_version == _SQLITE_VERSION:
+            return own.changes == self.changes
+        return own.changes.rounded == self.changes.rounded
 
     def recover_result(self, own: Outcome) -> bytes | None:
         """Returns the result that the caller received, or None if this node cannot know it."""

@@ -219,7 +219,7 @@ async def wait_at_barrier(io: RecipeIo, lease: _Lease, prefix: str, parties: int
             if await io.send(
                 _requests.transact([own.revision == token], [own.delete()], ()), deadline.limit()
             ):
-                raise RaftTimeoutError(f"{len(waiting)} of {parties} have arrived in time: {prefix}")
+                raise RaftTimeoutError(f"{len(waiting)} of {parties} arrived in time: {prefix}")
 
 
 async def put(io: RecipeIo, name: str, value: Any) -> None:

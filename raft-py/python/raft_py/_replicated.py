@@ -59,24 +59,22 @@ def check_own_object(part: object) -> None:
     warn_in_background(message, once=message)
 
 
-class GuardedAttribute:
-    """An instance attribute that commands of other objects cannot read. Its value stays in `vars`."""
+def guard_attributes(part: object) -> None:
+    """Makes commands of other objects fail if they read one of this object's instance attributes. This slows
+    down every attribute access in its class, so it is only for nodes with several objects."""
+    kind = type(part)
+    get: Any = kind.__getattribute__
+    if hasattr(get, "_raft_guards") or not hasattr(part, "__dict__"):
+        return
 
-    def __set_name__(self, _owner: type, name: str) -> None:
-        self._name = name
+    def get_guarded(self: object, name: str) -> Any:
+        if context.mode == "apply" and name in get(self, "__dict__"):
+            check_own_object(self)
+        return get(self, name)
 
-    def __get__(self, part: object, _owner: type | None = None) -> Any:
-        if part is None:
-            return self
-        if context.mode == "apply":
-            check_own_object(part)
-        try:
-            return part.__dict__[self._name]
-        except KeyError:
-            raise AttributeError(f"{type(part).__name__!r} object has no attribute {self._name!r}") from None
-
-    def __set__(self, part: object, value: Any) -> None:
-        part.__dict__[self._name] = value
+    get_guarded._raft_guards = True  # type: ignore[attr-defined]
+    with contextlib.suppress(TypeError):  # The class is immutable.
+        kind.__getattribute__ = get_guarded  # type: ignore[method-assign]
 
 
 @overload
@@ -274,7 +272,7 @@ class NodeBinding:
         node = self.node()
         if context.mode == "apply":
             raise RuntimeError(
-                f"{name}() changes another replicated object, and each object applies the log by itself: "
+                f"{name}() changes another replicated object, and each object applies the log independently: "
                 "keep what must change together in one object"
             )
         if context.mode:
@@ -440,7 +438,7 @@ class MethodDispatcher:
     """A state machine whose commands are calls of methods: `{"call": "add", "args": [1]}`.
 
     `"named"` contains arguments by name, and `"on"` the name of the object if there are several. `"stamp"`
-    has the caller's time and seed, and `"strict"` forbids reading other objects. queries have the same form,
+    has the caller's time and seed, and `"strict"` forbids reading other objects. Queries have the same form,
     and call public methods without `@replicated`.
     """
 

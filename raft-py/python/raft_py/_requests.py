@@ -427,7 +427,7 @@ def _check_complete(results: list[dict[str, Any]]) -> None:
     """Rejects a response without all keys that the transaction was to read."""
     if any(result.get("more") for result in results):
         has_written = any("items" not in result for result in results)
-        done = "the transaction was carried out, but what it" if has_written else "what the transaction"
+        done = "the transaction was applied, but what it" if has_written else "what the transaction"
         raise TooLargeError(
             f"{done} read is over 8 MiB: read fewer keys in one transaction",
             maybe_happened=has_written,

@@ -10,11 +10,11 @@ from raft_py._errors import ConfigError
 from raft_py._machine_host import OBJECT_NAME, MachineHost
 from raft_py._machine_protocol import MachineProtocol, ProtocolsByObject
 from raft_py._on_disk import create_host
-from raft_py._replicated import parts_of
+from raft_py._replicated import guard_attributes, parts_of
 
 _NO_STORE = (
-    "a replicated object cannot use its node's store: each applies the log by itself, so the copies would "
-    "differ. Pass the value as an argument"
+    "a replicated object cannot use its node's store: each applies the log independently, so the replicas "
+    "would differ. Pass the value as an argument"
 )
 
 
@@ -30,6 +30,8 @@ def create_hosts(state_machine: object | None, shared: Mapping[str, object] | No
             raise ConfigError(
                 f"one {type(machine).__name__} has two names: give each name an object of its own"
             )
+    for part in parts if len(hosts) > 1 else ():
+        guard_attributes(part)
     return hosts
 
 

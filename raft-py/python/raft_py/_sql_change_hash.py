@@ -4,15 +4,18 @@ Python's `sqlite3` has neither sessions nor update hooks, so temporary triggers 
 temporary table. They call Python only for large values, because each call has to wait for the GIL.
 
 The change hash is stored in the log, so it must not vary with the version of SQLite or of this package.
+Versions of SQLite parse and sum the last digits of a real number differently, so there are two hashes: one
+with those digits, and one without.
 """
 
 from __future__ import annotations
 
 import hashlib
+import re
 import sqlite3
 import zlib
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 from raft_py._sql_rules import NODE_TABLE
 
@@ -35,7 +38,22 @@ _INDEX_SUFFIXES = (
     "rowid",
 )
 
+# The exact value of a real number, which follows its rounded text.
+_EXACT_REAL = re.compile(rb"\x1f-?\d+ -?\d+\x1f")
+
 RunSql = Callable[..., list[Any]]
+
+
+class ChangeHash(NamedTuple):
+    """Two 32-bit hashes of the rows that a command has changed."""
+
+    rounded: int = 0
+    """Real numbers count with 12 significant digits."""
+    exact: int = 0
+
+    def plus(self, number: int) -> ChangeHash:
+        """Adds a number to both."""
+        return ChangeHash((self.rounded + number) % (1 << 32), (self.exact + number) % (1 << 32))
 
 
 class ChangeTracker:
@@ -79,10 +97,10 @@ class ChangeTracker:
         """Notes a commit."""
         self._is_uncommitted = False
 
-    def take_hash(self) -> int:
+    def take_hash(self) -> ChangeHash:
         """Returns the hash of the changes since the last call. Their order depends on the query planner, and
         does not count."""
-        total, first, count = 0, 1, _PAGE_ROWS
+        rounded, exact, first, count = 0, 0, 1, _PAGE_ROWS
         while count == _PAGE_ROWS:
             ((count, rows),) = self._run(
                 f"SELECT count(*), CAST(group_concat(row, char(30)) AS BLOB) FROM temp.{_CHANGES} "
@@ -90,11 +108,14 @@ class ChangeTracker:
                 first,
                 first + _PAGE_ROWS,
             )
-            total += sum(map(zlib.crc32, (rows or b"").split(b"\x1e")))
+            rows = rows or b""
+            page = _sum_rows(rows)
+            exact += page
+            rounded += _sum_rows(_EXACT_REAL.sub(b"", rows)) if b"\x1f" in rows else page
             first += count
         if first > 1:
             self._run(f"DELETE FROM temp.{_CHANGES}")
-        return total
+        return ChangeHash(rounded % (1 << 32), exact % (1 << 32))
 
     def schema_hash(self) -> int:
         """Hashes the names in the schema. Its SQL text varies with the version of SQLite."""
@@ -112,6 +133,10 @@ def hash_database(run: RunSql) -> int:
         rows = sorted(map(repr, run(f"SELECT * FROM {_quote(table)}")))
         digest.update(repr((table, rows)).encode())
     return int.from_bytes(digest.digest(), "little")
+
+
+def _sum_rows(rows: bytes) -> int:
+    return sum(map(zlib.crc32, rows.split(b"\x1e")))
 
 
 def _user_tables(run: RunSql) -> tuple[list[str], list[str]]:
@@ -136,9 +161,11 @@ def _copy_row(label: str, row: str, columns: list[str]) -> str:
 
 
 def _as_text(value: str) -> str:
-    # Versions of SQLite print and sum the last digits of a real number differently.
+    # Printing all digits would depend on the platform. The integer part and the scaled fraction do not.
+    fraction = f"({value} - CAST({value} AS INTEGER)) * {1 << 62}"
+    real = f"printf('%.11e\x1f%d %d\x1f', {value}, CAST({value} AS INTEGER), CAST({fraction} AS INTEGER))"
     return (
-        f"CASE WHEN typeof({value}) = 'real' THEN printf('%.11e', {value}) "
+        f"CASE WHEN typeof({value}) = 'real' THEN {real} "
         f"WHEN length({value}) > 4096 THEN {_CHECKSUM}(CAST({value} AS BLOB)) ELSE quote({value}) END"
     )
 

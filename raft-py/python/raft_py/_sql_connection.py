@@ -5,16 +5,18 @@ from __future__ import annotations
 import itertools
 import os
 import sqlite3
+import sys
 import threading
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterable
-from types import TracebackType
+from contextvars import ContextVar
+from types import FrameType, TracebackType
 from typing import TYPE_CHECKING, Any
 
 from raft_py._sql_errors import SQLITE_ERRORS, portable_error
 from raft_py._sql_readers import Reader, ReaderPool
-from raft_py._sql_rules import COMMITS, statements
+from raft_py._sql_rules import commit_advice, statements
 from raft_py._sql_writer import Writer
 
 if TYPE_CHECKING:
@@ -126,6 +128,19 @@ class Cursor:
         return rows
 
 
+class _ReadBlock:
+    """A `with db:` block outside a command."""
+
+    def __init__(self, pool: ReaderPool, reader: Reader, frame: FrameType) -> None:
+        self.pool, self.reader, self.thread = pool, reader, threading.get_ident()
+        self.frame: FrameType | None = frame
+        """Identifies the block at its end, which a generator may reach on another thread. None after it."""
+
+
+# A context variable, because the tasks of an event loop share a thread, and so do the jobs of a thread pool.
+_entered_blocks: ContextVar[tuple[_ReadBlock, ...]] = ContextVar("raft_py_read_blocks", default=())
+
+
 class Connection:
     """Works like an `sqlite3.Connection`. Commands can change the database. Everything else can read it, from
     any thread. Reads see whole commands, and never block them."""
@@ -139,8 +154,7 @@ class Connection:
         self._await_open, self._on_corruption, self._check_access = await_open, on_corruption, check_access
         self._writer: Writer | None = None
         self._readers: ReaderPool | None = None
-        # By thread: the reader of its `with` block, once for each level of nesting.
-        self._blocks: dict[int, list[tuple[ReaderPool, Reader]]] = {}
+        self._open_blocks: list[_ReadBlock] = []
         _connections.add(self)
 
     def cursor(self) -> Cursor:
@@ -168,11 +182,11 @@ class Connection:
 
     def commit(self) -> None:
         """Raises `sqlite3.ProgrammingError`: the node commits each command."""
-        raise sqlite3.ProgrammingError(f"commit() is refused: {COMMITS}")
+        raise sqlite3.ProgrammingError(f"commit() is refused: {commit_advice()}")
 
     def rollback(self) -> None:
         """Raises `sqlite3.ProgrammingError`: raise an exception to roll a command back."""
-        raise sqlite3.ProgrammingError(f"rollback() is refused: {COMMITS}")
+        raise sqlite3.ProgrammingError(f"rollback() is refused: {commit_advice()}")
 
     def __enter__(self) -> Self:
         """In a command, an exception rolls back the changes of the block. Elsewhere, all statements of the
@@ -188,7 +202,10 @@ class Connection:
             except BaseException:
                 pool.release(reader)
                 raise
-        self._blocks.setdefault(threading.get_ident(), []).append((pool, reader))
+        block = _ReadBlock(pool, reader, sys._getframe(1))
+        reader.blocks += 1
+        self._open_blocks.append(block)
+        _entered_blocks.set((*(outer for outer in _entered_blocks.get() if outer.frame), block))
         return self
 
     def __exit__(
@@ -197,15 +214,25 @@ class Connection:
         if (writer := self._own_writer()) is not None:
             writer.end_block(keep=kind is None)
             return
-        blocks = self._blocks[threading.get_ident()]
-        pool, reader = blocks.pop()
+        frame = sys._getframe(1)
+        block = next((it for it in self._open_blocks[::-1] if it.frame is frame), self._current_block())
+        if block is None:
+            raise RuntimeError("this `with db:` block was entered in another thread or task")
+        self._open_blocks.remove(block)
+        pool, reader, block.frame = block.pool, block.reader, None
+        reader.blocks -= 1
         try:
-            if not blocks:
-                del self._blocks[threading.get_ident()]
-                if reader.sqlite in pool.connections and reader.sqlite.in_transaction:
-                    reader.run_internal("COMMIT")
+            if not reader.blocks and reader.sqlite in pool.connections and reader.sqlite.in_transaction:
+                reader.run_internal("COMMIT")
         finally:
             pool.release(reader)
+
+    def _current_block(self) -> _ReadBlock | None:
+        """Returns the innermost open block of this thread and task."""
+        for block in reversed(_entered_blocks.get()):
+            if block.thread == threading.get_ident() and block in self._open_blocks:
+                return block
+        return None
 
     def _own_writer(self) -> Writer | None:
         """Returns the writer if the current thread runs one of this database's commands."""
@@ -215,10 +242,9 @@ class Connection:
     def _acquire_reader(self) -> tuple[ReaderPool, Reader]:
         """Waits until the database is open."""
         self._check_access()
-        if blocks := self._blocks.get(threading.get_ident()):
-            pool, reader = blocks[-1]
-            pool.share(reader)
-            return pool, reader
+        if (block := self._current_block()) is not None:
+            block.pool.share(block.reader)
+            return block.pool, block.reader
         while True:
             writer, readers = self._writer, self._readers
             if writer is not None and writer.is_corrupt:

@@ -53,6 +53,16 @@ def portable_error(error: Exception, refusal: str) -> Exception | None:
     return None
 
 
+def with_binding_details(portable: Exception, sql: str, error: Exception) -> Exception:
+    """Adds the statement and SQLite's message to an exception about parameters. Returns others unchanged."""
+    if not isinstance(portable, BadRequestError):
+        return portable
+    return BadRequestError(
+        f"{portable} {quote_statement(sql)}: {str(error)[:_MAX_QUOTED_LENGTH].rstrip('.')}. SQLite stores "
+        "None, int, float, str and bytes: convert a UUID or a Decimal with str()"
+    )
+
+
 def quote_statement(sql: str) -> str:
     """Shortens a statement for a message."""
     return f"`{' '.join(sql.split())[:_MAX_QUOTED_LENGTH]}`"

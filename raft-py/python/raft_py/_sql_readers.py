@@ -19,6 +19,8 @@ class Reader:
         self.refusal = ""
         self.users = 0
         """The open cursors and `with` blocks."""
+        self.blocks = 0
+        """The `with` blocks among them, which share one transaction."""
         self._is_internal = False
         sqlite.set_authorizer(self._authorize)
 

@@ -14,10 +14,15 @@ import re
 import sqlite3
 from collections.abc import Iterator
 
+from raft_py._execution_context import context
+
 NODE_TABLE = "raft_state"
 """The name of the table and of the savepoints that `Database` uses itself."""
 
-COMMITS = "the node commits at each snapshot, and undoes a command that raises. `with self.db:` undoes a part"
+_COMMITS = "the node commits each command, or rolls it back if it raises. `with self.db:` rolls back a part"
+_LEGACY_COMMITS = (
+    "the node commits at each snapshot, and undoes a command that raises. `with self.db:` undoes a part"
+)
 _DIFFERS = "it differs between nodes. Pass the value as an argument of the command"
 
 _STAMPED_FUNCTIONS = ("random", "randomblob", "current_date", "current_time", "current_timestamp")
@@ -42,7 +47,7 @@ _CONSTANT_EXPRESSION = re.compile(
 _DEFINES_TABLE = re.compile(r"(CREATE|ALTER)\s+(TABLE|(UNIQUE\s+)?INDEX)\b", re.IGNORECASE)
 _BREAKS_TRANSACTION = (
     (r"\b(OR\s|CONFLICT\s|RAISE\s*\()\s*ROLLBACK\b", "it would undo earlier commands too. Use ABORT"),
-    (r"\bINITIALLY\s+DEFERRED\b", "it would be checked only at the next snapshot. Leave it out"),
+    (r"\bINITIALLY\s+DEFERRED\b", "it would be checked only {when}. Leave it out"),
     (r"^VACUUM\b", "it would commit. Set PRAGMA auto_vacuum = FULL in the method `configure`"),
 )
 _TRANSACTION_CONTROL = re.compile(
@@ -53,11 +58,16 @@ _TRANSACTION_CONTROL = re.compile(
 
 # Pragmas that the node depends on: the values that `configure` may set, and the reason.
 _NEEDED = {
-    "journal_mode": (("wal",), "the node needs WAL to undo commands and to copy the database"),
+    "journal_mode": (("wal",), "the node needs WAL for concurrent reads, and to copy the database"),
     "locking_mode": (("normal",), "a second connection copies the database"),
-    "synchronous": (("normal", "full", "extra", "1", "2", "3"), "a power failure could damage the database"),
-    "query_only": ((), "the node sets it around each command"),
+    "synchronous": (("normal", "full", "extra", "1", "2", "3"), "a power failure could corrupt the database"),
+    "query_only": ((), "commands must be able to write"),
 }
+
+
+def commit_advice() -> str:
+    """Returns why a program cannot end a transaction itself."""
+    return _LEGACY_COMMITS if context.mode == "apply" and context.stamp is None else _COMMITS
 
 
 def refused_setting(pragma: str, value: str) -> str:
@@ -84,11 +94,11 @@ def refused_action(
     """Returns why SQLite must not do something, or "". The arguments are those of an authorizer."""
     name = (first or "").lower()
     if action == sqlite3.SQLITE_TRANSACTION:
-        return f"{first} is refused: {COMMITS}"
+        return f"{first} is refused: {commit_advice()}"
     if action == sqlite3.SQLITE_SAVEPOINT and (
         not is_command or (second or "").lower().startswith(NODE_TABLE)
     ):
-        return f"the savepoint {second} is refused: {COMMITS}"
+        return f"the savepoint {second} is refused: {commit_advice()}"
     if action == sqlite3.SQLITE_ATTACH or (action == sqlite3.SQLITE_INSERT and schema == "temp"):
         return "temporary and attached tables are refused: no snapshot would contain them"
     if action == sqlite3.SQLITE_PRAGMA:
@@ -112,7 +122,8 @@ def refused_text(sql: str, *, has_stamp: bool) -> str:
             return f"{found} is refused: an index, a CHECK or a generated column must not change over time"
     for pattern, reason in _BREAKS_TRANSACTION:
         if match := re.search(pattern, bare, re.IGNORECASE):
-            return f"{match[0]} is refused: {reason}"
+            when = "after later commands" if has_stamp else "at the next snapshot"
+            return f"{match[0]} is refused: {reason.format(when=when)}"
     return ""
 
 

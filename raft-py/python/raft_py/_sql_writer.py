@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from raft_py._sql_change_hash import ChangeTracker
+from raft_py._sql_change_hash import ChangeHash, ChangeTracker
 from raft_py._sql_errors import (
     CORRUPT,
     HOST_FAILURE,
@@ -21,6 +21,7 @@ from raft_py._sql_errors import (
     detailed_statement_error,
     portable_error,
     portable_statement_error,
+    with_binding_details,
 )
 from raft_py._sql_functions import DeterministicFunctions
 from raft_py._sql_rules import (
@@ -50,11 +51,11 @@ class NodeRow(enum.IntEnum):
 class SqlRules(enum.Enum):
     """Which rules a command runs under."""
 
-    LEGACY = enum.auto()
+    LEGACY = 1
     """Those of 0.3.0: time and randomness are refused, and every replica must compute the same errors."""
-    STAMPED = enum.auto()
+    STAMPED = 2
     """The same, but with time and randomness. For the initial schema, and for simulations."""
-    RECORDED = enum.auto()
+    RECORDED = 3
     """The log records the leader's outcome: errors can quote SQLite, and changes are hashed."""
 
 
@@ -119,7 +120,7 @@ class Writer:
 
     def _translate_error(self, sql: str, error: Exception) -> Exception:
         if (portable := portable_error(error, self._refusal)) is not None:
-            return portable
+            return portable if self._rules is SqlRules.LEGACY else with_binding_details(portable, sql, error)
         self._record_host_failure(error)
         if self.host_failure:
             return type(error)(self.host_failure)
@@ -244,9 +245,9 @@ class Writer:
             self.command_thread = None
             self._end_savepoint(NODE_TABLE, keep=keep)
 
-    def take_change_hash(self) -> int:
+    def take_change_hash(self) -> ChangeHash:
         """Returns the hash of what the running command has changed."""
-        return self._changes.take_hash() + (self._changes.schema_hash() if self._has_changed_schema else 0)
+        return self._changes.take_hash().plus(self._changes.schema_hash() if self._has_changed_schema else 0)
 
     def begin_block(self) -> None:
         """Enters `with self.db:` in a command."""

@@ -104,7 +104,7 @@ class Store(BlockingCalls):
         """
         check_may_wait("query")
         protocol = self._protocols[on]
-        data = protocol.codec.encode(question, "the question")
+        data = protocol.codec.encode(question, "the query")
         return protocol.decode_result(self._calls().query(data, consistency, timeout, on))
 
     def set(

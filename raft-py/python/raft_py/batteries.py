@@ -31,7 +31,7 @@ from raft_py._codec import Codec
 from raft_py._execution_context import context
 from raft_py._locks import ReplLockManager
 from raft_py._models import is_pydantic
-from raft_py._replicated import GuardedAttribute, replicated
+from raft_py._replicated import replicated
 from raft_py._type_arguments import Generic, K, T
 
 __all__ = [
@@ -92,7 +92,7 @@ def _copy(value: Any) -> Any:
 class _Container:
     """Thread-safe reads of a container's `_data`, which the node's thread changes."""
 
-    _data: Any = GuardedAttribute()
+    _data: Any
 
     def _plain(self) -> Any:
         """Returns a copy of the content, as the equivalent built-in type."""
@@ -158,10 +158,9 @@ class ReplCounter:
     """A replicated counter."""
 
     errors = _ERRORS
-    _value: Any = GuardedAttribute()
 
     def __init__(self) -> None:
-        self._value = 0
+        self._value: Any = 0
 
     @replicated
     def set(self, value: float) -> Any:

@@ -71,7 +71,7 @@ def simulate(
 
     Raises:
         SimulationError: servers differ. The message names the command and the seed.
-        ValueError: the state machine refused every command with BadRequestError, so nothing was tested.
+        ValueError: the state machine rejected every command with BadRequestError, so nothing was tested.
     """
     host = create_host(make())
     encode = host.protocol.codec.encode
@@ -79,7 +79,7 @@ def simulate(
     def draw(what: str, choose: Callable[[random.Random], object]) -> Callable[[int], bytes]:
         return lambda number: encode(choose(random.Random(number)), what)
 
-    ask = None if question is None else draw("the question", question)
+    ask = None if question is None else draw("the query", question)
     wanted = list(range(seeds)) if isinstance(seeds, int) else list(seeds)
     results = _ResultSummary()
     commands = draw("the command", command)
@@ -100,7 +100,9 @@ def simulate(
         try:
             host.protocol.decode_result(results.refusal)
         except BadRequestError as error:
-            raise ValueError(f"the state machine refused every command, at last with: {error}") from None
+            raise ValueError(
+                f"the state machine rejected every command, most recently with: {error}"
+            ) from None
 
 
 class _ResultSummary:
