@@ -69,6 +69,27 @@ pub trait StateMachine: Send {
         None
     }
 
+    /// Allows the following calls of [`submit`](StateMachine::submit) and [`answers`](StateMachine::answers)
+    /// this much work together. Beyond that they may pause: they return `None`, and say so in
+    /// [`work_status`](StateMachine::work_status). The node then continues in its next turn.
+    ///
+    /// A unit is the work of visiting one key in memory. Without this call, a state machine must not pause.
+    fn allow_work(&mut self, units: u64) {
+        let _ = units;
+    }
+
+    /// How much work the state machine has done, and whether it has paused. The node spreads commands and
+    /// queries over its turns accordingly. A replay must count the same work, so it must not depend on time.
+    fn work_status(&self) -> WorkStatus {
+        WorkStatus::default()
+    }
+
+    /// The approximate size of the state in bytes, or 0 if it is unknown. After the state has shrunk a lot,
+    /// the node takes snapshots to free disk space.
+    fn size_in_bytes(&self) -> u64 {
+        0
+    }
+
     /// Answers a query without changing the state.
     fn query(&self, query: &Bytes) -> Bytes;
 
@@ -215,6 +236,22 @@ pub trait StateMachine: Send {
         false
     }
 }
+
+/// The work of a state machine that runs on the replica's thread: see [`StateMachine::allow_work`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WorkStatus {
+    /// The units of work spent on commands and queries so far.
+    pub done: u64,
+    /// Whether submitted commands wait for more work to be allowed.
+    pub is_paused: bool,
+    /// Whether a command is partly applied. The node sends no queries meanwhile.
+    pub is_within_command: bool,
+}
+
+/// The units of work that a replica spends on commands in one turn, and again on queries. They take a few
+/// milliseconds.
+pub(crate) const TURN_WORK: u64 = 1 << 16;
 
 /// Which pieces a state machine wants of the snapshot that is being restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

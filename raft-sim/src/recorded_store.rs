@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raft_core::kv::{
     Command, Key, Keys, LeaseId, LeaseInfo, Listed, Listing, Query, QueryAnswer, Show, Store, Value,
 };
-use raft_core::state_machine::{Committed, RestoreError, StateMachine};
+use raft_core::state_machine::{Committed, RestoreError, StateMachine, WorkStatus};
 use raft_core::types::{Level, LogIndex, Time};
 
 /// A command that took effect, and the store's answer.
@@ -50,6 +50,51 @@ struct PendingBatch {
     commands: Vec<(LogIndex, Bytes)>,
     /// How many more polls return nothing.
     left: u32,
+    /// Whether the store has begun with them, and has paused.
+    is_begun: bool,
+}
+
+/// A store whose results are ready at the first poll is also slow: its work counts this many times. So it
+/// pauses after nearly every key, and the replica defers reads.
+const SLOWDOWN: u64 = 4096;
+
+impl StoreState {
+    fn slowdown(&self) -> u64 {
+        if self.late == 1 { SLOWDOWN } else { 1 }
+    }
+
+    /// Lets the store begin or continue the submitted commands. Returns their results unless it pauses.
+    fn work(&mut self) -> Option<Vec<Bytes>> {
+        let mut submitted = self.submitted.take()?;
+        let batch: Vec<Committed<'_>> =
+            submitted.commands.iter().map(|(index, command)| Committed { index: *index, command }).collect();
+        let answers = if submitted.is_begun { self.store.answers() } else { self.store.submit(&batch) };
+        match &answers {
+            Some(answers) => self.record(&batch, answers),
+            None => {
+                submitted.is_begun = true;
+                self.submitted = Some(submitted);
+            }
+        }
+        answers
+    }
+
+    fn record(&mut self, batch: &[Committed<'_>], answers: &[Bytes]) {
+        let executed = batch.iter().zip(answers).map(|(committed, answer)| Executed {
+            index: committed.index,
+            command: committed.command.clone(),
+            answer: answer.clone(),
+        });
+        self.executed.extend(executed);
+        if let Some(damage) = &mut self.damage {
+            let writes = |committed: &&Committed<'_>| match Command::decode(committed.command) {
+                Some(Command::Set { key, .. } | Command::Delete { key }) => key == damage.key,
+                _ => false,
+            };
+            let changed_at = damage.changed_at.or(batch.iter().find(writes).map(|committed| committed.index));
+            damage.changed_at = changed_at;
+        }
+    }
 }
 
 /// A flipped bit in a stored value.
@@ -115,13 +160,16 @@ impl Memory {
         }
     }
 
-    /// Flips a bit of the value at a key. Returns false if the key is not set.
+    /// Flips a bit of the value at a key. Returns false if the key is not set, or the store has paused.
     ///
     /// The store has no way to change a value unnoticed. So this sets the corrupted value with a command, and
     /// then undoes the other effects of that command: the changed revision of the store, and the changed
     /// digest.
     pub(crate) fn flip_bit(&self, key: &Key) -> bool {
         let mut cells = self.cells();
+        if cells.store.work_status().is_paused {
+            return false;
+        }
         let before = cells.store.digest();
         let list = Query::List { prefix: String::new(), after: None, limit: 0, values: false };
         let QueryAnswer::Page(page) = ask(&cells.store, &list) else { panic!("not a page") };
@@ -199,31 +247,15 @@ impl StateMachine for RecordedStore {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         let mut cells = self.memory.cells();
         let answers = cells.store.apply(batch);
-        let executed = batch.iter().zip(&answers).map(|(committed, answer)| Executed {
-            index: committed.index,
-            command: committed.command.clone(),
-            answer: answer.clone(),
-        });
-        cells.executed.extend(executed);
-        if let Some(damage) = &mut cells.damage {
-            let writes = |committed: &&Committed<'_>| match Command::decode(committed.command) {
-                Some(Command::Set { key, .. } | Command::Delete { key }) => key == damage.key,
-                _ => false,
-            };
-            let changed_at = damage.changed_at.or(batch.iter().find(writes).map(|committed| committed.index));
-            damage.changed_at = changed_at;
-        }
+        cells.record(batch, &answers);
         answers
     }
 
     fn submit(&mut self, batch: &[Committed<'_>]) -> Option<Vec<Bytes>> {
-        let StoreState { late, hangs, .. } = *self.memory.cells();
-        if late == 0 && !hangs {
-            return Some(self.apply(batch));
-        }
+        let mut cells = self.memory.cells();
         let commands = batch.iter().map(|committed| (committed.index, committed.command.clone())).collect();
-        self.memory.cells().submitted = Some(PendingBatch { commands, left: late });
-        None
+        cells.submitted = Some(PendingBatch { commands, left: cells.late, is_begun: false });
+        if cells.late == 0 && !cells.hangs { cells.work() } else { None }
     }
 
     fn answers(&mut self) -> Option<Vec<Bytes>> {
@@ -233,11 +265,24 @@ impl StateMachine for RecordedStore {
         }
         let submitted = cells.submitted.as_mut()?;
         submitted.left = submitted.left.saturating_sub(1);
-        let done = cells.submitted.take_if(|submitted| submitted.left == 0)?;
-        drop(cells);
-        let batch: Vec<Committed<'_>> =
-            done.commands.iter().map(|(index, command)| Committed { index: *index, command }).collect();
-        Some(self.apply(&batch))
+        if submitted.left == 0 { cells.work() } else { None }
+    }
+
+    fn allow_work(&mut self, units: u64) {
+        let mut cells = self.memory.cells();
+        let units = units / cells.slowdown();
+        cells.store.allow_work(units);
+    }
+
+    fn work_status(&self) -> WorkStatus {
+        let cells = self.memory.cells();
+        let mut status = cells.store.work_status();
+        status.done *= cells.slowdown();
+        status
+    }
+
+    fn size_in_bytes(&self) -> u64 {
+        self.memory.cells().store.size_in_bytes()
     }
 
     fn query(&self, query: &Bytes) -> Bytes {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::{Caller, Change, MAGIC, REFUSED, TAG_CHANGE, Token, TokenChangeResult, Tokens, decode, marked};
 use crate::hash;
 use crate::kv;
-use crate::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine};
+use crate::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine, WorkStatus};
 use crate::types::{Level, LogIndex, Time};
 
 /// The byte after [`MAGIC`] in the piece of a snapshot that has the tokens. It comes first, and only if it is
@@ -247,6 +247,18 @@ impl StateMachine for AccessGuard {
         let given = self.machine.answers()?;
         let known = core::mem::take(&mut self.known);
         Some(if known.is_empty() { given } else { merge(known, given) })
+    }
+
+    fn allow_work(&mut self, units: u64) {
+        self.machine.allow_work(units);
+    }
+
+    fn work_status(&self) -> WorkStatus {
+        self.machine.work_status()
+    }
+
+    fn size_in_bytes(&self) -> u64 {
+        self.machine.size_in_bytes()
     }
 
     fn query(&self, query: &Bytes) -> Bytes {

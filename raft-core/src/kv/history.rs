@@ -3,7 +3,7 @@
 //! Each server keeps as many as fit its own size limit. They are not part of the replicated state: a server
 //! that has restored a snapshot begins anew, with the last revision (`history_snapshot.rs`).
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -22,17 +22,20 @@ pub struct Change {
     before: Option<StoredItem>,
     /// The key since; `None` if it was deleted.
     after: Option<StoredItem>,
+    /// What the change adds to the sum of the items' digests.
+    digest: u64,
 }
 
 impl Change {
     pub(super) fn new(revision: LogIndex, before: Option<StoredItem>, after: Option<StoredItem>) -> Change {
-        Change { revision, before, after }
+        let digest = |stored: &Option<StoredItem>| stored.as_ref().map_or(0, StoredItem::digest);
+        let digest = digest(&after).wrapping_sub(digest(&before));
+        Change { revision, before, after, digest }
     }
 
     /// What the change adds to the sum of the items' digests.
     pub(super) fn digest(&self) -> u64 {
-        let digest = |stored: &Option<StoredItem>| stored.as_ref().map_or(0, StoredItem::digest);
-        digest(&self.after).wrapping_sub(digest(&self.before))
+        self.digest
     }
 
     fn stored(&self) -> &StoredItem {
@@ -233,13 +236,19 @@ impl ChangeHistory {
         page
     }
 
-    /// The selected keys that have changed since a revision, as they were then; `None` for those that did not
-    /// exist.
-    pub(super) fn undo(&self, revision: LogIndex, keys: &Keys) -> BTreeMap<StoredItem, Option<StoredItem>> {
-        let mut then = BTreeMap::new();
-        for change in self.after(revision).filter(|change| keys.contains(change.key())) {
-            then.entry(change.stored().clone()).or_insert_with(|| change.before.clone());
-        }
-        then
+    /// The items of a revision that were replaced or deleted since, in no order. Each key occurs once,
+    /// because only its first later change has replaced an item that old.
+    pub(super) fn replaced_since(&self, revision: LogIndex) -> impl Iterator<Item = &StoredItem> {
+        self.after(revision).filter_map(Change::before).filter(move |before| before.revision <= revision)
+    }
+
+    /// By how much the number of the selected keys has grown since a revision.
+    pub(super) fn growth_since(&self, revision: LogIndex, keys: &Keys) -> isize {
+        let growth = |change: &Change| match (&change.before, &change.after) {
+            (None, Some(created)) if keys.contains(created.key()) => 1,
+            (Some(deleted), None) if keys.contains(deleted.key()) => -1,
+            _ => 0,
+        };
+        self.after(revision).map(growth).sum()
     }
 }

@@ -89,7 +89,7 @@ struct FreeIdCursor {
 }
 
 /// When each lease expires by this server's clock. Not replicated.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct LeaseTimers {
     now: Time,
     /// When the TTLs of all leases were last restarted. This does not change what follows, because there may
@@ -119,6 +119,36 @@ impl LeaseTimers {
     fn forget(&mut self, id: LeaseId, end: Time) {
         self.due.remove(&(end, id));
         self.ending.remove(&id);
+    }
+
+    /// Encodes each id and time as the difference to the one before, because there may be millions, and each
+    /// piece of a recording has them all.
+    fn encode(&self) -> Vec<u8> {
+        let mut out = encoding::append(&(self.now, self.restarted, &self.ending), Vec::new());
+        let (mut last_id, mut last_end) = (0, 0);
+        for (id, end) in &self.ends {
+            let later = end.as_micros().wrapping_sub(last_end).cast_signed();
+            encoding::push_number(id.0 - last_id, &mut out);
+            // postcard's zigzag encoding of a signed number.
+            encoding::push_number(((later << 1) ^ (later >> 63)).cast_unsigned(), &mut out);
+            (last_id, last_end) = (id.0, end.as_micros());
+        }
+        out
+    }
+
+    fn decode(encoded: &[u8]) -> Option<LeaseTimers> {
+        let ((now, restarted, ending), mut rest) = postcard::take_from_bytes(encoded).ok()?;
+        let mut timers = LeaseTimers { now, restarted, ending, ..LeaseTimers::default() };
+        let (mut id, mut end) = (LeaseId(0), 0_u64);
+        while !rest.is_empty() {
+            let ((step, later), after) = postcard::take_from_bytes::<(u64, i64)>(rest).ok()?;
+            (id, end, rest) = (LeaseId(id.0.checked_add(step)?), end.wrapping_add_signed(later), after);
+            timers.ends.insert(id, Time::from_micros(end));
+            if !timers.ending.contains(&id) {
+                timers.due.insert((Time::from_micros(end), id));
+            }
+        }
+        Some(timers)
     }
 }
 
@@ -355,12 +385,12 @@ impl Leases {
     }
 
     pub(super) fn encode_timers(&self) -> Bytes {
-        encoding::append(&self.timers, Vec::new()).into()
+        self.timers.encode().into()
     }
 
     /// Continues with the timers of another replica that had the same leases.
     pub(super) fn decode_timers(&mut self, timers: &[u8]) {
-        if let Ok(timers) = postcard::from_bytes(timers) {
+        if let Some(timers) = LeaseTimers::decode(timers) {
             self.timers = timers;
         }
     }
@@ -393,6 +423,21 @@ mod tests {
             put(&mut leases, id);
             leases.remove(LeaseId(7 + n * 7919 % COUNT));
         }
+    }
+
+    #[test]
+    fn timers_are_encoded_in_few_bytes() {
+        let mut leases = Leases::default();
+        for n in 0..3000 {
+            leases.time_is(Time::from_micros(n * 7 % 50));
+            put(&mut leases, LeaseId((1 << 40) + n));
+        }
+        put(&mut leases, LeaseId(u64::MAX));
+        leases.time_is(Time::from_micros(1_000_005));
+        assert!(!leases.due().is_empty());
+        let encoded = leases.encode_timers();
+        assert!(encoded.len() < 3 * 3000, "{} bytes", encoded.len());
+        assert_eq!(LeaseTimers::decode(&encoded), Some(leases.timers));
     }
 
     #[derive(Clone, Debug)]

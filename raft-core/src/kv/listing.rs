@@ -8,7 +8,11 @@ use serde::{Deserialize, Serialize};
 use super::keys::{Keys, Listing, ListingContent, Page};
 use super::store::Store;
 use super::stored_item::StoredItem;
+use super::work::{self, RESULT_WORK};
 use crate::types::LogIndex;
+
+/// The maximum number of keys in a page of an earlier revision, which have to be sorted.
+const MAX_EARLIER_KEYS: u32 = 1 << 14;
 
 /// The response to a listing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,10 +54,20 @@ impl Store {
 
     /// Lists keys. The page ends after about `most` bytes.
     pub(super) fn listing(&self, listing: &Listing, most: usize) -> Page {
-        if listing.show == ListingContent::Count && listing.keys == Keys::all() {
-            return Page { count: self.items.len() as u64, ..Page::default() };
+        if listing.show == ListingContent::Count {
+            return Page { count: self.count(&listing.keys) as u64, ..Page::default() };
         }
-        fill(self.select(&listing.keys), listing, most)
+        self.fill(self.select_in_order(listing), listing, most)
+    }
+
+    fn select_in_order(&self, listing: &Listing) -> Box<dyn DoubleEndedIterator<Item = &StoredItem> + '_> {
+        let items = self.select(&listing.keys);
+        if listing.descending { Box::new(items.rev()) } else { items }
+    }
+
+    fn count(&self, keys: &Keys) -> usize {
+        self.work.add(work::of_count(self.items.len()));
+        keys.bounds().map_or(0, |bounds| self.items.count(bounds))
     }
 
     /// The oldest revision that can be read.
@@ -77,71 +91,70 @@ impl Store {
         ListingResult::Page { page: self.earlier(listing, revision), revision }
     }
 
+    /// Lists the items that have not changed since a revision, together with those that were replaced since.
+    /// This passes the later changes at most once.
     fn earlier(&self, listing: &Listing, revision: LogIndex) -> Page {
         if listing.show == ListingContent::Count {
-            return self.earlier_count(&listing.keys, revision);
+            let growth = self.history.growth_since(revision, &listing.keys);
+            let count = self.count(&listing.keys).saturating_add_signed(-growth);
+            return Page { count: count as u64, ..Page::default() };
         }
-        let mut left = listing.keys.clone();
-        loop {
-            // The current page shows how far to look for changes. It has other keys than the earlier one,
-            // so the result may be shorter than the limit although more keys follow.
-            let now = Listing { show: ListingContent::Keys, keys: left.clone(), ..listing.clone() };
-            let now = self.listing(&now, Self::PAGE_BYTES);
-            let (near, rest) = match now.items.last().filter(|_| now.more) {
-                Some(end) => {
-                    let (near, rest) = left.split_after(&end.key, listing.descending);
-                    (near, Some(rest))
-                }
-                None => (left, None),
-            };
-            let mut then = self.history.undo(revision, &near);
-            for stored in self.select(&near) {
-                then.entry(stored.clone()).or_insert_with(|| Some(stored.clone()));
-            }
-            let items: Vec<&StoredItem> = then.values().flatten().collect();
-            let mut page = fill(Box::new(items.into_iter()), listing, Self::PAGE_BYTES);
-            match rest {
-                Some(rest) if page.items.is_empty() && listing.limit > 0 => left = rest,
-                rest => {
-                    page.more |= rest.is_some();
-                    return page;
-                }
-            }
-        }
+        let listing = Listing { limit: listing.limit.min(MAX_EARLIER_KEYS), ..listing.clone() };
+        // One more than the limit shows whether more keys follow.
+        let wanted = listing.limit as usize + 1;
+        let visit = |_: &&StoredItem| self.work.add(1);
+        let current = self.select_in_order(&listing).inspect(visit);
+        let unchanged = current.filter(|stored| stored.revision <= revision).take(wanted);
+        let replaced = self.history.replaced_since(revision).inspect(visit);
+        let items = unchanged.chain(replaced.filter(|stored| listing.keys.contains(stored.key())));
+        let most = if let Keys::One(_) = listing.keys { 1 } else { usize::MAX };
+        let first = first_in_order(items.take(most), wanted, listing.descending);
+        self.fill(first.into_iter(), &listing, Self::PAGE_BYTES)
     }
 
-    fn earlier_count(&self, keys: &Keys, revision: LogIndex) -> Page {
-        let mut count = self.select(keys).count();
-        for (stored, before) in self.history.undo(revision, keys) {
-            count += usize::from(before.is_some());
-            count -= usize::from(self.items.contains(stored.key()));
+    /// Makes a page of the first items.
+    fn fill<'a>(&self, items: impl Iterator<Item = &'a StoredItem>, listing: &Listing, most: usize) -> Page {
+        let mut page = Page::default();
+        let mut bytes = 0;
+        for stored in items {
+            if page.count >= u64::from(listing.limit) || bytes >= most {
+                page.more = true;
+                break;
+            }
+            let item = if listing.show == ListingContent::Keys {
+                stored.without_value()
+            } else {
+                stored.key_value()
+            };
+            bytes += item.size();
+            page.items.push(item);
+            page.count += 1;
         }
-        Page { count: count as u64, ..Page::default() }
+        self.work.add(page.count * RESULT_WORK);
+        page
     }
 }
 
-/// Makes a page of the first items, or of the last ones.
-fn fill<'a>(
-    items: Box<dyn DoubleEndedIterator<Item = &'a StoredItem> + 'a>,
-    listing: &Listing,
-    most: usize,
-) -> Page {
-    if listing.show == ListingContent::Count {
-        return Page { count: items.count() as u64, ..Page::default() };
-    }
-    let items = if listing.descending { Box::new(items.rev()) } else { items };
-    let mut page = Page::default();
-    let mut bytes = 0;
+/// Returns the first `count` items, which is at least 1, in the order of their keys. Takes linear time, and
+/// memory for twice as many.
+fn first_in_order<'a>(
+    items: impl Iterator<Item = &'a StoredItem>,
+    count: usize,
+    descending: bool,
+) -> Vec<&'a StoredItem> {
+    let order = |a: &&StoredItem, b: &&StoredItem| if descending { b.cmp(a) } else { a.cmp(b) };
+    let mut first = Vec::new();
+    let mut last = None;
     for stored in items {
-        if page.count >= u64::from(listing.limit) || bytes >= most {
-            page.more = true;
-            break;
+        if last.is_none_or(|last| order(&stored, &last).is_lt()) {
+            first.push(stored);
         }
-        let item =
-            if listing.show == ListingContent::Keys { stored.without_value() } else { stored.key_value() };
-        bytes += item.size();
-        page.items.push(item);
-        page.count += 1;
+        if first.len() == 2 * count {
+            last = Some(*first.select_nth_unstable_by(count - 1, order).1);
+            first.truncate(count);
+        }
     }
-    page
+    first.sort_unstable_by(order);
+    first.truncate(count);
+    first
 }

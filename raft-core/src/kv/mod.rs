@@ -2,6 +2,7 @@
 
 mod command;
 pub(crate) mod display;
+mod execution;
 mod history;
 mod history_snapshot;
 mod items;
@@ -24,6 +25,7 @@ mod tests;
 mod transaction;
 mod transaction_execution;
 mod value;
+mod work;
 
 pub use command::{Answer, Command, Excerpt, ExcerptPage, LeaseInfo, ListPage, Query, QueryAnswer};
 pub use history::{Change, Changed, Changes, ChangesPage};

@@ -4,7 +4,8 @@
 //! changes each key once follow from an operation's [`Effect`]. A new operation that computes a key's value
 //! from the old one is an [`Effect::Update`], like `Increment`. The compiler names the arms that it needs.
 
-use alloc::string::ToString as _;
+use alloc::format;
+use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -15,6 +16,7 @@ use super::display;
 use super::keys::{KeyValue, Keys, Listing, Page};
 use super::lease::LeaseId;
 use super::value::Value;
+use super::work::MAX_SCAN_WORK;
 use crate::types::{Level, LogIndex};
 
 /// An operation of a transaction. A new variant goes last: its position is the format of the log.
@@ -262,8 +264,8 @@ pub enum Refusal {
     /// The id for a new lease is in use.
     #[error("lease {0} exists already")]
     LeaseExists(LeaseId),
-    /// One command may delete only so many keys, because it delays all others.
-    #[error("more than {most} keys would be deleted at once: delete them in parts")]
+    /// One command may delete or visit only so many keys, because it delays all others.
+    #[error("{}", too_many_keys(*.most))]
     TooManyKeys {
         /// The maximum.
         most: u64,
@@ -277,6 +279,18 @@ pub enum Refusal {
     /// The client may not use all keys of the lease, or those for which the lease was made.
     #[error("lease {0} is for keys that the token does not have")]
     LeaseOfOthers(LeaseId),
+}
+
+/// Describes [`Refusal::TooManyKeys`]. The enum is released and exhaustive, so two limits share that variant.
+fn too_many_keys(most: u64) -> String {
+    if most == MAX_SCAN_WORK {
+        format!(
+            "the transaction needs more work than visiting {most} keys: split it, or use fewer conditions \
+             on ranges and fewer counts"
+        )
+    } else {
+        format!("more than {most} keys would be deleted at once: delete them in parts")
+    }
 }
 
 impl Refusal {

@@ -1,6 +1,7 @@
 //! Executes a [`Request`].
 
 use super::command::Answer;
+use super::execution::Job;
 use super::lease_permissions::AllowedPrefixes;
 use super::request::{Reply, Request, Response};
 use super::store::Store;
@@ -8,33 +9,32 @@ use super::transaction_execution::MissingKey;
 use crate::types::LogIndex;
 
 impl Store {
-    /// Applies a request that is in the log. `limits` are those of its client.
-    pub(super) fn apply_request(
+    /// Begins a request that is in the log. `limits` are those of its client.
+    pub(super) fn begin_request(
         &mut self,
         index: LogIndex,
         request: Request,
         limits: Option<AllowedPrefixes>,
-    ) -> Response {
-        let reply = match request {
+    ) -> Job {
+        match request {
             Request::Transact(transaction) => {
-                Reply::Answer(self.transact(index, &transaction, limits.as_ref(), MissingKey::IsRefused))
+                self.begin_transaction(transaction, limits.as_ref(), MissingKey::IsRefused)
             }
-            Request::Grant { lease, ttl_ms } => Reply::Answer(self.grant(index, lease, ttl_ms, limits)),
-            Request::Revoke { lease } => Reply::Answer(self.revoke(index, lease, limits.as_ref())),
-            Request::KeepAll { leases } => Reply::Kept(
+            Request::Grant { lease, ttl_ms } => Job::answer(self.grant(index, lease, ttl_ms, limits)),
+            Request::Revoke { lease } => self.begin_revocation(lease, limits.as_ref()),
+            Request::KeepAll { leases } => Job::Done(Reply::Kept(
                 leases.into_iter().map(|lease| self.keep(index, lease, limits.as_ref())).collect(),
-            ),
-            Request::Compact { revision } => self.compact(revision),
+            )),
+            Request::Compact { revision } => Job::Done(self.compact(revision)),
             // Their replies depend on the server's history and clock.
-            Request::Query(_) | Request::Hash { .. } => Reply::Answer(Answer::Unreadable),
-        };
-        Response { revision: self.revision, reply }
+            Request::Query(_) | Request::Hash { .. } => Job::answer(Answer::Unreadable),
+        }
     }
 
     /// Answers a request that came as a query.
     pub(super) fn read_request(&self, request: Request) -> Response {
         let reply = match request {
-            Request::Transact(transaction) => Reply::Answer(self.read_transaction(&transaction)),
+            Request::Transact(transaction) => Reply::Answer(self.read_transaction(transaction)),
             Request::Query(query) => Reply::Found(self.answer(query)),
             Request::Hash { revision } => self.hash_at(revision.unwrap_or(self.revision)),
             Request::Grant { .. }

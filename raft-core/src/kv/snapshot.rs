@@ -250,6 +250,8 @@ impl Store {
         let SnapshotRestorer { head, leases_head, history_head, changes, leases, items, digest, bytes } =
             restoring;
         self.revision = head.map_or(LogIndex::ZERO, |head| head.revision);
+        self.execution.abandon();
+        self.unpublished = Vec::new();
         self.items_digest = digest;
         self.bytes = bytes;
         self.has_transactions = leases_head.is_some();

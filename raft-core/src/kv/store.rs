@@ -6,21 +6,22 @@ use core::ops::Bound;
 
 use bytes::Bytes;
 
-use super::command::{Answer, Command, ExcerptPage, LeaseInfo, ListPage, Query, QueryAnswer};
+use super::command::{Command, ExcerptPage, LeaseInfo, ListPage, Query, QueryAnswer};
+use super::execution::Execution;
 use super::history::{Change, ChangeHistory};
 use super::items::Items;
 use super::keys::Keys;
 use super::lease::{LeaseId, Leases};
 use super::lease_ids::LeaseIds;
+use super::min_version;
 use super::operation::WrittenKey;
 use super::request::Request;
 use super::snapshot::StoreSnapshots;
-use super::stored_item::{CommandRef, StoredItem};
-use super::transaction_execution::MissingKey;
+use super::stored_item::StoredItem;
 use super::value::Key;
-use super::{lease_permissions, min_version};
+use super::work::{self, CHANGE_WORK, HISTORY_WORK, RESULT_WORK, WorkMeter};
 use crate::hash;
-use crate::state_machine::{Committed, RestoreError, StateMachine};
+use crate::state_machine::{Committed, RestoreError, StateMachine, WorkStatus};
 use crate::types::{Level, LogIndex, Time};
 
 /// Keys and values, with the log index at which each key last changed.
@@ -45,8 +46,15 @@ pub struct Store {
     /// Other servers may lack the changes up to this revision, because their snapshots did not have them.
     pub(super) shared_after: LogIndex,
     pub(super) history: ChangeHistory,
+    /// The changes of the command that is being applied.
+    pub(super) unpublished: Vec<Change>,
+    pub(super) execution: Execution,
+    pub(super) work: WorkMeter,
     pub(super) snapshots: StoreSnapshots,
 }
+
+/// After a large command, the store keeps memory for this many unpublished changes.
+const RETAINED_CHANGES: usize = 256;
 
 impl Store {
     /// A page of a listing ends once its keys and values have this many bytes, whatever its limit.
@@ -85,41 +93,6 @@ impl Store {
     /// The changes after a revision that the store still knows, in their order.
     pub fn changes_after(&self, revision: LogIndex) -> impl Iterator<Item = &Change> {
         self.history.after(revision)
-    }
-
-    fn apply_one(&mut self, index: LogIndex, command: &Bytes) -> Bytes {
-        let answer = match CommandRef::decode(command) {
-            Some(CommandRef::Set { key, value }) => {
-                let written = self.put(StoredItem::new(command, key, value, index));
-                if self.has_transactions { Answer::Written(written) } else { Answer::Set }
-            }
-            Some(CommandRef::Delete { key }) => Answer::Deleted(self.delete(index, key).is_some()),
-            None => return self.apply_later_command(index, command),
-        };
-        answer.encode()
-    }
-
-    /// Applies a command that needs [`Level::TRANSACTIONS`] or more.
-    fn apply_later_command(&mut self, index: LogIndex, command: &Bytes) -> Bytes {
-        let (limits, inner) = lease_permissions::split(command);
-        if let Some(request) = Request::decode(&inner).filter(|_| self.has_requests) {
-            return self.apply_request(index, request, limits).encode();
-        }
-        let answer = match Command::decode(&inner).filter(|_| self.has_transactions) {
-            Some(Command::Transact(transaction)) => {
-                self.transact(index, &transaction, limits.as_ref(), MissingKey::IsCreated)
-            }
-            Some(Command::Grant { lease, ttl_ms }) => self.grant(index, lease, ttl_ms, limits),
-            Some(Command::Keep { lease }) => match self.keep(index, lease, limits.as_ref()) {
-                Ok(ttl_ms) => Answer::Leased { lease, ttl_ms },
-                Err(refusal) => Answer::Refused(refusal),
-            },
-            Some(Command::Revoke { lease }) => self.revoke(index, lease, limits.as_ref()),
-            Some(Command::Expire { leases }) => self.expire(index, &leases),
-            Some(Command::Set { .. } | Command::Delete { .. }) | None => Answer::Unreadable,
-        };
-        debug_assert!(min_version::of_answer(&answer) <= self.level_of(command), "{answer:?} needs a level");
-        answer.encode()
     }
 
     pub(super) fn answer(&self, query: Query) -> QueryAnswer {
@@ -180,9 +153,29 @@ impl Store {
     }
 
     fn note(&mut self, change: Change) {
-        self.revision = change.revision();
+        self.work.add(CHANGE_WORK + work::of_bytes(change.bytes(true)));
         self.items_digest = self.items_digest.wrapping_add(change.digest());
-        self.history.add(change);
+        self.unpublished.push(change);
+    }
+
+    /// Ends a command: raises the revision, and shows the changes to watchers.
+    pub(super) fn publish_changes(&mut self) {
+        for change in self.unpublished.drain(..) {
+            self.revision = change.revision();
+            self.history.add(change);
+        }
+        self.unpublished.shrink_to(RETAINED_CHANGES);
+    }
+
+    /// Whether the work for a query depends on this server's history.
+    fn searches_history(&self, request: &Request) -> bool {
+        match request {
+            Request::Query(Query::Range { revision, .. }) | Request::Hash { revision } => {
+                revision.is_some_and(|revision| revision < self.revision)
+            }
+            Request::Query(Query::Changes { .. }) => true,
+            _ => false,
+        }
     }
 
     /// Accounts for an item that is not in the map any more.
@@ -210,6 +203,7 @@ impl Store {
     fn leases(&self, after: LeaseId, limit: u32, keys: bool) -> Vec<LeaseInfo> {
         let leases = self.leases.all.range((Bound::Excluded(after), Bound::Unbounded)).take(limit as usize);
         leases
+            .inspect(|_| self.work.add(CHANGE_WORK))
             .map(|(id, lease)| LeaseInfo {
                 lease: *id,
                 ttl_ms: lease.ttl_ms,
@@ -262,6 +256,7 @@ impl Store {
             if !stored.key().starts_with(prefix.as_bytes()) {
                 break;
             }
+            self.work.add(RESULT_WORK);
             let Some(key) = stored.text_key() else { continue };
             if entries.len() as u64 >= u64::from(limit) || bytes >= Self::PAGE_BYTES {
                 return (entries, true);
@@ -276,14 +271,43 @@ impl Store {
 
 impl StateMachine for Store {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
-        batch.iter().map(|one| self.apply_one(one.index, one.command)).collect()
+        self.apply_all(batch)
+    }
+
+    fn submit(&mut self, batch: &[Committed<'_>]) -> Option<Vec<Bytes>> {
+        self.begin_batch(batch)
+    }
+
+    fn answers(&mut self) -> Option<Vec<Bytes>> {
+        self.resume_batch()
+    }
+
+    fn allow_work(&mut self, units: u64) {
+        self.execution.pause_at = self.work.done().saturating_add(units);
+    }
+
+    fn work_status(&self) -> WorkStatus {
+        self.execution.status(self.work.done())
+    }
+
+    fn size_in_bytes(&self) -> u64 {
+        self.bytes
     }
 
     fn query(&self, query: &Bytes) -> Bytes {
-        if let Some(request) = Request::decode(query) {
-            return self.read_request(request).encode();
-        }
-        Query::decode(query).map_or(QueryAnswer::Unreadable, |query| self.answer(query)).encode()
+        let (request, is_plain) = match Query::decode(query) {
+            Some(query) => (Some(Request::Query(query)), true),
+            None => (Request::decode(query), false),
+        };
+        let Some(request) = request else { return QueryAnswer::Unreadable.encode() };
+        let fixed_total = self.searches_history(&request).then(|| self.work.done() + HISTORY_WORK);
+        let answer = match request {
+            Request::Query(query) if is_plain => self.answer(query).encode(),
+            request => self.read_request(request).encode(),
+        };
+        let bytes = query.len() + answer.len();
+        self.work.set(fixed_total.unwrap_or_else(|| self.work.done() + RESULT_WORK + work::of_bytes(bytes)));
+        answer
     }
 
     fn as_any(&self) -> Option<&dyn Any> {
@@ -375,211 +399,4 @@ impl StateMachine for Store {
 }
 
 #[cfg(test)]
-mod tests {
-    use alloc::string::{String, ToString};
-    use alloc::vec;
-
-    use super::super::command::{Command, Excerpt};
-    use super::super::value::{Item, Value};
-    use super::*;
-
-    fn key(name: &str) -> Key {
-        Key::new(name).unwrap()
-    }
-
-    fn run(store: &mut Store, index: u64, command: &Command) -> Answer {
-        let data = command.encode();
-        let answers = store.apply(&[Committed { index: LogIndex(index), command: &data }]);
-        assert_eq!(answers.len(), 1);
-        Answer::decode(&answers[0])
-    }
-
-    fn set(store: &mut Store, index: u64, name: &str, text: &'static str) -> Answer {
-        run(
-            store,
-            index,
-            &Command::Set { key: key(name), value: Value::Json(Bytes::from_static(text.as_bytes())) },
-        )
-    }
-
-    fn get(store: &Store, name: &str) -> Option<Item> {
-        match QueryAnswer::decode(&store.query(&Query::Get { key: key(name) }.encode())) {
-            QueryAnswer::Item(item) => item,
-            other => panic!("not an item: {other:?}"),
-        }
-    }
-
-    fn names(store: &Store, prefix: &str, after: Option<&str>, limit: u32) -> (Vec<String>, bool) {
-        let page = store.list(prefix, after, limit, false);
-        (page.entries.iter().map(|(key, _)| key.to_string()).collect(), page.more)
-    }
-
-    #[test]
-    fn a_value_keeps_its_type_and_its_revision() {
-        let mut store = Store::new();
-        assert_eq!(set(&mut store, 3, "version", "\"1.0\""), Answer::Set);
-        let blob = Value::Bytes(Bytes::from_static(&[0, 255]));
-        run(&mut store, 4, &Command::Set { key: key("blob"), value: blob.clone() });
-        let item = get(&store, "version").unwrap();
-        assert_eq!(item, Item { value: Value::Json(Bytes::from_static(b"\"1.0\"")), revision: LogIndex(3) });
-        assert_eq!(get(&store, "blob").unwrap().value, blob);
-        assert_eq!(get(&store, "missing"), None);
-    }
-
-    #[test]
-    fn deleting_says_whether_there_was_anything() {
-        let mut store = Store::new();
-        set(&mut store, 1, "a", "1");
-        assert_eq!(run(&mut store, 2, &Command::Delete { key: key("a") }), Answer::Deleted(true));
-        assert_eq!(run(&mut store, 3, &Command::Delete { key: key("a") }), Answer::Deleted(false));
-        assert_eq!(store.revision, LogIndex(2), "removing nothing is no change");
-    }
-
-    /// Computes the digest from the current items alone.
-    fn digest_afresh(store: &Store) -> u64 {
-        let revision = hash::of_words([store.revision.0]);
-        store
-            .items
-            .range((Bound::Unbounded, Bound::Unbounded))
-            .fold(revision, |sum, stored| sum.wrapping_add(stored.digest()))
-    }
-
-    #[test]
-    fn the_digest_is_the_content_and_not_the_way_there() {
-        let mut store = Store::new();
-        let mut seen = alloc::collections::BTreeSet::from([store.digest()]);
-        for index in 1..=200_u64 {
-            let name = ["a", "b", "c", "d", "e"][index as usize * 7 % 5];
-            match index % 4 {
-                0 => run(&mut store, index, &Command::Delete { key: key(name) }),
-                1 => set(&mut store, index, name, "1"),
-                2 => set(&mut store, index, name, "2"),
-                _ => {
-                    let value = Value::Bytes(Bytes::from_static(b"2"));
-                    run(&mut store, index, &Command::Set { key: key(name), value })
-                }
-            };
-            assert_eq!(store.digest(), digest_afresh(&store), "at {index}");
-            let changed = store.revision == LogIndex(index);
-            assert_eq!(seen.insert(store.digest()), changed, "at {index}");
-        }
-    }
-
-    #[test]
-    fn a_bit_that_turned_over_shows_once_its_item_changes() {
-        let changes: [fn(&mut Store) -> Answer; 2] =
-            [|store| set(store, 3, "a", "5"), |store| run(store, 3, &Command::Delete { key: key("a") })];
-        let damages: [fn(&mut Item); 3] = [
-            |item| item.value = Value::Json(Bytes::from_static(b"0")),
-            |item| item.value = Value::Bytes(Bytes::from_static(b"1")),
-            |item| item.revision = LogIndex(0),
-        ];
-        for change in changes {
-            for damage in damages {
-                let mut sound = Store::new();
-                let mut damaged = Store::new();
-                for store in [&mut sound, &mut damaged] {
-                    set(store, 1, "a", "1");
-                    set(store, 2, "b", "2");
-                }
-                let stored = damaged.items.remove(&b"a"[..]).unwrap();
-                let mut item = stored.item();
-                damage(&mut item);
-                damaged.items.insert(stored.damaged(item));
-                assert_eq!(damaged.digest(), sound.digest(), "nobody has looked yet");
-                change(&mut sound);
-                change(&mut damaged);
-                assert_ne!(damaged.digest(), sound.digest());
-            }
-        }
-    }
-
-    #[test]
-    fn unreadable_commands_change_nothing() {
-        let mut store = Store::new();
-        let whole = Command::Set { key: key("a"), value: Value::Json(Bytes::from_static(b"1")) }.encode();
-        let mut bad: Vec<Vec<u8>> = (0..whole.len()).map(|cut| whole[..cut].to_vec()).collect();
-        bad.push([&whole[..], b"x"].concat());
-        bad.push(vec![9; 4]);
-        for data in bad {
-            let data = Bytes::from(data);
-            let answers = store.apply(&[Committed { index: LogIndex(1), command: &data }]);
-            assert_eq!(Answer::decode(&answers[0]), Answer::Unreadable, "{data:?}");
-        }
-        assert!(store.items.is_empty());
-        assert_eq!(QueryAnswer::decode(&store.query(&Bytes::from_static(b"?"))), QueryAnswer::Unreadable);
-    }
-
-    #[test]
-    fn listing_pages_through_a_prefix_in_order() {
-        let mut store = Store::new();
-        for (index, name) in ["b/2", "a", "b/1", "b/3", "c"].into_iter().enumerate() {
-            set(&mut store, index as u64 + 1, name, "1");
-        }
-        let all: Vec<_> = ["a", "b/1", "b/2", "b/3", "c"].map(String::from).to_vec();
-        assert_eq!(names(&store, "", None, 10), (all, false));
-        assert_eq!(names(&store, "b/", None, 2), (vec!["b/1".into(), "b/2".into()], true));
-        assert_eq!(names(&store, "b/", Some("b/2"), 2), (vec!["b/3".into()], false));
-        assert_eq!(names(&store, "b/", Some("a"), 9).0.len(), 3, "an `after` before the prefix is no bound");
-        assert_eq!(names(&store, "b/", Some("0"), 9).0.len(), 3, "nor where other keys lie between");
-        assert_eq!(names(&store, "", None, 0), (vec![], true));
-        assert_eq!(store.list("b/", None, 1, false).keys, 5, "of the whole store");
-    }
-
-    #[test]
-    fn a_value_that_is_too_long_is_not_returned() {
-        let mut store = Store::new();
-        set(&mut store, 1, "a", "[1,2]");
-        let get = |name, most| {
-            QueryAnswer::decode(&store.query(&Query::GetShort { key: key(name), most }.encode()))
-        };
-        assert_eq!(get("a", 4), QueryAnswer::Long);
-        assert_eq!(get("b", 4), QueryAnswer::Item(None));
-        assert_eq!(get("a", 5), QueryAnswer::decode(&store.query(&Query::Get { key: key("a") }.encode())));
-    }
-
-    #[test]
-    fn excerpts_hold_the_beginning_of_each_value() {
-        let mut store = Store::new();
-        set(&mut store, 1, "a", "[1,2]");
-        run(&mut store, 2, &Command::Set { key: key("b"), value: Value::Bytes(vec![7; 1 << 20].into()) });
-        set(&mut store, 3, "c", "1");
-        let query = Query::Excerpts { prefix: String::new(), after: None, limit: 2, most: 3 };
-        let answer = store.query(&query.encode());
-        assert!(answer.len() < 100, "{} bytes", answer.len());
-        let excerpt = |start, length, revision| {
-            let revision = LogIndex(revision);
-            Excerpt { start, length, revision, version: 1, lease: None }
-        };
-        let entries = vec![
-            (key("a"), excerpt(Value::Json(Bytes::from_static(b"[1,")), 5, 1)),
-            (key("b"), excerpt(Value::Bytes(Bytes::from_static(&[7; 3])), 1 << 20, 2)),
-        ];
-        let page = ExcerptPage { entries, more: true, revision: LogIndex(3) };
-        assert_eq!(QueryAnswer::decode(&answer), QueryAnswer::Excerpts(page));
-        let rest = store.excerpts("", Some("b"), 2, 3);
-        assert_eq!((rest.entries.len(), rest.more), (1, false));
-    }
-
-    /// A client that asks for everything gets pages that fit into memory.
-    #[test]
-    fn a_page_ends_after_so_many_bytes() {
-        let mut store = Store::new();
-        let value = Value::Bytes(vec![0; 3 << 20].into());
-        for (index, name) in ["aa", "bb", "cc", "dd"].into_iter().enumerate() {
-            run(&mut store, index as u64 + 1, &Command::Set { key: key(name), value: value.clone() });
-        }
-        let page = store.list("", None, 10, true);
-        assert_eq!((page.entries.len(), page.more), (3, true), "9 MiB of values");
-        let page = store.list("", None, 10, false);
-        assert_eq!((page.entries.len(), page.more), (4, false), "only what is asked for counts");
-
-        let mut store = Store::new();
-        let whole = Store::PAGE_BYTES / Key::MAX_LEN;
-        for n in 0..=whole {
-            set(&mut store, n as u64 + 1, &alloc::format!("{n:04096}"), "1");
-        }
-        let page = store.list("", None, u32::MAX, false);
-        assert_eq!((page.entries.len(), page.more), (whole, true), "8 MiB of keys");
-    }
-}
+mod tests;

@@ -16,6 +16,7 @@ use crate::types::{Level, LogIndex, Time};
 
 mod lease_ids;
 mod requests;
+mod work;
 
 fn store() -> Store {
     let mut store = Store::new();

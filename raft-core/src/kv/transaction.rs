@@ -100,7 +100,8 @@ impl Transaction {
     }
 
     /// Whether the transaction changes nothing, whatever its conditions say.
-    pub(super) fn only_reads(&self) -> bool {
+    #[must_use]
+    pub fn only_reads(&self) -> bool {
         self.operations().all(|operation| matches!(operation.effect(), Effect::Get(_) | Effect::Transact(_)))
     }
 

@@ -1,13 +1,14 @@
 //! Executes transactions on the store.
 
 use alloc::collections::BTreeSet;
-use alloc::vec::Vec;
+use alloc::vec::{self, Vec};
 use core::cmp::Ordering;
 
 use bytes::Bytes;
 
 use super::command::Answer;
-use super::keys::{KeyValue, Keys, Listing};
+use super::execution::{Deletion, Job};
+use super::keys::{KeyValue, Keys, Listing, ListingContent};
 use super::lease::{Lease, LeaseId};
 use super::lease_permissions::AllowedPrefixes;
 use super::operation::{Attach, Effect, Operation, OperationResult, Refusal, Set, WrittenKey};
@@ -15,16 +16,30 @@ use super::store::Store;
 use super::stored_item::StoredItem;
 use super::transaction::{Block, Comparison, Condition, Operand, Transaction, TransactionResult};
 use super::value::Value;
+use super::work::{CHANGE_WORK, ScanBudget};
 use crate::types::LogIndex;
 
 /// A part of what a transaction does, once its conditions are checked.
-enum TransactionStep<'a> {
+#[derive(Debug)]
+enum TransactionStep {
     /// The operations of a nested transaction follow.
     Nested {
         succeeded: bool,
         operations: u32,
     },
-    Run(&'a Operation),
+    Run(Operation),
+}
+
+/// A transaction that has passed its checks.
+#[derive(Debug)]
+pub(super) struct RunningTransaction {
+    succeeded: bool,
+    waiting: vec::IntoIter<TransactionStep>,
+    /// The current step, if it deletes keys.
+    deletion: Option<Deletion>,
+    results: Vec<OperationResult>,
+    /// The remaining space in the response for keys and values, in bytes.
+    room: usize,
 }
 
 /// What happens to a set with [`Attach::Same`] if its key does not exist.
@@ -38,42 +53,76 @@ impl Store {
     /// The maximum number of keys that one command deletes. More would delay all other requests for too long.
     pub const MOST_DELETED: u64 = 100_000;
 
-    pub(super) fn transact(
+    /// Checks a transaction, and chooses its operations.
+    pub(super) fn begin_transaction(
         &mut self,
-        index: LogIndex,
-        transaction: &Transaction,
+        transaction: Transaction,
         limits: Option<&AllowedPrefixes>,
         missing: MissingKey,
-    ) -> Answer {
+    ) -> Job {
         if !transaction.is_valid() {
-            return Answer::Unreadable;
+            return Job::answer(Answer::Unreadable);
         }
-        let (succeeded, steps) = self.choose(transaction);
-        if let Err(refusal) = self.check(&steps, limits, missing) {
-            return Answer::Refused(refusal);
-        }
+        // Logs below cluster version 5, which has the generator of lease ids, replay without the limit.
+        let chosen = self.choose(transaction, ScanBudget::new(&self.work, self.leases.ids.is_some()));
+        let checked = chosen.and_then(|chosen| self.check(&chosen.1, limits, missing).map(|()| chosen));
+        let (succeeded, steps) = match checked {
+            Ok(chosen) => chosen,
+            Err(refusal) => return Job::answer(Answer::Refused(refusal)),
+        };
         for operation in operations(&steps) {
             if let Operation::Set(Set { lease: Attach::Lease(lease), .. }) = operation {
                 self.leases.share(*lease);
             }
         }
-        let mut room = Self::PAGE_BYTES;
-        let results = steps.iter().map(|step| self.take_step(index, step, &mut room)).collect();
-        Answer::Transacted(TransactionResult { succeeded, results })
+        Job::Transaction(RunningTransaction {
+            succeeded,
+            results: Vec::with_capacity(steps.len()),
+            waiting: steps.into_iter(),
+            deletion: None,
+            room: Self::PAGE_BYTES,
+        })
+    }
+
+    /// Runs the next steps of a transaction. Returns its response, or `None` if it pauses.
+    pub(super) fn advance_transaction(
+        &mut self,
+        index: LogIndex,
+        running: &mut RunningTransaction,
+    ) -> Option<Answer> {
+        loop {
+            if let Some(deletion) = &mut running.deletion {
+                self.advance_deletion(index, deletion)?;
+                let previous = deletion.previous.take().unwrap_or_default();
+                running.results.push(OperationResult::Deleted { count: deletion.count, previous });
+                running.deletion = None;
+            }
+            if running.waiting.len() > 0 && self.must_pause() {
+                return None;
+            }
+            let Some(step) = running.waiting.next() else {
+                let results = core::mem::take(&mut running.results);
+                return Some(Answer::Transacted(TransactionResult { succeeded: running.succeeded, results }));
+            };
+            self.take_step(index, &step, running);
+        }
     }
 
     /// Runs a transaction that changes nothing.
-    pub(super) fn read_transaction(&self, transaction: &Transaction) -> Answer {
+    pub(super) fn read_transaction(&self, transaction: Transaction) -> Answer {
         if !transaction.is_valid() {
             return Answer::Unreadable;
         }
-        let (succeeded, steps) = self.choose(transaction);
+        let (succeeded, steps) = match self.choose(transaction, ScanBudget::new(&self.work, true)) {
+            Ok(chosen) => chosen,
+            Err(refusal) => return Answer::Refused(refusal),
+        };
         let mut room = Self::PAGE_BYTES;
-        let read = |step: &TransactionStep<'_>| match *step {
+        let read = |step: &TransactionStep| match *step {
             TransactionStep::Nested { succeeded, operations } => {
                 Some(OperationResult::Transacted { succeeded, operations })
             }
-            TransactionStep::Run(Operation::Get(listing)) => Some(self.run_get(listing, &mut room)),
+            TransactionStep::Run(Operation::Get(ref listing)) => Some(self.run_get(listing, &mut room)),
             TransactionStep::Run(_) => None,
         };
         match steps.iter().map(read).collect() {
@@ -82,47 +131,70 @@ impl Store {
         }
     }
 
-    /// Checks the conditions of all blocks. Returns whether those of the first one hold, and the operations
-    /// to run, in order.
-    fn choose<'a>(&self, transaction: &'a Transaction) -> (bool, Vec<TransactionStep<'a>>) {
+    /// Checks the conditions of a valid transaction's blocks. Returns whether those of the first one hold,
+    /// and the operations to run, in order.
+    fn choose(
+        &self,
+        mut transaction: Transaction,
+        mut budget: ScanBudget<'_>,
+    ) -> Result<(bool, Vec<TransactionStep>), Refusal> {
         let mut steps = Vec::new();
-        let operations = |block: &'a Block| {
-            let succeeded = self.holds(block);
-            (succeeded, if succeeded { &block.then } else { &block.otherwise })
+        let mut operations = |position: u32, budget: &mut ScanBudget<'_>| {
+            let block = core::mem::take(&mut transaction.blocks[position as usize]);
+            let succeeded = self.holds(&block, budget)?;
+            Ok((succeeded, if succeeded { block.then } else { block.otherwise }))
         };
-        let (succeeded, list) = operations(&transaction.blocks[0]);
-        let mut open = Vec::from([list.iter()]);
+        let (succeeded, list) = operations(0, &mut budget)?;
+        let mut open = Vec::from([list.into_iter()]);
         while let Some(list) = open.last_mut() {
-            match list.next() {
-                None => drop(open.pop()),
-                Some(Operation::Transact(nested)) => {
-                    let (succeeded, list) = operations(&transaction.blocks[*nested as usize]);
-                    steps.push(TransactionStep::Nested { succeeded, operations: list.len() as u32 });
-                    open.push(list.iter());
+            let Some(operation) = list.next() else {
+                open.pop();
+                continue;
+            };
+            budget.search()?;
+            if let Operation::Get(Listing { show: ListingContent::Count, keys: Keys::Range { .. }, .. }) =
+                operation
+            {
+                budget.count(self.items.len())?;
+            }
+            steps.push(match operation {
+                Operation::Transact(nested) => {
+                    let (succeeded, list) = operations(nested, &mut budget)?;
+                    let operations = list.len() as u32;
+                    open.push(list.into_iter());
+                    TransactionStep::Nested { succeeded, operations }
                 }
-                Some(operation) => steps.push(TransactionStep::Run(operation)),
+                operation => TransactionStep::Run(operation),
+            });
+        }
+        Ok((succeeded, steps))
+    }
+
+    fn holds(&self, block: &Block, budget: &mut ScanBudget<'_>) -> Result<bool, Refusal> {
+        for condition in &block.conditions {
+            budget.search()?;
+            let mut selected = self.select(&condition.keys).peekable();
+            if selected.peek().is_none() && !compares(None, condition) {
+                return Ok(false);
+            }
+            for stored in selected {
+                budget.compare(match &condition.operand {
+                    Operand::Value(value) => value.len().max(stored.len()),
+                    _ => 0,
+                })?;
+                if !compares(Some(stored), condition) {
+                    return Ok(false);
+                }
             }
         }
-        (succeeded, steps)
-    }
-
-    fn holds(&self, block: &Block) -> bool {
-        block.conditions.iter().all(|condition| self.condition_holds(condition))
-    }
-
-    fn condition_holds(&self, condition: &Condition) -> bool {
-        let mut selected = self.select(&condition.keys).peekable();
-        match selected.peek() {
-            None => compares(None, condition),
-            Some(_) => selected.all(|stored| compares(Some(stored), condition)),
-        }
+        Ok(true)
     }
 
     /// Checks everything that could make an operation fail, so that a transaction runs completely or not
     /// at all.
     fn check(
         &self,
-        steps: &[TransactionStep<'_>],
+        steps: &[TransactionStep],
         limits: Option<&AllowedPrefixes>,
         missing: MissingKey,
     ) -> Result<(), Refusal> {
@@ -152,6 +224,7 @@ impl Store {
                         return Err(Refusal::ChangedTwice(Bytes::copy_from_slice(key)));
                     }
                     for stored in self.select(keys) {
+                        self.work.add(1);
                         deleted += 1;
                         length += if previous { stored.len() } else { 0 };
                         check_sizes(deleted, length)?;
@@ -187,25 +260,25 @@ impl Store {
         update.updated(self.stored(key).map(|stored| stored.item().value).as_ref())
     }
 
-    fn take_step(
-        &mut self,
-        index: LogIndex,
-        step: &TransactionStep<'_>,
-        room: &mut usize,
-    ) -> OperationResult {
+    fn take_step(&mut self, index: LogIndex, step: &TransactionStep, running: &mut RunningTransaction) {
         let operation = match *step {
             TransactionStep::Nested { succeeded, operations } => {
-                return OperationResult::Transacted { succeeded, operations };
+                return running.results.push(OperationResult::Transacted { succeeded, operations });
             }
-            TransactionStep::Run(operation) => operation,
+            TransactionStep::Run(ref operation) => operation,
         };
-        match operation.effect() {
+        let result = match operation.effect() {
             Effect::Set(set) => self.run_set(index, set),
             Effect::Update { key, .. } => self.run_update(index, key, operation),
-            Effect::Delete { keys, previous } => self.run_delete(index, keys, previous),
-            Effect::Get(listing) => self.run_get(listing, room),
+            Effect::Delete { keys, previous } => {
+                running.deletion =
+                    Some(Deletion::new(self.select(keys).map(StoredItem::shared_key), previous));
+                return;
+            }
+            Effect::Get(listing) => self.run_get(listing, &mut running.room),
             Effect::Transact(_) => unreachable!("nested transactions are steps of their own"),
-        }
+        };
+        running.results.push(result);
     }
 
     /// `room` is the remaining space in the response for keys and values, in bytes.
@@ -235,15 +308,6 @@ impl Store {
         OperationResult::Set { written: self.write(stored, set.lease), previous }
     }
 
-    fn run_delete(&mut self, index: LogIndex, keys: &Keys, previous: bool) -> OperationResult {
-        let selected: Vec<Bytes> = self.select(keys).map(StoredItem::shared_key).collect();
-        let removed = selected.iter().filter_map(|key| self.delete(index, key));
-        let mut count = 0;
-        let previous =
-            removed.inspect(|_| count += 1).filter(|_| previous).map(|old| old.key_value()).collect();
-        OperationResult::Deleted { count, previous }
-    }
-
     /// Writes an item with the lease that it gets.
     fn write(&mut self, mut stored: StoredItem, attach: Attach) -> WrittenKey {
         stored.lease = match attach {
@@ -251,6 +315,7 @@ impl Store {
             Attach::Same => self.stored(stored.key()).and_then(|before| before.lease),
             Attach::Lease(lease) => Some(lease),
             Attach::New { ttl_ms } => {
+                self.work.add(CHANGE_WORK);
                 let id = self.leases.new_id(stored.revision);
                 self.leases
                     .put(id, Lease { ttl_ms, kept: stored.revision, for_one_key: true, made_for: None });
@@ -283,47 +348,28 @@ impl Store {
         lease: LeaseId,
         limits: Option<&AllowedPrefixes>,
     ) -> Result<u64, Refusal> {
+        self.work.add(CHANGE_WORK);
         if !self.leases.may_be_kept_by(lease, limits) {
             return Err(Refusal::LeaseOfOthers(lease));
         }
         self.leases.keep(lease, index).ok_or(Refusal::NoSuchLease(lease))
     }
 
-    pub(super) fn revoke(
-        &mut self,
-        index: LogIndex,
-        lease: LeaseId,
-        limits: Option<&AllowedPrefixes>,
-    ) -> Answer {
+    /// Checks that a lease may be revoked.
+    pub(super) fn begin_revocation(&self, lease: LeaseId, limits: Option<&AllowedPrefixes>) -> Job {
         if !self.leases.belongs_to(lease, limits) {
-            return Answer::Refused(Refusal::LeaseOfOthers(lease));
+            return Job::answer(Answer::Refused(Refusal::LeaseOfOthers(lease)));
         }
         if !self.leases.contains(lease) {
-            return Answer::Refused(Refusal::NoSuchLease(lease));
+            return Job::answer(Answer::Refused(Refusal::NoSuchLease(lease)));
         }
-        Answer::Ended { keys: self.end(index, lease) }
-    }
-
-    /// Expires those of the leases that were not renewed since.
-    pub(super) fn expire(&mut self, index: LogIndex, leases: &[(LeaseId, LogIndex)]) -> Answer {
-        let over = self.leases.ended(leases);
-        Answer::Ended { keys: over.into_iter().map(|lease| self.end(index, lease)).sum() }
-    }
-
-    /// Revokes a lease and deletes its keys. Returns their number.
-    fn end(&mut self, index: LogIndex, lease: LeaseId) -> u64 {
-        let keys: Vec<Bytes> = self.leases.keys_of(lease).cloned().collect();
-        for key in &keys {
-            self.delete(index, key);
-        }
-        self.leases.remove(lease);
-        keys.len() as u64
+        Job::end_leases(Vec::from([lease]))
     }
 }
 
-fn operations<'a>(steps: &'a [TransactionStep<'a>]) -> impl Iterator<Item = &'a Operation> {
+fn operations(steps: &[TransactionStep]) -> impl Iterator<Item = &Operation> {
     steps.iter().filter_map(|step| match step {
-        TransactionStep::Run(operation) => Some(*operation),
+        TransactionStep::Run(operation) => Some(operation),
         TransactionStep::Nested { .. } => None,
     })
 }

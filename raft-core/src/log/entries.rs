@@ -5,7 +5,8 @@ use alloc::vec::Vec;
 use super::error::RecoveryError;
 use super::format::SegmentNumber;
 use super::recovery::FrameError;
-use crate::entry::Entry;
+use crate::access::machine_command;
+use crate::entry::{Entry, Payload};
 use crate::types::{EntryId, LogIndex, Term};
 
 /// The entries read so far.
@@ -21,6 +22,12 @@ pub(super) struct RecoveredEntries {
     base_term: Option<Term>,
     entries: Vec<Entry>,
     snapshot: Option<EntryId>,
+    /// The commands up to this index were dropped to save memory.
+    unloaded: LogIndex,
+    /// The cost of the entries after it.
+    loaded_bytes: usize,
+    /// Whether the first command for a state machine was passed, which is never dropped.
+    has_first_command: bool,
 }
 
 /// The result.
@@ -51,6 +58,9 @@ impl RecoveredEntries {
             base_term: Some(Term(0)),
             entries: Vec::new(),
             snapshot: None,
+            unloaded: LogIndex::ZERO,
+            loaded_bytes: 0,
+            has_first_command: false,
         }
     }
 
@@ -87,16 +97,50 @@ impl RecoveredEntries {
             if self.base_term.is_some() {
                 return Err(gap);
             }
-            self.entries.clear();
+            self.truncate(0);
             self.begin_before(entry.index);
         }
         // `kept` is at most the number of entries, so it fits `usize`.
         let kept = entry.index.0 - self.base.0 - 1;
-        self.entries.truncate(usize::try_from(kept).unwrap_or(usize::MAX));
+        self.truncate(usize::try_from(kept).unwrap_or(usize::MAX));
         let before = self.entries.last().map(|before| before.term).or(self.base_term).unwrap_or_default();
         FrameError::check_term(entry.term, before)?;
+        self.unloaded = self.unloaded.min(entry.index.prev());
+        self.loaded_bytes += entry.cost();
         self.entries.push(entry);
         Ok(())
+    }
+
+    /// Keeps the first `count` entries.
+    fn truncate(&mut self, count: usize) {
+        let removed = self.entries.drain(count.min(self.entries.len())..);
+        self.loaded_bytes -=
+            removed.filter(|entry| entry.index > self.unloaded).map(|entry| entry.cost()).sum::<usize>();
+        self.has_first_command &= count > 0;
+    }
+
+    /// Drops the oldest commands up to `committed`, while the loaded entries cost more than `max_bytes`.
+    pub(super) fn unload(&mut self, committed: LogIndex, max_bytes: usize) {
+        while self.loaded_bytes > max_bytes {
+            let position = usize::try_from(self.unloaded.0.saturating_sub(self.base.0)).unwrap_or(usize::MAX);
+            let Some(entry) = self.entries.get_mut(position).filter(|entry| entry.index <= committed) else {
+                return;
+            };
+            self.unloaded = entry.index;
+            self.loaded_bytes -= entry.cost();
+            match &entry.payload {
+                Payload::Command(_) if self.has_first_command => entry.payload = Payload::Noop,
+                Payload::Command(command) => {
+                    self.has_first_command = machine_command(&command.data).is_some()
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// The last entry whose command may be missing.
+    pub(super) fn unloaded(&self) -> LogIndex {
+        self.unloaded
     }
 
     fn begin_before(&mut self, first: LogIndex) {
@@ -120,7 +164,8 @@ impl RecoveredEntries {
         // term, and this function would have returned above.
         let keeps = snapshot.index <= self.base || self.term_at(snapshot.index) == Some(snapshot.term);
         if !keeps && !self.is_open {
-            self.entries.clear();
+            self.truncate(0);
+            self.unloaded = LogIndex::ZERO;
             (self.base, self.base_term) = (snapshot.index, Some(snapshot.term));
         }
         Ok(())
@@ -159,7 +204,6 @@ impl RecoveredEntries {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::entry::Payload;
 
     fn noop(index: u64, term: u64) -> Entry {
         Entry { index: LogIndex(index), term: Term(term), payload: Payload::Noop }

@@ -46,7 +46,7 @@ pub use format::{DEFAULT_SEGMENT_SIZE, FORMAT_VERSION, FrameSeq, SegmentNumber};
 pub use identity::{IDENTITY_FILE, Identity, IdentityError};
 pub use lookup::{StoredEntries, read_aside, read_entries};
 pub use rebuild::{NewCluster, OldLog, RebuildBatches, RebuildError, rebuild};
-pub use recovery::{Recovered, Recovery, TornTail, recover};
+pub use recovery::{PartlyLoaded, Recovered, Recovery, TornTail, recover, recover_partly};
 pub use writer::{Writer, create};
 
 // Other names of the same items, for programs that use them.

@@ -111,14 +111,52 @@ pub fn recover(
 ) -> Result<Recovery, RecoveryError> {
     let recovery = read(disk, node_id, options)?;
     if let Recovery::Found(found) = &recovery {
-        let last = found.last();
-        let entry = last.index;
-        let term = found.hard_state.term;
-        if last.term > term {
-            return Err(RecoveryError::EntryAhead { entry, found: last.term, term });
-        }
+        check_last_term(found)?;
     }
     Ok(recovery)
+}
+
+/// A recovered log whose older commands were left on the disk. A replica that starts from it reads them as it
+/// applies them.
+#[derive(Clone, Debug)]
+pub struct PartlyLoaded {
+    pub(crate) recovered: Recovered,
+    /// The last entry whose command may be missing. It is committed.
+    pub(crate) unloaded: LogIndex,
+}
+
+impl PartlyLoaded {
+    /// What recovery found. Among its entries, no-ops stand in for the commands that were left on the disk.
+    /// The first command for a state machine is always there, because it shows whose log this is.
+    #[must_use]
+    pub fn recovered(&self) -> &Recovered {
+        &self.recovered
+    }
+}
+
+/// Like [`recover`], but keeps only about `max_bytes` of committed commands in memory. Returns `None` in
+/// place of [`Recovery::Empty`].
+///
+/// # Errors
+/// As [`recover`].
+pub fn recover_partly(
+    disk: &dyn ReadDisk,
+    node_id: &NodeId,
+    options: LogOptions,
+    max_bytes: usize,
+) -> Result<Option<PartlyLoaded>, RecoveryError> {
+    let found = read_partly(disk, node_id, options, max_bytes)?;
+    found.iter().try_for_each(|found| check_last_term(&found.recovered))?;
+    Ok(found)
+}
+
+fn check_last_term(found: &Recovered) -> Result<(), RecoveryError> {
+    let last = found.last();
+    let term = found.hard_state.term;
+    if last.term > term {
+        return Err(RecoveryError::EntryAhead { entry: last.index, found: last.term, term });
+    }
+    Ok(())
 }
 
 /// Like [`recover`], but accepts a last entry whose term is higher than the stored term.
@@ -127,10 +165,20 @@ pub(super) fn read(
     node_id: &NodeId,
     options: LogOptions,
 ) -> Result<Recovery, RecoveryError> {
+    let found = read_partly(disk, node_id, options, usize::MAX)?;
+    Ok(found.map_or(Recovery::Empty, |found| Recovery::Found(Box::new(found.recovered))))
+}
+
+fn read_partly(
+    disk: &dyn ReadDisk,
+    node_id: &NodeId,
+    options: LogOptions,
+    max_bytes: usize,
+) -> Result<Option<PartlyLoaded>, RecoveryError> {
     let names = disk.list()?;
     let numbers = segments_among(&names);
     if !names.iter().any(|name| name == IDENTITY_FILE) {
-        return no_identity(disk, &numbers);
+        return check_unused(disk, &numbers).map(|()| None);
     }
     let identity = Identity::decode(&disk.read(IDENTITY_FILE)?)
         .map_err(|problem| RecoveryError::Identity { problem })?;
@@ -158,6 +206,7 @@ pub(super) fn read(
         }
         let highest = walk.extents.take_highest();
         let end = walk.segment(&segment)?;
+        walk.entries.unload(walk.preamble.commit_hint, max_bytes);
         if end.is_none() {
             walk.extents.note(highest);
         }
@@ -176,7 +225,10 @@ pub(super) fn read(
         return Err(RecoveryError::SegmentMissing { file: last.file_name() });
     }
     let snapshots = names.iter().filter_map(|name| SnapshotFile::from_file_name(name)).collect();
-    finish(disk, identity, options, walk, Tail { segments: tail, offset, unmade }, snapshots)
+    let unloaded = walk.entries.unloaded();
+    let recovered =
+        finish(disk, identity, options, walk, Tail { segments: tail, offset, unmade }, snapshots)?;
+    Ok(Some(PartlyLoaded { recovered, unloaded }))
 }
 
 fn check_present(found: SegmentNumber, expected: SegmentNumber) -> Result<(), RecoveryError> {
@@ -188,11 +240,11 @@ fn check_present(found: SegmentNumber, expected: SegmentNumber) -> Result<(), Re
 
 /// Without an identity file, the directory may hold only the empty first segment of an interrupted
 /// creation.
-fn no_identity(disk: &dyn ReadDisk, numbers: &[SegmentNumber]) -> Result<Recovery, RecoveryError> {
-    let Some(&last) = numbers.last() else { return Ok(Recovery::Empty) };
+fn check_unused(disk: &dyn ReadDisk, numbers: &[SegmentNumber]) -> Result<(), RecoveryError> {
+    let Some(&last) = numbers.last() else { return Ok(()) };
     let unused = last == SegmentNumber::FIRST
         && Segment::load(disk, last, Incarnation(0)).map(|segment| segment.is_unused())?;
-    if unused { Ok(Recovery::Empty) } else { Err(RecoveryError::IdentityMissing { file: last.file_name() }) }
+    if unused { Ok(()) } else { Err(RecoveryError::IdentityMissing { file: last.file_name() }) }
 }
 
 /// Accepts a segment with an invalid header or length if a crash interrupted its creation: it must be the
@@ -357,7 +409,7 @@ fn finish(
     walk: RecoveryScan,
     tail: Tail,
     snapshots: Vec<SnapshotFile>,
-) -> Result<Recovery, RecoveryError> {
+) -> Result<Recovered, RecoveryError> {
     let settled = settle(&tail, walk.last)?;
     let found = walk.entries.settle()?;
     let SnapshotFiles { earlier, later, leftovers } =
@@ -380,7 +432,7 @@ fn finish(
     let preamble = walk.preamble;
     let last_index = LogIndex(base.index.0 + entries.len() as u64);
     let known = preamble.commit_hint.max(snapshot.unwrap_or_default().index);
-    Ok(Recovery::Found(Box::new(Recovered {
+    Ok(Recovered {
         hard_state: preamble.hard_state.clone(),
         base,
         commit_hint: known.min(last_index),
@@ -399,7 +451,7 @@ fn finish(
         torn: settled.torn,
         repairs,
         identity,
-    })))
+    })
 }
 
 /// Snapshot files, sorted by use.

@@ -18,7 +18,7 @@ use crate::consensus::{EntryLog, RoleState};
 use crate::entry::{ClientId, Command, Entry, Payload, Sequence};
 use crate::outcome::{CommandResult, Outcome};
 use crate::parts::CompositeMachine;
-use crate::state_machine::{Committed, StateMachine};
+use crate::state_machine::{Committed, StateMachine, TURN_WORK};
 use crate::types::{ClusterId, EntryId, Level, LogIndex, Term};
 
 /// The maximum number of entries applied in one turn, so that a long log does not delay heartbeats and
@@ -301,8 +301,16 @@ impl Replica {
     #[must_use]
     #[inline]
     pub fn can_apply(&self) -> bool {
-        let is_waiting = || self.submitted.is_some() || self.backlog.holds_back || self.is_restoring();
+        let is_waiting = || match self.submitted {
+            Some(_) => !self.is_paused(),
+            None => self.backlog.holds_back || self.is_restoring() || self.handed_out >= self.last_loaded(),
+        };
         self.handed_out < self.consensus.commit_index && self.failed.is_none() && !is_waiting()
+    }
+
+    /// Whether the store has used up a turn's work in the middle of a batch.
+    fn is_paused(&self) -> bool {
+        self.submitted.is_some() && self.machine.store.work_status().is_paused
     }
 
     /// Whether to leave the committed entries to the next turn. A follower usually learns of a commit
@@ -319,8 +327,17 @@ impl Replica {
         if self.is_restoring() {
             return;
         }
+        if self.handed_out < self.consensus.commit_index {
+            self.machine.store.allow_work(TURN_WORK);
+        }
         let most = if self.writes.appended.is_empty() { MAX_APPLY } else { MAX_ANSWERED };
         let last = self.consensus.commit_index.min(LogIndex(self.handed_out.0 + most));
+        let last = match &self.submitted {
+            // The turn ends with that batch. Otherwise a busy store could be paused at the end of every turn,
+            // and there would never be a checkpoint.
+            Some(submitted) if self.is_paused() => submitted.last,
+            _ => last.min(self.last_loaded()),
+        };
         self.dispatch_committed(last);
         while !self.backlog.is_empty() && self.drain_backlog() && self.backlog.holds_back {
             self.dispatch_committed(last);
@@ -354,6 +371,7 @@ impl Replica {
                 self.settle(index, term, outcome);
             }
         }
+        self.snapshots.marks.note_size(self.machine.store.size_in_bytes(), self.now);
         if let Some(cluster_id) = genesis {
             self.join_cluster(cluster_id);
         }
@@ -388,8 +406,9 @@ impl Replica {
         let is_first = pass == ApplyPass::First;
         let may_freeze = is_first && self.may_freeze();
         let count = (last.0 + 1 - first.0) as usize;
+        let log = self.storage.replay.log_with(first, &self.consensus.log);
         let mut batch = Batch {
-            log: &self.consensus.log,
+            log,
             machine: &mut self.machine,
             backlog: &mut self.backlog,
             sessions: &mut self.sessions,
@@ -412,7 +431,7 @@ impl Replica {
         {
             next = batch.resume(first, submitted, answers).next();
         }
-        let flow = self.consensus.log.range(next..=last).try_for_each(|entry| batch.add(entry));
+        let flow = log.range(next..=last).try_for_each(|entry| batch.add(entry));
         if flow.is_continue() {
             // Ignore whether the responses come later: nothing follows here.
             let _ = batch.run();

@@ -158,12 +158,14 @@ impl Replica {
             }
         }
         let settled = self.last_applied();
+        let log = self.storage.replay.log_with(settled.next(), &self.consensus.log);
         let last = self.machine.applied(self.handed_out).min(LogIndex(settled.0 + MAX_APPLY));
+        let last = last.min(log.last_index());
         if last == settled {
             return false;
         }
         let level = self.consensus.level();
-        for entry in self.consensus.log.range(settled.next()..=last) {
+        for entry in log.range(settled.next()..=last) {
             let BacklogSlot { outcome, digest, .. } = self.backlog.pop();
             settle_entry(
                 (&mut self.chain, &mut self.sessions),
@@ -184,7 +186,8 @@ impl Replica {
         // A session executes a refused command again. Nobody may wait for a response to decide that.
         let answer =
             if is_refusal(&answer) && self.machine.run_independently() { Bytes::new() } else { answer };
-        let payload = self.consensus.log.get(index).map(|entry| &entry.payload);
+        let log = self.storage.replay.log_with(index, &self.consensus.log);
+        let payload = log.get(index).map(|entry| &entry.payload);
         if let Some(Payload::Command(Command { session: Some(step), .. })) = payload {
             self.sessions.answered(step, index, &answer);
         }

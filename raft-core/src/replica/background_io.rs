@@ -29,6 +29,8 @@ pub(super) enum AsidePurpose {
     Checking,
     /// Reads entries that are not in memory, to send them.
     Recalling,
+    /// Reads entries that are not in memory, to apply them after a start.
+    Replaying,
 }
 
 /// The operation in progress, and the operations that wait for it.
@@ -84,6 +86,7 @@ impl Replica {
             AsidePurpose::Sending => self.chunk_read(outcome),
             AsidePurpose::Checking => self.checked_aside(outcome),
             AsidePurpose::Recalling => self.recalled(outcome),
+            AsidePurpose::Replaying => self.replay_part_read(outcome),
         }
     }
 }

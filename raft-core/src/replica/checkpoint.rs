@@ -207,14 +207,14 @@ impl Checkpoint {
 
 impl Replica {
     /// Whether [`Replica::checkpoint`] may be called. It may not while a snapshot is being taken, received or
-    /// restored, while the state machine works on another thread, nor while the log begins after a snapshot
-    /// that is not recorded yet.
+    /// restored, while the state machine is in the middle of a batch, while entries are read from the disk
+    /// to be applied, nor while the log begins after a snapshot that is not recorded yet.
     #[must_use]
     pub fn has_checkpoint(&self) -> bool {
         let base = self.consensus.log().base().index;
         let from = self.consensus.oldest_snapshot().unwrap_or_default().index;
         let works = self.submitted.is_some() || !self.backlog.is_empty() || self.machine_hangs();
-        !self.snapshots.is_under_way() && !works && base <= from
+        !self.snapshots.is_under_way() && !works && !self.is_replaying() && base <= from
     }
 
     /// Creates a checkpoint. Call this right after [`Replica::drain`].

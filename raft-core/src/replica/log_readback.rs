@@ -104,17 +104,20 @@ impl Replica {
             .ask(AsidePurpose::Recalling, AsideOp::Entries { files, first, most: READBACK_BYTES as u32 });
     }
 
+    /// Decodes the result of [`AsideOp::Entries`], up to the first entry that the log has replaced since.
+    pub(super) fn decode_entries(&self, outcome: AsideOutcome) -> Result<Vec<Entry>, String> {
+        let bytes = outcome.map_err(|error| error.reason)?;
+        let entries: Vec<Entry> = postcard::from_bytes(&bytes).map_err(|error| error.to_string())?;
+        let log = self.consensus.log();
+        let is_ours = |entry: &Entry| log.term_at(entry.index) == Some(entry.term);
+        let entries: Vec<Entry> = entries.into_iter().take_while(is_ours).collect();
+        if entries.is_empty() { Err(String::from("the log on the disk lacks it")) } else { Ok(entries) }
+    }
+
     /// Handles the entries that were read. The next flush sends them.
     pub(super) fn recalled(&mut self, outcome: AsideOutcome) {
         let Some(first) = self.storage.recall.reading.take() else { return };
-        let read = outcome.map_err(|error| error.reason).and_then(|bytes| {
-            let entries: Vec<Entry> = postcard::from_bytes(&bytes).map_err(|error| error.to_string())?;
-            let log = self.consensus.log();
-            let is_ours = |entry: &Entry| log.term_at(entry.index) == Some(entry.term);
-            let entries: Vec<Entry> = entries.into_iter().take_while(is_ours).collect();
-            if entries.is_empty() { Err(String::from("the log on the disk lacks it")) } else { Ok(entries) }
-        });
-        match read {
+        match self.decode_entries(outcome) {
             Ok(entries) => self.consensus.log.recall(entries),
             // A snapshot has replaced it meanwhile.
             Err(_) if first.index <= self.consensus.log().base().index => {}

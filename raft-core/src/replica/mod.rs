@@ -16,6 +16,7 @@ mod event;
 mod hash_chain;
 mod http_rpcs;
 mod log_readback;
+mod log_replay;
 mod machine_health;
 mod membership;
 #[cfg(feature = "model")]
@@ -167,6 +168,8 @@ impl Replica {
             writers: stored.writers,
             now: options.now,
         });
+        // Not earlier: the consensus module needs the configurations among these entries.
+        consensus.log.cool(stored.unloaded);
         let first_request = consensus.first_request();
         let mut replica = Replica {
             now: options.now,
@@ -325,6 +328,7 @@ impl Replica {
                 self.apply_committed();
             }
             self.work_on_snapshots();
+            self.read_for_replay();
             self.recall_entries();
             self.settle_handover();
             self.start_aside();
@@ -353,7 +357,7 @@ impl Replica {
         if self.failed.is_some() {
             return Time::NEVER;
         }
-        if self.can_apply() || self.can_settle() || self.snapshots.has_more() {
+        if self.can_apply() || self.has_deferred_reads() || self.can_settle() || self.snapshots.has_more() {
             return self.now;
         }
         // Most of these are usually `None`. The hint makes each of those cost one branch. Without it, the
@@ -556,7 +560,8 @@ impl Replica {
         self.failed.as_deref()
     }
 
-    /// Queries the state machine in its current state, without consensus.
+    /// Queries the state machine in its current state, without consensus. While [`Replica::can_apply`], that
+    /// state may contain a part of a long command.
     #[must_use]
     pub fn query_machine(&self, query: &Bytes) -> Bytes {
         self.machine.store.query_as_member(query)

@@ -164,6 +164,7 @@ fn project_storage(storage: &Storage, names: NodeNumbering<'_>, mut out: &mut dy
         // Models keep the whole log in memory.
         log_room: _,
         recall: _,
+        replay: _,
     } = storage;
     let ahead = |seq: u64| seq.saturating_sub(durable_seq.0);
     (ahead(next_seq.0), ahead(state_seq.0), extra.len(), hinted).hash(&mut out);
@@ -258,7 +259,18 @@ fn project_administration(administration: &PendingTasks, names: NodeNumbering<'_
 }
 
 fn project_reads(reads: &PendingReads, names: NodeNumbering<'_>, mut out: &mut dyn Hasher) {
-    let PendingReads { fresh, round, asked, next_request, ready, for_objects: _, retry_at: _ } = reads;
+    let PendingReads {
+        fresh,
+        round,
+        asked,
+        next_request,
+        ready,
+        for_objects: _,
+        retry_at: _,
+        deferred,
+        turn_work: _,
+    } = reads;
+    assert!(deferred.is_empty(), "the reads of a model never use up a turn");
     let project = |reads: &[Read], mut out: &mut dyn Hasher| {
         for read in reads {
             match read {

@@ -1,6 +1,9 @@
 //! Handles linearizable reads (dissertation §6.4). A leader first confirms that it still leads, by a round of
 //! heartbeats. A follower asks the leader for an index, and answers once it has applied the log up to that
 //! index. Reads that arrive during a round share the next round.
+//!
+//! A turn spends a limited amount of work on reads of the store, stale ones included. The others are deferred
+//! to the next turns, as are all reads while a command is partly applied.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -13,6 +16,7 @@ use super::pending_requests::RequestKind;
 use super::{PendingRequests, Replica};
 use crate::message::{Message, RequestId, Round};
 use crate::parts::Part;
+use crate::state_machine::{StateMachine as _, TURN_WORK};
 use crate::types::{LogIndex, NodeId, Term, Time};
 
 /// Reads that are not answered yet.
@@ -32,6 +36,11 @@ pub(super) struct PendingReads {
     #[serde(skip)]
     pub(super) for_objects: BTreeMap<Part, VecDeque<(LogIndex, Read)>>,
     pub(super) retry_at: Option<(Time, Term)>,
+    /// Reads of the store that wait only for a later turn, oldest first.
+    pub(super) deferred: VecDeque<Read>,
+    /// The work spent on reads in this turn.
+    #[serde(skip)]
+    pub(super) turn_work: u64,
 }
 
 /// Reads that wait until a round has confirmed this server's leadership. A round counts only in the term in
@@ -79,6 +88,7 @@ impl PendingReads {
             Read::Peer { .. } => true,
         };
         self.fresh.retain(is_open);
+        self.deferred.retain(is_open);
         if let Some(asked) = &mut self.asked {
             asked.batches.retain(|(_, reads)| reads.iter().any(is_open));
         }
@@ -119,9 +129,14 @@ impl Replica {
                     return self.reads.ready.push((LogIndex(1), reads));
                 }
             }
-            Consistency::Stale => {
-                let reply = Reply::Found(self.machine.query(&query));
+            Consistency::Stale if part != Part::STORE || self.may_read_now() => {
+                let reply = self.run_query(&query);
                 return self.actions.push(Action::Answer { token, reply });
+            }
+            Consistency::Stale if self.clients.is_full(part) => Refused::Overloaded,
+            Consistency::Stale => {
+                self.clients.open(token, deadline, RequestKind::Read, part);
+                return self.reads.deferred.push_back(Read::Client { token, query });
             }
             Consistency::Linearizable if self.stopping.is_some() || self.stopped => Refused::ShuttingDown,
             Consistency::Linearizable if self.clients.is_full(part) => Refused::Overloaded,
@@ -268,6 +283,12 @@ impl Replica {
         if self.reads.round.is_some() {
             self.confirm_round();
         }
+        while !self.reads.deferred.is_empty()
+            && self.has_read_budget()
+            && let Some(read) = self.reads.deferred.pop_front()
+        {
+            self.answer_read(read);
+        }
         let applied = self.handed_out;
         if self.reads.ready.iter().any(|(index, _)| *index <= applied) {
             let (done, waiting) =
@@ -281,13 +302,40 @@ impl Replica {
         if !self.reads.for_objects.is_empty() {
             self.finish_reads_of_objects();
         }
+        self.reads.turn_work = 0;
+    }
+
+    /// Whether reads wait for the next turn, which is then due at once.
+    #[must_use]
+    #[inline]
+    pub fn has_deferred_reads(&self) -> bool {
+        !self.reads.deferred.is_empty() && self.failed.is_none()
+    }
+
+    /// Whether a new read of the store can be answered in this turn.
+    fn may_read_now(&self) -> bool {
+        self.reads.deferred.is_empty() && self.has_read_budget()
+    }
+
+    fn has_read_budget(&self) -> bool {
+        let is_within_command =
+            self.submitted.is_some() && self.machine.store.work_status().is_within_command;
+        self.reads.turn_work < TURN_WORK && !is_within_command
+    }
+
+    fn run_query(&mut self, query: &Bytes) -> Reply {
+        let before = self.machine.store.work_status().done;
+        let answer = self.machine.query(query);
+        self.reads.turn_work += self.machine.store.work_status().done.saturating_sub(before);
+        Reply::Found(answer)
     }
 
     /// Answers a read of the store, or lets a read of an object wait for that object.
     fn dispatch_read(&mut self, index: LogIndex, read: Read) {
         let Read::Client { query, .. } = &read else { return };
         match self.machine.part_of(query) {
-            Part::STORE => self.answer_read(read),
+            Part::STORE if self.may_read_now() => self.answer_read(read),
+            Part::STORE => self.reads.deferred.push_back(read),
             part => self.reads.for_objects.entry(part).or_default().push_back((index, read)),
         }
     }
@@ -309,7 +357,7 @@ impl Replica {
         if let Read::Client { token, query } = read
             && self.clients.is_open(token)
         {
-            let reply = Reply::Found(self.machine.query(&query));
+            let reply = self.run_query(&query);
             self.answer(token, reply);
         }
     }

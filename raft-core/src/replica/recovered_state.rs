@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use crate::consensus::EntryLog;
 use crate::disk::{FileName, UnrecordedSnapshot};
-use crate::log::{Identity, Recovered, Writer};
+use crate::log::{Identity, PartlyLoaded, Recovered, Writer};
 use crate::rollback_detection::{DiskRecords, Writers};
 use crate::types::{EntryId, HardState, Incarnation, Level, LogIndex, NodeId};
 
@@ -16,6 +16,8 @@ pub struct RecoveredState {
     pub(super) writer: Writer,
     pub(super) hard_state: HardState,
     pub(super) log: EntryLog,
+    /// The commands up to this index are missing from `log`, and have to be read from the disk.
+    pub(super) unloaded: LogIndex,
     pub(super) commit_hint: LogIndex,
     pub(super) admitted: bool,
     pub(super) peers: BTreeMap<NodeId, Incarnation>,
@@ -43,6 +45,7 @@ impl RecoveredState {
             writer,
             hard_state: HardState::default(),
             log: EntryLog::new(Vec::new()),
+            unloaded: LogIndex::ZERO,
             commit_hint: LogIndex::ZERO,
             admitted: false,
             peers: BTreeMap::new(),
@@ -72,6 +75,7 @@ impl From<Recovered> for RecoveredState {
             writer: recovered.writer,
             hard_state: recovered.hard_state,
             log: EntryLog::after(recovered.base, recovered.entries),
+            unloaded: LogIndex::ZERO,
             commit_hint: recovered.commit_hint,
             admitted: recovered.admitted,
             peers: recovered.peers,
@@ -83,5 +87,11 @@ impl From<Recovered> for RecoveredState {
             later: recovered.later,
             leftovers: recovered.leftovers,
         }
+    }
+}
+
+impl From<PartlyLoaded> for RecoveredState {
+    fn from(PartlyLoaded { recovered, unloaded }: PartlyLoaded) -> RecoveredState {
+        RecoveredState { unloaded, ..RecoveredState::from(recovered) }
     }
 }

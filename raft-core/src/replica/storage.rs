@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::Replica;
 use super::event::Action;
 use super::log_readback::LogReadback;
+use super::log_replay::LogReplay;
 use crate::disk::{DiskBatch, DiskOp, WriteSeq};
 use crate::log::{FrameSeq, Record, Writer};
 use crate::message::Message;
@@ -42,6 +43,9 @@ pub(super) struct Storage {
     /// How many bytes of applied entries stay in memory.
     pub(super) log_room: usize,
     pub(super) recall: LogReadback,
+    /// There is no checkpoint during a replay.
+    #[serde(skip)]
+    pub(super) replay: LogReplay,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -67,6 +71,7 @@ impl Storage {
             hint_due: Time::ZERO,
             log_room: usize::MAX,
             recall: LogReadback::default(),
+            replay: LogReplay::default(),
         }
     }
 

@@ -26,6 +26,7 @@ mod non_members;
 mod objects;
 mod slow_links;
 mod tasks;
+mod turn_work;
 
 const MEMBERS: [&str; 3] = ["n1", "n2", "n3"];
 

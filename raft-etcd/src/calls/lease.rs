@@ -24,7 +24,7 @@ const MAX_REQUESTED_TTL: i64 = 9_000_000_000;
 /// This bit separates random ids from those that the store generates.
 const ABOVE_GENERATED: u64 = 1 << 62;
 /// The maximum number of leases that one query lists.
-const LEASES_PER_PAGE: u32 = 1 << 16;
+const LEASES_PER_PAGE: u32 = 1 << 12;
 
 /// Creates a lease. The response has the time that it really got.
 pub async fn lease_grant(

@@ -231,7 +231,7 @@ async fn contenders(
 ) -> Result<(Vec<KeyValue>, LogIndex), Error> {
     let listing = Listing { keys: keys_of(name), descending: false, limit: u32::MAX, show };
     let (found, revision) = read(backend, &listing, None, Consistency::Linearizable).await?;
-    let mut contenders: Vec<KeyValue> = found.items.into_iter().map(convert::key_value).collect();
+    let mut contenders: Vec<KeyValue> = found.into_iter().map(convert::key_value).collect();
     contenders.sort_by_key(|kv| kv.create_revision);
     Ok((contenders, revision))
 }

@@ -7,7 +7,7 @@ use raft_core::kv::{
 use raft_core::replica::Consistency;
 use raft_core::types::LogIndex;
 
-use super::range::{self, RangeResult};
+use super::range;
 use super::validation::{self, RequestOpRef};
 use super::{store, write};
 use crate::backend::Backend;
@@ -31,9 +31,9 @@ pub async fn txn(backend: &impl Backend, request: TxnRequest) -> Result<TxnRespo
     let consistency = if is_stale { Consistency::Stale } else { Consistency::Linearizable };
     let mut earlier = Vec::new();
     for request in plan.earlier {
-        let listing = range::listing(request);
         let read =
-            Box::pin(range::read(backend, &listing, convert::revision(request.revision), consistency)).await;
+            Box::pin(range::respond(backend, request, convert::revision(request.revision), consistency))
+                .await;
         earlier.push(match read {
             Err(error) if plan.has_writes || error.code != Code::OutOfRange => return Err(error),
             read => (request, read.map(|(found, _)| found)),
@@ -148,7 +148,7 @@ fn condition(compare: &Compare) -> Result<Option<Condition>, Error> {
 /// Turns the store's flat results into the tree of responses.
 struct TxnResponseBuilder<'a> {
     left: std::vec::IntoIter<OperationResult>,
-    earlier: Vec<(&'a RangeRequest, Result<RangeResult, Error>)>,
+    earlier: Vec<(&'a RangeRequest, Result<RangeResponse, Error>)>,
     /// Revisions that show the store before and after the transaction.
     before: LogIndex,
     after: LogIndex,
@@ -169,8 +169,7 @@ impl TxnResponseBuilder<'_> {
             let mut next = ResponseOp::default();
             match requests.next().map(validation::chosen).transpose()? {
                 Some(RequestOpRef::Range(request)) => {
-                    let found = self.found(backend, request).await?;
-                    let response = range::response(request, found);
+                    let response = self.found(backend, request).await?;
                     next.response_range = Some(RangeResponse { header: self.header(), ..response });
                 }
                 Some(RequestOpRef::Put(request)) => {
@@ -221,7 +220,11 @@ impl TxnResponseBuilder<'_> {
         }
     }
 
-    async fn found(&mut self, backend: &impl Backend, request: &RangeRequest) -> Result<RangeResult, Error> {
+    async fn found(
+        &mut self,
+        backend: &impl Backend,
+        request: &RangeRequest,
+    ) -> Result<RangeResponse, Error> {
         if let Some(position) = self.earlier.iter().position(|(earlier, _)| *earlier == request) {
             return self.earlier.swap_remove(position).1;
         }
@@ -229,28 +232,35 @@ impl TxnResponseBuilder<'_> {
         let page = self.page()?;
         let count = if needs_count(&listing) { self.page()?.count } else { page.count };
         if page.more && page.count < u64::from(listing.limit) {
-            return Box::pin(self.read_again(backend, &listing)).await.map_err(store::after_write);
+            return Box::pin(self.read_again(backend, request)).await.map_err(store::after_write);
         }
-        Ok(RangeResult { items: page.items, count })
+        Ok(range::response(request, page.items, count))
     }
 
     /// Reads a range that was too long for the response to a command. A transaction changes a key only once.
     /// So the range saw each key either as it was before the transaction, or as it is after it.
-    async fn read_again(&self, backend: &impl Backend, listing: &Listing) -> Result<RangeResult, Error> {
+    async fn read_again(
+        &self,
+        backend: &impl Backend,
+        request: &RangeRequest,
+    ) -> Result<RangeResponse, Error> {
         let read =
             |listing, revision| range::read(backend, listing, Some(revision), Consistency::Linearizable);
         if self.changed.is_empty() {
-            return Ok(read(listing, self.before).await?.0);
+            return Ok(range::respond(backend, request, Some(self.before), Consistency::Linearizable)
+                .await?
+                .0);
         }
+        let listing = range::listing(request);
         let all = Listing { limit: u32::MAX, ..listing.clone() };
         let is_changed = |key: &[u8]| self.changed.iter().any(|keys| keys.contains(key));
-        let mut items = read(&all, self.before).await?.0.items;
+        let mut items = read(&all, self.before).await?.0;
         items.retain(|item| !is_changed(&item.key));
-        items.extend(read(&all, self.after).await?.0.items.into_iter().filter(|item| is_changed(&item.key)));
+        items.extend(read(&all, self.after).await?.0.into_iter().filter(|item| is_changed(&item.key)));
         items.sort_by(|a, b| if listing.descending { b.key.cmp(&a.key) } else { a.key.cmp(&b.key) });
         let count = items.len() as u64;
         items.truncate(listing.limit as usize);
-        Ok(RangeResult { items, count })
+        Ok(range::response(request, items, count))
     }
 }
 

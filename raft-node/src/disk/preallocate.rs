@@ -1,8 +1,12 @@
 //! Creates segments before they are needed, on a separate thread.
+//!
+//! A segment is normally filled with zeros, so that a sync of the log changes no file system metadata. That
+//! writes each byte twice, which costs large writes more than it saves. Their segments are only allocated.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write as _};
+use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
@@ -15,10 +19,41 @@ use super::file_names::RESERVE_FILE;
 use super::open_files::failure;
 use super::permissions::create;
 use super::{DiskFailure, Operation};
+use crate::system::platform::allocate;
 use crate::system::threads::JobThread;
 
 /// How many zeros are written and synced at once. A sync of the log may have to wait for that many.
 const CHUNK_BYTES: usize = 256 << 10;
+
+/// If the log's writes have at least this average size, the next segment is not filled with zeros.
+const LARGE_WRITE_BYTES: u64 = 64 << 10;
+
+/// How a segment gets its disk space. It reads as zeros either way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fill {
+    Zeros,
+    AllocateOnly,
+}
+
+/// The writes to the log since the last segment was requested.
+#[derive(Debug, Default)]
+struct RecentWrites {
+    count: u64,
+    bytes: u64,
+}
+
+impl RecentWrites {
+    fn add(&mut self, bytes: usize) {
+        self.count += 1;
+        self.bytes += bytes as u64;
+    }
+
+    /// Chooses how to fill the next segment, and starts counting again.
+    fn take_fill(&mut self) -> Fill {
+        let RecentWrites { count, bytes } = std::mem::take(self);
+        if bytes >= count.max(1) * LARGE_WRITE_BYTES { Fill::AllocateOnly } else { Fill::Zeros }
+    }
+}
 
 /// The thread that creates segments. Dropping it finishes all requests.
 pub(super) struct SegmentPreallocator {
@@ -27,12 +62,14 @@ pub(super) struct SegmentPreallocator {
     requested: BTreeMap<FileName, Arc<PreallocationJob>>,
     /// The last request for the reserve.
     reserve: Option<Arc<PreallocationJob>>,
+    writes: RecentWrites,
 }
 
 struct PreallocationJob {
     file: FileName,
     size: u64,
     head: Bytes,
+    fill: Fill,
     outcome: Mutex<Option<Result<(), DiskFailure>>>,
     done: Condvar,
 }
@@ -45,19 +82,29 @@ impl SegmentPreallocator {
                     let made = dir.create_reserve();
                     made.map_err(|error| failure(&dir, RESERVE_FILE, Operation::Prepare, &error))
                 } else {
-                    prepare(&dir, &job.file, job.size, &job.head)
+                    prepare(&dir, &job.file, job.size, &job.head, job.fill)
                 };
                 *job.outcome.lock() = Some(outcome);
                 job.done.notify_all();
             }
         };
         let thread = JobThread::spawn("raft-disk-prepare", work)?;
-        Ok(SegmentPreallocator { thread, requested: BTreeMap::new(), reserve: None })
+        Ok(SegmentPreallocator {
+            thread,
+            requested: BTreeMap::new(),
+            reserve: None,
+            writes: RecentWrites::default(),
+        })
+    }
+
+    /// Notes the size of a write to the log.
+    pub(super) fn note_write(&mut self, bytes: usize) {
+        self.writes.add(bytes);
     }
 
     /// Requests a segment without waiting.
     pub(super) fn request(&mut self, file: &FileName, size: u64, head: &Bytes) {
-        let job = Arc::new(PreallocationJob::new(file.clone(), size, head.clone()));
+        let job = Arc::new(PreallocationJob::new(file.clone(), size, head.clone(), self.writes.take_fill()));
         self.start(&job);
         self.requested.insert(job.file.clone(), job);
     }
@@ -93,7 +140,8 @@ impl SegmentPreallocator {
 
     /// Requests the reserve without waiting.
     pub(super) fn request_reserve(&mut self) {
-        let job = Arc::new(PreallocationJob::new(RESERVE_FILE.to_owned(), 0, Bytes::new()));
+        let job =
+            Arc::new(PreallocationJob::new(RESERVE_FILE.to_owned(), 0, Bytes::new(), Fill::AllocateOnly));
         self.start(&job);
         self.reserve = Some(job);
     }
@@ -109,8 +157,8 @@ impl SegmentPreallocator {
 }
 
 impl PreallocationJob {
-    fn new(file: FileName, size: u64, head: Bytes) -> PreallocationJob {
-        PreallocationJob { file, size, head, outcome: Mutex::new(None), done: Condvar::new() }
+    fn new(file: FileName, size: u64, head: Bytes, fill: Fill) -> PreallocationJob {
+        PreallocationJob { file, size, head, fill, outcome: Mutex::new(None), done: Condvar::new() }
     }
 
     fn wait(&self) -> Result<(), DiskFailure> {
@@ -133,10 +181,16 @@ impl PreallocationJob {
     }
 }
 
-/// Creates a segment with `head`, followed by zeros. Writing the zeros allocates the blocks, so later writes
-/// need no more disk space. The file gets its name when it is durable.
-pub(super) fn prepare(dir: &DataDir, file: &str, size: u64, head: &[u8]) -> Result<(), DiskFailure> {
-    let made = write_zero_filled(dir, file, size, head);
+/// Creates a segment with `head`, followed by zeros. Its blocks are allocated, so later writes need no more
+/// disk space. The file gets its name when it is durable.
+pub(super) fn prepare(
+    dir: &DataDir,
+    file: &str,
+    size: u64,
+    head: &[u8],
+    fill: Fill,
+) -> Result<(), DiskFailure> {
+    let made = create_filled(dir, file, size, head, fill);
     made.map_err(|error| {
         // Do not let the incomplete file use disk space.
         let _ = fs::remove_file(dir.unfinished(file));
@@ -144,19 +198,52 @@ pub(super) fn prepare(dir: &DataDir, file: &str, size: u64, head: &[u8]) -> Resu
     })
 }
 
-fn write_zero_filled(dir: &DataDir, name: &str, size: u64, head: &[u8]) -> io::Result<()> {
+fn create_filled(dir: &DataDir, name: &str, size: u64, head: &[u8], fill: Fill) -> io::Result<()> {
     let unfinished = dir.unfinished(name);
     let mut file = create(&unfinished)?;
-    file.write_all(head)?;
-    let zeros = vec![0; CHUNK_BYTES];
-    let mut length = head.len() as u64;
-    while length < size {
-        let piece = usize::try_from(size - length).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
-        file.write_all(&zeros[..piece])?;
-        file.sync_data()?;
-        length += piece as u64;
+    match fill {
+        Fill::Zeros => {
+            file.write_all(head)?;
+            let zeros = vec![0; CHUNK_BYTES];
+            let mut length = head.len() as u64;
+            while length < size {
+                let piece = usize::try_from(size - length).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
+                file.write_all(&zeros[..piece])?;
+                file.sync_data()?;
+                length += piece as u64;
+            }
+        }
+        Fill::AllocateOnly => {
+            allocate(&file, size)?;
+            file.write_all_at(head, 0)?;
+        }
     }
     file.sync_all()?;
     fs::rename(&unfinished, dir.file(name))?;
     dir.sync_directory()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_segments_for_small_writes_are_filled_with_zeros() {
+        let mut writes = RecentWrites::default();
+        assert_eq!(writes.take_fill(), Fill::Zeros);
+        [1 << 20, 40, 1 << 20, 40].into_iter().for_each(|bytes| writes.add(bytes));
+        assert_eq!(writes.take_fill(), Fill::AllocateOnly);
+        (0..1000).for_each(|_| writes.add(8000));
+        assert_eq!(writes.take_fill(), Fill::Zeros);
+    }
+
+    #[test]
+    fn a_segment_has_the_same_content_with_either_fill() {
+        let root = tempfile::tempdir().unwrap();
+        let dir = DataDir::open(root.path()).unwrap();
+        for fill in [Fill::Zeros, Fill::AllocateOnly] {
+            prepare(&dir, "segment", 5000, b"head", fill).unwrap();
+            assert_eq!(fs::read(dir.file("segment")).unwrap(), [&b"head"[..], &[0; 4996]].concat());
+        }
+    }
 }

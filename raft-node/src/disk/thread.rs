@@ -215,6 +215,9 @@ impl LogWriter {
                 Ok(())
             }
             DiskOp::Write { file, .. } | DiskOp::Replace { file, .. } | DiskOp::Remove { file } => {
+                if let DiskOp::Write { data, .. } = op {
+                    self.preallocator.note_write(data.len());
+                }
                 self.wait_for(file, queue, completions)?;
                 // Some file systems copy data on each write, so even a prepared segment may need space.
                 while let Err(failure) = self.files.apply(&self.dir, op) {

@@ -147,7 +147,7 @@ impl Driver {
             }
             if !self.pending.is_empty() {
                 intake.pause().await;
-            } else if self.replica.can_apply() {
+            } else if self.replica.can_apply() || self.replica.has_deferred_reads() {
                 if self.is_writing_for_leader() {
                     // The disk thread may need this core to begin. Applying can wait.
                     intake.offer_core();

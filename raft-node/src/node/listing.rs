@@ -191,6 +191,20 @@ mod tests {
         ListRequest { prefix: prefix.to_owned(), after: after.map(str::to_owned), limit, values: true }
     }
 
+    #[tokio::test]
+    async fn a_transaction_that_only_reads_needs_no_log_entry() {
+        let node = Node::start(alone(crate::settings::config::Storage::Ephemeral)).unwrap();
+        write(&node, "0").await;
+        let count = Listing { keys: Keys::all(), descending: false, limit: 1, show: Show::Count };
+        let (page, revision) = node.range(count.clone(), None, ReadOptions::default()).await.unwrap();
+        let counts = |times| Transaction::new(vec![], vec![Operation::Get(count.clone()); times], vec![]);
+        let (result, read_at) = node.transact(counts(1), WriteOptions::default()).await.unwrap();
+        assert_eq!((result.results, read_at), (vec![kv::OperationResult::Got(page)], revision));
+        let refused = node.transact(counts(5000), WriteOptions::default()).await.unwrap_err();
+        assert!(refused.to_string().contains("more work than visiting 500000 keys"), "{refused}");
+        node.stop().await;
+    }
+
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_long_list_is_of_one_revision() {
         let node = Node::start(alone(crate::settings::config::Storage::Ephemeral)).unwrap();

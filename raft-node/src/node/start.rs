@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use raft_core::consensus::Configuration;
 use raft_core::consensus::Timing;
-use raft_core::log::{Identity, LogOptions, Recovery, create, recover};
+use raft_core::log::{Identity, LogOptions, create, recover_partly};
 use raft_core::parts;
 use raft_core::replica::{Options, Replica, Stored};
 use raft_core::types::{Incarnation, Level, Time};
@@ -154,6 +154,9 @@ fn start_here(tasks: NodeTasks, mut config: Config, machines: MachineSet) -> Res
 
 /// How many bytes of the log's latest entries a node with a data directory keeps in memory.
 const LOG_CACHE_BYTES: usize = 64 << 20;
+
+/// How many bytes of committed entries a node loads when it starts. It reads the others as it applies them.
+const LOADED_LOG_BYTES: usize = 16 << 20;
 
 /// Creates the replica. If it bootstraps a cluster alone, it first waits for the members of an existing one,
 /// unless its address `is_unknown` to them.
@@ -415,17 +418,19 @@ fn open_directory(
     let unusable = |error: &dyn std::fmt::Display| StartError::DataDirectory(error.to_string());
     let dir = DataDir::open(path).map_err(|error| unusable(&error))?;
     let damaged = |error: &dyn std::fmt::Display| StartError::Damaged(format!("{}: {error}", path.display()));
-    let stored = match recover(&dir, node_id, LogOptions::default()).map_err(|error| damaged(&error))? {
-        Recovery::Empty => {
+    let found = recover_partly(&dir, node_id, LogOptions::default(), LOADED_LOG_BYTES);
+    let stored = match found.map_err(|error| damaged(&error))? {
+        None => {
             let identity = Identity::new(node_id.clone(), Incarnation(random()?));
             let (writer, ops) = create(&identity, LogOptions::default());
             dir.apply(&ops).map_err(|error| unusable(&error))?;
             Stored::fresh(identity, writer)
         }
-        Recovery::Found(recovered) => {
-            let check = offline::check_first_start(&dir, path, &recovered, config);
+        Some(found) => {
+            let recovered = found.recovered();
+            let check = offline::check_first_start(&dir, path, recovered, config);
             check.map_err(StartError::DataDirectory)?;
-            machines.check_log(&recovered).map_err(|error| unusable(&error))?;
+            machines.check_log(recovered).map_err(|error| unusable(&error))?;
             if let Some(torn) = &recovered.torn {
                 let file = &torn.file;
                 let offset = torn.offset;
@@ -439,7 +444,7 @@ fn open_directory(
                 );
             }
             dir.apply(&recovered.repairs).map_err(|error| unusable(&error))?;
-            Stored::from(*recovered)
+            Stored::from(found)
         }
     };
     Ok((stored, Some(dir)))

@@ -32,7 +32,8 @@ const LEVEL_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Node {
     /// Checks conditions, and changes or reads keys accordingly, all at one revision. Returns what it did and
-    /// the log index at which it did so.
+    /// the log index at which it did so. A transaction that only reads is a linearizable read: it needs no
+    /// log entry, and returns the store's revision.
     ///
     /// # Errors
     /// As [`Node::set`]. `Refused` if the store's state does not allow an operation: nothing was changed.
@@ -54,12 +55,30 @@ impl Node {
         options: WriteOptions,
     ) -> Result<(Transacted, LogIndex), RequestError> {
         self.check_operations(&transaction)?;
-        match self.change(Command::Transact(transaction), options).await? {
+        let answer = if transaction.only_reads() && self.links().level() >= Level::TRANSACTIONS {
+            Box::pin(self.read_transaction(transaction, options)).await?
+        } else {
+            self.change(Command::Transact(transaction), options).await?
+        };
+        match answer {
             (Answer::Transacted(result), revision) => Ok((result, revision)),
+            (Answer::Refused(refusal), _) => Err(RequestError::Refused(refusal)),
             (Answer::Unreadable, _) => {
                 Err(RequestError::Invalid("the transaction has an invalid key or block".into()))
             }
             (other, _) => Err(unexpected_response(other)),
+        }
+    }
+
+    async fn read_transaction(
+        &self,
+        transaction: Transaction,
+        options: WriteOptions,
+    ) -> Result<(Answer, LogIndex), RequestError> {
+        let read = ReadOptions { consistency: Consistency::Linearizable, timeout: options.timeout };
+        match self.execute(&Request::Transact(transaction), read, options).await? {
+            Response { revision, reply: Reply::Answer(answer) } => Ok((answer, revision)),
+            other => Err(unexpected_response(other)),
         }
     }
 

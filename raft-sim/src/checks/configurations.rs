@@ -50,10 +50,11 @@ impl ConfigurationChecker {
         let base = log.first_index().prev();
         let has_started = known.is_empty();
         known.retain(|(index, _)| *index <= kept);
-        if known.last().is_none_or(|(index, _)| *index <= base) && base > LogIndex::ZERO {
-            // A snapshot has replaced the entry with the configuration.
+        let absent = if has_started { log.cold() } else { base };
+        if known.last().is_none_or(|(index, _)| *index <= absent) && absent > LogIndex::ZERO {
+            // A snapshot has replaced the entry with the configuration, or recovery has left it on the disk.
             known.clear();
-            known.extend(committed.configuration_at(base).map(|(index, brought)| (index, brought.clone())));
+            known.extend(committed.configuration_at(absent).map(|(index, brought)| (index, brought.clone())));
         }
         // After a start, check the whole log.
         let from = if has_started { base } else { kept.max(base) };

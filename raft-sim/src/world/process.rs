@@ -6,7 +6,7 @@ use std::time::Duration;
 use raft_core::consensus::Timing;
 use raft_core::describe;
 use raft_core::disk::{DiskBatch, DiskOp, WriteSeq};
-use raft_core::log::{Identity, Record as LogRecord, create};
+use raft_core::log::{Identity, Record as LogRecord, create, recover_partly};
 use raft_core::message::Message;
 use raft_core::parts::Parts;
 use raft_core::replica::{Action, Event, Notice, Options, Replica, Role, Stored};
@@ -60,6 +60,7 @@ impl World {
         let seed = self.process_rng.next();
         let (timing, snapshot_every) = self.draw_settings();
         let has_short_log = seed.is_multiple_of(2) && !self.keeps_whole_logs() && !self.is_interactive;
+        let stored = if has_short_log { self.recover_partly(at) } else { stored };
         let node = &mut self.nodes[at];
         node.generation = generation;
         node.clock = Clock::started(self.now, rate);
@@ -145,6 +146,13 @@ impl World {
             self.trace.tell(self.now, || line);
         }
         found.map(Stored::from).or(fresh)
+    }
+
+    /// Recovers the repaired log again, and leaves most of its commands on the disk.
+    fn recover_partly(&self, at: usize) -> Stored {
+        let node = &self.nodes[at];
+        let found = recover_partly(&node.disk.seen(), &node.id, self.plan.log, SMALL_LOG_CACHE_BYTES);
+        found.expect("the log is intact").expect("the log exists").into()
     }
 
     fn clock_rate(&mut self) -> u64 {

@@ -15,7 +15,7 @@ use crate::disk::{AsideOp, AsideOutcome, FileName, SnapshotFile};
 use crate::notice::Notice;
 use crate::parts::CompositeMachine;
 use crate::snapshot::{Header, Piece, Reader};
-use crate::state_machine::PiecesWanted;
+use crate::state_machine::{PiecesWanted, StateMachine as _};
 use crate::types::{Applied, EntryId};
 
 /// The maximum number of pieces restored in one turn, and the number of bytes after which a turn begins no
@@ -239,6 +239,7 @@ impl Replica {
         // A snapshot that is being taken has an older state, so it is not needed any more.
         self.abandon_taking();
         self.take_over(header)?;
+        self.snapshots.marks.note_size(self.machine.store.size_in_bytes(), self.now);
         let index = header.configuration_index;
         let configuration = header.configuration.clone();
         self.consensus.restore_configuration(header.index, index, configuration);

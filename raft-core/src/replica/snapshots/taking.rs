@@ -35,6 +35,12 @@ const WRITE_BYTES: usize = 64 << 10;
 /// bytes on the disk.
 const FLUSH_EVERY: u64 = 1 << 20;
 
+/// Snapshots are taken to free disk space once the state is smaller by this factor than it has been.
+const SHRINK_FACTOR: u64 = 4;
+
+/// How long each of them waits, so that a deletion can end and followers can finish the previous snapshot.
+const SHRINK_DELAY: Duration = Duration::from_secs(10);
+
 /// How much the log has to grow before the next snapshot is taken. One of the two limits has to be exceeded
 /// since the last mark, and the growth has to exceed the size of the last snapshot. So snapshots never write
 /// more to the disk than the log does.
@@ -96,6 +102,11 @@ pub(super) struct LogGrowth {
 pub(in super::super) struct SnapshotScheduler {
     every: SnapshotEvery,
     growth: LogGrowth,
+    /// The largest size of the state between the last two marks, and since the last one. The kept snapshots
+    /// and the log need disk space for that much.
+    peak_sizes: [u64; 2],
+    /// When a mark is due because the state has shrunk.
+    shrunk_mark_at: Option<Time>,
     /// A mark that this server has appended as the leader and not applied yet.
     put: Option<EntryId>,
     /// Whether a mark is due now, however little the log has grown.
@@ -130,6 +141,7 @@ impl SnapshotScheduler {
     pub(in super::super) fn applied(&mut self, entry: &Entry) {
         if matches!(entry.payload, Payload::Snapshot) {
             self.growth = LogGrowth::default();
+            (self.peak_sizes, self.shrunk_mark_at) = ([self.peak_sizes[1], 0], None);
             self.replacements = 0;
         } else {
             self.growth.bytes += entry.cost() as u64;
@@ -137,15 +149,24 @@ impl SnapshotScheduler {
         }
     }
 
+    /// Notes the size of the state after entries were applied.
+    #[inline]
+    pub(in super::super) fn note_size(&mut self, size: u64, now: Time) {
+        self.peak_sizes[1] = self.peak_sizes[1].max(size);
+        let peak = self.peak_sizes[0].max(self.peak_sizes[1]);
+        let has_shrunk = peak > self.every.bytes && size < peak / SHRINK_FACTOR;
+        self.shrunk_mark_at = has_shrunk.then(|| self.shrunk_mark_at.unwrap_or(now + SHRINK_DELAY));
+    }
+
     /// Records that the state was not frozen at this mark.
     pub(in super::super) fn skipped(&mut self, mark: LogIndex) {
         self.missed = mark;
     }
 
-    fn is_due(&self) -> bool {
+    fn is_due(&self, now: Time) -> bool {
         let LogGrowth { bytes, entries } = self.growth;
         let has_grown = bytes > self.every.bytes || entries > self.every.entries;
-        self.is_wanted || (has_grown && bytes > self.bytes)
+        self.is_wanted || (has_grown && bytes > self.bytes) || self.shrunk_mark_at.is_some_and(|at| at <= now)
     }
 
     /// Whether a mark that this leader appended in `term` is not applied yet.
@@ -237,7 +258,7 @@ impl Replica {
     #[inline]
     pub(in super::super) fn mark_snapshot(&mut self) {
         let leads = self.consensus.leads() && !self.consensus.is_transferring();
-        if leads && (self.snapshots.marks.is_due() || self.is_snapshot_requested()) {
+        if leads && (self.snapshots.marks.is_due(self.now) || self.is_snapshot_requested()) {
             self.put_mark();
         }
     }

@@ -7,6 +7,7 @@ mod replay;
 mod sending;
 mod servers;
 mod startup;
+mod streaming;
 mod superseded;
 
 use alloc::boxed::Box;

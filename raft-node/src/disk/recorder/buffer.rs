@@ -6,10 +6,14 @@ use std::time::{Duration, Instant};
 use raft_core::types::LogIndex;
 use raft_fork::sync::{Condvar, Mutex};
 
-/// The maximum number of buffered bytes. Beyond that, the recording gets a gap.
+/// The maximum number of buffered bytes, not counting the first checkpoint among them. Beyond that, the
+/// recording gets a gap.
 const MAX_BUFFERED_BYTES: usize = 8 << 20;
 /// After a gap, recording continues once this many bytes are free.
 const RESUME_FREE_BYTES: usize = MAX_BUFFERED_BYTES / 2;
+
+/// Idle iterations stay in memory until something else happens, or until there are this many bytes of them.
+const MAX_IDLE_BYTES: usize = 1 << 20;
 
 /// How long to wait after a failed write.
 const RETRY_DELAY: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 2000 });
@@ -33,6 +37,10 @@ const CAPACITY: usize = MAX_BUFFERED_BYTES + (1 << 20);
 pub(super) struct EventBatch {
     bytes: Vec<u8>,
     starts: Vec<(usize, PieceStart)>,
+    /// The length of the first checkpoint. If it counted, a long one would cause a gap, and so the next one.
+    checkpoint_bytes: usize,
+    /// The bytes of idle iterations.
+    idle_bytes: usize,
 }
 
 /// A part of a piece.
@@ -45,13 +53,23 @@ pub(super) struct PieceBytes<'a> {
 
 impl Default for EventBatch {
     fn default() -> EventBatch {
-        EventBatch { bytes: Vec::with_capacity(CAPACITY), starts: Vec::new() }
+        EventBatch {
+            bytes: Vec::with_capacity(CAPACITY),
+            starts: Vec::new(),
+            checkpoint_bytes: 0,
+            idle_bytes: 0,
+        }
     }
 }
 
 impl EventBatch {
     pub(super) fn is_empty(&self) -> bool {
         self.bytes.is_empty()
+    }
+
+    /// Whether the thread has to write the batch.
+    pub(super) fn is_due(&self) -> bool {
+        self.bytes.len() > self.idle_bytes || self.idle_bytes >= MAX_IDLE_BYTES
     }
 
     /// Returns the buffered parts of each piece.
@@ -70,6 +88,7 @@ impl EventBatch {
         self.bytes.clear();
         self.bytes.shrink_to(CAPACITY);
         self.starts.clear();
+        (self.checkpoint_bytes, self.idle_bytes) = (0, 0);
     }
 }
 
@@ -109,10 +128,16 @@ impl EventBuffer {
 
     /// Adds to the current piece. Returns false if the buffer is full.
     pub(super) fn append(&self, bytes: &[u8]) -> bool {
+        self.append_iteration(bytes, false)
+    }
+
+    /// Like [`EventBuffer::append`]. An idle iteration is no reason to write to the disk.
+    pub(super) fn append_iteration(&self, bytes: &[u8], is_idle: bool) -> bool {
         let BufferState { batch, resumes, .. } = &mut *self.state.lock();
-        let fits = batch.bytes.len() < MAX_BUFFERED_BYTES && resumes.is_none();
+        let fits = batch.bytes.len() - batch.checkpoint_bytes < MAX_BUFFERED_BYTES && resumes.is_none();
         if fits {
             batch.bytes.extend_from_slice(bytes);
+            batch.idle_bytes += if is_idle { bytes.len() } else { 0 };
         }
         fits
     }
@@ -121,6 +146,9 @@ impl EventBuffer {
     pub(super) fn start(&self, start: PieceStart, bytes: &[u8]) {
         let BufferState { batch, resumes, .. } = &mut *self.state.lock();
         *resumes = None;
+        if batch.starts.is_empty() {
+            batch.checkpoint_bytes = bytes.len();
+        }
         batch.starts.push((batch.bytes.len(), start));
         batch.bytes.extend_from_slice(bytes);
     }
@@ -136,7 +164,7 @@ impl EventBuffer {
     /// iteration.
     pub(super) fn wake_writer(&self) {
         let mut state = self.state.lock();
-        if state.parked && !state.batch.is_empty() {
+        if state.parked && state.batch.is_due() {
             state.parked = false;
             self.changed.notify_one();
         }
@@ -153,7 +181,7 @@ impl EventBuffer {
         swap(&mut self.state.lock().batch, empty);
     }
 
-    /// Waits for the time `gathering` to collect events. If there are none, sleeps until the driver wakes the
+    /// Waits for the time `gathering` to collect events. If none are due, sleeps until the driver wakes the
     /// thread. While events keep coming, the driver does not have to wake it. Returns false when the buffer
     /// is closed and empty.
     pub(super) fn wait(&self, gathering: Duration) -> bool {
@@ -161,10 +189,10 @@ impl EventBuffer {
         loop {
             let until = Instant::now() + gathering;
             while !state.closed && !self.changed.wait_until(&mut state, until) {}
-            if state.closed || !state.batch.is_empty() {
+            if state.closed || state.batch.is_due() {
                 return !state.batch.is_empty();
             }
-            while state.batch.is_empty() && !state.closed {
+            while !state.batch.is_due() && !state.closed {
                 state.parked = true;
                 self.changed.wait(&mut state);
             }

@@ -6,6 +6,8 @@
 //! without a sync, or memory. The driver never waits for the thread. If the buffer is full or a write fails,
 //! the recording has a gap, and resumes with a new piece when possible.
 //!
+//! Heartbeats alone do not wake the thread, so an idle node leaves its disk alone.
+//!
 //! Each piece begins with a checkpoint, so a replay can start with any of them. `raft_core::record` defines
 //! the format.
 
@@ -20,9 +22,10 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use raft_core::consensus::Observation;
+use raft_core::message::{DurableMessage, Message};
 use raft_core::record::{self, Header};
-use raft_core::replica::{Event, Replica};
-use raft_core::types::{NodeId, Time};
+use raft_core::replica::{Event, Replica, Role};
+use raft_core::types::{LogIndex, NodeId, Term, Time};
 
 use crate::settings::config::{Config, Storage};
 use crate::settings::features;
@@ -49,6 +52,10 @@ struct ActiveRecorder {
     /// How many more bytes fit into this piece.
     left: usize,
     stage: RecorderState,
+    /// Whether this iteration has had only ticks and heartbeats so far.
+    is_idle: bool,
+    /// The replica's term, role, commit index and applied index after the last iteration.
+    position: Option<(Term, Role, LogIndex, LogIndex)>,
 }
 
 /// What to do at the end of the iteration.
@@ -107,6 +114,8 @@ impl Recorder {
             piece_bytes,
             left: 0,
             stage,
+            is_idle: true,
+            position: None,
         }))
     }
 
@@ -117,6 +126,7 @@ impl Recorder {
     /// Records an event. Call it before each [`Replica::step`].
     pub(crate) fn step(&mut self, now: Time, event: &Event) {
         if let Some(running) = self.running().filter(|running| running.stage == RecorderState::Turns) {
+            running.is_idle &= is_idle(event);
             running.encoder.step(now, event);
         }
     }
@@ -158,13 +168,29 @@ impl Recorder {
     }
 }
 
+/// Whether an event also occurs in a healthy cluster without clients.
+fn is_idle(event: &Event) -> bool {
+    match event {
+        Event::Received { message: Message::AppendEntries(append), .. } => append.entries.is_empty(),
+        Event::Received { message: Message::Backed { message, .. }, .. } => {
+            matches!(message, DurableMessage::AppendReply(_))
+        }
+        Event::Tick | Event::Received { message: Message::AppendReply(_), .. } => true,
+        _ => false,
+    }
+}
+
 impl ActiveRecorder {
     fn turn(&mut self, replica: &Replica, actions: usize) {
         let frame = self.encoder.drained(replica, actions);
         if frame.is_empty() {
             return;
         }
-        if !self.archive.buffer.append(frame) {
+        let consensus = replica.consensus();
+        let position = (consensus.term(), consensus.role(), consensus.commit_index(), replica.last_applied());
+        let has_moved = self.position.replace(position) != Some(position);
+        let is_idle = std::mem::replace(&mut self.is_idle, true) && !has_moved;
+        if !self.archive.buffer.append_iteration(frame, is_idle) {
             tracing::warn!("the disk is too slow for the recording: the recording has a gap");
             self.stage = RecorderState::Piece { after_gap: true };
             return;

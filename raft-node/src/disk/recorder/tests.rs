@@ -76,6 +76,16 @@ fn what_waits_is_bounded_and_a_gap_waits_for_room() {
 }
 
 #[test]
+fn a_long_checkpoint_causes_no_gap() {
+    let buffer = EventBuffer::default();
+    let checkpoint = vec![0; 9 << 20];
+    buffer.start(start(1), &checkpoint);
+    assert!(buffer.append(b"the next iteration"));
+    buffer.start(start(2), &checkpoint);
+    assert!(!buffer.append(b"the next iteration"), "the buffer stays bounded");
+}
+
+#[test]
 fn both_rings_keep_the_last_pieces() {
     let directory = tempfile::tempdir().unwrap();
     for mut ring in [PieceRing::in_memory(), PieceRing::in_directory(directory.path()).unwrap()] {
@@ -318,6 +328,26 @@ fn a_piece_that_is_full_is_followed_by_another() {
             recorded.again(pieces[first..].to_vec());
         }
     }
+}
+
+#[test]
+fn an_idle_replica_gives_the_thread_nothing_to_write() {
+    let (archive, writer) = RecordingStore::start(PieceRing::in_memory()).unwrap();
+    let recorder = Recorder::new(NodeId::new("n1").unwrap(), 1 << 30, archive.clone(), writer);
+    let mut recorded = Recorded::new(recorder);
+    (0..5).for_each(|_| recorded.turn(None));
+    // The lock keeps the thread from taking the batches.
+    let _ring = archive.ring.lock();
+    let mut is_due_after = |turns, value_bytes| {
+        (0..turns).for_each(|_| recorded.turn(value_bytes));
+        let mut batch = EventBatch::default();
+        archive.buffer.take(&mut batch);
+        assert!(!batch.is_empty());
+        batch.is_due()
+    };
+    is_due_after(1, None);
+    assert!(!is_due_after(100, None));
+    assert!(is_due_after(1, Some(10)));
 }
 
 /// Works on another thread, and never finishes its first command.

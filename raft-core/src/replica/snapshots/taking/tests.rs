@@ -26,6 +26,7 @@ use crate::state_machine::{Committed, StateMachine};
 use crate::types::{Incarnation, LogIndex, NodeId, Term, Time};
 
 mod replacing;
+mod shrinking;
 mod write_limits;
 
 const LOG: LogOptions = LogOptions { segment_size: 4096 };
@@ -417,11 +418,11 @@ fn a_mark_is_due_once_the_log_has_grown_by_more_than_was_set() {
         for _ in 0..2 {
             let mut grows = || {
                 marks.applied(&command);
-                marks.is_due()
+                marks.is_due(Time::ZERO)
             };
             assert_eq!((1..10).find(|_| grows()), Some(due), "{every:?}, after one of {last} bytes");
             marks.applied(&entry(Payload::Snapshot));
-            assert!(!marks.is_due(), "the next begins from there");
+            assert!(!marks.is_due(Time::ZERO), "the next begins from there");
         }
     }
 }

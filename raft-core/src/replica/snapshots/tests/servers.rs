@@ -14,7 +14,7 @@ use super::super::super::{
 use crate::consensus::{Configuration, Timing};
 use crate::disk::{AsideOp, DiskBatch, FileName, SnapshotFile};
 use crate::kv::{self, Store};
-use crate::log::{Identity, LogOptions, Record, Recovery, create, read_aside, recover};
+use crate::log::{Identity, LogOptions, Record, create, read_aside, recover_partly};
 use crate::message::Message;
 use crate::recording::{self, Recorder};
 use crate::snapshot::{Header, Piece, Writer};
@@ -95,14 +95,24 @@ impl Server {
 
     pub(super) fn start_with(
         id: &NodeId,
-        mut files: BTreeMap<FileName, Vec<u8>>,
+        files: BTreeMap<FileName, Vec<u8>>,
         machine: Box<dyn StateMachine>,
     ) -> Server {
-        let found = match recover(&files, id, LOG) {
-            Ok(Recovery::Found(found)) => found,
+        Server::start_loading(id, files, machine, usize::MAX)
+    }
+
+    /// Starts a server that loads only this many bytes of its log.
+    pub(super) fn start_loading(
+        id: &NodeId,
+        mut files: BTreeMap<FileName, Vec<u8>>,
+        machine: Box<dyn StateMachine>,
+        max_bytes: usize,
+    ) -> Server {
+        let found = match recover_partly(&files, id, LOG, max_bytes) {
+            Ok(Some(found)) => found,
             other => panic!("{id} has a log: {other:?}"),
         };
-        for op in &found.repairs {
+        for op in &found.recovered().repairs {
             op.carry_out(&mut files);
         }
         let configuration = Configuration::new(["n1", "n2", "n3"].map(node));
@@ -114,7 +124,7 @@ impl Server {
             snapshot_every: SnapshotEvery::default(),
             now: Time::ZERO,
         };
-        let replica = Replica::new(RecoveredState::from(*found), machine, options);
+        let replica = Replica::new(RecoveredState::from(found), machine, options);
         Server {
             id: id.clone(),
             replica,
