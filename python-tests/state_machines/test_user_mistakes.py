@@ -2,11 +2,13 @@
 
 import asyncio
 import json
+import shutil
 import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
+from raft_harness.ports import free_ports
 from raft_harness.python_binding import solo
 from raft_py import (
     BadRequestError,
@@ -82,6 +84,26 @@ def test_a_failed_object_is_isolated_until_its_code_is_corrected(tmp_path: Path)
         assert (latest(fixed, timeout=30).placed, latest(hits).get()) == ([0, 6], 2)
 
 
+def test_a_rejected_command_is_not_applied_by_a_restart_with_corrected_code(tmp_path: Path) -> None:
+    def started(price: int | None) -> tuple[RaftNode, Orders]:
+        orders = type("Orders", (Orders,), {"price": price, "errors": (TypeError,)})()
+        settings: dict[str, Any] = {"data_dir": tmp_path, "shared": {"orders": orders}, "request_timeout": 30}
+        return RaftNode("solo", port, peers={"solo": f"127.0.0.1:{port}"}, **settings), orders
+
+    (port,) = free_ports(1)
+    node, orders = started(None)
+    with node, pytest.raises(TypeError):
+        orders.place(2)
+    node, orders = started(3)
+    with node:
+        with pytest.raises(FailedError, match=r'"call":"place".* another result on replay.* earlier code'):
+            latest(orders)
+        node.set("the store", "works")
+        shutil.rmtree(tmp_path / "database-orders/results")
+        node.start()
+        assert latest(orders).placed == [6], "the operator has accepted the new outcome"
+
+
 def test_commands_get_the_same_time_and_randomness_everywhere() -> None:
     with RaftCluster(Orders, request_timeout=30) as cluster:
         issued = [cluster.state_machines[1].issue()]
@@ -110,6 +132,7 @@ def test_an_invalid_stamp_fails_only_its_command(stamp: Any) -> None:
         (ReplDict, lambda other: "cart" in other),
         (ReplList, len),
         (ReplCounter, ReplCounter.get),
+        (Orders, lambda other: len(other.placed)),
         (Table, lambda other: other.db.execute("SELECT 1").fetchall()),
     ],
 )

@@ -323,7 +323,7 @@ impl AsyncClient {
         let json = String::from(json);
         let work = |client: Client| async move { client.request(named(&method, &path, &json)).await };
         self.begin(py, options(py, timeout, consistency)?, done, work, |py, text: String| {
-            Ok(read(py, &text, || "the answer".to_owned())?.unbind())
+            Ok(read(py, &text, || "the response".to_owned())?.unbind())
         })
     }
 

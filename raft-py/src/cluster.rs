@@ -122,7 +122,7 @@ impl Cluster {
         let request = named(method, &path, &json);
         let check = while_wanted(wanted.as_ref());
         let text = blocking_while(py, options, check, |call| cluster.request(request, call))?;
-        Ok(read(py, &text, || "the answer".to_owned())?.unbind())
+        Ok(read(py, &text, || "the response".to_owned())?.unbind())
     }
 
     #[pyo3(signature = (path, timeout=None, wanted=None))]

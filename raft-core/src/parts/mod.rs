@@ -32,12 +32,16 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub use object_address::{Address, InvalidName, is_for_object, is_of_founding, is_unknown};
+pub use object_address::{
+    Address, InvalidName, is_for_object, is_of_founding, is_unknown, registered_object,
+};
 
 /// The former name, kept for compatibility.
 pub use self::CompositeMachine as Parts;
 pub(crate) use object_address::{ObjectRequest, UNKNOWN, describe_with, forget};
 pub(crate) use object_queue::{ObjectQueue, ObjectResult};
+#[doc(hidden)]
+pub use outcome_records::unrecorded_command;
 pub use snapshot::SnapshotObjects;
 
 use crate::access::{AccessGuard, REFUSED, machine_command};

@@ -143,6 +143,10 @@ impl<'a> ObjectIdentity<'a> {
         let name = core::str::from_utf8(name).ok()?;
         Some(ObjectIdentity { name, is_founding, version: u32::from_le_bytes(*version) })
     }
+
+    pub(super) fn address(self) -> Option<Address> {
+        if self.is_founding { Address::founding(self.name) } else { Address::shared(self.name) }.ok()
+    }
 }
 
 /// A command or a query that is not for the store.
@@ -216,6 +220,13 @@ pub fn is_for_object(data: &[u8]) -> bool {
 #[must_use]
 pub fn is_of_founding(command: &[u8]) -> bool {
     ObjectRequest::decode(command).is_some_and(ObjectRequest::is_of_founding)
+}
+
+/// Returns the object and its version, if a command in the log names an object or raises its version.
+#[must_use]
+pub fn registered_object(command: &[u8]) -> Option<(Address, u32)> {
+    let ObjectRequest::Version(named) = ObjectRequest::decode(command)? else { return None };
+    Some((named.address()?, named.version))
 }
 
 /// Describes a command in the log. `show` describes an object's own bytes. Returns `None` if the command is

@@ -75,8 +75,8 @@ impl SnapshotObjects {
             _ => return,
         };
         self.is_complete = flags & LAST != 0;
-        let address = if flags & FOUNDING == 0 { Address::shared } else { Address::founding };
-        self.objects.extend(ObjectIdentity::decode(false, named).and_then(|it| address(it.name).ok()));
+        self.objects
+            .extend(ObjectIdentity::decode(flags & FOUNDING != 0, named).and_then(ObjectIdentity::address));
     }
 
     /// Whether no further object can follow.

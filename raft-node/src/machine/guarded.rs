@@ -12,6 +12,7 @@ use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachi
 use raft_core::types::{Level, Time};
 
 use super::pending_queries::failed;
+use super::result_journal::ResultJournal;
 use super::running_objects::RunningObject;
 use super::watchdog::{CallKind, Watchdog};
 use crate::system::threads::panic_text;
@@ -32,6 +33,7 @@ pub(super) fn stop(reason: String) -> ! {
 pub(super) struct GuardedMachine {
     machine: Box<dyn StateMachine>,
     running: Arc<RunningObject>,
+    journal: Option<ResultJournal>,
     _watchdog: Arc<Watchdog>,
 }
 
@@ -41,7 +43,7 @@ impl GuardedMachine {
         running: Arc<RunningObject>,
         watchdog: Arc<Watchdog>,
     ) -> GuardedMachine {
-        GuardedMachine { machine, running, _watchdog: watchdog }
+        GuardedMachine { machine, journal: running.open_journal(), running, _watchdog: watchdog }
     }
 
     /// Makes a call unless the object is isolated. Isolates it if the call fails.
@@ -91,6 +93,10 @@ impl StateMachine for GuardedMachine {
                 answers.len(),
                 batch.len()
             ));
+            return None;
+        }
+        if let Some(Err(reason)) = self.journal.as_mut().map(|journal| journal.verify(batch, &answers)) {
+            self.isolate(reason);
             return None;
         }
         Some(answers)
@@ -156,7 +162,12 @@ impl StateMachine for GuardedMachine {
     }
 
     fn next_piece(&mut self) -> Option<Bytes> {
-        self.guard(CallKind::Snapshot, |machine| machine.next_piece())?
+        let piece = self.guard(CallKind::Snapshot, |machine| machine.next_piece())?;
+        let is_complete = piece.is_none() && self.machine.snapshot_problem().is_none();
+        if let Some(journal) = self.journal.as_mut().filter(|_| is_complete) {
+            journal.rotate();
+        }
+        piece
     }
 
     fn is_busy(&self) -> bool {
@@ -178,11 +189,12 @@ impl StateMachine for GuardedMachine {
     /// A snapshot replaces a failed state. If the user's code cannot read one, the other parts still take it.
     fn restored(&mut self) -> Result<(), RestoreError> {
         let _active_call = self.running.calls.begin(CallKind::Restore);
-        match self.machine.restored() {
-            Ok(()) => self.running.set_failure(None),
+        match catch_unwind(AssertUnwindSafe(|| self.machine.restored())) {
+            Ok(Ok(())) => self.running.set_failure(None),
             // Its files were not unpacked, which the next attempt may manage.
-            Err(error) if self.machine.is_on_disk() => return Err(error),
-            Err(error) => self.isolate(format!("the snapshot cannot be restored: {error}")),
+            Ok(Err(error)) if self.machine.is_on_disk() => return Err(error),
+            Ok(Err(error)) => self.isolate(format!("the snapshot cannot be restored: {error}")),
+            Err(panic) => self.isolate(self.describe_panic(CallKind::Restore, &*panic)),
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use raft_core::access::machine_command;
 use raft_core::entry::Payload;
 use raft_core::log::Recovered;
-use raft_core::parts::{self, Parts, is_of_founding};
+use raft_core::parts::{self, Address, Parts, is_of_founding, registered_object};
 use raft_core::state_machine::StateMachine;
 use raft_core::types::{Level, LogIndex};
 
@@ -57,12 +57,41 @@ impl MachineSet {
         Ok(())
     }
 
-    /// Checks that a log was begun with a founding object if this node has one, and only then. The replica
-    /// compares the names, and stops if it lacks an object.
+    /// Checks that this node can apply a log: it has the log's founding object or neither has one, and it
+    /// supports each object and version that the log names.
     ///
     /// # Errors
     /// What the log belongs to, and what to do.
     pub(crate) fn check_log(&self, log: &Recovered) -> Result<(), String> {
+        self.check_founding(log)?;
+        let registered = log.entries.iter().filter_map(|entry| match &entry.payload {
+            Payload::Command(command) => registered_object(&command.data),
+            _ => None,
+        });
+        registered.rev().try_for_each(|(address, version)| self.check_supports(&address, version))
+    }
+
+    fn check_supports(&self, address: &Address, version: u32) -> Result<(), String> {
+        let name = address.name();
+        match self.objects.iter().find(|it| it.name == name && it.is_founding == address.is_founding()) {
+            None if address.is_founding() => Err(format!(
+                "the log belongs to the state machine {name}, which cannot be renamed or replaced: start the \
+                 node with it, or choose another data directory"
+            )),
+            None => Err(format!(
+                "the log has the shared object {name}, which cannot be renamed or removed: start the node \
+                 with the same objects as the other members"
+            )),
+            Some(object) if object.version < version => Err(format!(
+                "the log has version {version} of the state machine {name}, and this node supports versions \
+                 up to {}: install the code of the other members",
+                object.version
+            )),
+            Some(_) => Ok(()),
+        }
+    }
+
+    fn check_founding(&self, log: &Recovered) -> Result<(), String> {
         let first = log.entries.iter().find_map(|entry| match &entry.payload {
             Payload::Command(command) => machine_command(&command.data),
             _ => None,

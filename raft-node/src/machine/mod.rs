@@ -21,6 +21,9 @@
 //! and the status reports `object_failed`. The store and the other objects continue. Correct the code, and
 //! restart every node with it.
 //!
+//! A restart replays the log since the last snapshot. If a command then has another result than before, the
+//! node isolates the state machine too.
+//!
 //! # Versions
 //!
 //! To change what a command does, or to add one, raise the version of the state machine, and keep the earlier
@@ -35,6 +38,7 @@ mod hosted;
 mod machine_set;
 mod on_disk;
 mod pending_queries;
+mod result_journal;
 mod running_objects;
 mod supported_objects;
 mod threaded;

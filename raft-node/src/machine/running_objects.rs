@@ -1,5 +1,6 @@
 //! The objects of a running node, as all its threads see them.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -10,6 +11,7 @@ use tokio::sync::watch;
 use super::app::AppTypeInfo;
 use super::hosted::HealthWarning;
 use super::pending_queries::PendingQueries;
+use super::result_journal::ResultJournal;
 use super::watchdog::{CallTracker, describe};
 use crate::system::under_way::UnderWay;
 
@@ -35,6 +37,8 @@ pub(crate) struct RunningObject {
     /// Whether the log records the outcome of each command.
     pub(crate) records_outcomes: bool,
     pub(crate) concurrent_queries: Option<super::ConcurrentQueries>,
+    /// Its directory, if the node has a data directory.
+    directory: Option<PathBuf>,
     /// Why it is isolated.
     failure: watch::Sender<Option<String>>,
     /// The commands and queries of this node's callers that wait for it.
@@ -53,6 +57,7 @@ impl RunningObject {
             complaint: HealthWarning::default(),
             records_outcomes: false,
             concurrent_queries: None,
+            directory: None,
             failure: watch::Sender::new(None),
             requests: AtomicUsize::new(0),
         }
@@ -62,7 +67,17 @@ impl RunningObject {
     pub(super) fn with(self, object: &super::Object) -> RunningObject {
         let super::Object { app, records_outcomes, .. } = *object;
         let (complaint, concurrent_queries) = (object.complaint.clone(), object.concurrent_queries.clone());
-        RunningObject { app, complaint, records_outcomes, concurrent_queries, ..self }
+        let directory = object.place.get().map(Path::to_owned);
+        RunningObject { app, complaint, records_outcomes, concurrent_queries, directory, ..self }
+    }
+
+    pub(super) fn open_journal(&self) -> Option<ResultJournal> {
+        Some(ResultJournal::new(self.directory.as_deref()?, self.records_outcomes))
+    }
+
+    /// Deletes the checksums of its results. If they differ from the majority's, a replay must change them.
+    pub(crate) fn discard_journal(&self) {
+        self.directory.as_deref().into_iter().for_each(ResultJournal::discard);
     }
 
     pub(crate) fn has_failed(&self) -> bool {

@@ -16,6 +16,7 @@ use crate::settings::config::{Config, Storage};
 
 mod hanging;
 mod objects;
+mod replay;
 mod shutdown;
 mod timers;
 
@@ -124,10 +125,9 @@ fn the_version_rises_once_all_members_support_it() {
     until("the version rises", || ask(&a).1 == 2);
     assert_eq!(add(&a), r#"{"Ok":3}"#);
     drop(a);
-    let a = start(&configs[0], 1);
-    let says = |node: &Node| node.status(patient()).unwrap();
-    until("the old code says what to do", || says(&a).contains("install the code of the other members"));
-    assert!(!says(&b).contains("failed"));
+    let refused = Node::start_with(configs[0].clone(), Machine::from(Sum::default()), patient()).unwrap_err();
+    assert!(refused.message.contains("install the code of the other members"), "{refused}");
+    assert!(!b.status(patient()).unwrap().contains("failed"));
 }
 
 /// [`Sum`] before and after a version that adds a command.
@@ -205,7 +205,7 @@ fn a_new_command_waits_for_its_version_and_stops_no_node() {
     for node in [a.node(), b.node()] {
         assert_eq!(node.query(Bytes::from_static(b"null"), patient()).unwrap(), "5");
         let question = node.query(Bytes::from_static(b"1"), patient()).unwrap_err();
-        assert!(question.message.contains("the question cannot be read"), "{question}");
+        assert!(question.message.contains("the query cannot be read"), "{question}");
     }
     drop(a);
     let a = Replicated::start(configs[0].clone(), VersionedCounter::<2>::default()).unwrap();
@@ -460,10 +460,8 @@ fn a_data_directory_belongs_to_one_state_machine() {
     let refused = Node::start(config.clone()).unwrap_err();
     assert_eq!(refused.code, FailureCode::DataDirectory);
     let other = Machine::new("total", super::app::AppMachine::new(Sum::default(), super::guarded::stop));
-    let node = Node::start_with(config, other, patient()).unwrap();
-    until("it says what the log belongs to", || {
-        node.status(patient()).unwrap().contains("the log belongs to the state machine sum")
-    });
+    let refused = Node::start_with(config, other, patient()).unwrap_err();
+    assert!(refused.message.contains("the log belongs to the state machine sum"), "{refused}");
 }
 
 #[test]
@@ -484,6 +482,7 @@ fn a_panic_names_the_command_and_the_way_out() {
         }
         assert_eq!(node.propose(Bytes::from_static(b"1"), patient()).unwrap_err().message, message);
         assert!(node.inner().is_running() && node.inner().has_failed_object());
+        assert!(node.ready(patient()).is_err());
         assert!(node.explain(patient()).unwrap().contains("object_failed"));
         node.set("the store", raft_core::kv::Value::Json("1".into()), patient()).unwrap();
     }

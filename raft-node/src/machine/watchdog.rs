@@ -46,7 +46,7 @@ impl fmt::Display for CallKind {
         match self {
             CallKind::Commands { first, count: 1, .. } => write!(f, "command {first} of the log"),
             CallKind::Commands { first, last, .. } => write!(f, "the commands {first} to {last} of the log"),
-            CallKind::Question => f.write_str("a question"),
+            CallKind::Question => f.write_str("a query"),
             CallKind::Snapshot => f.write_str("a snapshot of its state"),
             CallKind::Restore => f.write_str("a snapshot that replaces its state"),
             CallKind::Version(version) => write!(f, "the switch to version {version}"),

@@ -532,6 +532,7 @@ impl Driver {
                 tracing::warn!(%peer, "this node was removed from the cluster: you can stop it")
             }
             Notice::Diverged(divergence) => {
+                self.node.objects().iter().for_each(|object| object.discard_journal());
                 let names = self.node.objects().names();
                 let advice = explain::diverged_advice(names.as_deref(), &self.replica, divergence);
                 tracing::error!("this node stops serving: {divergence}. {advice}");

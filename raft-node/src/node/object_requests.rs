@@ -187,7 +187,7 @@ impl Node {
     ) -> Result<Bytes, RequestError> {
         let object = self.object(on)?;
         self.caller.check_all_keys()?;
-        self.check_size("the question", question.len())?;
+        self.check_size("the query", question.len())?;
         let _request = object.begin_request();
         let answer = async {
             match &object.queries {

@@ -36,14 +36,19 @@ impl Node {
     /// has applied everything that was acknowledged before the call. Before it votes, the cluster may need
     /// every other voter, so none of them may be restarted. `GET /readyz` asks the same.
     ///
-    /// It does not wait for an object that is slow, or for a shared one that hangs: the other parts serve.
+    /// It does not wait for an object that is slow, or for a shared one that hangs or is isolated: the other
+    /// parts serve.
     ///
     /// # Errors
     /// The reason why that does not happen in time.
     pub async fn ready(&self, timeout: Duration) -> Result<(), Unready> {
         let timeout = timeout.min(MAX_TIMEOUT);
         let began = Instant::now();
-        if self.objects().founding().is_some_and(|object| object.calls.hung().is_some()) {
+        if self
+            .objects()
+            .founding()
+            .is_some_and(|object| object.calls.hung().is_some() || object.has_failed())
+        {
             return Err(Unready::Stuck(self.explain().await.summary));
         }
         if self.unavailable() == Some(Unavailable::DirectoryGone)

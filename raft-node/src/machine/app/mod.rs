@@ -294,7 +294,7 @@ impl<A: App> StateMachine for AppMachine<A> {
         let answer = |Committed { index, command }: &Committed<'_>| {
             let answer = if self.is_refused(command) { None } else { answers.next() };
             if let Some(Err(error)) = &answer {
-                tracing::error!(%index, %error, "the answer to a command cannot be encoded as JSON");
+                tracing::error!(%index, %error, "the result of a command cannot be encoded as JSON");
             }
             // JSON is never empty, so no bytes mean no answer.
             answer.and_then(Result::ok).map(Bytes::from).unwrap_or_default()
@@ -305,7 +305,7 @@ impl<A: App> StateMachine for AppMachine<A> {
     fn query(&self, query: &Bytes) -> Bytes {
         let question = match read_exactly(query) {
             Ok(question) => question,
-            Err(error) => return failed(&format!("the question cannot be read: {error}")),
+            Err(error) => return failed(&format!("the query cannot be read: {error}")),
         };
         serde_json::to_vec(&self.app.query(question))
             .unwrap_or_else(|error| fail(format!("the reply cannot be encoded as JSON: {error}")))

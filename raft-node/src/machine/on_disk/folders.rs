@@ -33,6 +33,11 @@ impl DirectoryLocation {
     pub(in super::super) fn choose(&self, data_dir: &Path, name: &str) {
         self.0.get_or_init(|| data_dir.join(format!("{DATABASE}{name}")));
     }
+
+    /// The directory, if the node has a data directory.
+    pub(in super::super) fn get(&self) -> Option<&Path> {
+        self.0.get().map(PathBuf::as_path)
+    }
 }
 
 /// The directories of one state machine.
@@ -52,7 +57,7 @@ impl StateDirectories {
 
     /// The directory that has all others.
     pub(super) fn root(&self) -> &Path {
-        self.place.0.get().unwrap_or(&self.temporary)
+        self.place.get().unwrap_or(&self.temporary)
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
@@ -106,7 +111,7 @@ fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// Removes a directory that only uses disk space.
-pub(super) fn remove_or_warn(path: &Path) {
+pub(in super::super) fn remove_or_warn(path: &Path) {
     if let Err(error) = remove(path) {
         tracing::warn!(path = %path.display(), %error, "cannot remove a folder that is no longer needed");
     }

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use raft_core::state_machine::{Committed, StateMachine};
 
-pub(super) use folders::DirectoryLocation;
+pub(super) use folders::{DirectoryLocation, remove_or_warn};
 pub(super) use runner::OnDiskMachine;
 
 /// Writes a copy of the saved state. See [`OnDisk::copy`].
