@@ -11,6 +11,7 @@ on what a parser of the standard library accepts, and their messages are fixed.
 from __future__ import annotations
 
 import base64
+import itertools
 import json
 import math
 import re
@@ -38,7 +39,10 @@ MAX_DEPTH = 200
 _MAX_DIGITS = 600
 _MAX_PLAIN_INT: int = 10**_MAX_DIGITS
 
-_STRING = re.compile(rb'"(?:[^"\\]|\\.)*"')
+_STRING = re.compile(rb'"[^"\\]*(?:\\.[^"\\]*)*"')
+# Translates brackets to the signed bytes 1 and -1.
+_DEPTH_STEPS = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
+_NO_BRACKETS = bytes(byte for byte in range(256) if byte not in b"[{]}")
 _LONG_NUMBER = re.compile(rb"[0-9]{%d}" % (_MAX_DIGITS + 1))
 
 _encoder = json.JSONEncoder(ensure_ascii=False, check_circular=False, allow_nan=False, separators=(",", ":"))
@@ -128,7 +132,8 @@ class Codec:
             return b"null"
         try:
             data = _to_bytes(self.plain(value))
-            is_deep = not is_state and _is_deep(data)
+            may_be_deep = not is_state and data.count(b"[") + data.count(b"{") > MAX_DEPTH
+            is_deep = may_be_deep and _is_deep(_STRING.sub(b"", data))
         except RecursionError:
             is_deep = True
         except TypeError:
@@ -144,10 +149,11 @@ class Codec:
         Raises:
             Unreadable: the data is not valid. The message is the same on every node.
         """
-        if not is_state:
-            if _is_deep(data):
+        if not is_state and len(data) > MAX_DEPTH:
+            structure = _STRING.sub(b"", data)
+            if _is_deep(structure):
                 raise DecodeError(f"it is nested deeper than {MAX_DEPTH} levels")
-            if len(data) > _MAX_DIGITS and _LONG_NUMBER.search(_STRING.sub(b"", data)):
+            if _LONG_NUMBER.search(structure):
                 raise DecodeError(f'it has a number with over {_MAX_DIGITS} digits: write {{"$int": "0x…"}}')
         try:
             return self._decoder.decode(data.decode())
@@ -308,12 +314,6 @@ def _to_bytes(plain: Any) -> bytes:
 
 
 def _is_deep(data: bytes) -> bool:
-    """Whether JSON is nested deeper than MAX_DEPTH."""
-    if len(data) <= MAX_DEPTH or data.count(b"[") + data.count(b"{") <= MAX_DEPTH:
-        return False
-    depth = 0
-    for found in re.finditer(rb"[\[{]|[\]}]", _STRING.sub(b"", data)):
-        depth += 1 if found[0] in b"[{" else -1
-        if depth > MAX_DEPTH:
-            return True
-    return False
+    """Whether JSON without its strings is nested deeper than MAX_DEPTH."""
+    steps = memoryview(data.translate(_DEPTH_STEPS, _NO_BRACKETS)).cast("b")
+    return max(itertools.accumulate(steps), default=0) > MAX_DEPTH
