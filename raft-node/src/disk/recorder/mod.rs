@@ -175,7 +175,9 @@ fn is_idle(event: &Event) -> bool {
         Event::Received { message: Message::Backed { message, .. }, .. } => {
             matches!(message, DurableMessage::AppendReply(_))
         }
-        Event::Tick | Event::Received { message: Message::AppendReply(_), .. } => true,
+        Event::Tick | Event::Received { message: Message::AppendReply(_) | Message::Disks { .. }, .. } => {
+            true
+        }
         _ => false,
     }
 }
