@@ -236,7 +236,7 @@ async fn commands_that_are_committed_together_are_one_batch() {
     assert!(longest.load(Ordering::Relaxed) > 1);
 
     assert!(batches.propose(&0).await.unwrap_err().maybe_happened());
-    let reason = batches.node().stopped().await.unwrap_err().to_string();
+    let reason = batches.propose(&1).await.unwrap_err().to_string();
     assert!(reason.contains("gave 0 answers to 1 commands"), "{reason}");
 }
 

@@ -279,7 +279,7 @@ fn code_that_cannot_read_earlier_commands_loses_none() {
     assert_eq!(old.propose(&Short { text: "kept".to_owned() }, patient()).unwrap(), 1);
     drop(old);
     let new = Replicated::start(config.clone(), Notes::<true>::default()).unwrap();
-    let why = new.node().stopped().unwrap_err().message;
+    let why = new.query(&(), patient()).unwrap_err().message;
     for part in
         ["command ", " of the log cannot be read by this code", "missing field `memo`", "serde(default)"]
     {
