@@ -1,153 +1,10 @@
-//! The errors that programs get from nodes and clients, and that other languages translate. Each has a code
-//! for programs and a message for people, and says whether a write may have happened.
+//! Converts a node's errors to the [`Failure`] that nodes and clients share.
+
+pub use raft_client::{Failure, FailureCode};
 
 use crate::api::error::{RequestError, StartError};
-use crate::api::value::InvalidJson;
-use crate::client::session::NoRandomNumbers;
-use crate::client::{ClientError, EndpointFailure};
 use crate::node::Unready;
 use crate::server::http::problem::Problem;
-
-/// Why a call on a node or a client failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{message}")]
-pub struct Failure {
-    /// The kind of failure.
-    pub code: FailureCode,
-    /// One line that says what failed and what to do.
-    pub message: String,
-    /// The failure of each endpoint, if a client could not reach the cluster.
-    pub endpoints: Vec<EndpointFailure>,
-    /// The key as it is, in JSON, if the condition of a write does not hold. `null` if the key is not set.
-    pub current: Option<String>,
-}
-
-/// Defines [`FailureCode`] from a list of its variants with their names.
-macro_rules! failure_codes {
-    ($($(#[$comment:meta])* $variant:ident = $name:literal,)*) => {
-        /// The kinds of failure. New ones may be added, but none is renamed. Those that HTTP has too use the
-        /// same `code`.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-        pub enum FailureCode {
-            $($(#[$comment])* $variant,)*
-        }
-
-        impl FailureCode {
-            /// All kinds.
-            pub const ALL: [FailureCode; [$($name),*].len()] = [$(FailureCode::$variant),*];
-
-            /// Returns the stable name.
-            #[must_use]
-            pub fn as_str(self) -> &'static str {
-                [$($name),*][self as usize]
-            }
-        }
-    };
-}
-
-failure_codes! {
-    /// An argument is invalid. Nothing was done.
-    BadRequest = "bad_request",
-    /// The configuration of a node is invalid.
-    Config = "config",
-    /// The node cannot listen on the address: it is in use, not permitted, or does not belong to this
-    /// machine.
-    Listen = "listen",
-    /// The data directory cannot be used: another process uses it, or it is not writable.
-    DataDirectory = "data_directory",
-    /// The data directory is damaged, or belongs to another node.
-    Damaged = "damaged",
-    /// The operating system refused a resource.
-    System = "system",
-    /// No leader was known until the deadline. The call had no effect.
-    NoLeader = "no_leader",
-    /// No endpoint could be reached until the deadline. The call had no effect.
-    Unreachable = "unreachable",
-    /// No answer came until the deadline. The call had no effect.
-    Timeout = "timeout",
-    /// The outcome of a write is unknown: it may have happened, or may still happen.
-    OutcomeUnknown = "outcome_unknown",
-    /// Too many requests are waiting. The call had no effect.
-    Overloaded = "overloaded",
-    /// A key or value is too large. The call had no effect.
-    TooLarge = "too_large",
-    /// The call contradicts an earlier one, or the cluster's state does not allow it. It had no effect.
-    Conflict = "conflict",
-    /// The node requires an access token, or does not accept the one it got. The call had no effect.
-    Unauthorized = "unauthorized",
-    /// The node does not allow the call. It had no effect.
-    Forbidden = "forbidden",
-    /// The node is stopping, has stopped, or has not started, or the client was stopped. The call had no
-    /// effect.
-    ShuttingDown = "shutting_down",
-    /// The node has failed. Its log and status say why.
-    Failed = "failed",
-    /// The caller stopped waiting. A write may have happened, or may still happen.
-    Interrupted = "interrupted",
-    /// An endpoint is not a Raft node.
-    Protocol = "protocol",
-    /// The node or client was created by the parent of this process. After fork(), a child must create its
-    /// own.
-    Forked = "forked",
-    /// The leader's disk is full, and no other node can lead. The call had no effect.
-    DiskFull = "disk_full",
-    /// The cluster runs another state machine than the call is for. The call had no effect.
-    OtherStateMachine = "other_state_machine",
-    /// The condition of a write does not hold. The call had no effect.
-    ConditionFailed = "condition_failed",
-    /// The lease has expired, was revoked, or never existed. The call had no effect.
-    LeaseNotFound = "lease_not_found",
-    /// The node does not know the requested revision, or not all changes since.
-    Compacted = "compacted",
-}
-
-impl FailureCode {
-    /// Whether a write with this failure may have happened, or may still happen.
-    #[must_use]
-    pub fn maybe_happened(self) -> bool {
-        matches!(self, FailureCode::OutcomeUnknown | FailureCode::Interrupted)
-    }
-
-    /// Whether the cluster is unavailable for now.
-    pub(crate) fn is_outage(self) -> bool {
-        use FailureCode::{DiskFull, NoLeader, OutcomeUnknown, Overloaded, Timeout, Unreachable};
-        matches!(self, DiskFull | NoLeader | OutcomeUnknown | Overloaded | Timeout | Unreachable)
-    }
-
-    /// Returns the kind for the `code` of a node's problem document.
-    fn of_problem(code: &str) -> FailureCode {
-        FailureCode::ALL.into_iter().find(|known| known.as_str() == code).unwrap_or(FailureCode::BadRequest)
-    }
-}
-
-impl Failure {
-    /// Creates a failure without further details.
-    #[must_use]
-    pub fn new(code: FailureCode, message: impl Into<String>) -> Failure {
-        Failure { code, message: message.into(), endpoints: Vec::new(), current: None }
-    }
-
-    /// Creates the failure for an invalid argument.
-    #[must_use]
-    pub fn bad_request(message: impl Into<String>) -> Failure {
-        Failure::new(FailureCode::BadRequest, message)
-    }
-
-    /// Creates the failure for a handle that belongs to the parent process.
-    #[must_use]
-    pub fn forked() -> Failure {
-        let why = "this process was forked. The node or client belongs to its parent, and its \
-                   threads run there: create a new one here. A program that becomes a daemon must start \
-                   its node after that";
-        Failure::new(FailureCode::Forked, why)
-    }
-
-    /// Whether a write with this failure may have happened, or may still happen.
-    #[must_use]
-    pub fn maybe_happened(&self) -> bool {
-        self.code.maybe_happened()
-    }
-}
 
 impl From<RequestError> for Failure {
     fn from(error: RequestError) -> Failure {
@@ -195,70 +52,13 @@ impl From<StartError> for Failure {
     }
 }
 
-impl From<ClientError> for Failure {
-    fn from(error: ClientError) -> Failure {
-        let message = error.to_string();
-        let (code, endpoints) = match error {
-            ClientError::InvalidInput(_) => (FailureCode::BadRequest, Vec::new()),
-            ClientError::Unreachable { failures } => (FailureCode::Unreachable, failures),
-            ClientError::NoLeader { .. } => (FailureCode::NoLeader, Vec::new()),
-            ClientError::Timeout { maybe_happened: true, failures } => {
-                (FailureCode::OutcomeUnknown, failures)
-            }
-            ClientError::Timeout { maybe_happened: false, failures } => (FailureCode::Timeout, failures),
-            ClientError::Unknown { .. } => (FailureCode::OutcomeUnknown, Vec::new()),
-            ClientError::Problem { code, .. } => (FailureCode::of_problem(&code), Vec::new()),
-            ClientError::ConditionFailed { current, .. } => {
-                let failure = Failure::new(FailureCode::ConditionFailed, message);
-                return Failure { current: Some(current), ..failure };
-            }
-            ClientError::Protocol { .. } => (FailureCode::Protocol, Vec::new()),
-            ClientError::System(_) => (FailureCode::System, Vec::new()),
-        };
-        Failure { endpoints, ..Failure::new(code, message) }
-    }
-}
-
-impl From<InvalidJson> for Failure {
-    fn from(error: InvalidJson) -> Failure {
-        Failure::bad_request(format!("the value {error}"))
-    }
-}
-
-impl From<NoRandomNumbers> for Failure {
-    fn from(error: NoRandomNumbers) -> Failure {
-        Failure::new(FailureCode::System, error.to_string())
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
-
-    #[test]
-    fn every_kind_has_a_word_of_its_own() {
-        let words: BTreeSet<&str> = FailureCode::ALL.iter().map(|code| code.as_str()).collect();
-        assert_eq!(words.len(), FailureCode::ALL.len());
-    }
-
-    #[test]
-    fn a_problem_keeps_its_code() {
-        for code in ["no_leader", "overloaded", "too_large", "conflict", "shutting_down", "timeout"] {
-            assert_eq!(FailureCode::of_problem(code).as_str(), code);
-        }
-        let refused = ClientError::Problem { code: "of_tomorrow".into(), status: 400, detail: "x".into() };
-        assert_eq!(Failure::from(refused).code, FailureCode::BadRequest);
-    }
 
     #[test]
     fn only_what_may_have_happened_says_so() {
         assert!(Failure::from(RequestError::Unknown).maybe_happened());
         assert!(!Failure::from(RequestError::ReadTimeout).maybe_happened());
-        for maybe_happened in [false, true] {
-            let late = ClientError::Timeout { maybe_happened, failures: Vec::new() };
-            assert_eq!(Failure::from(late).maybe_happened(), maybe_happened);
-        }
     }
 }

@@ -84,40 +84,35 @@
 // ARCHITECTURE.md says what each module is for, and which others it may import.
 mod api;
 pub mod blocking;
-pub mod client;
 pub mod disk;
 mod embedded;
 mod failure;
-pub mod lock;
+mod log_targets;
 pub mod machine;
-mod network;
 pub mod node;
 pub mod record;
 mod server;
 pub mod settings;
-mod system;
 
 pub use api::error::{RequestError, StartError};
-pub use api::value;
 pub use disk::offline;
 pub use embedded::Session;
 pub use embedded::replicated::Replicated;
 pub use embedded::testing;
 pub use failure::{Failure, FailureCode};
 pub use machine::App;
-pub use network::tls;
 pub use node::Node;
+pub use raft_client::{changes_to_json, client, lock, text, threads, tls, value};
+use raft_client::{network, system};
 pub use raft_core as core;
 pub use raft_core::kv;
 pub use server::dashboard;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub use server::fuzzing;
-pub use server::store_json::changes_to_json;
 // For `raft-server`, which makes commands from the table. It may change with any release.
 #[doc(hidden)]
 pub use server::store_json::operations;
 pub use settings::config::{self, Config};
 #[doc(hidden)]
-pub use system::log_targets::SHORT_TARGETS;
-pub use system::{text, threads};
+pub use log_targets::SHORT_TARGETS;

@@ -3,20 +3,19 @@
 
 pub(crate) mod error;
 pub(crate) mod figures;
-pub(crate) mod protocol;
-pub mod value;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::Method;
 use raft_core::replica::{SnapshotPart, SnapshotProgress};
 use raft_core::types::{ClusterId, Level, LogIndex, NodeId, StateHash, Term};
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa::openapi::Ref;
 
+pub use raft_client::api::{Deleted, Leadership, Request, WatchRequest, Written};
+pub(crate) use raft_client::api::{protocol, rows, value};
 pub use raft_core::access::{TokenRole, Tokens};
 pub use raft_core::consensus::Change;
 pub use raft_core::entry::{ClientId, Sequence, SessionStep};
@@ -39,35 +38,6 @@ pub struct ReadOptions {
     pub consistency: Consistency,
     /// The time limit. `None` means the node's default.
     pub timeout: Option<Duration>,
-}
-
-/// What to watch.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WatchRequest {
-    /// The keys.
-    pub keys: Keys,
-    /// Only changes after this revision. `None` begins now, after every write that is acknowledged.
-    pub since: Option<LogIndex>,
-    /// Whether to return what the keys held before each change.
-    pub previous: bool,
-}
-
-/// The result of setting a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Written {
-    /// The log index of the write.
-    pub revision: LogIndex,
-    /// The key's other properties; `None` if the cluster runs at a level below [`Level::TRANSACTIONS`].
-    pub properties: Option<raft_core::kv::Written>,
-}
-
-/// The result of deleting a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Deleted {
-    /// Whether the key existed.
-    pub deleted: bool,
-    /// The log index of the write.
-    pub revision: LogIndex,
 }
 
 /// A state machine's answer to a command.
@@ -105,18 +75,6 @@ impl std::fmt::Debug for CreatedToken {
     }
 }
 
-/// Who leads the cluster, as far as a node knows.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Leadership {
-    /// The latest term that the node has seen.
-    pub term: Term,
-    /// The leader of that term, if known.
-    pub leader_id: Option<NodeId>,
-    /// Whether the node itself leads. A leader that was cut off from the others does not know at once that it
-    /// was replaced, so do not use this as a lock.
-    pub is_leader: bool,
-}
-
 /// The result of a leadership transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transferred {
@@ -148,43 +106,6 @@ pub struct ListRequest {
     pub limit: u32,
     /// Whether to list values too.
     pub values: bool,
-}
-
-/// A request with the path and the JSON body that the HTTP API has for it. Besides the requests about the
-/// store, there are those of operators: `/api/status`, `/api/why`, `/api/members`, `/api/transfer`,
-/// `/api/snapshot` and `/api/tokens`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Request<'a> {
-    /// A write: `/api/txn`, an operation such as `/api/set` or `/api/increment`, `/api/leases` or
-    /// `/api/leases/{id}/keep`.
-    Post {
-        /// The path.
-        path: &'a str,
-        /// The body.
-        json: &'a str,
-    },
-    /// Ends a lease: `/api/leases/{id}`.
-    Delete {
-        /// The path.
-        path: &'a str,
-    },
-    /// A read: `/api/keys`, `/api/leases` or `/api/leases/{id}`, with its query parameters. The client or
-    /// the call adds `consistency` and `timeout_ms`.
-    Get {
-        /// The path and the query.
-        path: &'a str,
-    },
-}
-
-impl<'a> Request<'a> {
-    /// Returns the method, the path and the body.
-    pub(crate) fn parts(self) -> (Method, &'a str, &'a str) {
-        match self {
-            Request::Post { path, json } => (Method::POST, path, json),
-            Request::Delete { path } => (Method::DELETE, path, ""),
-            Request::Get { path } => (Method::GET, path, ""),
-        }
-    }
 }
 
 /// A node's view of itself and its cluster: `GET /api/status`.

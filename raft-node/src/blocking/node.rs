@@ -8,14 +8,12 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::lock::{Lock, Locker, Locks};
 use super::wait::{self, AtHome, Waiter};
-use super::watch::Source;
 use super::{
-    Call, Deleted, Failure, FailureCode, Item, LONGEST, Store, Value, WatchRequest, Watcher, Written,
+    Call, Deleted, Failure, FailureCode, Item, Lock, Locker, Locks, Store, Value, WatchRequest, Watcher, Written,
 };
 use crate::api::error::StartError;
-use crate::embedded::{LocalClient, document};
+use crate::embedded::{LocalClient, MAX_TIMEOUT, document};
 use crate::lock::{Leader, LockOptions, queue};
 use crate::machine::{Hosted, Machine};
 use crate::node::{self, Leadership};
@@ -108,7 +106,7 @@ impl Node {
         start: impl FnOnce() -> Result<node::Node, StartError> + Send + 'static,
         call: Call<'_>,
     ) -> Result<Node, Failure> {
-        let deadline = Instant::now() + call.time(LONGEST)?;
+        let deadline = Instant::now() + call.time(MAX_TIMEOUT)?;
         // Before the start begins, because nothing could wait for it.
         wait::check()?;
         let waiter = Waiter::new(false)?;
@@ -244,7 +242,7 @@ impl Store for Node {
 
     fn watch(&self, request: WatchRequest, call: Call<'_>) -> Result<Watcher, Failure> {
         let watcher = self.waiter.wait(call, self.calls.watch(request, call.options()))?;
-        Ok(Watcher::new(Source::Node(watcher), Arc::clone(&self.waiter)))
+        Ok(Watcher::new(Box::new(watcher), Arc::clone(&self.waiter)))
     }
 
     fn status(&self, call: Call<'_>) -> Result<String, Failure> {

@@ -1,6 +1,6 @@
 use std::cell::Cell;
 use std::net::TcpListener;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raft_core::types::NodeId;

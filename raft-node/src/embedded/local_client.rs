@@ -16,10 +16,9 @@ use crate::node::{
     ClientId, Consistency, Deleted, Item, Key, ListRequest, Node, ReadOptions, Sequence, SessionStep, Value,
     WatchRequest, Watcher, WriteOptions, Written, within,
 };
+use crate::client::options::Options;
 use crate::server::endpoints::in_process::InProcessRequest;
 
-/// The longest time limit. Longer ones are reduced to it, so that clocks can represent the deadline.
-pub(crate) const LONGEST: Duration = Duration::from_secs(24 * 3600);
 /// How much longer than its deadline a call waits for the node's own response.
 const DEADLINE_GRACE: Duration = Duration::from_secs(1);
 /// How often a write retries with a new session because the cluster did not know the old one.
@@ -29,25 +28,8 @@ const KEYS_PER_PAGE: u32 = 10_000;
 
 const NO_SESSION: &str = "no answer in time: the write was not begun";
 
-/// The options of a call. `None` means the node's default.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Options {
-    pub(crate) timeout: Option<Duration>,
-    pub(crate) consistency: Option<Consistency>,
-}
-
-impl Options {
-    /// Returns the time limit, or `default` if there is none.
-    pub(crate) fn time(self, default: Duration) -> Result<Duration, Failure> {
-        match self.timeout {
-            Some(Duration::ZERO) => Err(Failure::bad_request("the timeout is zero: it must be longer")),
-            timeout => Ok(timeout.unwrap_or(default).min(LONGEST)),
-        }
-    }
-
-    fn for_read(self, deadline: Instant) -> ReadOptions {
-        ReadOptions { consistency: self.consistency.unwrap_or_default(), timeout: Some(remaining(deadline)) }
-    }
+fn read_options(options: Options, deadline: Instant) -> ReadOptions {
+    ReadOptions { consistency: options.consistency.unwrap_or_default(), timeout: Some(remaining(deadline)) }
 }
 
 /// A node with the sessions of its program. Clones share both.
@@ -108,7 +90,7 @@ impl LocalClient {
         loop {
             let request =
                 ListRequest { prefix: prefix.to_owned(), after, limit: KEYS_PER_PAGE, values: false };
-            let list = self.node.list(request, options.for_read(deadline));
+            let list = self.node.list(request, read_options(options, deadline));
             let page = with_deadline(deadline, FailureCode::Timeout, list).await??;
             keys.extend(page.entries.into_iter().map(|(key, _)| String::from(key)));
             if !page.more {
@@ -135,7 +117,7 @@ impl LocalClient {
             let is_read = matches!(request, Request::Get { .. });
             let late = if is_read { FailureCode::Timeout } else { FailureCode::OutcomeUnknown };
             let deadline = self.deadline(options)?;
-            let read = options.for_read(deadline);
+            let read = read_options(options, deadline);
             with_deadline(deadline, late, local.answer(node, read.consistency, read.timeout, None)).await??
         };
         String::from_utf8(answer).map_err(|error| Failure::new(FailureCode::Failed, error.to_string()))
@@ -151,7 +133,7 @@ impl LocalClient {
         F: Future<Output = Result<T, RequestError>>,
     {
         let deadline = self.deadline(options)?;
-        Ok(with_deadline(deadline, FailureCode::Timeout, read(options.for_read(deadline))).await??)
+        Ok(with_deadline(deadline, FailureCode::Timeout, read(read_options(options, deadline))).await??)
     }
 
     /// Sends a write with a new sequence number.

@@ -9,5 +9,6 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use local_client::{LONGEST, LocalClient, Options, document, parse_key};
+pub(crate) use local_client::{LocalClient, document, parse_key};
+pub(crate) use raft_client::client::options::{MAX_TIMEOUT, Options};
 pub use session::Session;

@@ -1,7 +1,7 @@
 //! The configuration of a node, with its defaults.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,6 +9,8 @@ use raft_core::consensus::{InvalidTiming, Timing};
 use raft_core::replica::SnapshotEvery;
 use raft_core::types::{InvalidNodeId, NodeId};
 
+pub use crate::network::address::documented_cluster;
+use crate::network::address::{self, InvalidAddress, is_host_name, is_ipv6};
 pub use crate::network::tls::{Tls, TlsMode};
 pub use crate::settings::access::{Access, AccessMode, AllowedOrigins};
 use crate::settings::features;
@@ -105,10 +107,7 @@ pub enum ConfigError {
         part: String,
     },
     /// An address is not `HOST:PORT`.
-    #[error(
-        "{:?} is not an address: write it as HOST:PORT with a port from 1 to 65535, such as 127.0.0.1:12000",
-        without_secrets(.address)
-    )]
+    #[error("{}", InvalidAddress(.address.clone()))]
     Address {
         /// The address.
         address: String,
@@ -225,17 +224,6 @@ pub enum ConfigError {
     },
 }
 
-/// Returns the members of the default cluster: node_0, node_1 and node_2 on 127.0.0.1, ports 12000 to 12002.
-#[must_use]
-pub fn documented_cluster() -> BTreeMap<NodeId, String> {
-    (0..3)
-        .map(|n| {
-            let id = NodeId::new(&format!("node_{n}")).expect("a valid id");
-            (id, format!("127.0.0.1:{}", 12000 + n))
-        })
-        .collect()
-}
-
 /// Parses `node_0=HOST:PORT,node_1=HOST:PORT,…`.
 ///
 /// # Errors
@@ -275,14 +263,9 @@ pub fn parse_host(text: &str) -> Result<&str, ConfigError> {
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     let is_sound = match bare {
         Some(bare) => is_ipv6(bare),
-        None => is_ipv6(host) || (!host.is_empty() && !host.contains(is_in_no_name)),
+        None => is_ipv6(host) || is_host_name(host),
     };
     if is_sound { Ok(bare.unwrap_or(host)) } else { Err(ConfigError::Host { host: text.to_owned() }) }
-}
-
-/// Whether the character can occur in neither host names nor IPv4 addresses.
-fn is_in_no_name(c: char) -> bool {
-    c.is_whitespace() || c.is_control() || "[]:/\"'\u{feff}".contains(c)
 }
 
 /// Checks a list of members. Each has an id and a `HOST:PORT`.
@@ -312,14 +295,7 @@ pub fn check_peers<'a>(
 /// # Errors
 /// When there is no host, or no port from 1 to 65535.
 pub fn split_address(address: &str) -> Result<(&str, u16), ConfigError> {
-    let bad = || ConfigError::Address { address: address.to_owned() };
-    let (host, port) = address.rsplit_once(':').ok_or_else(bad)?;
-    let port = port.parse().ok().filter(|port| *port != 0).ok_or_else(bad)?;
-    let (bare, is_sound) = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
-        Some(bare) => (bare, is_ipv6(bare)),
-        None => (host, !host.is_empty() && !host.contains(is_in_no_name)),
-    };
-    if is_sound { Ok((bare, port)) } else { Err(bad()) }
+    address::split(address).map_err(|InvalidAddress(address)| ConfigError::Address { address })
 }
 
 impl Config {
@@ -487,18 +463,6 @@ impl Config {
 /// Whether a host is `0.0.0.0` or `::`, at which nobody can reach a node.
 pub(crate) fn is_unspecified(host: &str) -> bool {
     host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
-}
-
-/// Whether the text is an IPv6 address. It may end with an interface, as in `fe80::1%eth0`.
-fn is_ipv6(text: &str) -> bool {
-    let (address, zone) = text.split_once('%').map_or((text, None), |(address, zone)| (address, Some(zone)));
-    address.parse::<Ipv6Addr>().is_ok() && zone.is_none_or(is_zone)
-}
-
-/// Whether the text is a zone identifier (RFC 6874).
-fn is_zone(text: &str) -> bool {
-    let unreserved = |b: u8| b.is_ascii_alphanumeric() || b"-._~".contains(&b);
-    !text.is_empty() && text.bytes().all(unreserved)
 }
 
 fn bounded(name: &'static str, given: usize, min: usize, max: usize) -> Result<(), ConfigError> {

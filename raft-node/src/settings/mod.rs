@@ -5,6 +5,5 @@ pub mod config;
 pub(crate) mod features;
 pub(crate) mod limits;
 mod table;
-pub(crate) mod token;
 
 pub use table::*;

@@ -7,10 +7,9 @@ use bytes::Bytes;
 
 use super::events::Outcome;
 use crate::blocking::wait::Waiter;
-use crate::blocking::watch::Source;
-use crate::blocking::{Failure, Request, Value, WatchRequest};
+use crate::blocking::{ChangeSource, Failure, Request, Value, WatchRequest};
 use crate::client::Client;
-use crate::embedded::{LONGEST, LocalClient, Options, parse_key};
+use crate::embedded::{MAX_TIMEOUT, LocalClient, Options, parse_key};
 use crate::node::Key;
 use crate::server::endpoints::in_process::InProcessRequest;
 
@@ -105,7 +104,7 @@ impl Target {
     pub(super) fn time_limit(&self) -> Duration {
         match self {
             Target::Node(calls) => calls.node().config().request_timeout,
-            Target::Client(client, _) => client.timeout().min(LONGEST),
+            Target::Client(client, _) => client.timeout().min(MAX_TIMEOUT),
         }
     }
 
@@ -129,10 +128,10 @@ impl Target {
         }
     }
 
-    pub(super) async fn watch(&self, request: WatchRequest) -> Result<Source, Failure> {
+    pub(super) async fn watch(&self, request: WatchRequest) -> Result<Box<dyn ChangeSource>, Failure> {
         Ok(match self {
-            Target::Node(calls) => Source::Node(calls.watch(request, Options::default()).await?),
-            Target::Client(client, _) => Source::Client(Box::new(client.watch(request).await?)),
+            Target::Node(calls) => Box::new(calls.watch(request, Options::default()).await?),
+            Target::Client(client, _) => Box::new(client.watch(request).await?),
         })
     }
 }

@@ -9,11 +9,10 @@ use tokio::time::sleep;
 use super::events::{Outcome, Reporter};
 use super::target::Target;
 use crate::api::error::RequestError;
-use crate::blocking::watch::Source;
 use crate::blocking::{Failure, FailureCode, Leadership, WatchRequest};
 use crate::client::{Client, Status};
 use crate::node::Node;
-use crate::server::store_json::changes_to_json;
+use crate::api::rows::changes_to_json;
 
 /// How long a watch pauses after an outage, and between a client's questions for the leader.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -48,8 +47,10 @@ pub(super) async fn follow_keys(target: &Target, request: WatchRequest, reporter
                 reporter.report(Err(failure)).await;
                 sleep(PAUSE).await;
                 // A client's watcher goes on by itself. A node's has ended, and repeats its failure.
-                let Source::Node(ended) = &source else { continue };
-                let since = Some(ended.revision());
+                if matches!(target, Target::Client(..)) {
+                    continue;
+                }
+                let since = Some(source.progress()());
                 match target.watch(WatchRequest { since, ..request.clone() }).await {
                     Ok(resumed) => source = resumed,
                     Err(failure) if is_outage(&failure) => {}

@@ -11,7 +11,7 @@ use raft_fork::sync::RwLock;
 use super::{Caller, NodeTokens, TokenOwner, constant_time_eq, hash};
 use crate::api::error::StartError;
 use crate::settings::access::Access;
-use crate::settings::token::Token;
+use crate::client::Token;
 
 /// A node's authentication state.
 #[derive(Debug)]

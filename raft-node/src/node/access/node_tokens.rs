@@ -12,7 +12,7 @@ use ring::hmac::{HMAC_SHA256, Key, sign, verify};
 
 use super::{constant_time_eq, hash};
 use crate::api::error::StartError;
-use crate::settings::token::Token;
+use crate::client::Token;
 use crate::system::text::{self, is_created_token, meant};
 
 /// The scheme of the code in the header `Authorization`.

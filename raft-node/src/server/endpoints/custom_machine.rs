@@ -15,7 +15,8 @@ use crate::api::protocol::RAFT_REVISION;
 use crate::api::value::{BytesAs, push_json};
 use crate::node::{Applied, Value};
 use crate::server::http::input::Media;
-use crate::server::http::json::{any_value, push_number};
+use crate::api::rows::push_number;
+use crate::server::http::json::any_value;
 use crate::server::http::problem::Problem;
 use crate::server::http::response::{self, Body, Response};
 

@@ -16,12 +16,12 @@ use crate::node::{
     Consistency, Deleted, Item, Key, ListRequest, Node, ReadOptions, Value, WriteOptions, Written,
 };
 use crate::server::http::input::{self, Media};
-use crate::server::http::json::push_number;
+use crate::api::rows::push_number;
 use crate::server::http::memory_budget::{LISTING_BYTES, SMALL_BODY_BYTES};
 use crate::server::http::problem::{Code, Problem};
 use crate::server::http::query::Query;
 use crate::server::http::response::{self, Body, Response};
-use crate::server::http::rows::push_written;
+use crate::api::rows::push_written;
 use crate::server::store_json::operations::OperationSpec;
 use crate::server::store_json::{self, Conditional};
 

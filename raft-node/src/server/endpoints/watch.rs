@@ -11,10 +11,11 @@ use crate::api::error::RequestError;
 use crate::api::protocol::{LAST_EVENT_ID, RAFT_CLUSTER, WATCH_BEAT};
 use crate::api::value::BytesAs;
 use crate::node::{WatchRequest, Watcher};
-use crate::server::http::json::push_number;
+use crate::api::rows::push_number;
 use crate::server::http::problem::Problem;
 use crate::server::http::response::{self, LazyStream, Response};
-use crate::server::store_json::{push_changes, selected};
+use crate::api::rows::push_changes;
+use crate::server::store_json::selected;
 
 /// Events are sent together up to about this many bytes.
 const BATCH_BYTES: usize = 64 << 10;

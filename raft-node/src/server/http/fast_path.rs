@@ -5,6 +5,8 @@
 //! it. A client can also switch to `multiplexed`, to send requests without waiting for responses.
 
 mod multiplexed;
+#[cfg(test)]
+mod multiplexed_tests;
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -20,7 +22,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _, Interest
 
 use super::body::RequestBody;
 use super::handler::{Handler, answer};
-use super::json::push_number;
+use crate::api::rows::push_number;
 use super::memory_budget::Reservation;
 use super::request_limits::RequestPart;
 use super::response::Response;

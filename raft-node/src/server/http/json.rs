@@ -1,4 +1,4 @@
-//! Parses JSON bodies with precise errors, and writes numbers.
+//! Parses JSON bodies with precise errors.
 
 use std::any::type_name;
 use std::fmt;
@@ -143,11 +143,6 @@ impl<T: TryFrom<i128>> Visitor<'_> for WholeNumberVisitor<T> {
         }
         self.visit_i64(number as i64)
     }
-}
-
-/// Appends a number.
-pub(crate) fn push_number(out: &mut Vec<u8>, number: u64) {
-    serde_json::to_writer(out, &number).expect("writing into memory");
 }
 
 #[cfg(test)]

@@ -26,6 +26,5 @@ pub(crate) mod query;
 pub(crate) mod request_limits;
 pub(crate) mod response;
 pub(crate) mod route_metrics;
-pub(crate) mod rows;
 pub(crate) mod server;
 pub(crate) mod timeouts;

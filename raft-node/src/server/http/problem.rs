@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::response::{Body, Response};
-use super::rows::row_or_null;
+use crate::api::rows::row_or_null;
 use crate::api::error::RequestError;
 use crate::api::protocol::{PROBLEM_TYPE, SESSION_EXPIRED};
 use crate::record::RecordingError;

@@ -9,7 +9,7 @@ use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use hyper::header::{CONNECTION, CONTENT_DISPOSITION, CONTENT_TYPE, HeaderName, HeaderValue};
 use tokio::sync::mpsc;
 
-use super::json::push_number;
+use crate::api::rows::push_number;
 use super::memory_budget::Reservation;
 
 /// How many bytes of a body hyper gets at once. It copies them, and asks for more once most are sent.

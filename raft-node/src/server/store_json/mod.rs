@@ -19,8 +19,7 @@ use crate::server::http::query::Query;
 
 pub(crate) use parsed_object::{lease_id, wrong};
 pub(crate) use request::{Conditional, OPERATION, TRANSACTION};
-pub use watching::changes_to_json;
-pub(crate) use watching::{push_changes, watch_request};
+pub(crate) use watching::watch_request;
 
 /// `POST /api/txn`.
 pub(crate) async fn transact(

@@ -7,7 +7,7 @@ use raft_core::types::LogIndex;
 use serde::Serialize;
 
 use crate::api::value::BytesAs;
-use crate::server::http::rows::{push_key, push_key_as, push_row, push_written};
+use crate::api::rows::{push_key, push_key_as, push_row, push_written};
 
 /// A JSON document that is being written. Values are copied as they are stored, which serde cannot do without
 /// parsing them again.

@@ -1,0 +1,91 @@
+//! The requests, responses and encodings that clients and nodes share.
+
+pub mod protocol;
+pub mod rows;
+pub mod value;
+
+use hyper::Method;
+use raft_core::types::{LogIndex, NodeId, Term};
+
+pub use raft_core::kv::{Changed, Changes, Item, Key, KeyValue, Keys, Value};
+pub use raft_core::replica::Consistency;
+
+/// What to watch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WatchRequest {
+    /// The keys.
+    pub keys: Keys,
+    /// Only changes after this revision. `None` begins now, after every write that is acknowledged.
+    pub since: Option<LogIndex>,
+    /// Whether to return what the keys held before each change.
+    pub previous: bool,
+}
+
+/// The result of setting a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Written {
+    /// The log index of the write.
+    pub revision: LogIndex,
+    /// The key's other properties; `None` if the cluster version is below 2.
+    pub properties: Option<raft_core::kv::Written>,
+}
+
+/// The result of deleting a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Deleted {
+    /// Whether the key existed.
+    pub deleted: bool,
+    /// The log index of the write.
+    pub revision: LogIndex,
+}
+
+/// Who leads the cluster, as far as a node knows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Leadership {
+    /// The latest term that the node has seen.
+    pub term: Term,
+    /// The leader of that term, if known.
+    pub leader_id: Option<NodeId>,
+    /// Whether the node itself leads. A leader that was cut off from the others does not know at once that it
+    /// was replaced, so do not use this as a lock.
+    pub is_leader: bool,
+}
+
+/// A request with the path and the JSON body that the HTTP API has for it. Besides the requests about the
+/// store, there are those of operators: `/api/status`, `/api/why`, `/api/members`, `/api/transfer`,
+/// `/api/snapshot` and `/api/tokens`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Request<'a> {
+    /// A write: `/api/txn`, an operation such as `/api/set` or `/api/increment`, `/api/leases` or
+    /// `/api/leases/{id}/keep`.
+    Post {
+        /// The path.
+        path: &'a str,
+        /// The body.
+        json: &'a str,
+    },
+    /// Ends a lease: `/api/leases/{id}`.
+    Delete {
+        /// The path.
+        path: &'a str,
+    },
+    /// A read: `/api/keys`, `/api/leases` or `/api/leases/{id}`, with its query parameters. The client or
+    /// the call adds `consistency` and `timeout_ms`.
+    Get {
+        /// The path and the query.
+        path: &'a str,
+    },
+}
+
+impl<'a> Request<'a> {
+    /// Returns the method, the path and the body.
+    #[doc(hidden)]
+    pub fn parts(self) -> (Method, &'a str, &'a str) {
+        match self {
+            Request::Post { path, json } => (Method::POST, path, json),
+            Request::Delete { path } => (Method::DELETE, path, ""),
+            Request::Get { path } => (Method::GET, path, ""),
+        }
+    }
+}
+

@@ -1,0 +1,55 @@
+//! What clients and nodes agree on: headers, limits, and texts that programs depend on.
+
+pub mod calls;
+pub mod percent;
+
+use std::time::Duration;
+
+use hyper::header::HeaderName;
+
+/// Identifies a write, or the session of a numbered write, so that repeating it does no harm.
+pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+/// The number of a write in the session.
+pub const IDEMPOTENCY_SEQUENCE: HeaderName = HeaderName::from_static("idempotency-sequence");
+/// The client has received the answers to all lower numbers.
+pub const IDEMPOTENCY_ANSWERED_BELOW: HeaderName =
+    HeaderName::from_static("idempotency-answered-below");
+
+/// The revision of a raw value.
+pub const RAFT_REVISION: HeaderName = HeaderName::from_static("raft-revision");
+
+/// The id of the cluster that serves a watch.
+pub const RAFT_CLUSTER: HeaderName = HeaderName::from_static("raft-cluster");
+
+/// The revision of the last event that a watcher got. Browsers send it when they connect again.
+pub const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+
+/// The longest time without an event of a watch. Events also tell clients and proxies that the connection
+/// works.
+pub const WATCH_BEAT: Duration = Duration::from_secs(3);
+
+/// The error for a raw read of an absent key. Clients use this text to recognize it, so it must not change.
+pub const NOT_SET: &str = "the key is not set";
+
+/// How the refusal of a watch begins if `since` lies beyond the log. Clients recognize this text, too.
+pub const NO_REVISION: &str = "there is no revision";
+
+/// The highest id of a lease.
+pub const MAX_LEASE: u64 = i64::MAX as u64;
+/// The most leases in one answer.
+pub const MOST_LEASES: u32 = 10_000;
+
+/// The longest time limit that a client can request, in milliseconds.
+pub const MAX_TIMEOUT_MS: u64 = 60_000;
+
+/// The longest time limit for requests that take longer in a large store, in milliseconds.
+pub const MAX_LONG_TIMEOUT_MS: u64 = 3_600_000;
+
+/// The type of a problem starts with this. The code follows.
+pub const PROBLEM_TYPE: &str = "urn:raft:problem:";
+
+/// The reason of a 409 for an unknown session.
+pub const SESSION_EXPIRED: &str = "session_expired";
+
+/// The detail of the problem for those who use a node without TLS, where it is required.
+pub const NEEDS_TLS: &str = "this node speaks TLS only: use https://";

@@ -1,0 +1,221 @@
+//! Converts values between JSON and the store, in the same way for all interfaces.
+//!
+//! A value keeps its type and its exact text. JSON has no bytes, so `{"$base64":"…"}` represents them.
+
+mod readable;
+
+use std::borrow::Cow;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+
+pub use raft_core::kv::Value;
+pub use readable::MAX_DEPTH;
+
+/// Why a text cannot be stored as JSON. The messages continue a sentence that begins with `the value`.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidJson {
+    /// The text is not a single JSON value. Contains the parser's message.
+    #[error("is not JSON: {0}")]
+    NotJson(String),
+    /// The text contains half of a surrogate pair as an escape sequence.
+    #[error("escapes half of a surrogate pair, which is not a character")]
+    HalfAPair,
+    /// The value is nested deeper than [`MAX_DEPTH`].
+    #[error("is nested deeper than {MAX_DEPTH} levels")]
+    TooDeep,
+}
+
+/// How to write bytes in JSON.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum BytesAs {
+    /// As a string if they are UTF-8, otherwise as base64.
+    #[default]
+    Text,
+    /// Always as base64, so that they differ from strings.
+    Base64,
+}
+
+/// Represents bytes in JSON.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Base64<'a> {
+    #[serde(rename = "$base64", borrow)]
+    data: Cow<'a, str>,
+}
+
+/// Parses a value from JSON, and keeps its exact text. `{"$base64":"…"}` becomes bytes. Does not check the
+/// size, because the cluster decides the limit.
+///
+/// # Errors
+/// When the text is not a single JSON value, or common JSON parsers could not read it.
+pub fn from_json(text: &str) -> Result<Value, InvalidJson> {
+    let value: &RawValue =
+        serde_json::from_str(text).map_err(|error| InvalidJson::NotJson(error.to_string()))?;
+    let body = Bytes::copy_from_slice(value.get().as_bytes());
+    match bytes_in(value.get()) {
+        Some(data) => Ok(Value::Bytes(data)),
+        None => check_readable(&body).map(|()| Value::Json(body)),
+    }
+}
+
+/// Returns a value as JSON, with the text it was set with. `bytes_as` applies to bytes.
+#[must_use]
+pub fn to_json(value: &Value, bytes_as: BytesAs) -> String {
+    let mut text = Vec::new();
+    push_json(&mut text, value, bytes_as);
+    // JSON is UTF-8. Only a program with an embedded node could have set something else.
+    String::from_utf8(text).unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned())
+}
+
+/// Converts JSON text that is a part of `body`. Does not check it.
+#[doc(hidden)]
+pub fn decode(body: &Bytes, text: &str) -> Value {
+    bytes_in(text).map_or_else(|| Value::Json(body.slice_ref(text.as_bytes())), Value::Bytes)
+}
+
+/// Converts a JSON value that is a part of `body`, and shares its memory.
+///
+/// # Errors
+/// When common JSON parsers could not read it.
+#[doc(hidden)]
+pub fn part_of(body: &Bytes, part: &RawValue) -> Result<Value, InvalidJson> {
+    let value = decode(body, part.get());
+    if let Value::Json(text) = &value {
+        check_readable(text)?;
+    }
+    Ok(value)
+}
+
+/// Returns the bytes that `{"$base64":"…"}` represents.
+fn bytes_in(text: &str) -> Option<Bytes> {
+    if !text.starts_with('{') {
+        return None;
+    }
+    let Base64 { data } = serde_json::from_str(text).ok()?;
+    STANDARD.decode(data.as_bytes()).ok().map(Bytes::from)
+}
+
+/// Checks a value that a Rust program created. Invalid JSON would make every listing that contains it
+/// invalid.
+///
+/// # Errors
+/// As [`from_json`].
+#[doc(hidden)]
+pub fn check(value: &Value) -> Result<(), InvalidJson> {
+    let Value::Json(text) = value else { return Ok(()) };
+    let _: &RawValue =
+        serde_json::from_slice(text).map_err(|error| InvalidJson::NotJson(error.to_string()))?;
+    check_readable(text)
+}
+
+/// Refuses JSON that common parsers could not read.
+#[doc(hidden)]
+pub fn check_readable(text: &[u8]) -> Result<(), InvalidJson> {
+    if readable::has_half_a_pair(text) {
+        return Err(InvalidJson::HalfAPair);
+    }
+    if readable::too_deep(text) {
+        return Err(InvalidJson::TooDeep);
+    }
+    Ok(())
+}
+
+/// Appends a value as JSON.
+#[doc(hidden)]
+pub fn push_json(out: &mut Vec<u8>, value: &Value, bytes_as: BytesAs) {
+    match value {
+        Value::Json(text) => out.extend_from_slice(text),
+        Value::Bytes(data) => match std::str::from_utf8(data) {
+            Ok(text) if bytes_as == BytesAs::Text => push_string(out, text),
+            _ => {
+                out.extend_from_slice(b"{\"$base64\":\"");
+                out.extend_from_slice(STANDARD.encode(data).as_bytes());
+                out.extend_from_slice(b"\"}");
+            }
+        },
+    }
+}
+
+/// Returns a text as a JSON string.
+#[must_use]
+pub fn string_to_json(text: &str) -> String {
+    serde_json::to_string(text).expect("encoding a string into memory")
+}
+
+/// Appends a JSON string.
+#[doc(hidden)]
+pub fn push_string(out: &mut Vec<u8>, text: &str) {
+    serde_json::to_writer(out, text).expect("encoding a string into memory");
+}
+
+/// Distinguishes a null field from a missing one.
+#[doc(hidden)]
+pub fn present<'a, D: Deserializer<'a>>(from: D) -> Result<Option<&'a RawValue>, D::Error> {
+    <&RawValue>::deserialize(from).map(Some)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> Value {
+        from_json(text).unwrap()
+    }
+
+    #[test]
+    fn json_keeps_its_exact_text() {
+        for text in [
+            "\"1.0\"",
+            "1.0",
+            "1e400",
+            "null",
+            "{ \"a\" : [1, 2.50] }",
+            "\"\\ud83d\\ude00\"",
+            "{\"$base64\":1}",
+        ] {
+            let value = read(text);
+            assert_eq!(value, Value::Json(Bytes::copy_from_slice(text.as_bytes())));
+            assert_eq!(to_json(&value, BytesAs::Text), text);
+            let body = Bytes::from([b"[", text.as_bytes(), b"]"].concat());
+            assert_eq!(decode(&body, std::str::from_utf8(&body[1..=text.len()]).unwrap()), value);
+        }
+        assert_eq!(read(" 1 "), read("1"), "what is around it is not part of it");
+    }
+
+    #[test]
+    fn only_one_valid_base64_field_is_bytes() {
+        assert_eq!(read("{\"$base64\":\"AP8=\"}"), Value::Bytes(Bytes::from_static(&[0, 255])));
+        assert_eq!(read(" { \"$base64\" : \"\" }"), Value::Bytes(Bytes::new()));
+        for json in ["{\"$base64\":\"AP8\"}", "{\"$base64\":\"!!\"}", "{\"$base64\":\"AP8=\",\"x\":1}", "{}"]
+        {
+            assert!(matches!(read(json), Value::Json(_)), "{json}");
+        }
+    }
+
+    #[test]
+    fn bytes_come_back_as_text_where_they_are() {
+        let text = Value::Bytes(Bytes::from_static("h\"é".as_bytes()));
+        assert_eq!(to_json(&text, BytesAs::Text), "\"h\\\"é\"");
+        assert_eq!(to_json(&text, BytesAs::Base64), "{\"$base64\":\"aCLDqQ==\"}");
+        let blob = Value::Bytes(Bytes::from_static(&[0, 255]));
+        assert_eq!(to_json(&blob, BytesAs::Text), "{\"$base64\":\"AP8=\"}");
+    }
+
+    #[test]
+    fn what_cannot_be_read_back_is_refused_in_words() {
+        let deep = ["[".repeat(MAX_DEPTH + 1), "]".repeat(MAX_DEPTH + 1)].concat();
+        for (text, want) in [
+            ("", "is not JSON: EOF while parsing"),
+            ("1 2", "is not JSON: trailing characters"),
+            (r#""\ud800""#, "escapes half of a surrogate pair"),
+            (&deep, "is nested deeper than 100 levels"),
+        ] {
+            let said = from_json(text).unwrap_err().to_string();
+            assert!(said.starts_with(want), "{text}: {said}");
+        }
+    }
+}

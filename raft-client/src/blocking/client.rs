@@ -1,0 +1,198 @@
+//! The blocking client.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::lock::{Lock, Locker, Locks};
+use super::wait::{AtHome, Waiter};
+use super::{Call, Deleted, Failure, Item, Store, Value, WatchRequest, Watcher, Written};
+use crate::client::{self, ClientConfig, ClientTls, CreatedToken, Credentials, NewToken, RevokedToken};
+use crate::lock::{Leader, LockOptions, queue};
+
+/// A blocking [`client::Client`].
+#[derive(Debug)]
+pub struct Client {
+    client: AtHome<client::Client>,
+    #[doc(hidden)]
+    pub waiter: Arc<Waiter>,
+    locker: AtHome<Locker>,
+}
+
+impl Client {
+    /// Creates a client. It connects when it is first used.
+    ///
+    /// # Errors
+    /// `BadRequest` if there is no endpoint, an endpoint is not `HOST:PORT`, or the timeout is zero.
+    pub fn new(config: ClientConfig) -> Result<Client, Failure> {
+        Client::of(client::Client::new(config)?)
+    }
+
+    /// Creates a client that speaks TLS with all endpoints that do not begin with `http://`.
+    ///
+    /// # Errors
+    /// As [`Client::new`]; `BadRequest` too if a file cannot be used.
+    pub fn with_tls(config: ClientConfig, tls: &ClientTls) -> Result<Client, Failure> {
+        Client::of(client::Client::with_tls(config, tls)?)
+    }
+
+    /// Creates a client with these credentials.
+    ///
+    /// # Errors
+    /// As [`Client::with_tls`].
+    pub fn with_credentials(config: ClientConfig, credentials: Credentials) -> Result<Client, Failure> {
+        Client::of(client::Client::with_credentials(config, credentials)?)
+    }
+
+    fn of(client: client::Client) -> Result<Client, Failure> {
+        Ok(Client {
+            client: AtHome::new(client),
+            waiter: Arc::new(Waiter::new(true)?),
+            locker: AtHome::new(Locker::default()),
+        })
+    }
+
+    /// Returns the async client that this one uses.
+    #[must_use]
+    pub fn inner(&self) -> &client::Client {
+        &self.client
+    }
+
+    /// Ends the calls under way, also those of watchers: they fail with `Interrupted`. Later calls fail with
+    /// `ShuttingDown`.
+    pub fn stop(&self) {
+        self.waiter.stop();
+    }
+
+    /// Blocks until `work` is done. It gets an async client with the options of `call`.
+    ///
+    /// # Errors
+    /// Those of the async client; also see [`Call::interrupted`].
+    pub fn wait<T>(
+        &self,
+        call: Call<'_>,
+        work: impl AsyncFnOnce(client::Client) -> Result<T, client::ClientError>,
+    ) -> Result<T, Failure> {
+        let mut client = self.client.with_timeout(call.time(self.client.timeout())?);
+        if let Some(consistency) = call.consistency {
+            client = client.with_consistency(consistency);
+        }
+        self.waiter.wait(call, async { work(client).await.map_err(Failure::from) })
+    }
+}
+
+impl Client {
+    /// Proposes a command to the state machine that the cluster was founded with, and returns its answer. The
+    /// command is applied only once, even if it has to be sent several times.
+    ///
+    /// # Errors
+    /// See [`FailureCode`](super::FailureCode); `OtherStateMachine` if there is no such state machine.
+    pub fn propose(&self, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.propose_on(None, command, call)
+    }
+
+    /// As [`Client::propose`], to the object of this name. `None` stands for the founding object.
+    ///
+    /// # Errors
+    /// As [`Client::propose`].
+    pub fn propose_on(&self, on: Option<&str>, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.wait(call, async |client| client.propose_on(on, command).await)
+    }
+
+    /// Asks the state machine that the cluster was founded with.
+    ///
+    /// # Errors
+    /// As [`Client::propose`].
+    pub fn query(&self, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.query_on(None, question, call)
+    }
+
+    /// As [`Client::query`], but asks the object of this name. `None` stands for the founding object.
+    ///
+    /// # Errors
+    /// As [`Client::propose`].
+    pub fn query_on(&self, on: Option<&str>, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.wait(call, async |client| client.query_on(on, question).await)
+    }
+}
+
+impl Client {
+    /// Creates an access token. If it fails with `OutcomeUnknown`, revoke the token and create it again: only
+    /// the answer has the secret.
+    ///
+    /// # Errors
+    /// See [`FailureCode`](super::FailureCode); `Conflict` if the name is taken.
+    pub fn add_token(&self, token: &NewToken, call: Call<'_>) -> Result<CreatedToken, Failure> {
+        self.wait(call, async |client| client.add_token(token).await)
+    }
+
+    /// Returns the document of `GET /api/tokens`.
+    ///
+    /// # Errors
+    /// See [`FailureCode`](super::FailureCode).
+    pub fn tokens(&self, call: Call<'_>) -> Result<String, Failure> {
+        self.wait(call, async |client| client.document("/api/tokens").await)
+    }
+
+    /// Revokes an access token.
+    ///
+    /// # Errors
+    /// See [`FailureCode`](super::FailureCode).
+    pub fn revoke_token(&self, name: &str, call: Call<'_>) -> Result<RevokedToken, Failure> {
+        self.wait(call, async |client| client.revoke_token(name).await)
+    }
+}
+
+impl Locks for Client {
+    fn campaign(
+        &self,
+        name: &str,
+        value: Value,
+        options: LockOptions,
+        call: Call<'_>,
+    ) -> Result<Lock, Failure> {
+        self.locker.campaign(
+            &self.waiter,
+            |keeper| Arc::new(keeper.client_like(self.inner())),
+            name,
+            value,
+            options,
+            call,
+        )
+    }
+
+    fn election_leader(&self, name: &str, call: Call<'_>) -> Result<Option<Leader>, Failure> {
+        self.waiter.wait(call, queue::leader(self.inner(), name, call.time(self.client.timeout())?))
+    }
+}
+
+impl Store for Client {
+    fn set(&self, key: &str, value: Value, call: Call<'_>) -> Result<Written, Failure> {
+        self.wait(call, async |client| client.set_value(key, value).await)
+    }
+
+    fn get(&self, key: &str, call: Call<'_>) -> Result<Option<Item>, Failure> {
+        self.wait(call, async |client| client.get(key).await)
+    }
+
+    fn delete(&self, key: &str, call: Call<'_>) -> Result<Deleted, Failure> {
+        self.wait(call, async |client| client.delete(key).await)
+    }
+
+    fn keys(&self, prefix: &str, call: Call<'_>) -> Result<Vec<String>, Failure> {
+        self.wait(call, async |client| client.keys(prefix).await)
+    }
+
+    fn watch(&self, request: WatchRequest, call: Call<'_>) -> Result<Watcher, Failure> {
+        let watcher = self.wait(call, async |client| client.watch(request).await)?;
+        Ok(Watcher::new(Box::new(watcher), Arc::clone(&self.waiter)))
+    }
+
+    fn status(&self, call: Call<'_>) -> Result<String, Failure> {
+        self.wait(call, async |client| client.document("/api/status").await)
+    }
+
+    fn explain(&self, call: Call<'_>) -> Result<String, Failure> {
+        self.wait(call, async |client| client.why_document().await)
+    }
+}

@@ -1,0 +1,71 @@
+//! Everything that both a node and a client can do, as one trait.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{Administration, Call, Client, Failure, FailureCode, Requests, Store};
+
+/// A cluster, reached through a node in this process or through a client. Code that takes a `dyn Cluster`
+/// works with both.
+pub trait Cluster: Store + Administration + Requests + Send + Sync {
+    /// As [`Client::propose`].
+    ///
+    /// # Errors
+    /// As [`Client::propose`].
+    fn propose(&self, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure>;
+
+    /// As [`Client::query`].
+    ///
+    /// # Errors
+    /// As [`Client::propose`].
+    fn query(&self, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure>;
+
+    /// As [`Client::propose_on`]. The default knows only the founding object.
+    ///
+    /// # Errors
+    /// As [`Client::propose`].
+    fn propose_on(&self, on: Option<&str>, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        check_unnamed(on)?;
+        self.propose(command, call)
+    }
+
+    /// As [`Client::query_on`]. The default knows only the founding object.
+    ///
+    /// # Errors
+    /// As [`Client::propose`].
+    fn query_on(&self, on: Option<&str>, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        check_unnamed(on)?;
+        self.query(question, call)
+    }
+
+    /// Returns the time limit of calls that have none.
+    fn time_limit(&self) -> Duration;
+}
+
+fn check_unnamed(on: Option<&str>) -> Result<(), Failure> {
+    let Some(name) = on else { return Ok(()) };
+    Err(Failure::new(FailureCode::OtherStateMachine, format!("this cluster has no object {name:?}")))
+}
+
+impl Cluster for Client {
+    fn propose(&self, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.propose(command, call)
+    }
+
+    fn query(&self, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.query(question, call)
+    }
+
+    fn propose_on(&self, on: Option<&str>, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.propose_on(on, command, call)
+    }
+
+    fn query_on(&self, on: Option<&str>, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.query_on(on, question, call)
+    }
+
+    fn time_limit(&self) -> Duration {
+        self.inner().timeout()
+    }
+}

@@ -1,0 +1,163 @@
+//! A blocking client, for programs without an async runtime. Any number of threads can use it at the same
+//! time.
+//!
+//! [`Client`] implements [`Store`], [`JsonStore`], [`Locks`] and [`Cluster`], as does the embedded node of
+//! `raft-node`.
+
+mod client;
+mod cluster;
+mod json;
+pub mod leases;
+mod lock;
+mod requests;
+#[doc(hidden)]
+pub mod wait;
+mod watch;
+
+use std::time::Duration;
+
+pub use crate::api::{
+    Changed, Changes, Consistency, Deleted, Item, KeyValue, Keys, Leadership, Request, Value, WatchRequest,
+    Written,
+};
+use crate::client::options::{MAX_TIMEOUT, Options};
+pub use crate::client::{NewMember, Snapshot};
+pub use crate::failure::{Failure, FailureCode};
+pub use crate::lock::{Leader, LockOptions};
+pub use client::Client;
+pub use cluster::Cluster;
+pub use json::JsonStore;
+#[doc(hidden)]
+pub use lock::Locker;
+pub use lock::{Lock, Locks};
+#[doc(hidden)]
+pub use requests::{AdministrationByRequests, MEMBERS};
+pub use requests::Requests;
+#[doc(hidden)]
+pub use watch::ChangeSource;
+pub use watch::Watcher;
+
+/// The options of a call.
+#[derive(Clone, Copy, Default)]
+pub struct Call<'a> {
+    /// The time limit, up to a day. `None` means the default of the node or client.
+    pub timeout: Option<Duration>,
+    /// How current a read must be. `None` means linearizable for a node, and the client's default for a
+    /// client.
+    pub consistency: Option<Consistency>,
+    /// Whether to give up. It is called about twenty times a second on the calling thread. If it returns
+    /// true, the call fails with [`FailureCode::Interrupted`]. A write may then have happened, or may still
+    /// happen.
+    pub interrupted: Option<&'a dyn Fn() -> bool>,
+}
+
+impl Call<'_> {
+    #[doc(hidden)]
+    pub fn options(&self) -> Options {
+        Options { timeout: self.timeout, consistency: self.consistency }
+    }
+
+    /// Returns the time limit, or `default` if there is none.
+    #[doc(hidden)]
+    pub fn time(&self, default: Duration) -> Result<Duration, Failure> {
+        self.options().time(default)
+    }
+}
+
+/// Operations on the replicated store, through a node or a client.
+pub trait Store {
+    /// Sets a key. Returns once a majority has the write on disk and it is applied. If the write is sent
+    /// again because an answer was lost, it is still applied only once.
+    ///
+    /// # Errors
+    /// See [`FailureCode`]. The write may have happened only if [`Failure::maybe_happened`] says so.
+    fn set(&self, key: &str, value: Value, call: Call<'_>) -> Result<Written, Failure>;
+
+    /// Reads a key. Returns `None` if it is not set.
+    ///
+    /// # Errors
+    /// See [`FailureCode`].
+    fn get(&self, key: &str, call: Call<'_>) -> Result<Option<Item>, Failure>;
+
+    /// Deletes a key.
+    ///
+    /// # Errors
+    /// As [`Store::set`].
+    fn delete(&self, key: &str, call: Call<'_>) -> Result<Deleted, Failure>;
+
+    /// Returns all keys that start with `prefix`, in byte order. Long lists are read in pages, and the store
+    /// may change between two pages.
+    ///
+    /// # Errors
+    /// See [`FailureCode`].
+    fn keys(&self, prefix: &str, call: Call<'_>) -> Result<Vec<String>, Failure>;
+
+    /// Watches keys: [`Watcher::next`] returns their changes, each once and in order. The call's options
+    /// apply to the beginning of the watch.
+    ///
+    /// # Errors
+    /// See [`FailureCode`]. `Overloaded` means that the nodes have as many watchers as they allow.
+    fn watch(&self, request: WatchRequest, call: Call<'_>) -> Result<Watcher, Failure>;
+
+    /// Returns the JSON document of `GET /api/status`, from this node or from the first endpoint that
+    /// answers.
+    ///
+    /// # Errors
+    /// See [`FailureCode`].
+    fn status(&self, call: Call<'_>) -> Result<String, Failure>;
+
+    /// Returns the JSON document of `GET /api/why`, from the same source.
+    ///
+    /// # Errors
+    /// See [`FailureCode`].
+    fn explain(&self, call: Call<'_>) -> Result<String, Failure>;
+}
+
+/// Operations for operators, through a node or a client.
+pub trait Administration {
+    /// Transfers leadership to the voter `to`, or without one to the voter with the most complete log.
+    /// Returns the id of the new leader.
+    ///
+    /// # Errors
+    /// See [`FailureCode`]. `Conflict` means that the leader keeps leading, and says why.
+    fn transfer(&self, to: Option<&str>, call: Call<'_>) -> Result<String, Failure>;
+
+    /// Returns the JSON document of `GET /api/members`, from this node or from the first endpoint that
+    /// answers.
+    ///
+    /// # Errors
+    /// See [`FailureCode`].
+    fn members(&self, call: Call<'_>) -> Result<String, Failure>;
+
+    /// Adds a member. Returns the log index of the configuration, once a voter has caught up and can vote, or
+    /// once a learner is a member. If the same change is already under way, this waits for it.
+    ///
+    /// # Errors
+    /// See [`FailureCode`]. `Conflict` means that the leader refuses the change, and says why.
+    fn add_member(&self, member: &NewMember, call: Call<'_>) -> Result<u64, Failure>;
+
+    /// Makes a learner a voter once it has caught up.
+    ///
+    /// # Errors
+    /// As [`Administration::add_member`].
+    fn promote_member(&self, node_id: &str, call: Call<'_>) -> Result<u64, Failure>;
+
+    /// Sets a member's priority. The cluster prefers the leader with the highest priority.
+    ///
+    /// # Errors
+    /// As [`Administration::add_member`].
+    fn set_priority(&self, node_id: &str, priority: u8, call: Call<'_>) -> Result<u64, Failure>;
+
+    /// Makes all nodes take a snapshot that contains at least everything acknowledged before this call.
+    ///
+    /// # Errors
+    /// See [`FailureCode`]. `Conflict` means that the leader cannot write a snapshot, and says why.
+    fn snapshot(&self, call: Call<'_>) -> Result<Snapshot, Failure>;
+
+    /// Removes a member. With `force`, does so even if a majority of the remaining members cannot be reached.
+    ///
+    /// # Errors
+    /// As [`Administration::add_member`].
+    fn remove_member(&self, node_id: &str, force: bool, call: Call<'_>) -> Result<u64, Failure>;
+}
+

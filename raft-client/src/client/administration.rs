@@ -1,0 +1,190 @@
+//! The client's calls for operators: leadership, members and snapshots.
+
+use bytes::Bytes;
+use hyper::Method;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::ask::{Ask, Once, Timed};
+use super::{Client, ClientError, JSON, Member, encoded, wire};
+
+/// The result of a leadership transfer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct Transferred {
+    /// The new leader.
+    pub leader_id: String,
+    /// The new leader's term.
+    pub term: u64,
+}
+
+/// The cluster's members: `GET /api/members`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Members {
+    /// The log index of the configuration with these members; 0 before there is one.
+    pub configuration_index: u64,
+    /// All members, ordered by id.
+    pub members: Vec<Member>,
+}
+
+/// The result of a membership change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct Changed {
+    /// The log index of the resulting configuration.
+    pub configuration_index: u64,
+}
+
+/// The result of taking a snapshot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct Snapshot {
+    /// The last log index that the snapshot covers.
+    pub index: u64,
+    /// The length of the snapshot's file in bytes.
+    pub bytes: u64,
+    /// How long the leader needed, in milliseconds.
+    pub took_ms: u64,
+}
+
+/// A server to add to the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct NewMember {
+    /// The server's id.
+    pub node_id: String,
+    /// The `HOST:PORT` at which the members reach it.
+    pub address: String,
+    /// If true, the server stays a learner. Otherwise it becomes a voter once it has caught up.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub learner: bool,
+    /// Of the members that could lead, the one with the highest priority does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub priority: Option<u8>,
+    /// The voter that the server replaces, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<String>,
+}
+
+impl Client {
+    /// Transfers leadership to the given voter, or else to the one with the most complete log. With a given
+    /// voter, the client repeats the request until it is answered. Otherwise it does not repeat a request
+    /// that may have arrived, because leadership could move a second time.
+    ///
+    /// # Errors
+    /// See [`ClientError`]; `Problem` with `conflict` and the reason if the old leader continues.
+    pub async fn transfer(&self, to: Option<&str>) -> Result<Transferred, ClientError> {
+        self.order(Method::POST, "/api/transfer", json!({ "node_id": to })).await
+    }
+
+    /// Returns the cluster's members, as seen by the first node that answers.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn members(&self) -> Result<Members, ClientError> {
+        self.report("/api/members").await
+    }
+
+    /// Adds a server, and waits until it has caught up and votes. A learner need only become a member. If the
+    /// same change is already in progress, this waits for it.
+    ///
+    /// # Errors
+    /// See [`ClientError`]; `Problem` with `conflict` and the reason if the leader refuses.
+    pub async fn add_member(&self, member: &NewMember) -> Result<Changed, ClientError> {
+        self.order(Method::POST, "/api/members", json!(member)).await
+    }
+
+    /// Makes a learner a voter, once it has caught up.
+    ///
+    /// # Errors
+    /// As [`Client::add_member`].
+    pub async fn promote_member(&self, node_id: &str) -> Result<Changed, ClientError> {
+        self.order(Method::POST, "/api/members", json!({ "node_id": node_id, "promote": true })).await
+    }
+
+    /// Sets a member's priority. Of the members that could lead, the one with the highest priority does.
+    ///
+    /// # Errors
+    /// As [`Client::add_member`].
+    pub async fn set_priority(&self, node_id: &str, priority: u8) -> Result<Changed, ClientError> {
+        self.order(Method::POST, "/api/members", json!({ "node_id": node_id, "priority": priority })).await
+    }
+
+    /// Removes a member. With `force`, this works even if a majority of the remaining voters cannot be
+    /// reached. The cluster then accepts no writes until enough of them are back.
+    ///
+    /// # Errors
+    /// As [`Client::add_member`].
+    pub async fn remove_member(&self, node_id: &str, force: bool) -> Result<Changed, ClientError> {
+        self.order(Method::DELETE, &removal(node_id, force), json!({})).await
+    }
+
+    /// Takes a snapshot on all nodes. It covers at least everything acknowledged before this call.
+    ///
+    /// # Errors
+    /// See [`ClientError`]; `Problem` with `conflict` and the reason if the leader cannot write a snapshot.
+    pub async fn snapshot(&self) -> Result<Snapshot, ClientError> {
+        self.order(Method::POST, "/api/snapshot", json!({})).await
+    }
+
+    /// Sends a request that changes the cluster.
+    pub(super) async fn order<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        target: &str,
+        body: Value,
+    ) -> Result<T, ClientError> {
+        wire::report(&self.send(&order(method, target.to_owned(), body.to_string().into())).await?)
+    }
+}
+
+/// The path and query of a request to remove a member.
+#[doc(hidden)]
+pub fn removal(node_id: &str, force: bool) -> String {
+    let force = if force { "?force=true" } else { "" };
+    // Without an id, the path would match no route, and the error would not name the id.
+    let slash = if node_id.is_empty() { "" } else { "/" };
+    format!("/api/members{slash}{}{force}", encoded(node_id))
+}
+
+/// Whether a request is about the cluster, and not about the store. Such reads have no consistency, and such
+/// writes have no number in a session. A test compares this with the table of routes.
+#[doc(hidden)]
+pub fn is_for_operators(target: &str) -> bool {
+    let name = target.split(['/', '?']).nth(2);
+    matches!(name, Some("status" | "why" | "history" | "members" | "transfer" | "snapshot" | "tokens"))
+}
+
+/// Decides how long an operator's change may take, and whether the client may repeat it.
+pub(super) fn order(method: Method, target: String, body: Bytes) -> Ask<'static> {
+    let names_voter = || serde_json::from_slice(&body).is_ok_and(|body: Value| body["node_id"].is_string());
+    let (timed, once) = match target.split('?').next() {
+        Some("/api/snapshot") => (Timed::Hour, Once::Harmless),
+        // Leadership could move a second time.
+        Some("/api/transfer") if !names_voter() => (Timed::Minute, Once::Alone),
+        // Only the first answer has the secret.
+        Some("/api/tokens") => (Timed::Minute, Once::Alone),
+        _ => (Timed::Minute, Once::Harmless),
+    };
+    Ask { timed, once: Some(once), ..Ask::new(method, target, Some(JSON), body) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_order_is_repeated_only_if_that_does_no_harm() {
+        for (method, target, body, is_alone) in [
+            (Method::POST, "/api/transfer", r#"{"node_id":"a"}"#, false),
+            (Method::POST, "/api/transfer", r#"{"node_id":null}"#, true),
+            (Method::POST, "/api/transfer?", "{}", true),
+            (Method::POST, "/api/tokens", "{}", true),
+            (Method::DELETE, "/api/tokens/app", "", false),
+            (Method::POST, "/api/members", "{}", false),
+        ] {
+            assert_eq!(order(method, target.to_owned(), body.into()).is_alone(), is_alone, "{target} {body}");
+        }
+    }
+}

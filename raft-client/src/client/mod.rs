@@ -1,0 +1,576 @@
+//! A client for a cluster. It knows several endpoints, any of which may fail.
+//!
+//! The client sends a call to the leader if it knows it, and otherwise to the endpoint that answered last.
+//! Without an answer it tries the others in turn, until the call's deadline. It can simply repeat reads.
+//! Writes have numbers in a session that the cluster stores (dissertation §6.3). So if an answer is lost and
+//! the client repeats the write, it still happens only once.
+
+mod access_token;
+mod administration;
+mod ask;
+mod backup;
+mod call;
+mod connection;
+mod download;
+mod error;
+mod events;
+mod history;
+#[cfg(feature = "etcd")]
+#[doc(hidden)]
+pub mod import;
+mod journey;
+#[doc(hidden)]
+pub mod json;
+mod line;
+mod looking;
+#[doc(hidden)]
+pub mod options;
+mod probe;
+mod relay;
+mod reports;
+#[doc(hidden)]
+pub mod session;
+mod silence;
+mod tokens;
+#[doc(hidden)]
+pub mod watch;
+mod why;
+mod wire;
+mod write;
+
+pub use crate::api::protocol::percent::encoded;
+pub use crate::api::{
+    Changes, Consistency, Deleted, Item, KeyValue, Keys, Request, Value, WatchRequest, Written,
+};
+pub use crate::network::tls::ClientTls;
+pub use access_token::{Token, TokenError};
+pub use administration::{Changed, Members, NewMember, Snapshot, Transferred};
+#[doc(hidden)]
+pub use administration::{is_for_operators, removal};
+pub use backup::BackupDownload;
+#[doc(hidden)]
+pub use connection::{Answer, Lost};
+#[doc(hidden)]
+pub use line::Line;
+pub use download::Download;
+pub use error::{ClientError, EndpointFailure};
+#[doc(hidden)]
+pub use history::Followed;
+pub use history::MemberHistory;
+#[doc(hidden)]
+pub use probe::{Probe, Unanswered};
+#[doc(hidden)]
+pub use relay::Relay;
+pub use reports::{Explanation, Health, Member, Object, Peer, Reason, StateMachine, Status};
+pub use tokens::{CreatedToken, KnownToken, NewToken, RevokedToken, Tokens};
+pub use watch::Watcher;
+pub use wire::{ListOptions, Page};
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::Method;
+use raft_fork::sync::Mutex;
+use serde::de::DeserializeOwned;
+use tokio::sync::OnceCell;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::api::protocol::NOT_SET;
+use crate::client::session::Sessions;
+use crate::network::tls::Connector;
+use crate::network::address::documented_cluster;
+use crate::system::text::{meant, variable};
+use administration::order;
+use ask::Ask;
+use call::{Arrival, Endpoints};
+use connection::{BYTES, Endpoint, JSON};
+use journey::Journey;
+
+/// The settings of a client. `Debug` shows no token.
+#[derive(Clone)]
+pub struct ClientConfig {
+    /// The `HOST:PORT` of the nodes to ask. Some of them may be down. The client resolves host names each
+    /// time it connects. `https://TOKEN@HOST:PORT` has the client's token, too.
+    pub endpoints: Vec<String>,
+    /// The time limit of a call, including all attempts.
+    pub timeout: Duration,
+    /// How fresh reads are.
+    pub consistency: Consistency,
+}
+
+/// Splits a list of endpoints. They are separated by commas.
+#[must_use]
+pub fn split_endpoints(text: &str) -> Vec<String> {
+    let parts = meant(text).split(',').map(str::trim).filter(|part| !part.is_empty());
+    parts.map(str::to_owned).collect()
+}
+
+/// Returns the endpoints in `RAFT_ENDPOINTS`; `None` if the variable is blank or not set.
+fn endpoints_variable() -> Option<Vec<String>> {
+    let text = variable("RAFT_ENDPOINTS")?.to_string_lossy().into_owned();
+    (!meant(&text).is_empty()).then(|| split_endpoints(&text))
+}
+
+/// Parses endpoints. If they are those in `RAFT_ENDPOINTS`, errors say so.
+fn parse_endpoints(given: &[String], connector: &Connector) -> Result<Vec<Endpoint>, ClientError> {
+    let none = || ClientError::InvalidInput("there is no endpoint: give one HOST:PORT at least".into());
+    let parsed = given.iter().map(|text| Endpoint::parse(text, connector)).collect();
+    let parsed = if given.is_empty() { Err(none()) } else { parsed };
+    parsed.map_err(|error| match endpoints_variable() {
+        Some(variable) if variable == given => ClientError::InvalidInput(format!("RAFT_ENDPOINTS: {error}")),
+        _ => error,
+    })
+}
+
+impl Default for ClientConfig {
+    /// The endpoints in the variable `RAFT_ENDPOINTS`, or else the default cluster on this machine; 5
+    /// seconds; linearizable reads.
+    fn default() -> ClientConfig {
+        let documented = || documented_cluster().into_values().collect();
+        ClientConfig {
+            endpoints: endpoints_variable().unwrap_or_else(documented),
+            timeout: Duration::from_secs(5),
+            consistency: Consistency::Linearizable,
+        }
+    }
+}
+
+/// What a client shows to the nodes, and how it speaks with them. The environment has what is missing here.
+#[derive(Clone, Debug, Default)]
+pub struct Credentials {
+    /// How to speak TLS. See [`ClientTls::from_environment`].
+    pub tls: Option<ClientTls>,
+    /// The access token. See [`Token::from_environment`].
+    pub token: Option<Token>,
+}
+
+impl fmt::Debug for ClientConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ClientConfig { endpoints, timeout, consistency } = self;
+        let endpoints: Vec<String> = endpoints.iter().map(|text| connection::shown(text)).collect();
+        f.debug_struct("ClientConfig")
+            .field("endpoints", &endpoints)
+            .field("timeout", timeout)
+            .field("consistency", consistency)
+            .finish()
+    }
+}
+
+/// A client for a cluster. It is cheap to clone, and clones share connections and session. It must be used
+/// within a tokio runtime with I/O and time; [`blocking`](crate::blocking) has a client that needs none.
+#[derive(Clone, Debug)]
+pub struct Client {
+    shared: Arc<Shared>,
+    timeout: Duration,
+    consistency: Consistency,
+}
+
+/// The status of one endpoint.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeView {
+    /// `HOST:PORT`.
+    pub endpoint: String,
+    /// The node's status, or why there is none.
+    pub status: Result<Status, ClientError>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    endpoints: Endpoints,
+    /// The time limit that the client was created with.
+    timeout: Duration,
+    sessions: Sessions,
+    /// Whether a session is being opened in the background.
+    is_opening: AtomicBool,
+    /// When to look for the leader again.
+    look_at: Mutex<Instant>,
+    /// Set once a call has waited for the members.
+    first_look: OnceCell<()>,
+}
+
+impl Client {
+    /// Creates a client without connecting to anything. The environment has its credentials: it speaks TLS if
+    /// `RAFT_TLS_CA` is set, and sends the token in `RAFT_TOKEN` or in the file `RAFT_TOKEN_FILE`.
+    ///
+    /// # Errors
+    /// `InvalidInput` if there is no endpoint, if one is not `HOST:PORT`, if the timeout is zero, or if a
+    /// file for TLS or the token cannot be used.
+    pub fn new(config: ClientConfig) -> Result<Client, ClientError> {
+        Client::with_credentials(config, Credentials::default())
+    }
+
+    /// Creates a client that speaks TLS with all endpoints that do not begin with `http://`.
+    ///
+    /// # Errors
+    /// As [`Client::new`].
+    pub fn with_tls(config: ClientConfig, tls: &ClientTls) -> Result<Client, ClientError> {
+        Client::with_credentials(config, Credentials { tls: Some(tls.clone()), token: None })
+    }
+
+    /// Creates a client with these credentials. The token goes to the endpoints in `config`, even without
+    /// TLS. Other members, which the client learns of, get it over TLS only.
+    ///
+    /// # Errors
+    /// As [`Client::new`].
+    pub fn with_credentials(config: ClientConfig, credentials: Credentials) -> Result<Client, ClientError> {
+        let invalid = |error: &dyn fmt::Display| ClientError::InvalidInput(error.to_string());
+        let connector = match credentials.tls.or_else(ClientTls::from_environment) {
+            Some(tls) => Connector::of_client(&tls).map_err(|error| invalid(&error))?,
+            None => Connector::default(),
+        };
+        let token = match credentials.token {
+            Some(token) => Some(token),
+            None => Token::from_environment().map_err(|error| invalid(&error))?,
+        };
+        Client::over(config, connector, token.into_iter().collect())
+    }
+
+    /// Creates a client that uses these connections. If a node refuses one of the tokens, it gets the next.
+    #[doc(hidden)]
+    pub fn over(
+        config: ClientConfig,
+        connector: Connector,
+        tokens: Vec<Token>,
+    ) -> Result<Client, ClientError> {
+        let ClientConfig { endpoints, timeout, consistency } = config;
+        if timeout.is_zero() {
+            return Err(ClientError::InvalidInput("the timeout is zero: it must be longer".into()));
+        }
+        let endpoints = Endpoints::new(parse_endpoints(&endpoints, &connector)?, connector, tokens);
+        Ok(Client { shared: Arc::new(Shared::new(endpoints, timeout)), timeout, consistency })
+    }
+
+    /// Returns a client that asks only one of this client's endpoints, and in the same way.
+    ///
+    /// # Errors
+    /// `InvalidInput` if the client has no such endpoint.
+    pub fn only(&self, endpoint: &str) -> Result<Client, ClientError> {
+        let known = self.known(endpoint)?;
+        let endpoints =
+            Endpoints::new(vec![known.unconnected()], self.shared.endpoints.connector.clone(), Vec::new());
+        Ok(Client { shared: Arc::new(Shared::new(endpoints, self.timeout)), ..self.clone() })
+    }
+
+    /// Returns the same client with another timeout.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Client {
+        Client { timeout, ..self.clone() }
+    }
+
+    /// The time limit of a call.
+    #[must_use]
+    pub fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    /// Returns the same client with another consistency for reads.
+    #[must_use]
+    pub fn with_consistency(&self, consistency: Consistency) -> Client {
+        Client { consistency, ..self.clone() }
+    }
+
+    fn known(&self, endpoint: &str) -> Result<Arc<Endpoint>, ClientError> {
+        let endpoints = &self.shared.endpoints;
+        let Endpoint { address, .. } = Endpoint::parse(endpoint, &endpoints.connector)?;
+        endpoints.known(&address).ok_or_else(|| {
+            ClientError::InvalidInput(format!("{address} is not one of the client's endpoints"))
+        })
+    }
+
+    /// Returns what asks each of the endpoints that the client was created with, in their order.
+    #[doc(hidden)]
+    pub fn probes(&self) -> Vec<Probe> {
+        self.shared.endpoints.given.iter().map(|endpoint| Probe::of(endpoint)).collect()
+    }
+
+    /// Returns what asks a member that a node has reported.
+    ///
+    /// # Errors
+    /// `InvalidInput`.
+    #[doc(hidden)]
+    pub fn probe(&self, address: &str) -> Result<Probe, ClientError> {
+        self.shared.endpoints.reported(address).map(|endpoint| Probe::of(&endpoint))
+    }
+
+    /// The endpoints that the client was created with, as `HOST:PORT`. It also asks other members that nodes
+    /// report.
+    pub fn endpoints(&self) -> impl Iterator<Item = &str> {
+        self.shared.endpoints.given.iter().map(|endpoint| endpoint.address.as_str())
+    }
+
+    /// Sets a key to the JSON value with the text `json`.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. Only `Unknown`, and `Timeout` with `maybe_happened`, leave open whether the write
+    /// happened.
+    pub async fn set(&self, key: &str, json: &str) -> Result<Written, ClientError> {
+        let body = wire::json_value(json)?;
+        self.put(key, JSON, body).await
+    }
+
+    /// Sets a key to a value.
+    ///
+    /// # Errors
+    /// As [`Client::set`].
+    pub async fn set_value(&self, key: &str, value: Value) -> Result<Written, ClientError> {
+        match value {
+            Value::Json(text) => self.put(key, JSON, text).await,
+            Value::Bytes(data) => self.put(key, BYTES, data).await,
+        }
+    }
+
+    /// Sets a key to bytes.
+    ///
+    /// # Errors
+    /// As [`Client::set`].
+    pub async fn set_bytes(&self, key: &str, value: impl Into<Bytes>) -> Result<Written, ClientError> {
+        self.put(key, BYTES, value.into()).await
+    }
+
+    async fn put(&self, key: &str, content_type: &'static str, body: Bytes) -> Result<Written, ClientError> {
+        let target = wire::key_path("/api/raw/", key)?;
+        let answer = self.write(Method::PUT, target, content_type, body).await?;
+        wire::written(&answer)
+    }
+
+    /// Deletes a key.
+    ///
+    /// # Errors
+    /// As [`Client::set`].
+    pub async fn delete(&self, key: &str) -> Result<Deleted, ClientError> {
+        let body = wire::delete_body(key)?;
+        let answer = self.write(Method::POST, "/api/delete".to_owned(), JSON, body).await?;
+        wire::deleted(&answer)
+    }
+
+    /// Reads a key. Returns `None` if the key is not set.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn get(&self, key: &str) -> Result<Option<Item>, ClientError> {
+        let target = wire::key_path("/api/raw/", key)?;
+        let target = format!("{target}?consistency={}", wire::consistency(self.consistency));
+        match self.read(target).await {
+            Ok(answer) => wire::item(answer).map(Some),
+            Err(ClientError::Problem { status: 404, detail, .. }) if detail == NOT_SET => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Proposes a command to the state machine that the cluster was founded with. Returns its answer.
+    ///
+    /// # Errors
+    /// As [`Client::set`].
+    pub async fn propose(&self, command: Bytes) -> Result<Bytes, ClientError> {
+        self.propose_on(None, command).await
+    }
+
+    /// As [`Client::propose`], to the object of this name. `None` stands for the founding object.
+    ///
+    /// # Errors
+    /// As [`Client::set`].
+    pub async fn propose_on(&self, on: Option<&str>, command: Bytes) -> Result<Bytes, ClientError> {
+        let target = wire::object(on)?.map_or("/api/propose".to_owned(), |on| format!("/api/propose?{on}"));
+        Ok(self.write(Method::POST, target, BYTES, command).await?.body)
+    }
+
+    /// Asks the state machine that the cluster was founded with.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn query(&self, question: Bytes) -> Result<Bytes, ClientError> {
+        self.query_on(None, question).await
+    }
+
+    /// As [`Client::query`], but asks the object of this name. `None` stands for the founding object.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn query_on(&self, on: Option<&str>, question: Bytes) -> Result<Bytes, ClientError> {
+        let on = wire::object(on)?.map(|on| on + "&").unwrap_or_default();
+        let target = format!("/api/query?{on}consistency={}", wire::consistency(self.consistency));
+        Ok(self.send(&Ask::new(Method::POST, target, Some(BYTES), question)).await?.body)
+    }
+
+    /// Sends a request of the HTTP API in JSON, and returns the answer. A write happens once, even if it
+    /// has to be sent again. The client does not repeat an operator's request if that could do harm.
+    ///
+    /// # Errors
+    /// As [`Client::set`]; `ConditionFailed` if a write is conditional.
+    pub async fn request(&self, request: Request<'_>) -> Result<String, ClientError> {
+        let (method, path, json) = request.parts();
+        let target = wire::target(path)?;
+        let body = Bytes::copy_from_slice(json.as_bytes());
+        let answer = match (&method, is_for_operators(path)) {
+            (&Method::GET, true) => self.send(&Ask::report(target)).await?,
+            (&Method::GET, false) => {
+                let separator = if path.contains('?') { '&' } else { '?' };
+                self.read(format!("{target}{separator}consistency={}", wire::consistency(self.consistency)))
+                    .await?
+            }
+            (_, true) => self.send(&order(method, target, body)).await?,
+            (_, false) => self.write(method, target, JSON, body).await?,
+        };
+        wire::text(answer)
+    }
+
+    /// Returns a key with its value, revisions, version and lease, in JSON. `None` if it is not set.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn row(&self, key: &str) -> Result<Option<String>, ClientError> {
+        let path = wire::key_path("/api/keys?key=", key)?;
+        let answer = self.request(Request::Get { path: &path }).await?;
+        wire::first_row(&answer)
+    }
+
+    /// Lists one page of the store. The page tells whether more follows.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn list(&self, options: &ListOptions) -> Result<Page, ClientError> {
+        let target = wire::list_target(options, self.consistency)?;
+        wire::page(&self.read(target).await?)
+    }
+
+    /// Returns all keys that start with `prefix`, in order. The client reads them in pages. Each page is as
+    /// fresh as the client's consistency says, and the store may change between two pages.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn keys(&self, prefix: &str) -> Result<Vec<String>, ClientError> {
+        let mut options = ListOptions { prefix: prefix.to_owned(), values: false, ..ListOptions::default() };
+        let mut keys = Vec::new();
+        loop {
+            let page = self.list(&options).await?;
+            let more = page.more;
+            keys.extend(page.entries.into_iter().map(|(key, _)| key));
+            match keys.last() {
+                Some(last) if more => options.after = Some(last.clone()),
+                _ => return Ok(keys),
+            }
+        }
+    }
+
+    /// Returns the status of the first node that answers.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn status(&self) -> Result<Status, ClientError> {
+        self.report("/api/status").await
+    }
+
+    /// Returns the text of a JSON document such as `/api/status`, from the first node that answers.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn document(&self, target: &str) -> Result<String, ClientError> {
+        wire::text(self.send(&Ask::report(target)).await?)
+    }
+
+    /// Returns the status of the node at one of the endpoints.
+    ///
+    /// # Errors
+    /// See [`ClientError`]; `InvalidInput` if the client has no such endpoint.
+    pub async fn status_of(&self, endpoint: &str) -> Result<Status, ClientError> {
+        wire::report(&self.ask_one(endpoint, "/api/status").await?)
+    }
+
+    /// Returns the status of every node, in the order of the endpoints.
+    pub async fn status_of_all(&self) -> Vec<NodeView> {
+        let endpoints: Vec<&str> = self.endpoints().collect();
+        self.status_at(&endpoints).await
+    }
+
+    /// Asks the nodes at these addresses for their status, concurrently. They need not be endpoints, and
+    /// receive this client's credentials, so pass only addresses of members.
+    pub async fn status_at(&self, addresses: &[&str]) -> Vec<NodeView> {
+        let mut asking = JoinSet::new();
+        for (position, endpoint) in addresses.iter().copied().enumerate() {
+            let client = self.clone();
+            let endpoint = endpoint.to_owned();
+            asking.spawn(async move {
+                let status = client.status_of_member(&endpoint).await;
+                (position, NodeView { endpoint, status })
+            });
+        }
+        let mut all = asking.join_all().await;
+        all.sort_by_key(|(position, _)| *position);
+        all.into_iter().map(|(_, view)| view).collect()
+    }
+
+    async fn status_of_member(&self, address: &str) -> Result<Status, ClientError> {
+        if self.known(address).is_ok() {
+            return self.status_of(address).await;
+        }
+        let member = self.shared.endpoints.reported(address)?.unconnected();
+        wire::report(&call::ask_once(&member, &Ask::report("/api/status"), self.timeout).await?)
+    }
+
+    /// Checks whether the node at one of the endpoints can serve requests.
+    ///
+    /// # Errors
+    /// `NoLeader` or another [`ClientError`] with the reason if it cannot.
+    pub async fn health(&self, endpoint: &str) -> Result<Health, ClientError> {
+        wire::report(&self.ask_one(endpoint, "/health").await?)
+    }
+
+    /// Sends a request to one endpoint, over a new connection and without repeating it.
+    async fn ask_one(&self, endpoint: &str, target: &str) -> Result<Answer, ClientError> {
+        let endpoint = self.known(endpoint)?.unconnected();
+        call::ask_once(&endpoint, &Ask::report(target), self.timeout).await
+    }
+
+    async fn read(&self, target: String) -> Result<Answer, ClientError> {
+        self.send(&Ask::new(Method::GET, target, None, Bytes::new())).await
+    }
+
+    /// Returns a report of the first node that answers.
+    async fn report<T: DeserializeOwned>(&self, target: &str) -> Result<T, ClientError> {
+        wire::report(&self.send(&Ask::report(target)).await?)
+    }
+
+    /// Sends a request that needs no session to one node after another, until one answers.
+    async fn send(&self, ask: &Ask<'_>) -> Result<Answer, ClientError> {
+        let endpoints = &self.shared.endpoints;
+        let arrival = endpoints.call(ask, &Journey::new(endpoints, self.timeout)).await?;
+        self.look_for_leader();
+        match arrival {
+            Arrival::Answer(answer) => Ok(answer),
+            Arrival::SessionExpired => {
+                Err(ClientError::Unknown { detail: "no session was part of it".to_owned() })
+            }
+        }
+    }
+
+    /// Returns a client for the current runtime that shares no connections with this one. Each of the two
+    /// knows the members that the other one learns.
+    #[doc(hidden)]
+    pub fn twin(&self) -> Client {
+        let shared = Arc::new(Shared::new(self.shared.endpoints.twin(), self.shared.timeout));
+        let twin = Client { shared, ..self.clone() };
+        // A blocking client looks only during its calls, and may not have finished.
+        twin.look_for_leader();
+        twin
+    }
+}
+
+impl Shared {
+    fn new(endpoints: Endpoints, timeout: Duration) -> Shared {
+        Shared {
+            endpoints,
+            timeout,
+            sessions: Sessions::default(),
+            is_opening: AtomicBool::new(false),
+            look_at: Mutex::new(Instant::now()),
+            first_look: OnceCell::new(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

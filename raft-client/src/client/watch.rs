@@ -1,0 +1,374 @@
+//! Watches keys, and goes on at another endpoint after a fault.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use hyper::header::HeaderValue;
+use raft_core::types::LogIndex;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+
+use super::ask::Ask;
+use super::connection::Endpoint;
+use super::download::{self, Download};
+use super::events::{Event, Events};
+use super::journey::Pause;
+use super::{Client, ClientError, wire};
+use crate::api::protocol::{NO_REVISION, WATCH_BEAT};
+use crate::api::{Changes, Keys, WatchRequest};
+
+const LOG_TARGET: &str = "raft_node::client::watch";
+
+/// How late the next event may be before the watcher leaves the endpoint.
+const LATE: Duration = Duration::from_secs(1);
+/// How long an endpoint may be silent.
+const SILENCE: Duration = WATCH_BEAT.saturating_add(LATE);
+/// How often a watcher learns the members, so that it can go on when all given endpoints are gone.
+const LEARN: Duration = Duration::from_secs(30);
+/// How long to wait for what should have arrived already.
+const MOMENT: Duration = Duration::from_millis(100);
+/// The time limits of the first attempts, if there are other endpoints or addresses. They double each round.
+/// With a short limit for all they are shorter, so that all endpoints have been tried in the first half.
+const FIRST_ATTEMPTS: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_millis(500);
+
+/// Follows the changes of selected keys. Dropping it ends the watch.
+#[derive(Debug)]
+pub struct Watcher {
+    client: Client,
+    request: WatchRequest,
+    stream: Option<Stream>,
+    /// The next change, if it is here.
+    ready: Option<Changes>,
+    /// What [`Watcher::revision`] returns.
+    revision: Arc<AtomicU64>,
+    /// Where to connect next, as a position among the endpoints.
+    next: usize,
+    /// Whether an endpoint has served the watch.
+    has_begun: bool,
+    /// The id of the cluster that the revisions belong to. Nodes before release 0.3.0 do not name it.
+    cluster: Option<HeaderValue>,
+    /// The endpoints that have forgotten the next changes.
+    forgetful: Vec<String>,
+    /// The endpoints that belong to another cluster. They know nothing about the changes of this one.
+    foreign: Vec<String>,
+}
+
+/// The connection to an endpoint.
+#[derive(Debug)]
+struct Stream {
+    download: Download,
+    events: Events,
+    /// When something last arrived.
+    heard: Instant,
+    /// When to learn the members again.
+    learn_at: Instant,
+}
+
+impl Client {
+    /// Watches keys. The watcher gets each change once and in order. After a fault, it goes on at another
+    /// endpoint.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn watch(&self, request: WatchRequest) -> Result<Watcher, ClientError> {
+        let revision = Arc::new(AtomicU64::new(request.since.unwrap_or_default().0));
+        let deadline = Instant::now() + self.timeout;
+        let takes_part = matches!(request.keys, Keys::One(_)) || self.shared.sessions.has_one();
+        let next = match request.since {
+            // The caller has read keys and waits for their change, as for a lock. The node that gets this
+            // client's writes hears of each commit at once. Other followers hear a millisecond later.
+            Some(_) if takes_part => self.shared.endpoints.preferred(),
+            // Other watchers begin at different nodes, to share the work.
+            _ => getrandom::u32().unwrap_or_default() as usize,
+        };
+        let mut watcher = Watcher {
+            client: self.clone(),
+            request,
+            stream: None,
+            ready: None,
+            revision,
+            next,
+            has_begun: false,
+            cluster: None,
+            forgetful: Vec::new(),
+            foreign: Vec::new(),
+        };
+        watcher.connect(self.timeout).await?;
+        watcher.has_begun = true;
+        if !self.shared.first_look.initialized() {
+            // This endpoint answers. The others may be silent.
+            let endpoints = &self.shared.endpoints;
+            endpoints.prefer(watcher.next % endpoints.all().len());
+        }
+        self.know_members(deadline).await;
+        // A short limit was for the beginning. When a node fails later, others need time to elect a leader.
+        watcher.client.timeout = watcher.client.timeout.max(self.shared.timeout);
+        Ok(watcher)
+    }
+}
+
+impl Watcher {
+    /// Waits for the next change, without a time limit while a node answers. If the future is dropped before
+    /// it is ready, nothing is lost.
+    ///
+    /// # Errors
+    /// `Problem` with the code `compacted` if all nodes have forgotten changes that the watcher has not seen,
+    /// or now belong to another cluster: read the keys, and watch them since the revision of that answer. The
+    /// other errors mean that no endpoint could serve the watch within the client's timeout. The next call
+    /// tries again, and misses nothing. If all nodes hang, the error takes up to 3 seconds longer, because a
+    /// quiet watch hears from its node only that often.
+    pub async fn next(&mut self) -> Result<Changes, ClientError> {
+        let mut limit = self.client.timeout;
+        loop {
+            if let Some(changes) = self.ready.take() {
+                self.reached(changes.revision);
+                return Ok(changes);
+            }
+            let Some(stream) = &mut self.stream else {
+                self.connect(std::mem::replace(&mut limit, self.client.timeout)).await?;
+                continue;
+            };
+            if stream.heard >= stream.learn_at {
+                stream.learn_at = stream.heard + LEARN;
+                self.client.look_for_leader();
+            }
+            match stream.next().await {
+                Ok(event) => drop(self.take(event)),
+                Err(error) => {
+                    tracing::debug!(target: LOG_TARGET, %error, "a watch goes on elsewhere");
+                    if stream.heard.elapsed() >= SILENCE {
+                        // The wait for the late event has used a part of the time.
+                        limit -= LATE.min(limit / 2);
+                    }
+                    self.leave();
+                }
+            }
+        }
+    }
+
+    /// The watcher has returned all changes up to this revision. Another one can go on from there.
+    #[must_use]
+    pub fn revision(&self) -> LogIndex {
+        LogIndex(self.revision.load(Ordering::Relaxed))
+    }
+
+    /// Returns [`Watcher::revision`] while the watcher is in use elsewhere.
+    pub(crate) fn progress(&self) -> impl Fn() -> LogIndex + Send + Sync + use<> {
+        let revision = Arc::clone(&self.revision);
+        move || LogIndex(revision.load(Ordering::Relaxed))
+    }
+
+    fn reached(&self, revision: LogIndex) {
+        self.revision.store(revision.0, Ordering::Relaxed);
+    }
+
+    /// The endpoint that serves the watch, as `HOST:PORT`; `None` if there is none at the moment.
+    #[must_use]
+    pub fn endpoint(&self) -> Option<&str> {
+        self.stream.as_ref().map(|stream| stream.download.endpoint())
+    }
+
+    fn leave(&mut self) {
+        self.stream = None;
+        self.next = self.next.wrapping_add(1);
+    }
+
+    /// Handles an event. Returns why the endpoint cannot go on, if it says so.
+    fn take(&mut self, event: Event) -> Option<String> {
+        let reached = match &event {
+            Event::Change(changes) => changes.revision,
+            Event::Progress(revision) => *revision,
+            Event::Compacted { oldest } => {
+                let endpoint = self.endpoint().unwrap_or_default().to_owned();
+                self.forgetful.push(endpoint);
+                self.leave();
+                return Some(format!("it knows only the changes after revision {oldest}"));
+            }
+            Event::Disconnected(reason) => {
+                self.leave();
+                return Some(reason.clone());
+            }
+            Event::Other => return None,
+        };
+        if self.request.since.is_none_or(|since| reached > since) {
+            self.request.since = Some(reached);
+            self.forgetful.clear();
+            self.foreign.clear();
+            if let Event::Change(changes) = event {
+                self.reached(LogIndex(reached.0 - 1));
+                self.ready = Some(changes);
+            } else {
+                self.reached(reached);
+            }
+        }
+        None
+    }
+
+    /// Connects to one endpoint after another until one serves the watch.
+    async fn connect(&mut self, limit: Duration) -> Result<(), ClientError> {
+        let mut deadline = Instant::now() + limit;
+        let mut is_extended = false;
+        let mut pause = Pause::default();
+        let mut last = None;
+        let mut round = 0;
+        loop {
+            let endpoints = self.client.shared.endpoints.all();
+            let share = limit / u32::try_from(2 * endpoints.len()).unwrap_or(u32::MAX);
+            let share = share.clamp(*FIRST_ATTEMPTS.start(), *FIRST_ATTEMPTS.end()) * (1 << round);
+            round = (round + 1).min(16);
+            // The last round gets a moment, too.
+            let end = deadline.max(Instant::now() + MOMENT);
+            for _ in 0..endpoints.len() {
+                let endpoint = Arc::clone(&endpoints[self.next % endpoints.len()]);
+                if self.cannot_serve(&endpoint) {
+                    self.next = self.next.wrapping_add(1);
+                    continue;
+                }
+                let left = end.saturating_duration_since(Instant::now());
+                let has_others = endpoints.len() > 1 || endpoint.addresses() > 1;
+                match self.begin(&endpoint, if has_others { share.min(left) } else { left }).await {
+                    Ok(()) => return Ok(()),
+                    Err(error) if error.ends_watch() => return Err(error),
+                    // An endpoint of another cluster explains more than one that is down.
+                    Err(_) if last.is_some() && !self.foreign.is_empty() && !self.cannot_serve(&endpoint) => {
+                    }
+                    Err(error) => last = Some(error.into_outage(&endpoint)),
+                }
+                self.stream = None;
+                self.next = self.next.wrapping_add(1);
+            }
+            // A blocking watcher stands still between its calls. The outage may have ended meanwhile.
+            if !is_extended && deadline.elapsed() > 2 * MOMENT {
+                is_extended = true;
+                deadline = Instant::now() + *FIRST_ATTEMPTS.end();
+            }
+            let none_can_serve = endpoints.iter().all(|endpoint| self.cannot_serve(endpoint));
+            if none_can_serve || Instant::now() >= deadline {
+                // If one endpoint hangs, the next attempt begins with another.
+                self.next = self.next.wrapping_add(1);
+                self.foreign.clear();
+                let has_forgotten = !std::mem::take(&mut self.forgetful).is_empty() || none_can_serve;
+                return Err(match last {
+                    Some(error) if !has_forgotten => error,
+                    _ => self.compacted(),
+                });
+            }
+            sleep_until(deadline.min(Instant::now() + pause.next())).await;
+        }
+    }
+
+    /// Opens a watch at an endpoint, and waits for its first event.
+    async fn begin(&mut self, endpoint: &Endpoint, limit: Duration) -> Result<(), ClientError> {
+        let end = Instant::now() + limit;
+        let ask = Ask::report(wire::watch_target(&self.request)?);
+        let mut download = match download::open(endpoint, &ask, limit).await {
+            // Every node of the watch's cluster has the revisions that the watch has reached.
+            Err(ClientError::Problem { detail, .. }) if self.has_begun && detail.contains(NO_REVISION) => {
+                return Err(self.shun(endpoint));
+            }
+            opened => opened?,
+        };
+        if let Some(theirs) = download.cluster.take()
+            && *self.cluster.get_or_insert_with(|| theirs.clone()) != theirs
+        {
+            return Err(self.shun(endpoint));
+        }
+        download.timeout = Duration::MAX; // the stream notices silence itself
+        let heard = Instant::now();
+        let stream =
+            self.stream.insert(Stream { download, events: Events::default(), heard, learn_at: heard });
+        // The first event has the revision at which the watch begins. The next one may say that it cannot.
+        let first = timeout_at(end, stream.next()).await;
+        match first {
+            Ok(Ok(event)) => match self.take(event) {
+                Some(reason) => Err(ClientError::lost(&endpoint.address, reason)),
+                None => Ok(()),
+            },
+            Ok(Err(error)) => Err(error),
+            Err(_) => Err(ClientError::lost(&endpoint.address, "no event came in time".to_owned())),
+        }
+    }
+
+    fn cannot_serve(&self, endpoint: &Endpoint) -> bool {
+        self.forgetful.contains(&endpoint.address) || self.foreign.contains(&endpoint.address)
+    }
+
+    /// Notes that an endpoint belongs to another cluster, in which the revisions mean other changes.
+    fn shun(&mut self, endpoint: &Endpoint) -> ClientError {
+        self.foreign.push(endpoint.address.clone());
+        let reason = "it belongs to another cluster. If that one replaces the old cluster, start a new watch";
+        ClientError::lost(&endpoint.address, reason.to_owned())
+    }
+
+    fn compacted(&self) -> ClientError {
+        let since = self.request.since.unwrap_or_default();
+        ClientError::Problem {
+            code: "compacted".to_owned(),
+            status: 410,
+            detail: format!(
+                "the nodes have forgotten changes after revision {since}, or belong to another cluster now: \
+                 read the keys again, and watch them since the revision of that answer"
+            ),
+        }
+    }
+}
+
+impl ClientError {
+    /// Whether a watch ends with this error. After any other, [`Watcher::next`] can be called again, and
+    /// misses nothing. Nodes of release 0.1.0 answer 404.
+    #[must_use]
+    pub fn ends_watch(&self) -> bool {
+        match self {
+            ClientError::Problem { status, .. } => *status < 500 && !matches!(status, 404 | 429),
+            ClientError::InvalidInput(_) | ClientError::System(_) => true,
+            _ => false,
+        }
+    }
+
+    /// Describes the failure of an endpoint as an outage. Callers would give up after the answer of a node
+    /// that stops, or of a proxy.
+    fn into_outage(self, endpoint: &Endpoint) -> ClientError {
+        match &self {
+            ClientError::Problem { code, .. } if code == "no_leader" || code == "overloaded" => self,
+            ClientError::Problem { .. } | ClientError::Protocol { .. } => {
+                ClientError::lost(&endpoint.address, self.to_string())
+            }
+            _ => self,
+        }
+    }
+}
+
+impl Stream {
+    /// Returns the next event.
+    async fn next(&mut self) -> Result<Event, ClientError> {
+        loop {
+            match self.events.next() {
+                Ok(Some(event)) => return Ok(event),
+                Ok(None) => {}
+                Err(detail) => return Err(self.odd(detail)),
+            }
+            let silence = async {
+                sleep_until(self.heard + SILENCE).await;
+                // A blocking client reads its sockets only while it waits: what came before needs a moment.
+                sleep(MOMENT).await;
+            };
+            let part = tokio::select! {
+                biased;
+                part = self.download.next() => part?,
+                () = silence => return Err(self.lost("the node is silent")),
+            };
+            let part = part.ok_or_else(|| self.lost("the node has ended the watch"))?;
+            self.heard = Instant::now();
+            self.events.feed(&part).map_err(|detail| self.odd(detail))?;
+        }
+    }
+
+    fn odd(&self, detail: String) -> ClientError {
+        ClientError::Protocol { endpoint: self.download.endpoint().to_owned(), detail }
+    }
+
+    fn lost(&self, error: &str) -> ClientError {
+        ClientError::lost(self.download.endpoint(), error.to_owned())
+    }
+}

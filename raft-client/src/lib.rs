@@ -1,0 +1,44 @@
+//! The client for a Raft cluster: keys, watches, locks and administration. It fails over between nodes, and
+//! its retries apply each write only once. To embed a node, use `raft-node`, which re-exports this crate's
+//! modules.
+//!
+//! ```no_run
+//! use raft_client::{Client, ClientConfig};
+//!
+//! # async fn run() -> Result<(), raft_client::ClientError> {
+//! // The endpoints in RAFT_ENDPOINTS, or else the cluster that `raft-server cluster` starts.
+//! let client = Client::new(ClientConfig::default())?;
+//! client.set_json("replicas", 3).await?;
+//! assert_eq!(client.get_json("replicas").await?, Some(3));
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! | for | use |
+//! | --- | --- |
+//! | programs with tokio | [`Client`] |
+//! | programs without an async runtime | [`blocking`] |
+//! | distributed locks and leader elections | [`lock`] |
+#![forbid(unsafe_code)]
+
+// Hidden items are public only for `raft-node`. They may change with any release.
+#[doc(hidden)]
+pub mod api;
+pub mod blocking;
+pub mod client;
+mod failure;
+pub mod lock;
+#[doc(hidden)]
+pub mod network;
+#[doc(hidden)]
+pub mod system;
+
+pub use client::{Client, ClientConfig, ClientError};
+pub use failure::{Failure, FailureCode};
+#[doc(inline)]
+pub use {
+    api::rows::changes_to_json,
+    api::value,
+    network::tls,
+    system::{text, threads},
+};

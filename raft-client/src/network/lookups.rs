@@ -1,0 +1,107 @@
+//! Looks up host names. With a name server that does not answer, a lookup takes many seconds, and whoever
+//! connects gives up earlier. The lookup then goes on, and the next attempt gets its result.
+
+use std::collections::hash_map::{Entry, HashMap};
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_fork::sync::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+use crate::system::threads;
+
+/// There is no address for a name.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Unresolved(String);
+
+impl Unresolved {
+    /// Whether this is why there is no connection.
+    pub fn is_in(error: &io::Error) -> bool {
+        error.get_ref().is_some_and(|error| error.is::<Unresolved>())
+    }
+}
+
+/// How long a result waits for the next attempt.
+const WAITS: Duration = Duration::from_secs(10);
+
+/// What a lookup found, and when.
+type Found = (Instant, Result<Vec<SocketAddr>, (ErrorKind, String)>);
+type Lookup = watch::Receiver<Option<Found>>;
+
+/// The lookups under way, and those whose result nobody has taken yet.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Lookups(Arc<Mutex<HashMap<(String, u16), Lookup>>>);
+
+impl Lookups {
+    /// Returns the addresses of a host, which may be an address itself.
+    ///
+    /// # Errors
+    /// [`Unresolved`] when the name has no address, or no name server answered before `end`. Another error
+    /// when no thread can be started.
+    pub(crate) async fn find(&self, host: &str, port: u16, end: Instant) -> io::Result<Vec<SocketAddr>> {
+        if let Ok(address) = host.parse::<IpAddr>() {
+            return Ok(vec![SocketAddr::new(address, port)]);
+        }
+        let name = (host.to_owned(), port);
+        let mut lookup = {
+            let mut lookups = self.0.lock();
+            lookups.retain(|_, lookup| is_current(lookup));
+            match lookups.entry(name.clone()) {
+                Entry::Occupied(known) => known.get().clone(),
+                Entry::Vacant(free) => free.insert(begin(name.clone())?).clone(),
+            }
+        };
+        let Ok(found) = timeout_at(end, lookup.wait_for(Option::is_some)).await else {
+            let error = format!("no name server has answered yet for the name {host}");
+            return Err(io::Error::new(ErrorKind::TimedOut, Unresolved(error)));
+        };
+        let found = found.map(|found| found.clone());
+        // The next attempt looks again, because the host may have moved.
+        self.0.lock().remove(&name);
+        match found {
+            Ok(Some((_, found))) => found.map_err(|(kind, error)| io::Error::new(kind, Unresolved(error))),
+            _ => Err(io::Error::other("the lookup of the name was interrupted")),
+        }
+    }
+}
+
+fn begin(name: (String, u16)) -> io::Result<Lookup> {
+    let (sender, lookup) = watch::channel(None);
+    // Not a task: the tasks of a blocking client run only during its calls.
+    let started = threads::spawn("raft-lookup", move || {
+        #[cfg(test)]
+        let found = tests::addresses(&name).map_or_else(|| name.to_socket_addrs().map(Iterator::collect), Ok);
+        #[cfg(not(test))]
+        let found = name.to_socket_addrs().map(Iterator::collect);
+        let found = found.map_err(|error| (error.kind(), error.to_string()));
+        sender.send_replace(Some((Instant::now(), found)));
+    });
+    started
+        .map_err(|error| io::Error::other(format!("cannot start a thread to look up the name: {error}")))?;
+    Ok(lookup)
+}
+
+fn is_current(lookup: &Lookup) -> bool {
+    let has_ended = lookup.has_changed().is_err();
+    match &*lookup.borrow() {
+        Some((at, _)) => at.elapsed() < WAITS,
+        None => !has_ended,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// In tests, `ADDRESS.and.ADDRESS` is a name with these addresses, and nobody knows `unanswered`.
+    pub(super) fn addresses((host, port): &(String, u16)) -> Option<Vec<SocketAddr>> {
+        if host == "unanswered" {
+            std::thread::sleep(Duration::from_secs(1));
+        }
+        host.split(".and.").map(|address| Some(SocketAddr::new(address.parse().ok()?, *port))).collect()
+    }
+}

@@ -1,0 +1,138 @@
+//! Speaks with callers.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use raft_core::types::NodeId;
+use tokio::net::TcpStream;
+use tokio_rustls::{TlsAcceptor, TlsStream};
+
+use super::files::{LOOK, OfNode, Reloading};
+use super::identity::nodes_of;
+use super::settings::TlsMode;
+use super::stream::{Stream, Unvectored};
+
+const LOG_TARGET: &str = "raft_node::network::tls::accept";
+
+/// The first byte of each connection with TLS. No HTTP request begins with it.
+const HANDSHAKE: u8 = 22;
+
+/// How long to wait until the same warning is repeated.
+const AGAIN: Duration = Duration::from_secs(24 * 3600);
+
+/// How a server speaks with its callers.
+#[derive(Debug, Default)]
+#[doc(hidden)]
+pub struct Door {
+    /// `None` for a server without TLS.
+    files: Option<Arc<Reloading<OfNode>>>,
+    mode: TlsMode,
+}
+
+/// What came of a new connection.
+#[derive(Debug)]
+#[doc(hidden)]
+pub enum Opened {
+    /// It can be used.
+    Stream(Stream, Caller),
+    /// The caller has to speak TLS, and does not.
+    NeedsTls(Stream),
+}
+
+/// What TLS proves about a caller.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct Caller {
+    /// The nodes that the caller's certificate names. `None` if it has none.
+    nodes: Option<Vec<String>>,
+}
+
+impl Caller {
+    /// Whether the caller has a certificate.
+    pub fn has_certificate(&self) -> bool {
+        self.nodes.is_some()
+    }
+}
+
+impl Door {
+    pub(super) fn new(files: Option<Arc<Reloading<OfNode>>>, mode: TlsMode) -> Door {
+        Door { files, mode }
+    }
+
+    /// Returns when the node's certificate or that of its authority expires, in seconds since 1970. `None`
+    /// without TLS.
+    pub fn expires(&self) -> Option<u64> {
+        Some(self.files.as_ref()?.current().ends.as_ref()?.0.end)
+    }
+
+    /// Says what is wrong with the node's certificate files: they cannot be used, or others refuse the
+    /// certificate.
+    pub fn problem(&self) -> Option<String> {
+        self.files.as_ref()?.problem()
+    }
+
+    /// Says that the node's certificate or that of its authority is about to expire.
+    pub fn expires_soon(&self) -> Option<String> {
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let current = self.files.as_ref()?.current();
+        let (validity, file) = current.ends.as_ref()?;
+        Some(format!("the certificate {} {}", file.display(), validity.warning(now.as_secs())?))
+    }
+
+    /// Reads new certificates soon after they appear. Warns once a day of one that others refuse or soon
+    /// will.
+    pub async fn keep_certificates(&self) {
+        let mut warned = None;
+        while let Some(files) = &self.files {
+            files.latest().await;
+            if warned.is_none_or(|warned: Instant| warned.elapsed() >= AGAIN)
+                && let Some(warning) = self.problem().or_else(|| self.expires_soon())
+            {
+                tracing::warn!(target: LOG_TARGET, "{warning}. The node reads new files without a restart");
+                warned = Some(Instant::now());
+            }
+            tokio::time::sleep(LOOK).await;
+        }
+    }
+
+    /// Finds out what the caller speaks, and performs the handshake.
+    ///
+    /// # Errors
+    /// When the handshake fails.
+    pub async fn open(&self, stream: TcpStream) -> io::Result<Opened> {
+        let Some(files) = &self.files else {
+            return Ok(Opened::Stream(Stream::Plain(stream), Caller::default()));
+        };
+        let mut first = [0];
+        if stream.peek(&mut first).await? == 1 && first != [HANDSHAKE] {
+            return Ok(match self.mode {
+                TlsMode::Required => Opened::NeedsTls(Stream::Plain(stream)),
+                _ => Opened::Stream(Stream::Plain(stream), Caller::default()),
+            });
+        }
+        let callers = files.latest().await;
+        let stream = TlsAcceptor::from(Arc::clone(&callers.server)).accept(Unvectored(stream)).await?;
+        callers.check_resumed(stream.get_ref().1).map_err(io::Error::other)?;
+        let caller = Caller { nodes: nodes_of(stream.get_ref().1) };
+        Ok(Opened::Stream(Stream::Tls(Box::new(TlsStream::Server(stream))), caller))
+    }
+
+    /// Checks whether the caller may act as this node. Returns whether its certificate proves that. Without
+    /// TLS, there is no proof.
+    ///
+    /// # Errors
+    /// Why it may not.
+    pub fn check_member(&self, caller: Option<&Caller>, node: &NodeId) -> Result<bool, String> {
+        let nodes = caller.and_then(|caller| caller.nodes.as_deref());
+        match (self.mode, nodes) {
+            (TlsMode::Off, _) | (TlsMode::Optional, None) => Ok(false),
+            (_, Some(nodes)) if nodes.iter().any(|name| name == node.as_str()) => Ok(true),
+            (_, None) => Err(format!("only {node} may do this, and must prove it with its certificate")),
+            (_, Some(_)) => Err(format!(
+                "the caller's certificate does not name {node}: it needs the alternative name URI:{}",
+                super::name_of_node(node.as_str())
+            )),
+        }
+    }
+}

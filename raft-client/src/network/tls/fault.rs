@@ -1,0 +1,139 @@
+//! Says what is wrong with a certificate or a connection, in words that tell what to change.
+
+use std::error::Error as StdError;
+use std::io;
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+
+use httpdate::fmt_http_date;
+use rustls::pki_types::UnixTime;
+use rustls::{AlertDescription, CertificateError, Error, InconsistentKeys, InvalidMessage, OtherError};
+
+/// The settings with a client's certificate, and the advice for a client that trusts another authority. A
+/// client of another server than a node replaces them.
+pub(crate) const CLIENT_FILES: &str = "RAFT_TLS_CERT and RAFT_TLS_KEY";
+pub(crate) const COPY_AUTHORITY: &str = ": copy the nodes' ca.crt there";
+
+/// Says what is wrong with a certificate, and continues a sentence that begins with its name. `ca` is the
+/// file with the authorities.
+pub(super) fn of_certificate(error: &Error, ca: &Path) -> String {
+    let Error::InvalidCertificate(error) = error else { return format!("cannot be used: {error}") };
+    match error {
+        CertificateError::ExpiredContext { not_after, .. } => {
+            format!("expired on {}: replace it, or correct this machine's clock", date(*not_after))
+        }
+        CertificateError::NotValidYetContext { not_before, .. } => {
+            format!("is valid only from {} on: compare the clocks of the machines", date(*not_before))
+        }
+        CertificateError::BadSignature => format!("was signed by another authority than {}", ca.display()),
+        CertificateError::UnknownIssuer => format!(
+            "was signed by another authority than {}, or comes without the certificates between the two",
+            ca.display()
+        ),
+        CertificateError::NotValidForNameContext { expected, presented } => {
+            let names: Vec<&str> = presented.iter().filter_map(|name| host(name)).collect();
+            if names.is_empty() {
+                return format!("names no host: make one with the alternative name {}", expected.to_str());
+            }
+            let names = names.join(", ");
+            format!(
+                "does not name {}, but {names}: use a name that it has, or add this one",
+                expected.to_str()
+            )
+        }
+        CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
+            "lacks an extended key usage: nodes need serverAuth and clientAuth, clients clientAuth".to_owned()
+        }
+        CertificateError::ApplicationVerificationFailure => "does not name a node of a cluster".to_owned(),
+        CertificateError::Other(OtherError(error)) => match error.downcast_ref::<webpki::Error>() {
+            Some(webpki::Error::CaUsedAsEndEntity) => {
+                "belongs to an authority: make one for the node with it".to_owned()
+            }
+            Some(webpki::Error::UnsupportedCertVersion) => {
+                "has no names: make one of X.509 version 3, with alternative names".to_owned()
+            }
+            _ => format!("cannot be used: {error}"),
+        },
+        error => format!("cannot be used: {error}"),
+    }
+}
+
+/// Says why a certificate and a key cannot be used together.
+pub(super) fn of_pair(error: &Error) -> String {
+    match error {
+        Error::InconsistentKeys(InconsistentKeys::KeyMismatch) => {
+            "the key belongs to another certificate".to_owned()
+        }
+        Error::InvalidCertificate(_) => format!("the certificate {}", of_certificate(error, Path::new(""))),
+        // The only other reason that rustls has.
+        _ => "the key must be RSA with 2048 to 8192 bits, ECDSA with P-256 or P-384, or Ed25519".to_owned(),
+    }
+}
+
+/// Says why there is no TLS connection to a server.
+pub(super) fn of_connection(error: &io::Error, server: &str, ca: &Path) -> String {
+    match tls_error(error) {
+        Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
+            "the server does not speak TLS: use http://, or start it with certificates".to_owned()
+        }
+        Some(error @ Error::InvalidCertificate(_)) => {
+            format!("the certificate of {server} {}", of_certificate(error, ca))
+        }
+        _ => of_refusal(error).unwrap_or_else(|| format!("no TLS connection: {error}")),
+    }
+}
+
+/// Whether a server's certificate comes from an authority that this side does not trust.
+pub(super) fn is_of_another_authority(error: &io::Error) -> bool {
+    use CertificateError::{BadSignature, UnknownIssuer};
+    matches!(tls_error(error), Some(Error::InvalidCertificate(BadSignature | UnknownIssuer)))
+}
+
+/// Says why a server ended a connection, if it did not accept the caller's certificate. With TLS 1.3, the
+/// caller learns this only after the handshake. The server has read no request then.
+#[doc(hidden)]
+pub fn of_refusal(error: &(dyn StdError + 'static)) -> Option<String> {
+    let Some(Error::AlertReceived(alert)) = tls_error(error) else { return None };
+    let reason = match alert {
+        AlertDescription::CertificateRequired | AlertDescription::NoCertificate => {
+            return Some(format!("it lets in only callers with a certificate: give one ({CLIENT_FILES})"));
+        }
+        AlertDescription::UnknownCA | AlertDescription::DecryptError => "another authority signed it",
+        AlertDescription::CertificateExpired => "by its clock, it has expired or is not valid yet",
+        AlertDescription::BadCertificate
+        | AlertDescription::UnsupportedCertificate
+        | AlertDescription::CertificateUnknown
+        | AlertDescription::CertificateRevoked
+        | AlertDescription::AccessDenied => "see the log there",
+        _ => return None,
+    };
+    Some(format!("it does not accept the certificate that it was shown: {reason}"))
+}
+
+/// Finds the error of TLS among an error's causes.
+fn tls_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a Error> {
+    let mut next = Some(error);
+    while let Some(error) = next {
+        if let Some(found) = error.downcast_ref::<Error>() {
+            return Some(found);
+        }
+        // What an `io::Error` contains is not its source, but has one.
+        let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+        next = match inner {
+            Some(inner) => Some(inner),
+            None => error.source(),
+        };
+    }
+    None
+}
+
+fn date(time: UnixTime) -> String {
+    // httpdate panics after the year 9999.
+    fmt_http_date(UNIX_EPOCH + Duration::from_secs(time.as_secs().min(253_402_300_799)))
+}
+
+/// Returns the host in a name as webpki describes it: `DnsName("localhost")` or `IpAddress(127.0.0.1)`.
+fn host(name: &str) -> Option<&str> {
+    let dns = name.strip_prefix("DnsName(\"").and_then(|name| name.strip_suffix("\")"));
+    dns.or_else(|| name.strip_prefix("IpAddress(")?.strip_suffix(')'))
+}

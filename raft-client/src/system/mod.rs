@@ -1,0 +1,14 @@
+//! What nodes and clients need from the operating system: threads, text files, and what only Linux can do.
+
+pub mod platform;
+#[cfg(test)]
+pub(crate) mod test_clock;
+pub mod text;
+pub mod threads;
+pub mod under_way;
+
+/// Returns the wall clock's time, in microseconds since 1970.
+pub fn unix_micros() -> u64 {
+    let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,189 @@
+//! Tests both ends of a multiplexed connection.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hyper::http::request::Parts;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
+
+use crate::api::protocol::calls::{self, CallHead, Frame};
+use crate::client::{Answer, Line, Lost};
+use crate::network::tls::Stream;
+use crate::server::http::body::RequestBody;
+use crate::server::http::connections::Connections;
+use crate::server::http::handler::Handler;
+use crate::server::http::request_limits::RequestLimits;
+use crate::server::http::response::{self, Response};
+use crate::server::http::server;
+use crate::server::http::timeouts::ConnectionState;
+
+/// Answers with the path and the body. The answer to `/slow` waits until the test allows it.
+struct Echo {
+    release: Notify,
+    knows_lines: bool,
+}
+
+impl Handler for Echo {
+    fn supports_fast_path(&self, _: &str) -> bool {
+        self.knows_lines
+    }
+
+    async fn handle(&self, parts: &Parts, body: &mut RequestBody, _: &ConnectionState) -> Response {
+        let path = parts.uri.path();
+        if path == "/slow" {
+            self.release.notified().await;
+        }
+        let body = match body {
+            RequestBody::Whole(body) => &body[..],
+            RequestBody::Incoming(_) => &[],
+        };
+        response::json([path.as_bytes(), body].concat())
+    }
+}
+
+struct Server {
+    address: SocketAddr,
+    echo: Arc<Echo>,
+    connections: Arc<Connections>,
+    shutdown: watch::Sender<bool>,
+}
+
+async fn start(knows_lines: bool) -> Server {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let (shutdown, told) = watch::channel(false);
+    let echo = Arc::new(Echo { release: Notify::new(), knows_lines });
+    let connections = Connections::new(10, RequestLimits::default());
+    tokio::spawn(server::run(listener, Arc::default(), Arc::clone(&echo), Arc::clone(&connections), told));
+    Server { address, echo, connections, shutdown }
+}
+
+impl Server {
+    async fn line(&self) -> Option<Line> {
+        let stream = TcpStream::connect(self.address).await.unwrap();
+        Line::open(Stream::Plain(stream), "node", None).await.unwrap()
+    }
+
+    /// Tells the server to stop, once it has begun what was asked on the line before.
+    async fn stop_after(&self, line: &Line) {
+        assert_eq!(ask(line, "/", Bytes::new()).await.unwrap().status, 200);
+        self.shutdown.send(true).unwrap();
+    }
+}
+
+async fn ask(line: &Line, path: &str, body: Bytes) -> Result<Answer, Lost> {
+    let call = CallHead { method: "POST", target: path, timeout_ms: None, content_type: None, step: None };
+    let mut encoded = Vec::new();
+    calls::encode(&call, &mut encoded);
+    encoded.extend_from_slice(&body);
+    line.exchange(encoded).await
+}
+
+#[tokio::test]
+async fn each_call_gets_its_own_answer_and_waits_for_no_other() {
+    let server = start(true).await;
+    let line = server.line().await.unwrap();
+    let slow = tokio::spawn({
+        let line = line.clone();
+        async move { ask(&line, "/slow", Bytes::new()).await }
+    });
+    let mut others = JoinSet::new();
+    for n in 0..5000_usize {
+        let line = line.clone();
+        others.spawn(async move {
+            let body = Bytes::from(vec![b'a' + (n % 26) as u8; n % 3000]);
+            let answer = ask(&line, &format!("/{n}"), body.clone()).await.unwrap();
+            assert_eq!(answer.status, 200);
+            assert_eq!(answer.body, [format!("/{n}").as_bytes(), &body].concat());
+        });
+    }
+    others.join_all().await;
+    assert!(!slow.is_finished());
+    server.echo.release.notify_one();
+    assert_eq!(slow.await.unwrap().unwrap().body, "/slow");
+    assert_eq!(server.connections.open(), 1);
+    drop(line);
+    server.connections.emptied().await;
+}
+
+#[tokio::test]
+async fn a_long_answer_arrives_whole() {
+    let server = start(true).await;
+    let line = server.line().await.unwrap();
+    let long = Bytes::from(vec![b'x'; 60_000]);
+    let (one, two) = tokio::join!(ask(&line, "/", long.clone()), ask(&line, "/", long.clone()));
+    assert_eq!((one.unwrap().body.len(), two.unwrap().body.len()), (60_001, 60_001));
+}
+
+#[tokio::test]
+async fn what_was_sent_may_have_arrived_when_the_connection_ends() {
+    let server = start(true).await;
+    let line = server.line().await.unwrap();
+    let (lost, ()) = tokio::join!(ask(&line, "/slow", Bytes::new()), server.stop_after(&line));
+    assert!(matches!(lost, Err(Lost::OnTheWay(_))), "{lost:?}");
+    assert!(!line.is_open());
+    let late = ask(&line, "/", Bytes::new()).await;
+    assert!(matches!(late, Err(Lost::NotSent(_))), "{late:?}");
+}
+
+#[tokio::test]
+async fn answers_that_have_arrived_count_though_the_connection_breaks() {
+    const CALLS: usize = 300;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let (mut server, _) = listener.accept().await.unwrap();
+    tokio::spawn(async move {
+        let mut read = Vec::new();
+        let mut out = b"HTTP/1.1 101 Switching Protocols\r\n\r\n".to_vec();
+        server.write_all(&out).await.unwrap();
+        out.clear();
+        while !read.ends_with(b"\r\n\r\n") {
+            server.read_buf(&mut read).await.unwrap();
+        }
+        read.clear();
+        let head = calls::AnswerHead { status: 200, content_type: "", revision: None };
+        for number in 1..=CALLS as u64 {
+            let length = loop {
+                match Frame::next(&read, 100).unwrap() {
+                    Some(frame) => break frame.length(),
+                    None => assert!(server.read_buf(&mut read).await.unwrap() > 0),
+                }
+            };
+            read.drain(..length);
+            calls::push_head(&mut out, number, &head, 0);
+        }
+        server.write_all(&out).await.unwrap();
+        // The kernel then resets the connection.
+        server.set_zero_linger().unwrap();
+    });
+    let line = Line::open(Stream::Plain(stream), "node", None).await.unwrap().unwrap();
+    let mut calls = JoinSet::new();
+    for _ in 0..CALLS {
+        let line = line.clone();
+        calls.spawn(async move { ask(&line, "/", Bytes::new()).await });
+    }
+    for answer in calls.join_all().await {
+        assert_eq!(answer.unwrap().status, 200);
+    }
+}
+
+#[tokio::test]
+async fn a_stopping_server_answers_what_it_has_begun() {
+    let server = start(true).await;
+    let line = server.line().await.unwrap();
+    let (slow, ()) = tokio::join!(ask(&line, "/slow", Bytes::new()), async {
+        server.stop_after(&line).await;
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        server.echo.release.notify_one();
+    });
+    assert_eq!(slow.unwrap().body, "/slow");
+}
+
+#[tokio::test]
+async fn an_older_node_has_no_such_connections() {
+    assert!(start(false).await.line().await.is_none());
+}
