@@ -90,9 +90,8 @@ def _http(node: Node, path: str, body: object = None) -> object:
 
 def _grpc_connection(node: Node) -> object:
     """A client sends no call before it has the server's settings."""
-    with suppress(ConnectionError), closing(GrpcConnection(node)) as grpc:
-        if grpc.socket.recv(1):
-            return "ok"
+    with suppress(ConnectionError), closing(GrpcConnection(node)):
+        return "ok"
     return UNAVAILABLE
 
 

@@ -241,7 +241,8 @@ def test_pages_of_other_origins_cannot_write(node: Node, grpc: GrpcConnection) -
     assert "kvs" not in get(node.http, "page")
     allowed = node.http.post("/v3/kv/put", body, {"origin": "http://app.example"})
     assert (allowed.status, allowed.headers["access-control-allow-origin"]) == (200, "http://app.example")
-    assert grpc.call(RANGE, KEY, {":authority": "#initially=[127.0.0.1:1;127.0.0.1:2]"}) == (0, "")
+    for endpoints in ("#initially=[127.0.0.1:1;127.0.0.1:2]", "127.0.0.1:1,127.0.0.1:2"):
+        assert grpc.call(RANGE, KEY, {":authority": endpoints}) == (0, "")
 
 
 def test_limits_end_a_call_and_leave_the_others(node: Node) -> None:
@@ -257,9 +258,7 @@ def test_limits_end_a_call_and_leave_the_others(node: Node) -> None:
         assert grpc.status(huge) == grpc.call(PUT, encode({1: b"k", 2: bytes((1 << 20) + 1)})) == too_large
         assert grpc.call(RANGE, b"\xff")[0] == 13
         assert grpc.call(RANGE, KEY) == (0, "")
-        other = grpc.begin("/health", {":method": "GET"})
-        grpc.until(lambda: grpc.streams[unfinished].reset)
-        assert grpc.streams[other].headers[":status"] == "505"
+        assert "body-timeout" in grpc.status(unfinished)[1]
         assert node.metrics()['raft_limit_used{limit="request_bytes"}'] == 0
         # The watch has outlived the body timeout, and continues when its client reads again.
         grpc.frame(WINDOW_UPDATE, 0, unread, struct.pack(">I", 10_000))

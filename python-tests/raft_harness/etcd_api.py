@@ -8,16 +8,19 @@ import struct
 import subprocess
 from collections import defaultdict
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
 
+import hpack
+
 from raft_harness.cluster import Node
 from raft_harness.http import Http
 
-DATA, HEADERS, RST_STREAM, SETTINGS, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 7, 8
-END_STREAM, END_HEADERS = 1, 4
+DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = 0, 1, 3, 4, 6, 7, 8, 9
+END_STREAM, END_HEADERS, ACK = 1, 4, 1
 
 
 def b64(text: str) -> str:
@@ -104,7 +107,8 @@ class GrpcStream:
     headers: dict[str, str] = field(default_factory=dict)
     messages: list[dict[int, list[Any]]] = field(default_factory=list)
     sizes: list[int] = field(default_factory=list)
-    rest: bytes = b""
+    # The body, unless it is a gRPC message.
+    rest: bytearray = field(default_factory=bytearray)
     has_ended: bool = False
     reset: int | None = None
 
@@ -116,11 +120,20 @@ class GrpcConnection:
         self.socket: socket.socket = node.http.connect()
         self.streams: dict[int, GrpcStream] = defaultdict(GrpcStream)
         self.goaway: int | None = None
+        # The last stream ID in each GOAWAY frame.
+        self.last_streams: list[int] = []
+        self._has_settings = False
+        self._decoder = hpack.Decoder()
         self._file = self.socket.makefile("rb")
         self._last = -1
         self.socket.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
         self.frame(SETTINGS, 0, 0, struct.pack(">HI", 4, window))
         self.frame(WINDOW_UPDATE, 0, 0, struct.pack(">I", 1 << 30))
+        try:
+            self.until(lambda: self._has_settings)
+        except OSError:
+            self.close()
+            raise
 
     def frame(self, kind: int, flags: int, stream: int, payload: bytes) -> None:
         self.socket.sendall(struct.pack(">IBBI", len(payload), kind, flags, stream)[1:] + payload)
@@ -129,9 +142,11 @@ class GrpcConnection:
         """Begins a call, and returns its stream."""
         usual = {":method": "POST", ":scheme": "http", ":path": path, ":authority": "localhost"}
         fields = {**usual, "content-type": "application/grpc", **(headers or {})}
-        block = "".join(f"\0{chr(len(name))}{name}{chr(len(value))}{value}" for name, value in fields.items())
+        block = hpack.Encoder().encode([(*pair, True) for pair in fields.items()], huffman=False)
         self._last += 2
-        self.frame(HEADERS, END_HEADERS, self._last, block.encode())
+        for at in range(0, len(block), 16384):
+            flags = END_HEADERS if at + 16384 >= len(block) else 0
+            self.frame(CONTINUATION if at else HEADERS, flags, self._last, block[at : at + 16384])
         return self._last
 
     def send(self, stream: int, *messages: bytes, is_last: bool = False) -> None:
@@ -170,33 +185,27 @@ class GrpcConnection:
             length, kind, flags, number = struct.unpack(">IBBI", b"\0" + head)
             payload = self._read(length)
             stream = self.streams[number]
-            stream.has_ended |= kind == RST_STREAM or (kind == HEADERS and bool(flags & END_STREAM))
+            stream.has_ended |= kind == RST_STREAM or (kind in (HEADERS, DATA) and bool(flags & END_STREAM))
             if kind == HEADERS:
-                stream.headers |= _literal_headers(payload)
+                stream.headers |= {str(name): str(value) for name, value in self._decoder.decode(payload)}
             elif kind == RST_STREAM:
                 stream.reset = int.from_bytes(payload)
             elif kind == GOAWAY:
                 self.goaway = int.from_bytes(payload[4:8])
+                self.last_streams.append(int.from_bytes(payload[:4]))
+            elif kind in (SETTINGS, PING) and not flags & ACK:
+                self._has_settings = True
+                # The node may have closed the connection, after frames that are still unread.
+                with suppress(ConnectionError):
+                    self.frame(kind, ACK, 0, payload if kind == PING else b"")
             elif kind == DATA:
                 stream.rest += payload
-                while len(stream.rest) >= (end := 5 + int.from_bytes(stream.rest[1:5])):
-                    stream.messages.append(decode(stream.rest[5:end]))
+                is_grpc = stream.headers.get("content-type") == "application/grpc"
+                while is_grpc and len(stream.rest) >= (end := 5 + int.from_bytes(stream.rest[1:5])):
+                    stream.messages.append(decode(bytes(stream.rest[5:end])))
                     stream.sizes.append(end)
                     stream.rest = stream.rest[end:]
 
     def close(self) -> None:
         self._file.close()
         self.socket.close()
-
-
-def _literal_headers(block: bytes) -> dict[str, str]:
-    """Parses the literal headers that a node sends. Values must be shorter than 255 bytes."""
-    texts: list[str] = []
-    at = block.find(b"\0") if b"\0" in block else len(block)
-    while at < len(block):
-        at += len(texts) % 2 == 0
-        is_long = block[at] == 127
-        start = at + 1 + is_long
-        at = start + block[at] + (block[at + 1] if is_long else 0)
-        texts.append(block[start:at].decode())
-    return dict(zip(texts[::2], texts[1::2], strict=True))

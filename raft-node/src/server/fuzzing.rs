@@ -1,9 +1,6 @@
 //! Gives fuzzers access to the code that parses input. Only a feature for fuzzing enables it. It is not part
 //! of the public API.
 
-#[cfg(feature = "etcd")]
-mod http2;
-
 use std::borrow::Cow;
 use std::time::Duration;
 
@@ -25,8 +22,6 @@ use crate::server::http::problem::Problem;
 use crate::server::http::query::{Param, Query};
 use crate::settings::config::Config;
 
-#[cfg(feature = "etcd")]
-pub use http2::Http2;
 pub use hyper::{HeaderMap, Method, Request, header};
 
 /// An error as a client gets it.

@@ -11,7 +11,5 @@ mod etcd;
 #[doc(hidden)]
 pub mod fuzzing;
 pub(crate) mod http;
-#[cfg(feature = "etcd")]
-mod http2;
 mod start;
 pub(crate) mod store_json;

@@ -7,7 +7,6 @@ use hyper::http::request::Parts;
 use crate::node::Node;
 use crate::server::http::body::RequestBody;
 use crate::server::http::cors::{CorsAccess, OriginPolicy};
-use crate::server::http::handler::Http2;
 use crate::server::http::memory_budget::MemoryBudgets;
 use crate::server::http::problem::{Code, Problem};
 use crate::server::http::response::Response;
@@ -38,8 +37,29 @@ impl Etcd {
         Problem::new(Code::NotFound, "this node was built without the feature `etcd`").response()
     }
 
-    pub(crate) fn grpc(&self) -> Option<&dyn Http2> {
-        None
+    pub(crate) fn is_grpc(_: &Parts) -> bool {
+        false
+    }
+
+    pub(crate) async fn answer_grpc(
+        &self,
+        parts: &Parts,
+        body: &mut RequestBody,
+        activity: &ConnectionState,
+    ) -> Response {
+        self.answer(parts, body, activity).await
+    }
+
+    pub(crate) fn adapt_refusal(_: &Parts, refusal: Response) -> Response {
+        refusal
+    }
+
+    pub(crate) fn accepts_connections(&self) -> bool {
+        true
+    }
+
+    pub(crate) async fn until_refusing_connections(&self) {
+        std::future::pending().await
     }
 
     pub(crate) fn route_metrics(&self) -> Vec<(&'static str, &RouteMetrics)> {

@@ -12,7 +12,6 @@
 //! | `peer` | can a peer make a replica panic, forget or lie, whatever it sends? |
 //! | `rpc` | can a caller of the two HTTP RPCs do so? |
 //! | `http` | is each part of an HTTP request read correctly, or refused? |
-//! | `http2` | do the frames of gRPC keep to the rules, whatever a client sends? |
 //! | `config` | does each setting come from the right source? do errors name the setting? |
 //! | `chunks` | how is an input split into steps? |
 //! | `seeds`, `mutate` | which inputs are the first, and how are they mutated without libFuzzer? |
@@ -23,7 +22,6 @@
 pub mod chunks;
 pub mod config;
 pub mod http;
-pub mod http2;
 mod json;
 pub mod log;
 mod message_generator;
@@ -39,12 +37,11 @@ pub mod world;
 pub type Target = fn(&[u8]);
 
 /// All targets. `testing/fuzz/` and the corpora use the same names.
-pub const TARGETS: [(&str, Target); 7] = [
+pub const TARGETS: [(&str, Target); 6] = [
     ("log", log::run),
     ("snapshot", snapshot::run),
     ("peer", peer::run),
     ("rpc", rpc::run),
     ("http", http::run),
-    ("http2", http2::run),
     ("config", config::run),
 ];

@@ -10,7 +10,7 @@ use raft_core::types::{ClusterId, HardState, LogIndex, NodeId, Term};
 use crate::chunks::push;
 use crate::peer::ChunkKind;
 use crate::world::{incarnation, member};
-use crate::{config, http2, log, snapshot};
+use crate::{config, log, snapshot};
 
 /// The seeds of a target; empty if there is no such target.
 #[must_use]
@@ -21,7 +21,6 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         "peer" => peers(),
         "rpc" => rpcs(),
         "http" => https(),
-        "http2" => vec![frames()],
         "config" => configs(),
         _ => Vec::new(),
     }
@@ -183,25 +182,6 @@ fn https() -> Vec<Vec<u8>> {
         (7, "-0.5e-7"),
     ];
     texts.iter().map(|(kind, text)| [&[*kind], text.as_bytes()].concat()).collect()
-}
-
-/// Two calls, the second with its headers in two frames. Their responses wait for windows.
-fn frames() -> Vec<u8> {
-    let mut input = Vec::new();
-    for (kind, frame) in [
-        (4, &b"\0\0\0\x04\0\0\x40\0"[..]),
-        (1, b"\x04\x01\x83\x41\x8c\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff"),
-        (0, b"\x01\x01request"),
-        (1, b"\0\x03\x83"),
-        (9, b"\x04\x03\xbe"),
-        (http2::RESPONSE, b"\xff\x01"),
-        (http2::RESPONSE, b"\x80\x03"),
-        (8, b"\0\x01\0\x01\0\0"),
-        (3, b"\0\x03\0\0\0\x08"),
-    ] {
-        push(&mut input, kind, frame);
-    }
-    input
 }
 
 fn configs() -> Vec<Vec<u8>> {

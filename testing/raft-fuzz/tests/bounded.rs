@@ -83,11 +83,6 @@ fn http() {
 }
 
 #[test]
-fn http2() {
-    bounded("http2");
-}
-
-#[test]
 fn config() {
     bounded("config");
 }

@@ -23,7 +23,8 @@ pub(crate) struct ChangeBatch {
     pub(super) after: LogIndex,
     /// The last revision.
     pub(super) last: LogIndex,
-    pub(super) bytes: usize,
+    /// About how many bytes of memory the changes use.
+    pub(crate) bytes: usize,
     #[cfg(feature = "etcd")]
     pub(super) revisions: u64,
     pub(crate) changes: Vec<(LogIndex, Changed)>,

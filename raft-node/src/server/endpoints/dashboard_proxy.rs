@@ -102,7 +102,7 @@ impl DashboardProxy {
         let page =
             if route.is(RouteFlag::Listing) { Some(self.answers.wait(LISTING_BYTES).await?) } else { None };
         let answer = self.client.relay(relay).await.map_err(problem)?;
-        let reservation = self.answers.fit(page, answer.body.len())?;
+        let reservation = self.answers.fit(page, answer.body.len()).await?;
         Ok(response(answer, reservation))
     }
 
@@ -150,7 +150,7 @@ impl DashboardProxy {
             return Ok(relay);
         }
         if matches!(route.run, RouteHandler::RawPut) {
-            input::has_value(&parts.headers)?;
+            input::has_value(&parts.headers, body)?;
         }
         let media = input::media(&parts.headers, route.media())?;
         relay.content_type = Some(media.name());

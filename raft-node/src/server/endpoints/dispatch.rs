@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::header::{AUTHORIZATION, CONNECTION, HeaderValue, UPGRADE};
 use hyper::http::request::Parts;
-use hyper::{HeaderMap, Method, Request, StatusCode};
+use hyper::{HeaderMap, Method, Request, StatusCode, Version};
 use raft_core::access::TokenRole;
 use raft_core::types::NodeId;
 use tokio::sync::watch::Receiver;
@@ -26,7 +26,7 @@ use crate::server::etcd::Etcd;
 use crate::server::http::body::{self, RequestBody};
 use crate::server::http::connections::Connections;
 use crate::server::http::cors::{CorsAccess, OriginPolicy};
-use crate::server::http::handler::{CallFuture, Handler, Http2, requests_upgrade};
+use crate::server::http::handler::{CallFuture, Handler, requests_upgrade};
 use crate::server::http::input::{self, Media};
 use crate::server::http::memory_budget::{LISTING_BYTES, MemoryBudgets, Reservation};
 use crate::server::http::problem::Problem;
@@ -67,7 +67,8 @@ pub(crate) struct RequestContext<'a> {
 impl Api {
     /// Event streams end when `shutdown` becomes true.
     pub(super) fn new(node: Node, connections: Arc<Connections>, shutdown: Receiver<bool>) -> Api {
-        let budgets = MemoryBudgets::new(node.config().limits.buffer_mib << 20);
+        let budgets =
+            MemoryBudgets::new(node.config().limits.buffer_mib << 20, node.config().request_timeout);
         let origins = Arc::new(OriginPolicy::of_node(node.config()).following(node.subscribe_members()));
         Api {
             etcd: Etcd::new(&node, &origins, &budgets),
@@ -158,8 +159,16 @@ impl Handler for Api {
         !self.streams.iter().any(|stream| path.starts_with(stream)) && !Etcd::is_long(path)
     }
 
-    fn http2(&self) -> Option<&dyn Http2> {
-        self.etcd.grpc()
+    fn accepts_http2(&self) -> bool {
+        self.etcd.accepts_connections()
+    }
+
+    async fn until_http2_refused(&self) {
+        self.etcd.until_refusing_connections().await;
+    }
+
+    fn adapt_refusal(&self, parts: &Parts, refusal: Response) -> Response {
+        Etcd::adapt_refusal(parts, refusal)
     }
 
     fn is_exempt_from_connection_limit(&self, path: &str) -> bool {
@@ -178,6 +187,9 @@ impl Handler for Api {
     }
 
     async fn handle(&self, parts: &Parts, body: &mut RequestBody, activity: &ConnectionState) -> Response {
+        if parts.version == Version::HTTP_2 && Etcd::is_grpc(parts) {
+            return Box::pin(self.etcd.answer_grpc(parts, body, activity)).await;
+        }
         if parts.method == Method::OPTIONS {
             let path = parts.uri.path();
             let pages = |method: &Method| router::pages(method, path).or(Etcd::pages(path));
@@ -240,7 +252,7 @@ impl RequestContext<'_> {
         let body = Body::from(
             handler(JsonRequest { node: self.node, named: self.named, query, body, session }).await?,
         );
-        let reservation = answers.fit(page, body.len())?;
+        let reservation = answers.fit(page, body.len()).await?;
         Ok(response::json(body.holding(reservation)))
     }
 
@@ -262,6 +274,11 @@ impl RequestContext<'_> {
     /// Refuses a caller that claims to be this member, and is not.
     pub(super) fn check_member(&self, node: &NodeId) -> Result<(), Problem> {
         accept_peer::check_member(self.node, &self.parts.headers, &self.parts.extensions, node)
+    }
+
+    /// Refuses a raw value without a body.
+    pub(super) fn check_has_value(&self) -> Result<(), Problem> {
+        input::has_value(self.headers(), self.body)
     }
 
     /// Returns the headers.

@@ -56,7 +56,7 @@ pub(super) async fn raw_put(call: &mut RequestContext<'_>) -> Result<Response, P
         let options = write_options(call, &query)?;
         (call.key(&query)?, options)
     };
-    input::has_value(call.headers())?;
+    call.check_has_value()?;
     let (body, media, _reservation) = call.body().await?;
     let value = input::parse_raw(body, media, call.api.max_value)?;
     if input::has_conditions(call.headers()) {
@@ -210,15 +210,15 @@ fn not_modified(revision: u64) -> Response {
 /// `GET /api/state_machine`.
 pub(super) async fn state_machine(call: &RequestContext<'_>) -> Result<Response, Problem> {
     let query = call.query()?;
-    let mut reservation = call.api.budgets.responses.wait(LISTING_BYTES).await?;
+    let page = call.api.budgets.responses.wait(LISTING_BYTES).await?;
     let options = query.read_options();
     let Query { prefix, after, limit, keys_only, bytes_as, .. } = query;
     let request = ListRequest { prefix, after, limit: limit.unwrap_or(u32::MAX), values: !keys_only };
     let add = |rows: &mut ListingJson, key, item: Option<Item>| rows.add(key, item.as_ref(), bytes_as);
     let (rows, more, revision) = call.node.list_into(request, options, add).await?;
     let body = Body::from(rows.finish(!keys_only, more, revision));
-    reservation.resize(body.len())?;
-    Ok(response::json(body.holding(Some(reservation))))
+    let reservation = call.api.budgets.responses.fit(Some(page), body.len()).await?;
+    Ok(response::json(body.holding(reservation)))
 }
 
 pub(super) fn render_set(key: &Key, written: Written) -> Vec<u8> {

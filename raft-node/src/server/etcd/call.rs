@@ -4,22 +4,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use hyper::header::HeaderValue;
+use hyper::header::{HeaderMap, HeaderValue};
 use raft_core::access::TokenRole;
 use raft_core::kv::{self, Changes, Keys, Show};
 use raft_core::types::{Level, LogIndex};
 use raft_etcd::{Backend, Error, Origin};
+use raft_fork::sync::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::codec::Format;
-use super::errors::to_etcd_error;
+use super::errors::{from_problem, to_etcd_error};
 use super::service::Service;
 use crate::api::error::RequestError;
 use crate::client::session::{NoRandomNumbers, Ticket};
 use crate::node::access::Caller;
 use crate::node::{ClientId, Consistency, Node, ReadOptions, Sequence, SessionStep, WriteOptions};
-use crate::server::http::memory_budget::LISTING_BYTES;
+use crate::server::http::memory_budget::{LISTING_BYTES, Reservation};
 
 /// How long a call that can do without a leader, or is to fail without one, waits for an election to end.
 pub(super) const ELECTION_WAIT: Duration = Duration::from_secs(1);
@@ -45,16 +46,30 @@ pub(super) struct Metadata {
 }
 
 impl Metadata {
-    /// Reads a header, whose name is in lower case.
-    pub(super) fn note(&mut self, name: &[u8], value: &[u8]) {
-        match name {
-            b"token" | b"authorization" if !value.is_empty() => {
-                self.authorization = Some(bearer(value.strip_prefix(b"Bearer ").unwrap_or(value)));
+    /// Reads the headers of a call. In the JSON gateway, their names may begin with `grpc-metadata-`.
+    pub(super) fn from_headers(headers: &HeaderMap) -> Metadata {
+        let mut metadata = Metadata::default();
+        for (name, value) in headers.iter().filter(|(_, value)| !value.is_empty()) {
+            let (name, value) = (name.as_str(), value.as_bytes());
+            match name.strip_prefix("grpc-metadata-").unwrap_or(name) {
+                // It takes precedence, because a proxy may add credentials of its own.
+                "token" => metadata.authorization = Some(bearer(without_scheme(value))),
+                "authorization" if metadata.authorization.is_none() => {
+                    metadata.authorization = Some(bearer(without_scheme(value)));
+                }
+                "grpc-timeout" => metadata.timeout = duration(value),
+                "hasleader" => metadata.needs_leader = value == b"true",
+                _ => {}
             }
-            b"grpc-timeout" => self.timeout = duration(value),
-            b"hasleader" => self.needs_leader = value == b"true",
-            _ => {}
         }
+        metadata
+    }
+}
+
+fn without_scheme(credentials: &[u8]) -> &[u8] {
+    match credentials.split_at_checked("Bearer ".len()) {
+        Some((scheme, token)) if scheme.eq_ignore_ascii_case(b"Bearer ") => token,
+        _ => credentials,
     }
 }
 
@@ -90,6 +105,15 @@ pub(super) struct Call {
     pub(super) caller: Option<watch::Receiver<()>>,
     /// Whether one of the call's writes was applied.
     has_written: AtomicBool,
+    /// The memory for the keys that the call has listed. `None` if it is a stream or outlives its request.
+    listed: Option<Mutex<ListedKeys>>,
+}
+
+/// The memory for the keys of a response.
+#[derive(Default)]
+struct ListedKeys {
+    bytes: usize,
+    reservation: Option<Reservation>,
 }
 
 impl Call {
@@ -111,7 +135,8 @@ impl Call {
         };
         let node = node.map_err(to_etcd_error)?;
         service.learn_cluster().await;
-        Ok(Call { service, node, format, metadata, caller: None, has_written: AtomicBool::new(false) })
+        let (has_written, listed) = (AtomicBool::new(false), Some(Mutex::default()));
+        Ok(Call { service, node, format, metadata, caller: None, has_written, listed })
     }
 
     /// Returns a call with the same rights and no deadline.
@@ -123,7 +148,13 @@ impl Call {
             metadata: Metadata { timeout: None, ..self.metadata.clone() },
             caller: None,
             has_written: AtomicBool::new(false),
+            listed: None,
         }
+    }
+
+    /// Takes the memory that is reserved for the response.
+    pub(super) fn take_memory(&self) -> Option<Reservation> {
+        self.listed.as_ref()?.lock().reservation.take()
     }
 
     /// Returns the time for each command or query.
@@ -211,13 +242,33 @@ impl Call {
         }
     }
 
+    /// Reads from the store. A listing holds memory for a whole page until the page's keys are added to the
+    /// memory of the response, so a call that waits for that memory reads no further page.
     async fn read(&self, request: &kv::Request, consistency: Consistency) -> Result<kv::Response, Error> {
-        let _memory = match is_listing(request) {
-            true => Some(
-                self.service.budgets.copies.wait(LISTING_BYTES).await.or(Err(Error::TOO_MANY_REQUESTS))?,
-            ),
-            false => None,
+        if !is_listing(request) {
+            return self.query(request, consistency).await;
+        }
+        let budgets = &self.service.budgets;
+        let has_overdraft = |listed: &Mutex<ListedKeys>| {
+            listed.lock().reservation.as_ref().is_some_and(Reservation::has_overdraft)
         };
+        // The other listings may hold all pages while they wait for this one.
+        let _page = match self.listed.as_ref().is_some_and(has_overdraft) {
+            true => None,
+            false => Some(budgets.copies.wait(LISTING_BYTES).await.map_err(from_problem)?),
+        };
+        let response = Box::pin(self.query(request, consistency)).await?;
+        if let Some(listed) = &self.listed {
+            let ListedKeys { mut bytes, reservation } = std::mem::take(&mut *listed.lock());
+            // The keys exist twice while the response is encoded.
+            bytes += 2 * listed_bytes(&response);
+            let reservation = budgets.responses.fit(reservation, bytes).await.map_err(from_problem)?;
+            *listed.lock() = ListedKeys { bytes, reservation };
+        }
+        Ok(response)
+    }
+
+    async fn query(&self, request: &kv::Request, consistency: Consistency) -> Result<kv::Response, Error> {
         let max_revision_returned = LogIndex(self.service.max_revision_returned.load(Ordering::Relaxed));
         let ask = |consistency, timeout| {
             self.node.execute(request, ReadOptions { consistency, timeout }, WriteOptions::default())
@@ -303,6 +354,18 @@ fn is_listing(request: &kv::Request) -> bool {
     }
 }
 
+/// Returns the approximate memory of the keys in a page.
+fn listed_bytes(response: &kv::Response) -> usize {
+    let kv::Reply::Found(kv::QueryAnswer::Listed(kv::ListingResult::Page { page, .. })) = &response.reply
+    else {
+        return 0;
+    };
+    let bytes = |item: &kv::KeyValue| {
+        size_of_val(item) + item.key.len() + item.value.as_ref().map_or(0, kv::Value::len)
+    };
+    page.items.iter().map(bytes).sum()
+}
+
 async fn wait_for_leader(node: &Node, limit: Duration) -> Result<(), Error> {
     let mut changes = node.leadership();
     let elected = async {
@@ -325,6 +388,17 @@ impl From<NoRandomNumbers> for RequestError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_header_token_takes_precedence_and_the_scheme_has_any_case() {
+        let token = |headers: &[(&'static str, &'static str)]| {
+            let headers = headers.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
+            Metadata::from_headers(&headers.collect()).authorization.unwrap()
+        };
+        assert_eq!(token(&[("authorization", "bearer a")]), "Bearer a");
+        assert_eq!(token(&[("token", "a"), ("authorization", "Basic b")]), "Bearer a");
+        assert_eq!(token(&[("authorization", "Basic b"), ("grpc-metadata-token", "a")]), "Bearer a");
+    }
 
     #[test]
     fn a_timeout_has_digits_and_a_unit() {

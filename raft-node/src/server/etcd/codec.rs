@@ -4,13 +4,17 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
 
-use bytes::{Buf as _, Bytes};
+use bytes::{Buf as _, BufMut, Bytes, BytesMut};
 use raft_etcd::json::{self, Json};
 use raft_etcd::{Code, Error};
 use tokio::sync::mpsc;
 
-use crate::server::http::memory_budget::Reservation;
-use crate::server::http2::Unsent;
+use super::errors::from_problem;
+use super::grpc::MessageReader;
+use super::request_size;
+use crate::server::http::http2::Http2Body;
+use crate::server::http::memory_budget::{MemoryBudget, Reservation, SMALL_BODY_BYTES};
+use crate::server::http::segments::Segments;
 
 /// What gRPC puts before a message: whether it is compressed, and its length.
 pub(super) const PREFIX: usize = 5;
@@ -18,6 +22,8 @@ pub(super) const PREFIX: usize = 5;
 const HEAD_ROOM: usize = 128;
 /// The maximum number of requests of a stream that a call takes at once.
 const AT_ONCE: usize = 4096;
+/// Shorter events are copied, which costs less than a segment of their own.
+const MIN_SHARED_BYTES: usize = 1 << 10;
 
 /// The work of a call.
 pub(super) type CallFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
@@ -57,9 +63,9 @@ impl Format {
     }
 }
 
-fn push_prefixed(out: &mut Vec<u8>, message: &impl Message, length: usize) {
-    out.push(0);
-    out.extend(u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());
+fn push_prefixed(out: &mut impl BufMut, message: &impl Message, length: usize) {
+    out.put_u8(0);
+    out.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
     message.encode_raw(out);
 }
 
@@ -70,34 +76,62 @@ pub(super) struct RequestMessage {
     pub(super) reservation: Option<Reservation>,
 }
 
+/// Where the requests of a stream come from.
+pub(super) enum Requests {
+    Grpc(Box<Http2Body>, MessageReader),
+    /// A body with any number of documents, and the budget for decoding them.
+    Json(Option<RequestMessage>, MemoryBudget),
+}
+
+/// Encoded responses of a stream, with the memory that is reserved for them.
+#[derive(Default)]
+pub(super) struct Responses {
+    pub(super) data: Segments,
+    pub(super) reservation: Option<Reservation>,
+}
+
 /// A stream as its call sees it.
 pub(super) struct BidiStream {
-    format: Format,
-    requests: mpsc::UnboundedReceiver<RequestMessage>,
-    /// The responses since the last flush.
-    unsent: Unsent,
-    responses: mpsc::Sender<Unsent>,
+    requests: Requests,
+    /// The responses since the last flush. `tail` follows their data.
+    pub(super) unsent: Responses,
+    tail: BytesMut,
+    responses: mpsc::Sender<Responses>,
 }
 
 impl BidiStream {
     /// Waits for requests, and returns those that have arrived. Returns none once the client has sent its
     /// last one. If the future is dropped before it is ready, nothing is lost.
     pub(super) async fn requests<T: Message>(&mut self) -> Result<Vec<T>, Error> {
-        let mut arrived = Vec::new();
-        self.requests.recv_many(&mut arrived, AT_ONCE).await;
-        let mut requests = Vec::with_capacity(arrived.len());
-        for RequestMessage { mut data, .. } in arrived {
-            match self.format {
-                Format::Grpc => requests.push(self.format.decode(data)?),
-                // A body has any number of documents.
-                Format::Json => {
-                    while let Some((request, length)) = json::first(&data)? {
-                        requests.push(request);
-                        data = data.slice(length..);
+        let mut requests = Vec::new();
+        match &mut self.requests {
+            Requests::Grpc(body, reader) => {
+                let mut bytes = 0;
+                poll_fn(|cx| {
+                    while requests.len() < AT_ONCE && bytes < SMALL_BODY_BYTES {
+                        match reader.poll_message(cx, body)? {
+                            Poll::Ready(Some(RequestMessage { data, .. })) => {
+                                bytes += data.len();
+                                requests.push(Format::Grpc.decode(data)?);
+                            }
+                            Poll::Pending if requests.is_empty() => return Poll::Pending,
+                            Poll::Pending | Poll::Ready(None) => break,
+                        }
                     }
-                    if !data.trim_ascii().is_empty() {
-                        return Err(Error::new(Code::InvalidArgument, "the body ends within a document"));
-                    }
+                    Poll::Ready(Ok::<_, Error>(()))
+                })
+                .await?;
+            }
+            Requests::Json(body, budget) => {
+                let Some(RequestMessage { data, .. }) = body.as_ref() else { return Ok(requests) };
+                let _decoded = budget.fit(None, request_size::of_json(data)?).await.map_err(from_problem)?;
+                let mut data = body.take().unwrap_or_default().data;
+                while let Some((request, length)) = json::first(&data)? {
+                    requests.push(request);
+                    data = data.slice(length..);
+                }
+                if !data.trim_ascii().is_empty() {
+                    return Err(Error::new(Code::InvalidArgument, "the body ends within a document"));
                 }
             }
         }
@@ -106,25 +140,35 @@ impl BidiStream {
 
     /// Adds a response, which leaves with the next flush.
     pub(super) fn push(&mut self, message: &impl Message) {
-        match self.format {
-            Format::Grpc => self.push_with(message, Vec::new()),
-            Format::Json => self.unsent.end().extend(json::to_stream_line(message)),
+        match self.requests {
+            Requests::Grpc(..) => self.push_with(message, Vec::new()),
+            Requests::Json(..) => self.tail.extend_from_slice(&json::to_stream_line(message)),
         }
     }
 
     /// Adds a response in gRPC, with further fields that are encoded already.
     pub(super) fn push_with(&mut self, head: &impl Message, fields: Vec<Bytes>) {
         let length = head.encoded_len() + fields.iter().map(Bytes::len).sum::<usize>();
-        self.unsent.end().reserve(HEAD_ROOM);
-        push_prefixed(self.unsent.end(), head, length);
-        fields.into_iter().for_each(|field| self.unsent.share(field));
+        self.tail.reserve(HEAD_ROOM);
+        push_prefixed(&mut self.tail, head, length);
+        for field in fields {
+            if field.len() < MIN_SHARED_BYTES {
+                self.tail.extend_from_slice(&field);
+            } else {
+                self.unsent.data.push(self.tail.split().freeze());
+                self.unsent.data.push(field);
+            }
+        }
     }
 
-    /// Hands the responses to the connection. Waits while the client has not taken the earlier ones.
+    /// Hands the responses to the connection, and waits until it has sent them.
     pub(super) async fn flush(&mut self) {
-        if self.unsent.has_remaining() {
-            // The receiver lives as long as the call.
-            let _ = self.responses.send(std::mem::take(&mut self.unsent)).await;
+        self.unsent.data.push(std::mem::take(&mut self.tail).freeze());
+        let responses = std::mem::take(&mut self.unsent);
+        if responses.data.has_remaining() {
+            // The receiver lives as long as the call. It polls the call again once it needs more.
+            let _ = self.responses.send(responses).await;
+            let _ = self.responses.reserve().await;
         }
     }
 }
@@ -135,23 +179,23 @@ pub(super) struct RunningStream {
     /// `None` once the call has ended.
     work: Option<CallFuture<'static, ()>>,
     outcome: Result<(), Error>,
-    responses: mpsc::Receiver<Unsent>,
+    responses: mpsc::Receiver<Responses>,
 }
 
 impl RunningStream {
-    /// Begins a call. Returns where its requests go. Their grants limit how many wait there.
+    /// Begins a call.
     pub(super) fn begin(
-        format: Format,
+        requests: Requests,
         call: impl FnOnce(BidiStream) -> CallFuture<'static, ()>,
-    ) -> (mpsc::UnboundedSender<RequestMessage>, RunningStream) {
-        let (arriving, requests) = mpsc::unbounded_channel();
-        let (responding, responses) = mpsc::channel(1);
-        let work = call(BidiStream { format, requests, unsent: Unsent::default(), responses: responding });
-        (arriving, RunningStream { work: Some(work), outcome: Ok(()), responses })
+    ) -> RunningStream {
+        let (sender, responses) = mpsc::channel(1);
+        let (unsent, tail) = Default::default();
+        let work = call(BidiStream { requests, unsent, tail, responses: sender });
+        RunningStream { work: Some(work), outcome: Ok(()), responses }
     }
 
     /// Returns the next responses, or `None` after the last ones.
-    pub(super) async fn next(&mut self) -> Result<Option<Unsent>, Error> {
+    pub(super) async fn next(&mut self) -> Result<Option<Responses>, Error> {
         poll_fn(|cx| {
             if self.responses.is_empty()
                 && let Some(work) = &mut self.work

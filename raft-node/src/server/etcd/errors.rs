@@ -9,6 +9,7 @@ use raft_etcd::{Code, Error};
 
 use crate::api::error::RequestError;
 use crate::node::access::no_token;
+use crate::server::http::problem::{self, Problem};
 
 /// Returns etcd's error for one of the node's.
 pub(super) fn to_etcd_error(error: RequestError) -> Error {
@@ -39,6 +40,17 @@ pub(super) fn to_etcd_error(error: RequestError) -> Error {
         | RequestError::ConditionFailed { .. }
         | RequestError::TokenExists { .. }
         | RequestError::NotAMember { .. } => Error::new(Code::Internal, error.to_string()),
+    }
+}
+
+/// Returns etcd's error for a request that the HTTP server has refused.
+pub(super) fn from_problem(problem: Problem) -> Error {
+    match problem.code {
+        problem::Code::TooLarge => Error::TOO_LARGE,
+        problem::Code::Overloaded => Error::TOO_MANY_REQUESTS,
+        problem::Code::Forbidden => Error::new(Code::PermissionDenied, problem.detail),
+        problem::Code::RequestTimeout => Error::new(Code::Canceled, problem.detail),
+        _ => Error::new(Code::InvalidArgument, problem.detail),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Serves etcd's calls as JSON over HTTP/1.1, as its gateway does.
+//! Serves etcd's calls as JSON, as its gateway does.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -6,27 +6,25 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
-use raft_etcd::{CLUSTER_VERSION, Code, Error, VERSION};
+use raft_etcd::{CLUSTER_VERSION, Error, VERSION};
 
 use super::call::Metadata;
-use super::codec::{Format, RequestMessage, RunningStream};
+use super::codec::{Format, RequestMessage, Requests, Responses, RunningStream};
+use super::errors::from_problem;
 use super::methods::{MethodKind, ResolvedMethod};
 use super::service::Service;
 use crate::server::http::body::{self, RequestBody};
 use crate::server::http::cors::CorsAccess;
+use crate::server::http::memory_budget::Reservation;
 use crate::server::http::problem::{self, Problem};
-use crate::server::http::response::{self, Body, LazyStream, Response};
+use crate::server::http::response::{self, LazyStream, Response};
 use crate::server::http::timeouts::ConnectionState;
 
 /// The pages that may use the gateway.
 pub(super) const PAGES: CorsAccess = CorsAccess::Allowed;
 
-/// Whether the response to this path is a stream, or may take any time.
-pub(super) fn is_long(path: &str) -> bool {
-    matches!(find(path).run(), MethodKind::Endless(_) | MethodKind::Waiting(_))
-}
-
-fn find(path: &str) -> ResolvedMethod {
+/// Finds the method of a path.
+pub(super) fn find(path: &str) -> ResolvedMethod {
     // Clients of etcd 3.3 have other paths for the same calls.
     let path = path.strip_prefix("/v3beta/").map_or(Cow::from(path), |rest| format!("/v3/{rest}").into());
     let path = path
@@ -46,7 +44,7 @@ pub(super) async fn answer(
     let checked =
         service.origins.check_request_host(parts).and_then(|()| service.origins.check_origin(&parts.headers));
     let mut response = match (checked, parts.uri.path()) {
-        (Err(problem), _) => refusal(&Error::new(Code::PermissionDenied, problem.detail)),
+        (Err(problem), _) => refusal(&from_problem(problem)),
         (Ok(()), "/version") => {
             response::json(format!(r#"{{"etcdserver":"{VERSION}","etcdcluster":"{CLUSTER_VERSION}"}}"#))
         }
@@ -75,33 +73,28 @@ async fn call(
     body: &mut RequestBody,
     activity: &ConnectionState,
 ) -> Result<Response, Error> {
-    let mut metadata = Metadata::default();
-    for (name, value) in &parts.headers {
-        let name = name.as_str();
-        metadata.note(name.strip_prefix("grpc-metadata-").unwrap_or(name).as_bytes(), value.as_bytes());
-    }
-    let limit = body::limit(service.max_message_bytes());
+    let call = found.admit(Arc::clone(service), Metadata::from_headers(&parts.headers)).await?;
+    let limit = body::limit(found.max_request_bytes(service));
+    let read = body::read(body, limit, &service.budgets.requests, activity).await;
     let (data, reservation) =
-        body::read(body, limit, &service.budgets.requests, activity).await.map_err(unread)?;
-    if let MethodKind::Endless(_) | MethodKind::Waiting(_) = found.run() {
+        read.map_err(|problem| from_problem(activity.bounds().counted(&problem).clone()))?;
+    let request = RequestMessage { data, reservation };
+    if found.is_long() {
         activity.ends_with_input();
     }
-    let (MethodKind::Exchange(serve) | MethodKind::Endless(serve)) = found.run() else {
-        let (response, reservation) = found.answer(Arc::clone(service), metadata, data).await?;
-        return Ok(response::json(Body::from(response).holding(reservation)));
+    let (MethodKind::Exchange(_) | MethodKind::Endless(_)) = found.run() else {
+        return Ok(response::json(found.answer(&call, request).await?));
     };
-    let (requests, mut running) = found.begin(Arc::clone(service), metadata, serve);
-    // The receiver lives as long as the call.
-    let _ = requests.send(RequestMessage { data, reservation });
-    drop(requests);
-    let mut all = running.next().await?.unwrap_or_default().take_all();
+    let mut running = found.begin(call, Requests::Json(Some(request), service.budgets.requests.clone()));
+    let Responses { data, reservation } = running.next().await?.unwrap_or_default();
     if let MethodKind::Endless(_) = found.run() {
-        return Ok(response::parts("application/json", lines(all.into(), Some(running))));
+        return Ok(response::parts("application/json", lines(data.into_bytes(), reservation, Some(running))));
     }
     // The length is known then, so the client can keep its connection.
+    let mut all = Vec::from(data.into_bytes());
     loop {
         match running.next().await {
-            Ok(Some(mut more)) => all.extend(more.take_all()),
+            Ok(Some(more)) => all.extend(more.data.into_bytes()),
             Ok(None) => break,
             Err(error) => break all.extend(error.to_stream_line()),
         }
@@ -111,26 +104,22 @@ async fn call(
 
 /// Returns these lines and all further ones of a call. Each line is a chunk of its own, because some clients
 /// parse each chunk as one document.
-fn lines(mut unsent: Bytes, mut running: Option<RunningStream>) -> LazyStream {
+fn lines(
+    mut unsent: Bytes,
+    mut reserved: Option<Reservation>,
+    mut running: Option<RunningStream>,
+) -> LazyStream {
     LazyStream(Box::pin(async move {
         if unsent.is_empty() {
-            match running.as_mut()?.next().await {
-                Ok(next) => unsent = next?.take_all().into(),
-                Err(error) => return Some((error.to_stream_line().into(), lines(Bytes::new(), None))),
+            drop((unsent, reserved));
+            match running.as_mut()?.next().await.transpose()? {
+                Ok(Responses { data, reservation }) => (unsent, reserved) = (data.into_bytes(), reservation),
+                Err(error) => return Some((error.to_stream_line().into(), lines(Bytes::new(), None, None))),
             }
         }
         let line = unsent.split_to(memchr::memchr(b'\n', &unsent).map_or(unsent.len(), |end| end + 1));
-        Some((line, lines(unsent, running)))
+        Some((line, lines(unsent, reserved, running)))
     }))
-}
-
-/// Returns the error for a body that could not be read.
-fn unread(problem: Problem) -> Error {
-    match problem.code {
-        problem::Code::TooLarge => Error::TOO_LARGE,
-        problem::Code::Overloaded => Error::TOO_MANY_REQUESTS,
-        _ => Error::new(Code::InvalidArgument, problem.detail),
-    }
 }
 
 fn refusal(error: &Error) -> Response {

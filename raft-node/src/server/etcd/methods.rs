@@ -1,4 +1,8 @@
 //! The table of all calls. gRPC, the JSON gateway, the checks of access and the metrics follow from it.
+//!
+//! Both protocols admit a call in the same order: [`ResolvedMethod::admit`] authenticates it from its
+//! headers, its body is read into reserved memory, and [`ResolvedMethod::answer`] reserves memory for
+//! decoding it and for its response.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,14 +11,15 @@ use bytes::Bytes;
 use raft_core::access::TokenRole;
 use raft_etcd::messages::Empty;
 use raft_etcd::{Code, Error, calls};
-use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::timeout;
 
 use super::call::{Call, Metadata, RequiredAccess};
-use super::codec::{BidiStream, CallFuture, Format, Message, RequestMessage, RunningStream};
+use super::codec::{BidiStream, CallFuture, Format, Message, RequestMessage, Requests, RunningStream};
+use super::errors::from_problem;
 use super::service::{MAX_METHODS, Service};
-use super::{auth, cluster, leases, locks, watch};
-use crate::server::http::memory_budget::Reservation;
+use super::{auth, cluster, leases, locks, request_size, watch};
+use crate::server::http::memory_budget::SMALL_BODY_BYTES;
+use crate::server::http::response::Body;
 use crate::server::http::route_metrics::{self, RouteMetrics};
 
 type Answer = for<'a> fn(&'a Call, Bytes) -> CallFuture<'a, Vec<u8>>;
@@ -75,6 +80,8 @@ macro_rules! unary {
     };
 }
 
+const TXN: &str = "/etcdserverpb.KV/Txn";
+
 const JOIN: &str = "a node adds itself here: start raft-server with --join";
 const MOVE: &str = "a node reports its own address here: start it again with the new port or --advertise";
 const BACKUP: &str = "a snapshot in etcd's format is not possible here: use raft-server backup";
@@ -90,7 +97,7 @@ static METHODS: &[Method] = &[
     row("/etcdserverpb.KV/Range", "/v3/kv/range", READ, unary!(calls::range)),
     row("/etcdserverpb.KV/Put", "/v3/kv/put", WRITE, unary!(calls::put)),
     // The node checks the role if the transaction writes.
-    row("/etcdserverpb.KV/Txn", "/v3/kv/txn", READ, unary!(calls::txn)),
+    row(TXN, "/v3/kv/txn", READ, unary!(calls::txn)),
     row("/etcdserverpb.KV/DeleteRange", "/v3/kv/deleterange", WRITE, unary!(calls::delete_range)),
     row("/etcdserverpb.KV/Compact", "/v3/kv/compaction", WRITE, unary!(calls::compact)),
     row("/etcdserverpb.Watch/Watch", "/v3/watch", READ,
@@ -157,9 +164,6 @@ pub(super) struct ResolvedMethod {
     format: Format,
 }
 
-/// The response of a call, and the memory that is reserved for it.
-pub(super) type Answered = Result<(Vec<u8>, Option<Reservation>), Error>;
-
 impl Method {
     fn path(&self, format: Format) -> &'static str {
         if format == Format::Grpc { self.grpc } else { self.json }
@@ -180,41 +184,70 @@ impl ResolvedMethod {
         METHODS[self.row].run
     }
 
-    /// Answers a call that has one response.
-    pub(super) async fn answer(self, service: Arc<Service>, metadata: Metadata, request: Bytes) -> Answered {
-        let call = Call::admit(service, self.format, METHODS[self.row].need, metadata).await?;
-        let response = match self.run() {
-            MethodKind::Unary(answer) => answer(&call, request).await?,
-            MethodKind::Waiting(answer) => {
-                Box::pin(within(call.metadata.timeout, answer(&call, request))).await?
-            }
-            MethodKind::Missing(advice) => return Err(Error::new(Code::Unimplemented, advice)),
-            MethodKind::Exchange(_) | MethodKind::Endless(_) => {
-                return Err(Error::new(Code::Internal, "this call is a stream"));
-            }
-        };
-        match call.service.budgets.responses.take(response.len()) {
-            Ok(reservation) => Ok((response, reservation)),
-            Err(_) if call.has_written() => Ok((response, None)),
-            Err(_) => Err(Error::TOO_MANY_REQUESTS),
+    /// Whether the response is a stream, or may take any time.
+    pub(super) fn is_long(self) -> bool {
+        match self.run() {
+            MethodKind::Endless(_) | MethodKind::Waiting(_) => true,
+            // In JSON, the body has all requests.
+            MethodKind::Exchange(_) => self.format == Format::Grpc,
+            MethodKind::Unary(_) | MethodKind::Missing(_) => false,
         }
+    }
+
+    /// Authenticates a call, before its body is read.
+    pub(super) async fn admit(self, service: Arc<Service>, metadata: Metadata) -> Result<Call, Error> {
+        if let MethodKind::Missing(advice) = self.run() {
+            return Err(Error::new(Code::Unimplemented, advice));
+        }
+        Call::admit(service, self.format, METHODS[self.row].need, metadata).await
+    }
+
+    /// Returns the maximum size of a request in protobuf. Calls without a token cannot use the node's budget.
+    pub(super) fn max_request_bytes(self, service: &Service) -> usize {
+        match METHODS[self.row].need {
+            RequiredAccess::Nothing => SMALL_BODY_BYTES / 4,
+            _ => service.max_message_bytes(),
+        }
+    }
+
+    /// Answers a call that has one response.
+    pub(super) async fn answer(self, call: &Call, request: RequestMessage) -> Result<Body, Error> {
+        let RequestMessage { data, reservation: _body } = request;
+        let decoded_bytes = match self.format {
+            Format::Json => request_size::of_json(&data)?,
+            Format::Grpc if METHODS[self.row].grpc == TXN => request_size::of_transaction(&data)?,
+            Format::Grpc => 0,
+        };
+        if METHODS[self.row].need == RequiredAccess::Nothing && decoded_bytes > SMALL_BODY_BYTES {
+            return Err(Error::TOO_LARGE);
+        }
+        let _decoded = call.service.budgets.requests.fit(None, decoded_bytes).await.map_err(from_problem)?;
+        let response = match self.run() {
+            MethodKind::Unary(answer) => answer(call, data).await?,
+            MethodKind::Waiting(answer) => {
+                Box::pin(within(call.metadata.timeout, answer(call, data))).await?
+            }
+            _ => return Err(Error::new(Code::Internal, "this call is not unary")),
+        };
+        let reservation = match call.service.budgets.responses.fit(call.take_memory(), response.len()).await {
+            Ok(reservation) => reservation,
+            Err(_) if call.has_written() => None,
+            Err(problem) => return Err(from_problem(problem)),
+        };
+        Ok(Body::from(response).holding(reservation))
     }
 
     /// Begins a stream. It ends when the node stops serving, so that its client goes to another node.
     /// A stream that needs a leader also ends when the node has lost it.
-    pub(super) fn begin(
-        self,
-        service: Arc<Service>,
-        metadata: Metadata,
-        serve: Serve,
-    ) -> (UnboundedSender<RequestMessage>, RunningStream) {
-        RunningStream::begin(self.format, |stream| {
+    pub(super) fn begin(self, call: Call, requests: Requests) -> RunningStream {
+        RunningStream::begin(requests, |stream| {
             Box::pin(async move {
-                let call = Call::admit(service, self.format, METHODS[self.row].need, metadata).await?;
-                let node = call.node.clone();
+                let (MethodKind::Exchange(serve) | MethodKind::Endless(serve)) = self.run() else {
+                    return Err(Error::new(Code::Internal, "this call is not a stream"));
+                };
                 tokio::select! {
                     biased;
-                    () = node.until_not_serving() => Err(Error::STOPPED),
+                    () = call.node.until_not_serving() => Err(Error::STOPPED),
                     error = call.until_leaderless(), if call.metadata.needs_leader => Err(error),
                     done = within(call.metadata.timeout, serve(call.detached(), stream)) => done,
                 }

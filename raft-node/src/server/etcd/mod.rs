@@ -3,11 +3,12 @@
 //!
 //! | files | do |
 //! | --- | --- |
-//! | `grpc`, `gateway` | serve a connection of gRPC, and a request in JSON |
+//! | `grpc`, `gateway` | serve a call in gRPC, and in JSON |
 //! | `methods` | has the table of all calls, which both use |
 //! | `watch`, `keep`, `locks`, `cluster`, `auth` | answer the calls that need more than the store |
 //! | `call`, `errors` | run a call's commands and queries on the node, and name its errors as etcd does |
 //! | `codec` | encodes messages, and passes those of streams |
+//! | `request_size` | bounds the memory for decoding a request |
 //! | `service` | has what all calls share |
 
 mod auth;
@@ -20,6 +21,7 @@ mod grpc;
 mod leases;
 mod locks;
 mod methods;
+mod request_size;
 mod service;
 mod watch;
 
@@ -30,11 +32,12 @@ use hyper::http::request::Parts;
 use crate::node::Node;
 use crate::server::http::body::RequestBody;
 use crate::server::http::cors::{CorsAccess, OriginPolicy};
-use crate::server::http::handler::Http2;
 use crate::server::http::memory_budget::MemoryBudgets;
 use crate::server::http::response::Response;
 use crate::server::http::route_metrics::RouteMetrics;
 use crate::server::http::timeouts::ConnectionState;
+use codec::Format;
+use methods::ResolvedMethod;
 use service::Service;
 
 /// etcd's API of a node. `without_etcd.rs` has the same functions.
@@ -50,9 +53,14 @@ impl Etcd {
         path == "/version" || path.starts_with("/v3/") || path.starts_with("/v3beta/")
     }
 
-    /// Whether the gateway answers this path with a stream, or after any time.
+    /// Whether a call to this path is answered with a stream, or after any time.
     pub(crate) fn is_long(path: &str) -> bool {
-        Etcd::has(path) && gateway::is_long(path)
+        match Etcd::has(path) {
+            true => gateway::find(path).is_long(),
+            false => {
+                !path.starts_with("/api/") && ResolvedMethod::at(path.as_bytes(), Format::Grpc).is_long()
+            }
+        }
     }
 
     /// Returns which web pages may use a path of the gateway.
@@ -70,9 +78,34 @@ impl Etcd {
         gateway::answer(&self.0, parts, body, activity).await
     }
 
-    /// Returns what serves connections of gRPC.
-    pub(crate) fn grpc(&self) -> Option<&dyn Http2> {
-        Some(&self.0)
+    /// Whether a request is a gRPC call.
+    pub(crate) fn is_grpc(parts: &Parts) -> bool {
+        grpc::is_call(parts)
+    }
+
+    /// Answers a gRPC call.
+    pub(crate) fn answer_grpc(
+        &self,
+        parts: &Parts,
+        body: &mut RequestBody,
+        activity: &ConnectionState,
+    ) -> impl Future<Output = Response> {
+        grpc::answer(&self.0, parts, body, activity)
+    }
+
+    /// Converts the HTTP server's refusal of a request, if that is a gRPC call.
+    pub(crate) fn adapt_refusal(parts: &Parts, refusal: Response) -> Response {
+        if grpc::is_call(parts) { grpc::refusal(refusal) } else { refusal }
+    }
+
+    /// Whether gRPC clients should connect to this node. They fail over only if they cannot.
+    pub(crate) fn accepts_connections(&self) -> bool {
+        self.0.node.is_serving()
+    }
+
+    /// Returns once [`Etcd::accepts_connections`] is false.
+    pub(crate) async fn until_refusing_connections(&self) {
+        self.0.node.until_not_serving().await;
     }
 
     /// Returns the path and the counts of each call that was used.

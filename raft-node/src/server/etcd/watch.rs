@@ -18,6 +18,7 @@ use super::errors::to_etcd_error;
 use crate::api::error::RequestError;
 use crate::node::watchers::WatchNotifier;
 use crate::node::{Consistency, Watcher};
+use crate::server::http::memory_budget::Reservation;
 
 /// How often a quiet watch reports its progress, if it asks for that. Kubernetes sets etcd to this time.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
@@ -63,7 +64,7 @@ pub(super) async fn watch(call: Call, mut duplex: BidiStream) -> Result<(), Erro
                 has_requests = !requests.is_empty();
                 done = all.answer(requests).await;
             }
-            Some(id) = all.rung.recv() => done = all.take_all(id).await,
+            Some(id) = all.rung.recv() => done = all.take_all(id, &mut duplex.unsent.reservation).await,
             _ = progress.tick() => all.stream.notify_progress(|id| reached(&all.sources, id)),
             () = async { sleep(PROGRESS_RETRY).await }, if all.stream.owes_progress() => {}
         }
@@ -148,11 +149,15 @@ impl Watches {
     }
 
     /// Takes the changes of this source, and of all others that have some, until enough wait to be sent.
-    async fn take_all(&mut self, first: i64) -> Result<(), Error> {
+    /// Waits for memory before it encodes them.
+    async fn take_all(&mut self, first: i64, reservation: &mut Option<Reservation>) -> Result<(), Error> {
         let mut next = Some(first);
         while let Some(id) = next {
             if let Some(WatchSource { watcher, .. }) = self.sources.get_mut(&id) {
-                watcher.take_all().iter().for_each(|batch| self.stream.add(id, batch.events()));
+                let batches = watcher.take_all();
+                let bytes = self.stream.bytes() + batches.iter().map(|batch| batch.bytes).sum::<usize>();
+                self.call.service.budgets.responses.resize(reservation, bytes).await;
+                batches.iter().for_each(|batch| self.stream.add(id, batch.events()));
                 if let Err(error) = watcher.request_more().await {
                     Box::pin(self.ended(id, error)).await?;
                 }

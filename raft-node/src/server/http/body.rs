@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Incoming};
 
+use super::http2::Http2Body;
 use super::memory_budget::{MemoryBudget, Reservation, SMALL_BODY_BYTES};
 use super::problem::Problem;
 use super::timeouts::ConnectionState;
@@ -24,8 +25,45 @@ const FINISH_TIME: Duration = Duration::from_secs(1);
 /// The body of a request.
 pub(crate) enum RequestBody {
     /// It may still be on its way.
-    Incoming(Incoming),
+    Incoming(IncomingBody),
     Whole(Bytes),
+}
+
+/// A body that may still be on its way.
+pub(crate) enum IncomingBody {
+    Http1(Incoming),
+    Http2(Box<Http2Body>),
+}
+
+impl RequestBody {
+    /// Whether this is an HTTP/2 body. It needs no header that announces it.
+    pub(crate) fn is_http2(&self) -> bool {
+        matches!(self, RequestBody::Incoming(IncomingBody::Http2(_)))
+    }
+}
+
+impl IncomingBody {
+    fn announced_length(&self) -> Option<usize> {
+        let length = match self {
+            IncomingBody::Http1(body) => body.size_hint().exact(),
+            IncomingBody::Http2(body) => body.content_length(),
+        };
+        length.map(|length| usize::try_from(length).unwrap_or(usize::MAX))
+    }
+
+    fn reserve(&self, bytes: usize, budget: &MemoryBudget) -> Result<Option<Reservation>, Problem> {
+        match self {
+            IncomingBody::Http1(_) => budget.take(bytes),
+            IncomingBody::Http2(body) => body.reserve(bytes, budget).map(Some),
+        }
+    }
+
+    async fn chunk(&mut self) -> Result<Option<Bytes>, Problem> {
+        match self {
+            IncomingBody::Http1(body) => chunk(body).await,
+            IncomingBody::Http2(body) => body.chunk().await,
+        }
+    }
 }
 
 impl Default for RequestBody {
@@ -63,38 +101,35 @@ pub(crate) async fn read(
 }
 
 async fn read_arriving(
-    body: &mut Incoming,
+    body: &mut IncomingBody,
     limit: usize,
     budget: &MemoryBudget,
     activity: &ConnectionState,
 ) -> Result<(Bytes, Option<Reservation>), Problem> {
-    let announced = body.size_hint().exact().map(|size| usize::try_from(size).unwrap_or(usize::MAX));
+    let announced = body.announced_length();
     if let Some(size) = announced.filter(|size| *size > limit) {
         return Err(Problem::too_large("the body", size, limit));
     }
     activity.reading_body();
-    let mut reservation = budget.take(announced.unwrap_or(0))?;
-    let first = chunk(body).await?.unwrap_or_default();
-    if body.is_end_stream() && first.len() <= limit {
-        activity.working();
-        activity.bounds().body.observe(first.len());
-        return Ok((first, reservation));
-    }
-    let mut all = BytesMut::with_capacity(announced.unwrap_or(first.len()));
-    let mut next = Some(first);
-    while let Some(data) = next {
+    let mut reserved = announced.unwrap_or(0);
+    let mut reservation = body.reserve(reserved, budget)?;
+    let mut all = BytesMut::with_capacity(reserved);
+    while let Some(data) = body.chunk().await? {
         let size = all.len() + data.len();
         if size > limit {
             return Err(Problem::too_large("the body, so far,", size, limit));
         }
-        if reservation.is_none() && budget.take(size)?.is_some() {
-            reservation = budget.take(limit)?;
+        if size > reserved {
+            reserved = if size > SMALL_BODY_BYTES { limit } else { size };
+            reservation = body.reserve(reserved, budget)?;
         }
         all.extend_from_slice(&data);
-        next = chunk(body).await?;
     }
     activity.working();
     activity.bounds().body.observe(all.len());
+    if let IncomingBody::Http2(body) = body {
+        body.wait_for_permit().await;
+    }
     Ok((all.freeze(), reservation))
 }
 
@@ -119,7 +154,7 @@ async fn chunk(body: &mut Incoming) -> Result<Option<Bytes>, Problem> {
 /// for its next request without having sent that rest, and the beginning of that request would be taken for
 /// it.
 pub(super) async fn finish(body: &mut RequestBody) {
-    let RequestBody::Incoming(body) = body else { return };
+    let RequestBody::Incoming(IncomingBody::Http1(body)) = body else { return };
     let supports_fast_path = body.size_hint().exact().is_some_and(|size| size <= SMALL_BODY_BYTES as u64);
     if supports_fast_path && !body.is_end_stream() {
         let dropping = async { while let Ok(Some(_)) = chunk(body).await {} };
@@ -131,7 +166,9 @@ pub(super) async fn finish(body: &mut RequestBody) {
 /// Drops the rest of a body that was already answered. Closing the connection would reset it, and the client
 /// could lose the response.
 pub(super) fn leave(body: &mut RequestBody) {
-    if let RequestBody::Incoming(body) = std::mem::take(body)
+    // HTTP/2 resets only the stream, after the response.
+    if !body.is_http2()
+        && let RequestBody::Incoming(IncomingBody::Http1(body)) = std::mem::take(body)
         && !body.is_end_stream()
     {
         tokio::spawn(drain(body));

@@ -182,10 +182,7 @@ impl OriginPolicy {
     }
 
     /// As [`OriginPolicy::check_request_host`], for the `HOST:PORT` that a request names.
-    ///
-    /// # Errors
-    /// 403.
-    pub(crate) fn check_host(&self, host: &str) -> Result<(), Problem> {
+    fn check_host(&self, host: &str) -> Result<(), Problem> {
         let Some(names) = &self.names else { return Ok(()) };
         let bare = without_port(host);
         // No host name ends in a number, so browsers take such a text for an IPv4 address, or refuse it.

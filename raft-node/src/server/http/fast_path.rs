@@ -12,7 +12,6 @@ use std::io;
 use std::mem::MaybeUninit;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use hyper::header::{CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue};
@@ -21,6 +20,7 @@ use hyper::{Method, Request, StatusCode, Uri};
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _, Interest};
 
 use super::body::RequestBody;
+use super::date;
 use super::handler::{Handler, answer};
 use crate::api::rows::push_number;
 use super::memory_budget::Reservation;
@@ -77,8 +77,7 @@ pub(super) async fn serve<H: Handler>(
 ) -> FastPathExit {
     let read = BytesMut::new();
     let out = Vec::new();
-    let date = CachedDate::default();
-    let mut connection = Connection { stream, read, out, date, activity, watchdog, is_closing: false };
+    let mut connection = Connection { stream, read, out, activity, watchdog, is_closing: false };
     while !connection.is_closing {
         let request = match connection.next(handler).await {
             Ok(request) => request,
@@ -139,7 +138,6 @@ struct Connection<'a> {
     read: BytesMut,
     /// What is being sent.
     out: Vec<u8>,
-    date: CachedDate,
     activity: &'a ConnectionState,
     watchdog: &'a mut ConnectionTimer,
     /// Whether the connection was told to end after the present request.
@@ -234,7 +232,9 @@ impl Connection<'_> {
             return Err(ParseStatus::Calls(Box::new(request)));
         };
         let body = headers.get(CONTENT_LENGTH).map_or(Some(0), |value| length_in(value.as_bytes()));
-        let body = body.filter(|body| length + body <= MAX_REQUEST_BYTES).ok_or(ParseStatus::Other)?;
+        let body = body
+            .filter(|body| length.saturating_add(*body) <= MAX_REQUEST_BYTES)
+            .ok_or(ParseStatus::Other)?;
         let target = PathAndQuery::try_from(path).map_err(|_| ParseStatus::Other)?;
         if let Some(missing) = (length + body).checked_sub(self.read.len()).filter(|missing| *missing > 0) {
             return Err(ParseStatus::Body(missing));
@@ -332,7 +332,7 @@ impl Connection<'_> {
         if is_last {
             push_header(&mut self.out, "connection", b"close");
         }
-        push_header(&mut self.out, "date", self.date.now().as_bytes());
+        push_header(&mut self.out, "date", date::now().as_bytes());
         // Here it would be the length of the value that the client has already.
         if head.status != StatusCode::NOT_MODIFIED {
             push_header(&mut self.out, "content-length", b"");
@@ -462,22 +462,4 @@ fn push_header(out: &mut Vec<u8>, name: &str, value: &[u8]) {
     out.extend_from_slice(name.as_bytes());
     out.extend_from_slice(b": ");
     out.extend_from_slice(value);
-}
-
-/// The time as in the header `date`, which changes once a second.
-#[derive(Default)]
-struct CachedDate {
-    seconds: u64,
-    text: String,
-}
-
-impl CachedDate {
-    fn now(&mut self) -> &str {
-        let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-        if self.text.is_empty() || seconds != self.seconds {
-            self.text = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(seconds));
-            self.seconds = seconds;
-        }
-        &self.text
-    }
 }

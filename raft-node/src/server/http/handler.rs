@@ -1,20 +1,19 @@
 //! The trait through which the HTTP server calls a node or a dashboard.
 
 use std::pin::Pin;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, EXPECT, HOST, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode, Version};
 
-use super::body::{self, RequestBody};
+use super::body::{self, IncomingBody, RequestBody};
 use super::problem::Problem;
 use super::response::{Body, Response};
-use super::timeouts::{ConnectionState, ConnectionTimer};
+use super::timeouts::ConnectionState;
 use crate::api::protocol::RAFT_REVISION;
 use crate::api::protocol::calls::CallHead;
-use crate::network::tls::{Caller, Stream};
+use crate::network::tls::Caller;
 
 /// The work on a call. It is in a box, because it moves several times before it begins.
 pub(crate) type CallFuture<'a> = Pin<Box<dyn Future<Output = CallResponse> + Send + 'a>>;
@@ -48,21 +47,20 @@ pub(crate) trait Handler: Send + Sync + 'static {
         false
     }
 
-    /// Returns what serves HTTP/2. Without it, the server refuses such connections.
-    fn http2(&self) -> Option<&dyn Http2> {
-        None
+    /// Whether to serve a new HTTP/2 connection.
+    fn accepts_http2(&self) -> bool {
+        true
     }
-}
 
-/// Serves connections that begin as those of HTTP/2 do.
-pub(crate) trait Http2: Sync {
-    /// Serves a connection until it ends. `read` has its first bytes.
-    fn serve(
-        &self,
-        stream: Stream,
-        read: Bytes,
-        watched: (Arc<ConnectionState>, ConnectionTimer),
-    ) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;
+    /// Returns once [`Handler::accepts_http2`] is false. The open HTTP/2 connections then shut down.
+    fn until_http2_refused(&self) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
+
+    /// Converts the server's refusal of an HTTP/2 request into a response that its client understands.
+    fn adapt_refusal(&self, _parts: &Parts, refusal: Response) -> Response {
+        refusal
+    }
 }
 
 /// The response to a call, with the parts of an HTTP response that clients use.
@@ -131,7 +129,11 @@ pub(super) async fn answer<H: Handler>(
     }
     activity.working();
     // The other requests have passed the check, or have no headers of their own.
-    let checked = if matches!(body, RequestBody::Incoming(_)) { check_host(handler, parts) } else { Ok(()) };
+    let checked = if matches!(body, RequestBody::Incoming(IncomingBody::Http1(_))) {
+        check_host(handler, parts)
+    } else {
+        Ok(())
+    };
     let mut response = match checked {
         Ok(()) => handler.handle(parts, body, activity).await,
         Err(problem) => problem.response(),

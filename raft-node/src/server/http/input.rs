@@ -13,6 +13,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
+use super::body::RequestBody;
 use super::json::{any_value, parse};
 use super::problem::{Code, ENCODED, Problem};
 use crate::api::protocol::{IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE};
@@ -247,11 +248,11 @@ fn plain_body(headers: &HeaderMap) -> Result<(), Problem> {
 ///
 /// # Errors
 /// 411 without a length.
-pub(crate) fn has_value(headers: &HeaderMap) -> Result<(), Problem> {
+pub(crate) fn has_value(headers: &HeaderMap, body: &RequestBody) -> Result<(), Problem> {
     // Clients of version 0.1 send empty values without a length. They can be recognized by the sequence
     // number.
     let known = [CONTENT_LENGTH, TRANSFER_ENCODING, IDEMPOTENCY_SEQUENCE];
-    if known.iter().any(|header| headers.contains_key(header)) {
+    if body.is_http2() || known.iter().any(|header| headers.contains_key(header)) {
         return Ok(());
     }
     let detail = "there is no body: send the value, or Content-Length: 0 for an empty one";
@@ -459,7 +460,7 @@ mod tests {
     fn a_value_is_there() {
         let check = |given: &[(HeaderName, &'static str)]| {
             let given = given.iter().map(|(name, value)| (name.clone(), HeaderValue::from_static(value)));
-            has_value(&given.collect()).map_err(|problem| problem.code)
+            has_value(&given.collect(), &RequestBody::default()).map_err(|problem| problem.code)
         };
         for good in [
             &[(CONTENT_LENGTH, "0")][..],

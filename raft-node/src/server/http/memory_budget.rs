@@ -1,10 +1,15 @@
 //! Limits the total memory of large bodies, so that many slow clients cannot use it all. Requests and
 //! responses have separate budgets, so that slow readers do not block writes.
+//!
+//! The size of a response is known only as it is produced, so its reservation grows. One reservation at a
+//! time may exceed the budget. That serves a response of any size, and prevents a deadlock between
+//! reservations that wait for each other's memory.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
 
 use super::problem::{Code, Problem};
 use crate::api::figures::Figure;
@@ -15,8 +20,6 @@ pub(crate) const SMALL_BODY_BYTES: usize = 64 << 10;
 pub(crate) const DEFAULT_BUDGET_BYTES: usize = 256 << 20;
 /// What a listing reserves before its size is known: about a page of the store.
 pub(crate) const LISTING_BYTES: usize = 8 << 20;
-/// How long a request waits for memory.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// One permit of the semaphore is one KiB.
 const PERMIT_BYTES: usize = 1 << 10;
 
@@ -24,34 +27,56 @@ const PERMIT_BYTES: usize = 1 << 10;
 #[derive(Debug)]
 pub(crate) struct Reservation {
     permit: OwnedSemaphorePermit,
-    refused: Arc<Figure>,
+    /// The right to exceed the budget, if this reservation has it.
+    overdraft: Option<OwnedSemaphorePermit>,
+    shared: Arc<Shared>,
 }
 
 impl Reservation {
-    /// Changes the reservation to `bytes`.
-    ///
-    /// # Errors
-    /// 429 if others hold too much.
-    pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), Problem> {
-        let held = self.permit.num_permits();
-        let wanted = bytes.div_ceil(PERMIT_BYTES);
+    /// Whether a reservation exceeds the budget, so that others may be waiting for memory.
+    pub(crate) fn is_budget_exhausted(&self) -> bool {
+        self.shared.overdraft.available_permits() == 0
+    }
+
+    /// Whether the reservation may grow to any size without waiting.
+    #[cfg(feature = "etcd")]
+    pub(crate) fn has_overdraft(&self) -> bool {
+        self.overdraft.is_some()
+    }
+
+    /// Changes the reservation to `bytes`. Waits until they are available, or until this reservation may
+    /// exceed the budget.
+    async fn resize(&mut self, bytes: usize) {
+        let (held, wanted) = (self.permit.num_permits(), units(bytes) as usize);
         if wanted <= held {
-            drop(self.permit.split(held - wanted));
-            return Ok(());
+            self.overdraft = None;
+            return drop(self.permit.split(held - wanted));
         }
-        let missing = u32::try_from(wanted - held).unwrap_or(u32::MAX);
-        let more = Arc::clone(self.permit.semaphore()).try_acquire_many_owned(missing);
-        self.permit.merge(more.map_err(|_| overloaded(&self.refused))?);
-        Ok(())
+        if self.overdraft.is_some() {
+            return;
+        }
+        let more = Arc::clone(&self.shared.available).acquire_many_owned((wanted - held) as u32);
+        tokio::select! {
+            biased;
+            Ok(more) = more, if bytes <= self.shared.total => self.permit.merge(more),
+            overdraft = Arc::clone(&self.shared.overdraft).acquire_owned() => self.overdraft = overdraft.ok(),
+        }
     }
 }
 
 /// The memory for the large requests of a server, or for its large responses.
 #[derive(Clone, Debug)]
-pub(crate) struct MemoryBudget {
+pub(crate) struct MemoryBudget(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
     total: usize,
     available: Arc<Semaphore>,
-    refused: Arc<Figure>,
+    /// Has one permit.
+    overdraft: Arc<Semaphore>,
+    /// How long a request waits for memory.
+    wait_timeout: Duration,
+    refused: Figure,
 }
 
 /// The budgets of a node.
@@ -64,34 +89,37 @@ pub(crate) struct MemoryBudgets {
 }
 
 impl MemoryBudgets {
-    /// Budgets of `each` bytes.
-    pub(crate) fn new(each: usize) -> MemoryBudgets {
-        MemoryBudgets {
-            requests: MemoryBudget::new(each),
-            responses: MemoryBudget::new(each),
-            copies: MemoryBudget::new(each),
-        }
+    /// Budgets of `each` bytes, for which a request waits up to `wait_timeout`.
+    pub(crate) fn new(each: usize, wait_timeout: Duration) -> MemoryBudgets {
+        let budget = || MemoryBudget::with_timeout(each, wait_timeout);
+        MemoryBudgets { requests: budget(), responses: budget(), copies: budget() }
     }
 }
 
 impl MemoryBudget {
-    /// A budget of `total` bytes.
+    /// A budget of `total` bytes, for which no request waits.
     pub(crate) fn new(total: usize) -> MemoryBudget {
-        MemoryBudget {
-            total,
-            available: Arc::new(Semaphore::new(total / PERMIT_BYTES)),
-            refused: Arc::default(),
-        }
+        MemoryBudget::with_timeout(total, Duration::ZERO)
     }
 
-    /// Returns how many bytes are reserved.
+    fn with_timeout(total: usize, wait_timeout: Duration) -> MemoryBudget {
+        MemoryBudget(Arc::new(Shared {
+            total,
+            available: Arc::new(Semaphore::new(total / PERMIT_BYTES)),
+            overdraft: Arc::new(Semaphore::new(1)),
+            wait_timeout,
+            refused: Figure::default(),
+        }))
+    }
+
+    /// Returns how many bytes are reserved, without those that exceed the budget.
     pub(crate) fn used(&self) -> u64 {
-        self.total.saturating_sub(self.available.available_permits() * PERMIT_BYTES) as u64
+        self.0.total.saturating_sub(self.0.available.available_permits() * PERMIT_BYTES) as u64
     }
 
     /// Returns how often there was not enough memory.
     pub(crate) fn refused(&self) -> u64 {
-        self.refused.get()
+        self.0.refused.get()
     }
 
     /// Reserves memory. Returns `None` for small sizes, which are not counted.
@@ -107,10 +135,7 @@ impl MemoryBudget {
     /// # Errors
     /// 429 if others hold too much.
     pub(crate) fn try_reserve(&self, bytes: usize) -> Result<Reservation, Problem> {
-        match Arc::clone(&self.available).try_acquire_many_owned(units(bytes.max(1))) {
-            Ok(permit) => Ok(self.reservation(permit)),
-            Err(_) => Err(overloaded(&self.refused)),
-        }
+        self.try_acquire(units(bytes.max(1))).ok_or_else(|| self.overloaded())
     }
 
     /// Reserves memory, and waits for a while if others hold too much.
@@ -118,32 +143,58 @@ impl MemoryBudget {
     /// # Errors
     /// 429 if others still hold too much after that.
     pub(crate) async fn wait(&self, bytes: usize) -> Result<Reservation, Problem> {
-        if let Ok(permit) = Arc::clone(&self.available).try_acquire_many_owned(units(bytes)) {
-            return Ok(self.reservation(permit));
+        if let Some(reservation) = self.try_acquire(units(bytes)) {
+            return Ok(reservation);
         }
-        let acquiring = Arc::clone(&self.available).acquire_many_owned(units(bytes));
-        match tokio::time::timeout(WAIT_TIMEOUT, acquiring).await {
+        let acquiring = Arc::clone(&self.0.available).acquire_many_owned(units(bytes));
+        match timeout(self.0.wait_timeout, acquiring).await {
             Ok(Ok(permit)) => Ok(self.reservation(permit)),
-            Ok(Err(_)) | Err(_) => Err(overloaded(&self.refused)),
+            Ok(Err(_)) | Err(_) => Err(self.overloaded()),
         }
     }
 
-    /// Reserves memory for a response of this size. If the request has waited for memory, adjusts that.
+    /// Changes a reservation to `bytes`, or creates it unless the size is small. Waits without a time limit.
+    /// The size may exceed the budget.
+    pub(crate) async fn resize(&self, reservation: &mut Option<Reservation>, bytes: usize) {
+        if reservation.is_none() && bytes > SMALL_BODY_BYTES {
+            *reservation = self.try_acquire(0);
+        }
+        if let Some(reservation) = reservation {
+            Box::pin(reservation.resize(bytes)).await;
+        }
+    }
+
+    /// As [`MemoryBudget::resize`], with a time limit.
     ///
     /// # Errors
-    /// 429 if others hold too much.
-    pub(crate) fn fit(
+    /// 429 if others still hold too much after that.
+    pub(crate) async fn fit(
         &self,
-        reserved: Option<Reservation>,
+        mut reservation: Option<Reservation>,
         bytes: usize,
     ) -> Result<Option<Reservation>, Problem> {
-        let Some(mut reservation) = reserved else { return self.take(bytes) };
-        reservation.resize(bytes)?;
-        Ok(Some(reservation))
+        if reservation.is_some() || bytes > SMALL_BODY_BYTES {
+            let resizing = Box::pin(timeout(self.0.wait_timeout, self.resize(&mut reservation, bytes)));
+            resizing.await.map_err(|_| self.overloaded())?;
+        }
+        Ok(reservation)
+    }
+
+    fn try_acquire(&self, units: u32) -> Option<Reservation> {
+        let permit = Arc::clone(&self.0.available).try_acquire_many_owned(units);
+        permit.ok().map(|permit| self.reservation(permit))
     }
 
     fn reservation(&self, permit: OwnedSemaphorePermit) -> Reservation {
-        Reservation { permit, refused: Arc::clone(&self.refused) }
+        Reservation { permit, overdraft: None, shared: Arc::clone(&self.0) }
+    }
+
+    fn overloaded(&self) -> Problem {
+        self.0.refused.add_one();
+        Problem::new(
+            Code::Overloaded,
+            "too many large requests and responses are under way on this node: try again later",
+        )
     }
 }
 
@@ -151,36 +202,35 @@ fn units(bytes: usize) -> u32 {
     u32::try_from(bytes.div_ceil(PERMIT_BYTES)).unwrap_or(u32::MAX)
 }
 
-fn overloaded(refused: &Figure) -> Problem {
-    refused.add_one();
-    Problem::new(
-        Code::Overloaded,
-        "too many large requests and responses are under way on this node: try again later",
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn large_bodies_share_what_there_is() {
-        let budget = MemoryBudget::new(DEFAULT_BUDGET_BYTES);
-        assert!(budget.take(SMALL_BODY_BYTES).unwrap().is_none());
-        let mut all = budget.take(DEFAULT_BUDGET_BYTES).unwrap().unwrap();
+    const TOTAL: usize = DEFAULT_BUDGET_BYTES;
+
+    #[tokio::test(start_paused = true)]
+    async fn large_bodies_share_the_budget() {
+        let budget = MemoryBudget::new(TOTAL);
+        let all = budget.take(TOTAL).unwrap();
         assert_eq!(budget.take(SMALL_BODY_BYTES + 1).unwrap_err().code, Code::Overloaded);
-        assert!(budget.take(SMALL_BODY_BYTES).unwrap().is_none(), "small ones go on");
-        all.resize(DEFAULT_BUDGET_BYTES / 2).unwrap();
-        let _half = budget.take(DEFAULT_BUDGET_BYTES / 2).unwrap().unwrap();
-        assert!(budget.take(SMALL_BODY_BYTES + 1).is_err());
-        assert!(
-            all.resize(DEFAULT_BUDGET_BYTES / 2 + 1).is_err(),
-            "a page can be larger as JSON than in the store"
-        );
-        all.resize(DEFAULT_BUDGET_BYTES / 4).unwrap();
-        all.resize(DEFAULT_BUDGET_BYTES / 2).unwrap();
-        drop(all);
-        assert_eq!((budget.used(), budget.refused()), ((DEFAULT_BUDGET_BYTES / 2) as u64, 3));
-        assert!(budget.take(DEFAULT_BUDGET_BYTES / 2).is_ok());
+        assert!(budget.take(SMALL_BODY_BYTES).unwrap().is_none(), "small ones are not counted");
+        let half = budget.fit(all, TOTAL / 2).await.unwrap();
+        let _other_half = budget.take(TOTAL / 2).unwrap().unwrap();
+        assert!(budget.wait(1).await.is_err());
+        drop(half);
+        assert_eq!((budget.used(), budget.refused()), ((TOTAL / 2) as u64, 2));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_reservation_at_a_time_exceeds_the_budget() {
+        let budget = MemoryBudget::with_timeout(TOTAL, Duration::from_secs(5));
+        let (first, second) = (budget.take(TOTAL / 2).unwrap(), budget.take(TOTAL / 2).unwrap());
+        let oversized = budget.fit(first, 3 * TOTAL).await.unwrap();
+        assert!(second.as_ref().unwrap().is_budget_exhausted());
+        assert_eq!(budget.fit(None, TOTAL).await.unwrap_err().code, Code::Overloaded);
+        let (second, ()) = tokio::join!(budget.fit(second, 2 * TOTAL), async { drop(oversized) });
+        drop(second.unwrap());
+        assert_eq!(budget.used(), 0);
+        assert!(!budget.try_reserve(1).unwrap().is_budget_exhausted());
     }
 }

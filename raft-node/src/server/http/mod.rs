@@ -4,19 +4,22 @@
 //! | --- | --- |
 //! | `server`, `connections`, `fair_scheduler` | Accept, limit and schedule connections |
 //! | `fast_path`, `handler` | Parse simple requests without hyper, and call the handlers |
+//! | `http2` | Serves HTTP/2 with the same handlers |
 //! | `request_limits`, `timeouts`, `memory_budget` | Limit request sizes, slow clients and total memory |
 //! | `cors` | Decides which web origins may use an endpoint |
 //! | `body`, `query`, `input`, `json` | Parse requests |
-//! | `response`, `rows` | Write responses |
+//! | `response`, `rows`, `segments`, `date` | Write responses |
 //! | `problem`, `protocol_errors` | Write errors |
 //! | `route_metrics` | Counts and times responses |
 
 pub(crate) mod body;
 pub(crate) mod connections;
 pub(crate) mod cors;
+mod date;
 mod fair_scheduler;
 mod fast_path;
 pub(crate) mod handler;
+pub(crate) mod http2;
 pub(crate) mod input;
 pub(crate) mod json;
 pub(crate) mod memory_budget;
@@ -26,5 +29,6 @@ pub(crate) mod query;
 pub(crate) mod request_limits;
 pub(crate) mod response;
 pub(crate) mod route_metrics;
+pub(crate) mod segments;
 pub(crate) mod server;
 pub(crate) mod timeouts;

@@ -6,11 +6,12 @@ use hyper::StatusCode;
 
 use super::problem::{Code, PROBLEM_JSON, Problem};
 use super::request_limits::{RequestLimits, RequestPart};
+use super::response::{self, Response};
 use super::timeouts::BODY_IDLE_TIMEOUT;
 use crate::api::protocol::NEEDS_TLS;
 
-/// hyper's limit.
-const MAX_HEADERS: usize = 100;
+/// hyper's limit, which also applies to HTTP/2.
+pub(super) const MAX_HEADERS: usize = 100;
 
 /// Returns the problem to send instead of hyper's response to an invalid request, which has no body. Returns
 /// `None` for any other response.
@@ -22,18 +23,29 @@ pub(super) fn as_problem(answer: &[u8], bounds: &RequestLimits) -> Option<Vec<u8
     }
     memchr::memmem::find(answer, b"\r\ncontent-length: 0\r\n")?;
     let problem = match status {
-        StatusCode::URI_TOO_LONG | StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => {
-            bounds.head.refuse();
-            let limits = format!(
-                "the head of the request is too large: at most {} bytes (max-head-bytes) and {MAX_HEADERS} \
-                 headers are accepted",
-                bounds.head.max()
-            );
-            Problem::new(Code::TooLarge, limits)
-        }
+        StatusCode::URI_TOO_LONG | StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => head_too_large(bounds),
         _ => return Some(unreadable()),
     };
     Some(closing_response(status, &problem))
+}
+
+/// Counts a request whose headers are too large, and returns its error.
+fn head_too_large(bounds: &RequestLimits) -> Problem {
+    bounds.head.refuse();
+    let limits = format!(
+        "the head of the request is too large: at most {} bytes (max-head-bytes) and {MAX_HEADERS} headers \
+         are accepted",
+        bounds.head.max()
+    );
+    Problem::new(Code::TooLarge, limits)
+}
+
+/// Counts an HTTP/2 request whose headers are too large, and returns the response to it.
+pub(super) fn head_too_large_response(bounds: &RequestLimits) -> Response {
+    let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
+    let mut response = response::ok(PROBLEM_JSON, head_too_large(bounds).document_with(status.as_u16()));
+    *response.status_mut() = status;
+    response
 }
 
 /// Returns the response to invalid HTTP or an incomplete request.
@@ -50,6 +62,11 @@ pub(super) fn needs_tls() -> Vec<u8> {
 
 /// Counts a request that was too slow, and returns the response to it.
 pub(super) fn too_slow(what: RequestPart, bounds: &RequestLimits) -> Vec<u8> {
+    closing_response(StatusCode::REQUEST_TIMEOUT, &timed_out(what, bounds))
+}
+
+/// Counts a request that was too slow, and returns its error.
+pub(super) fn timed_out(what: RequestPart, bounds: &RequestLimits) -> Problem {
     let detail = match what {
         RequestPart::Head => {
             bounds.head_time.refuse();
@@ -64,16 +81,21 @@ pub(super) fn too_slow(what: RequestPart, bounds: &RequestLimits) -> Vec<u8> {
             )
         }
     };
-    closing_response(StatusCode::REQUEST_TIMEOUT, &Problem::new(Code::RequestTimeout, detail))
+    Problem::new(Code::RequestTimeout, detail)
 }
 
 /// Returns the response to a connection for which there is no slot.
 pub(super) fn too_many_connections(limit: usize) -> Vec<u8> {
+    closing_response(StatusCode::TOO_MANY_REQUESTS, &connection_limit(limit))
+}
+
+/// Returns the error for a connection for which there is no slot.
+pub(super) fn connection_limit(limit: usize) -> Problem {
     let detail = format!(
         "{limit} connections have requests under way on this node, and it accepts no more: try again later, \
          or raise max-connections"
     );
-    closing_response(StatusCode::TOO_MANY_REQUESTS, &Problem::new(Code::Overloaded, detail))
+    Problem::new(Code::Overloaded, detail)
 }
 
 fn closing_response(status: StatusCode, problem: &Problem) -> Vec<u8> {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use hyper::http::request::Parts;
 use raft_fork::sync::Mutex;
 use tokio::time::Instant;
 
@@ -9,6 +10,18 @@ use super::body;
 use super::problem::{Code, Problem};
 use crate::api::figures::Figure;
 use crate::settings::limits::Limits;
+
+/// The maximum number of requests in flight on a multiplexed or HTTP/2 connection. Further requests wait.
+pub(super) const MAX_IN_FLIGHT: usize = 1024;
+
+/// Returns the size of the request line and headers, as most clients write them in HTTP/1.1.
+pub(super) fn head_bytes(parts: &Parts) -> usize {
+    let target = parts.uri.path_and_query().map_or(0, |target| target.as_str().len());
+    let line = parts.method.as_str().len() + target + "  HTTP/1.1\r\n".len();
+    let headers =
+        parts.headers.iter().map(|(name, value)| name.as_str().len() + value.len() + ": \r\n".len());
+    line + headers.sum::<usize>() + "\r\n".len()
+}
 
 /// How long a peak is reported at least.
 const PEAK_WINDOW: Duration = Duration::from_secs(60);
@@ -46,7 +59,7 @@ impl RequestLimit {
     }
 
     /// Records what an accepted request has used.
-    pub(super) fn observe(&self, used: usize) {
+    pub(crate) fn observe(&self, used: usize) {
         self.highest.raise(used as u64);
     }
 

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use futures_util::Stream;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
-use hyper::header::{CONNECTION, CONTENT_DISPOSITION, CONTENT_TYPE, HeaderName, HeaderValue};
+use hyper::header::{CONNECTION, CONTENT_DISPOSITION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use tokio::sync::mpsc;
 
 use crate::api::rows::push_number;
 use super::memory_budget::Reservation;
+use super::segments::Segments;
 
 /// How many bytes of a body hyper gets at once. It copies them, and asks for more once most are sent.
 const CHUNK_BYTES: usize = 32 << 10;
@@ -24,14 +26,26 @@ pub(crate) type Response = hyper::Response<Body>;
 #[error("the answer broke off")]
 pub(crate) struct StreamAborted;
 
+/// A part of a streaming response.
+#[cfg_attr(not(feature = "etcd"), expect(dead_code))]
+pub(crate) enum Part {
+    Data(Bytes),
+    /// gRPC messages, and the memory that is reserved for them.
+    Messages(Segments, Option<Reservation>),
+    /// The end of the stream.
+    Trailers(HeaderMap),
+}
+
 /// The source of a stream.
-#[derive(Debug)]
 enum StreamSource {
     /// Ends without an error when the sender is dropped.
     Events(mpsc::Receiver<Bytes>),
     Chunks(mpsc::Receiver<Result<Bytes, StreamAborted>>),
     /// Makes each part when the last one is sent.
     LazyStream(LazyStream),
+    /// Ends with trailers.
+    #[cfg_attr(not(feature = "etcd"), expect(dead_code))]
+    Parts(Pin<Box<dyn Stream<Item = Part> + Send>>),
 }
 
 /// The next part of a stream and the rest after it, or `None` at the end.
@@ -48,24 +62,24 @@ impl LazyStream {
     }
 }
 
-impl std::fmt::Debug for LazyStream {
+impl std::fmt::Debug for StreamSource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Rest")
+        f.write_str("StreamSource")
     }
 }
 
 impl StreamSource {
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, StreamAborted>>> {
-        match self {
-            StreamSource::Events(events) => events.poll_recv(cx).map(|event| event.map(Ok)),
-            StreamSource::Chunks(chunks) => chunks.poll_recv(cx),
-            StreamSource::LazyStream(rest) => {
-                Poll::Ready(ready!(rest.0.as_mut().poll(cx)).map(|(part, after)| {
-                    *rest = after;
-                    Ok(part)
-                }))
-            }
-        }
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Part, StreamAborted>>> {
+        let data = match self {
+            StreamSource::Events(events) => ready!(events.poll_recv(cx)).map(Ok),
+            StreamSource::Chunks(chunks) => ready!(chunks.poll_recv(cx)),
+            StreamSource::LazyStream(rest) => ready!(rest.0.as_mut().poll(cx)).map(|(part, after)| {
+                *rest = after;
+                Ok(part)
+            }),
+            StreamSource::Parts(parts) => return parts.as_mut().poll_next(cx).map(|part| part.map(Ok)),
+        };
+        Poll::Ready(data.map(|data| data.map(Part::Data)))
     }
 }
 
@@ -80,9 +94,37 @@ pub(crate) struct Body {
     stream: Option<StreamSource>,
     /// Held as long as hyper may ask for more of this body.
     answering: Option<Arc<()>>,
+    /// Returns the trailers that follow the data in HTTP/2.
+    trailers: Option<fn() -> HeaderMap>,
 }
 
 impl Body {
+    /// Returns a stream that ends with trailers.
+    #[cfg(feature = "etcd")]
+    pub(crate) fn from_parts(parts: Pin<Box<dyn Stream<Item = Part> + Send>>) -> Body {
+        Body { stream: Some(StreamSource::Parts(parts)), ..Body::default() }
+    }
+
+    /// Adds trailers to a body that is not a stream.
+    #[cfg(feature = "etcd")]
+    pub(crate) fn with_trailers(self, trailers: fn() -> HeaderMap) -> Body {
+        Body { trailers: Some(trailers), ..self }
+    }
+
+    pub(super) fn has_trailers(&self) -> bool {
+        self.trailers.is_some() || matches!(self.stream, Some(StreamSource::Parts(_)))
+    }
+
+    /// Returns the trailers of a body that is not a stream.
+    pub(super) fn trailers(&self) -> Option<HeaderMap> {
+        self.trailers.map(|trailers| trailers())
+    }
+
+    /// Returns the next part of a stream.
+    pub(super) fn poll_part(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Part, StreamAborted>>> {
+        self.stream.as_mut().map_or(Poll::Ready(None), |stream| stream.poll_next(cx))
+    }
+
     /// Keeps a memory reservation until the body is dropped.
     pub(crate) fn holding(mut self, reservation: Option<Reservation>) -> Body {
         self.reservation = reservation;
@@ -101,7 +143,7 @@ impl Body {
     }
 
     /// Returns the data and the memory reserved for it. `None` for a stream.
-    pub(super) fn into_data(self) -> Option<(Bytes, Option<Reservation>)> {
+    pub(crate) fn into_data(self) -> Option<(Bytes, Option<Reservation>)> {
         self.stream.is_none().then_some((self.data, self.reservation))
     }
 
@@ -126,7 +168,11 @@ impl HttpBody for Body {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, StreamAborted>>> {
         if let Some(stream) = &mut self.stream {
-            return stream.poll_next(cx).map(|next| next.map(|data| data.map(Frame::data)));
+            return stream.poll_next(cx).map_ok(|part| match part {
+                Part::Data(data) => Frame::data(data),
+                Part::Messages(data, _) => Frame::data(data.into_bytes()),
+                Part::Trailers(trailers) => Frame::trailers(trailers),
+            });
         }
         let size = self.data.len().min(CHUNK_BYTES);
         let data = self.data.split_to(size);

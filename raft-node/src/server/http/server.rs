@@ -1,4 +1,4 @@
-//! Accepts connections and serves HTTP/1.1 on them. The handler gets those that speak HTTP/2.
+//! Accepts connections and serves HTTP/1.1 on them. `http2` serves those that use HTTP/2.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use hyper::Request;
 use hyper::body::Incoming;
+use hyper::header::DATE;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use socket2::{SockRef, TcpKeepalive};
@@ -19,15 +20,15 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch::Receiver;
 use tokio::time::timeout;
 
-use super::body::RequestBody;
+use super::body::{IncomingBody, RequestBody};
 use super::connections::Connections;
 use super::fair_scheduler::FairScheduler;
 use super::fast_path::{self, FastPathExit};
 use super::handler::{self, Handler};
-use super::protocol_errors;
 use super::timeouts::{
     ConnectionState, ConnectionTimer, FIRST_BYTE_TIMEOUT, SHUTDOWN_GRACE, TimerAction, TrackedSocket,
 };
+use super::{date, http2, protocol_errors, request_limits};
 use crate::network::sockets;
 use crate::network::tls::{Caller, Door, Opened, Stream};
 use crate::system::platform;
@@ -159,6 +160,12 @@ fn reject<H: Handler>(
         let (stream, read) = match opened {
             Opened::Stream(mut stream, caller) => {
                 let read = read_line(&mut stream).await;
+                if read.starts_with(http2::PREFACE_START) {
+                    let timed = (Arc::clone(&activity), ConnectionTimer::new(activity));
+                    let serving = http2::serve((stream, read, caller), timed, &*handler, Some(&connections));
+                    // The client has one grace period to send a request, and one to read the response.
+                    return drop(timeout(2 * SHUTDOWN_GRACE, Box::pin(serving)).await);
+                }
                 if path_in(&read).is_some_and(|path| handler.is_exempt_from_connection_limit(path)) {
                     let watchdog = ConnectionTimer::new(Arc::clone(&activity));
                     let socket = TrackedSocket::new(stream, read, Arc::clone(&activity));
@@ -219,12 +226,13 @@ async fn serve_connection<H: Handler>(
             let answer = protocol_errors::too_slow(slow, activity.bounds());
             return TrackedSocket::new(stream, Bytes::new(), activity).send_and_close(answer).await;
         }
-        FastPathExit::ContinueWithHyper(stream, read) => match handler.http2() {
-            Some(http2) if read.starts_with(b"PRI * HTTP/2") => {
-                return http2.serve(stream, read, (activity, watchdog)).await;
-            }
-            _ => TrackedSocket::new(stream, read, Arc::clone(&activity)),
-        },
+        FastPathExit::ContinueWithHyper(stream, read) if read.starts_with(http2::PREFACE_START) => {
+            return Box::pin(http2::serve((stream, read, caller), (activity, watchdog), &*handler, None))
+                .await;
+        }
+        FastPathExit::ContinueWithHyper(stream, read) => {
+            TrackedSocket::new(stream, read, Arc::clone(&activity))
+        }
     };
     serve_with_hyper(socket, caller, (activity, watchdog), handler, true).await;
 }
@@ -244,10 +252,11 @@ async fn serve_with_hyper<H: Handler>(
         let caller = caller.clone();
         let answering = answering.clone();
         async move {
-            activity.bounds().head.observe(head_bytes(&request));
             let (mut parts, body) = request.into_parts();
-            let mut body = RequestBody::Incoming(body);
-            let response = handler::answer(&*handler, &caller, &activity, (&mut parts, &mut body)).await;
+            activity.bounds().head.observe(request_limits::head_bytes(&parts));
+            let mut body = RequestBody::Incoming(IncomingBody::Http1(body));
+            let mut response = handler::answer(&*handler, &caller, &activity, (&mut parts, &mut body)).await;
+            response.headers_mut().insert(DATE, date::now());
             Ok::<_, Infallible>(response.map(|body| body.answering(answering.upgrade())))
         }
     });
@@ -291,15 +300,6 @@ async fn serve_with_hyper<H: Handler>(
             }
         }
     }
-}
-
-/// Returns the size of the request line and headers, as most clients write them.
-fn head_bytes(request: &Request<Incoming>) -> usize {
-    let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
-    let line = request.method().as_str().len() + target + "  HTTP/1.1\r\n".len();
-    let headers =
-        request.headers().iter().map(|(name, value)| name.as_str().len() + value.len() + ": \r\n".len());
-    line + headers.sum::<usize>() + "\r\n".len()
 }
 
 /// Sends an error on a connection that hyper gave up without a response. Hyper does so for some clients that

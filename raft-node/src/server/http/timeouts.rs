@@ -26,7 +26,7 @@ pub(super) const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest pause within a body.
 pub(super) const BODY_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a client may stop reading its response.
-const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a client may take to read a whole response, plus a second for each [`MIN_READ_RATE`] bytes. The
 /// response uses memory until then.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -58,7 +58,6 @@ enum Phase {
     /// Its response is a stream. The connection closes when the stream ends.
     Streaming,
     /// It speaks HTTP/2 and has no stream. It stays open until another connection needs its slot.
-    #[cfg_attr(not(feature = "etcd"), expect(dead_code))]
     Resting,
 }
 
@@ -168,6 +167,11 @@ impl ConnectionState {
         &self.bounds
     }
 
+    /// As [`ConnectionState::bounds`], for a body that outlives this state.
+    pub(super) fn shared_bounds(&self) -> Arc<RequestLimits> {
+        Arc::clone(&self.bounds)
+    }
+
     /// Reports that the server begins to read a body.
     pub(crate) fn reading_body(&self) {
         let mut state = self.state.lock();
@@ -216,7 +220,6 @@ impl ConnectionState {
     }
 
     /// Reports that a connection of HTTP/2 has no stream.
-    #[cfg(feature = "etcd")]
     pub(crate) fn resting(&self) {
         self.state.lock().enter(Phase::Resting);
     }
@@ -245,7 +248,7 @@ impl ConnectionState {
     /// Tells the connection to finish its request and close.
     pub(crate) fn close(&self) {
         let mut state = self.state.lock();
-        state.closing = Some(Instant::now());
+        state.closing.get_or_insert_with(Instant::now);
         state.wake();
     }
 

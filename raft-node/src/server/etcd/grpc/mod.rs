@@ -1,246 +1,201 @@
-//! Serves a connection of gRPC. One task reads the frames, works on all calls, and sends the answers that are
-//! ready with one write.
-//!
-//! This file has the socket. `calls` has the calls of the connection, and `framing` what gRPC adds to HTTP/2.
+//! Serves etcd's calls as gRPC: the headers of a call, and the status at its end. `messages` reads the
+//! requests.
 
-mod calls;
-mod framing;
+mod messages;
 
-use std::future::poll_fn;
-use std::io;
-use std::pin::{Pin, pin};
+use std::fmt::Write as _;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{Buf as _, Bytes, BytesMut};
-use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
-use tokio::task::coop::unconstrained;
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use futures_util::stream::unfold;
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, ORIGIN};
+use hyper::http::request::Parts;
+use hyper::{Method, StatusCode};
+use raft_etcd::{Code, Error};
 
+use super::call::Metadata;
+use super::codec::{Format, Requests, Responses, RunningStream};
+use super::errors::from_problem;
+use super::methods::{MethodKind, ResolvedMethod};
 use super::service::Service;
-use crate::network::tls::Stream;
-use crate::server::http::handler::Http2;
-use crate::server::http::timeouts::{ConnectionState, ConnectionTimer, TimerAction, TrackedSocket};
-use crate::server::http2::{Frame, PREFACE, Reason, Violation};
-use calls::Calls;
+use crate::server::http::body::{IncomingBody, RequestBody};
+use crate::server::http::http2::RefuseStream;
+use crate::server::http::response::{self, Body, Part, Response};
+use crate::server::http::timeouts::ConnectionState;
+pub(super) use messages::MessageReader;
 
-/// The least room for a read. The buffer grows to `READ_AT_ONCE` while reads fill it.
-const ROOM: usize = 2 << 10;
-const READ_AT_ONCE: usize = 128 << 10;
-/// The most pieces in one write. Linux, macOS and the BSDs take 1,024.
-const SLICES: usize = 512;
-/// How often the connection looks for requests and answers that take too long.
-const SWEEP: Duration = Duration::from_secs(2);
+const MEDIA_TYPE: &str = "application/grpc";
+const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
+const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
+const GRPC_ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
+/// The maximum length of an error message. Clients accept 8 KiB of trailers.
+const MAX_MESSAGE_BYTES: usize = 2000;
 
-impl Http2 for Arc<Service> {
-    fn serve(
-        &self,
-        stream: Stream,
-        read: Bytes,
-        (activity, watchdog): (Arc<ConnectionState>, ConnectionTimer),
-    ) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
-        let calls = Calls::new(Arc::clone(self), activity.bounds());
-        let mut sweep = interval_at(Instant::now() + SWEEP, SWEEP);
-        sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut link = Link {
-            stream,
-            read: read.into(),
-            room: ROOM,
-            must_flush: false,
-            calls,
-            activity,
-            watchdog,
-            sweep,
-            has_preface: false,
-            is_busy: None,
-            is_leaving: false,
-        };
-        Box::pin(async move {
-            // A client that gets no settings takes the node for unreachable, and sends it no calls.
-            if !self.node.is_serving() {
-                return;
+/// Whether a request is a gRPC call.
+pub(super) fn is_call(parts: &Parts) -> bool {
+    let subtype = || parts.headers.get(CONTENT_TYPE)?.as_bytes().strip_prefix(MEDIA_TYPE.as_bytes());
+    parts.method == Method::POST
+        && subtype()
+            .is_some_and(|rest| matches!(rest.strip_prefix(b"+proto").unwrap_or(rest), [] | [b';', ..]))
+}
+
+/// Answers a call.
+pub(super) async fn answer(
+    service: &Arc<Service>,
+    parts: &Parts,
+    body: &mut RequestBody,
+    activity: &ConnectionState,
+) -> Response {
+    let method = ResolvedMethod::at(parts.uri.path().as_bytes(), Format::Grpc);
+    let mut record = CallRecord { service: Arc::clone(service), method, error: None, took: Duration::ZERO };
+    let error = match method.run() {
+        MethodKind::Exchange(_) | MethodKind::Endless(_) => {
+            match Box::pin(begin_stream(service, method, parts, body)).await {
+                Ok(running) => return stream_response(running, record),
+                Err(error) => error,
             }
-            let mut stopping = pin!(self.node.until_not_serving());
-            // The runtime would interrupt a round after 128 answers. The rounds limit themselves instead.
-            let served = unconstrained(poll_fn(|cx| {
-                if !link.is_leaving && stopping.as_mut().poll(cx).is_ready() {
-                    link.leave();
-                }
-                link.poll_round(cx)
-            }));
-            let end = served.await;
-            link.close(end).await;
-        })
+        }
+        _ => {
+            record.error = Some(Error::CANCELED);
+            let answered = unary(service, method, parts, body).await;
+            (record.error, record.took) = (None, activity.taken());
+            match answered {
+                Ok(body) => return response::ok(MEDIA_TYPE, body.with_trailers(|| status(None))),
+                Err(error) => error,
+            }
+        }
+    };
+    let mut response = failure(&error);
+    // The call had no effect. gRPC then retries it on another node, even if it is a write.
+    let is_for_another_node =
+        error == Error::STOPPED || (error == Error::NO_LEADER && !service.node.is_serving());
+    if is_for_another_node && matches!(method.run(), MethodKind::Unary(_)) {
+        response.extensions_mut().insert(RefuseStream);
+    }
+    record.error = Some(error);
+    response
+}
+
+/// Counts a call when it ends, also if its client cancels it.
+struct CallRecord {
+    service: Arc<Service>,
+    method: ResolvedMethod,
+    error: Option<Error>,
+    took: Duration,
+}
+
+impl Drop for CallRecord {
+    fn drop(&mut self) {
+        self.method.count(&self.service, self.error.as_ref(), self.took);
     }
 }
 
-/// Why a connection ends.
-enum End {
-    /// All calls are answered, and the node stops.
-    Finished,
-    Violated(Violation),
-    /// The client has gone, or is too slow.
-    Lost,
+/// Checks where a call comes from, and returns its metadata.
+fn metadata(service: &Service, parts: &Parts) -> Result<Metadata, Error> {
+    if parts.headers.contains_key(ORIGIN) {
+        return Err(Error::new(Code::PermissionDenied, "web pages cannot use gRPC: use the JSON at /v3/"));
+    }
+    service.origins.check_request_host(parts).map_err(from_problem)?;
+    Ok(Metadata::from_headers(&parts.headers))
 }
 
-impl From<io::Error> for End {
-    fn from(_: io::Error) -> End {
-        End::Lost
-    }
+fn without_body() -> Error {
+    Error::new(Code::Internal, "the call has no request")
 }
 
-/// A connection with its socket.
-struct Link {
-    stream: Stream,
-    /// What has arrived and was not handled.
-    read: BytesMut,
-    /// How much the next read may bring.
-    room: usize,
-    /// Whether TLS may still hold bytes that were written.
-    must_flush: bool,
-    calls: Calls,
-    activity: Arc<ConnectionState>,
-    watchdog: ConnectionTimer,
-    sweep: Interval,
-    has_preface: bool,
-    /// Whether the activity was last told of open streams. `None` before the first frame.
-    is_busy: Option<bool>,
-    is_leaving: bool,
+async fn unary(
+    service: &Arc<Service>,
+    method: ResolvedMethod,
+    parts: &Parts,
+    body: &mut RequestBody,
+) -> Result<Body, Error> {
+    let call = method.admit(Arc::clone(service), metadata(service, parts)?).await?;
+    let RequestBody::Incoming(IncomingBody::Http2(body)) = body else { return Err(without_body()) };
+    let reader = MessageReader::new(method.max_request_bytes(service), service.budgets.requests.clone());
+    let request = reader.only_message(body).await?;
+    body.wait_for_permit().await;
+    method.answer(&call, request).await
 }
 
-impl Link {
-    /// Sends the client elsewhere. The calls under way still get their answers.
-    fn leave(&mut self) {
-        self.is_leaving = true;
-        self.calls.connection.go_away(Reason::NoError, "this node has stopped serving");
-    }
+async fn begin_stream(
+    service: &Arc<Service>,
+    method: ResolvedMethod,
+    parts: &Parts,
+    body: &mut RequestBody,
+) -> Result<RunningStream, Error> {
+    let call = method.admit(Arc::clone(service), metadata(service, parts)?).await?;
+    let RequestBody::Incoming(IncomingBody::Http2(body)) = std::mem::take(body) else {
+        return Err(without_body());
+    };
+    let reader = MessageReader::new(method.max_request_bytes(service), service.budgets.requests.clone());
+    Ok(method.begin(call, Requests::Grpc(body, reader)))
+}
 
-    /// Does a limited amount of work, and then lets the node's other tasks run.
-    fn poll_round(&mut self, cx: &mut Context<'_>) -> Poll<End> {
-        match self.round(cx) {
-            Ok(true) => cx.waker().wake_by_ref(),
-            Ok(false) => {}
-            Err(end) => return Poll::Ready(end),
-        }
-        if self.is_leaving && self.calls.connection.is_idle() {
-            return Poll::Ready(End::Finished);
-        }
-        loop {
-            match ready!(self.watchdog.poll(cx)) {
-                TimerAction::Finish if self.is_leaving => {}
-                TimerAction::Finish => {
-                    self.leave();
-                    cx.waker().wake_by_ref();
-                }
-                verdict => {
-                    tracing::debug!(?verdict, "a connection of gRPC was closed");
-                    return Poll::Ready(End::Lost);
-                }
+fn stream_response(running: RunningStream, record: CallRecord) -> Response {
+    let parts = unfold(Some((running, record)), async |state| {
+        let (mut running, mut record) = state?;
+        match running.next().await {
+            Ok(Some(Responses { data, reservation })) => {
+                Some((Part::Messages(data, reservation), Some((running, record))))
+            }
+            ended => {
+                record.error = ended.err();
+                Some((Part::Trailers(status(record.error.as_ref())), None))
             }
         }
-    }
+    });
+    response::ok(MEDIA_TYPE, Body::from_parts(Box::pin(parts)))
+}
 
-    /// Returns whether there is more to do at once.
-    fn round(&mut self, cx: &mut Context<'_>) -> Result<bool, End> {
-        let has_more_input = self.receive(cx)?;
-        let was_held_up = !self.calls.takes_more();
-        if !self.calls.connection.is_idle() {
-            while self.sweep.poll_tick(cx).is_ready() {
-                self.calls.sweep();
-            }
-        }
-        self.calls.work(cx);
-        let was_full = self.calls.connection.is_full();
-        let is_sent = self.poll_send(cx)?.is_ready();
-        let is_busy = !self.calls.connection.is_idle();
-        if self.has_preface && self.is_busy.replace(is_busy) != Some(is_busy) {
-            if is_busy { self.activity.streaming() } else { self.activity.resting() }
-        }
-        Ok(has_more_input || (was_held_up && self.calls.takes_more()) || (was_full && is_sent))
-    }
+/// Converts the HTTP server's refusal of a call, whose body gRPC clients would not show.
+pub(super) fn refusal(response: Response) -> Response {
+    let code = match response.status() {
+        // The client then tries another node.
+        StatusCode::TOO_MANY_REQUESTS => Code::Unavailable,
+        _ => Code::ResourceExhausted,
+    };
+    let (document, _) = response.into_body().into_data().unwrap_or_default();
+    let problem: serde_json::Value = serde_json::from_slice(&document).unwrap_or_default();
+    failure(&Error::new(code, problem["detail"].as_str().unwrap_or_default().to_owned()))
+}
 
-    /// Handles the frames that have arrived. Returns whether the socket may have more.
-    fn receive(&mut self, cx: &mut Context<'_>) -> Result<bool, End> {
-        let mut has_read = 0;
-        loop {
-            self.take_frames().map_err(End::Violated)?;
-            if !self.calls.takes_more() {
-                return Ok(false);
-            }
-            if has_read >= READ_AT_ONCE {
-                return Ok(true);
-            }
-            if self.read.capacity() - self.read.len() < self.room / 2 {
-                self.read.reserve(self.room);
-            }
-            match pin!(self.stream.read_buf(&mut self.read)).poll(cx)? {
-                Poll::Pending => return Ok(false),
-                Poll::Ready(0) => return Err(End::Lost),
-                Poll::Ready(count) => {
-                    self.room = self.room.max(4 * count).min(READ_AT_ONCE);
-                    has_read += count;
-                }
-            }
+/// Returns a response that has only a status.
+fn failure(error: &Error) -> Response {
+    let mut response = response::ok(MEDIA_TYPE, Body::default());
+    response.headers_mut().extend(status(Some(error)));
+    response.headers_mut().insert(GRPC_ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+    response
+}
+
+/// Returns the trailers that end a call.
+fn status(error: Option<&Error>) -> HeaderMap {
+    let mut trailers = HeaderMap::with_capacity(2);
+    let Some(error) = error else {
+        trailers.insert(GRPC_STATUS, HeaderValue::from_static("0"));
+        return trailers;
+    };
+    let mut text = String::new();
+    for byte in error.text[..error.text.floor_char_boundary(MAX_MESSAGE_BYTES)].trim().bytes() {
+        if matches!(byte, b' '..=b'~') && byte != b'%' {
+            text.push(byte.into());
+        } else {
+            // Writing to a `String` cannot fail.
+            let _ = write!(text, "%{byte:02X}");
         }
     }
+    trailers.insert(GRPC_STATUS, (error.code as u16).into());
+    trailers.insert(GRPC_MESSAGE, HeaderValue::try_from(text).expect("the text is printable ASCII"));
+    trailers
+}
 
-    fn take_frames(&mut self) -> Result<(), Violation> {
-        if !self.has_preface {
-            let Some(start) = self.read.get(..PREFACE.len()) else { return Ok(()) };
-            if start != PREFACE {
-                return Err(Violation(Reason::Protocol, "this is not HTTP/2"));
-            }
-            self.read.advance(PREFACE.len());
-            self.has_preface = true;
-        }
-        if self.read.is_empty() {
-            return Ok(());
-        }
-        let now = Instant::now();
-        let mut rest = &self.read[..];
-        while self.calls.takes_more()
-            && let Some(frame) = Frame::take(&mut rest)?
-        {
-            self.calls.receive(frame, now)?;
-        }
-        self.read.advance(self.read.len() - rest.len());
-        Ok(())
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    /// Ready once everything is sent.
-    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let out = &mut self.calls.connection.out;
-        self.must_flush |= out.has_remaining();
-        if !self.must_flush {
-            return Poll::Ready(Ok(()));
-        }
-        while out.has_remaining() {
-            let written = self.stream.poll_write_slices(cx, &out.slices(SLICES));
-            self.activity.on_write(written.is_ready());
-            match ready!(written)? {
-                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                count => out.advance(count),
-            }
-        }
-        let flushed = Pin::new(&mut self.stream).poll_flush(cx);
-        self.activity.on_write(flushed.is_ready());
-        ready!(flushed)?;
-        self.must_flush = false;
-        Poll::Ready(Ok(()))
-    }
-
-    async fn close(mut self, end: End) {
-        match end {
-            End::Finished => {}
-            End::Violated(Violation(reason, detail)) => {
-                tracing::debug!(detail, "a client of gRPC broke the rules of HTTP/2");
-                self.calls.connection.go_away(reason, detail);
-            }
-            End::Lost => return,
-        }
-        let last = self.calls.connection.out.take_all();
-        drop(self.calls);
-        TrackedSocket::new(self.stream, Bytes::new(), self.activity).send_and_close(last).await;
+    #[test]
+    fn the_text_of_an_error_is_percent_encoded() {
+        let trailers = status(Some(&Error::new(Code::NotFound, "ä 5%\n!")));
+        assert_eq!(trailers[GRPC_STATUS], "5");
+        assert_eq!(trailers[GRPC_MESSAGE], "%C3%A4 5%25%0A!");
     }
 }

@@ -22,14 +22,13 @@ use crate::api::protocol::{IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTE
 use crate::network::tls::Caller;
 use crate::server::http::body::RequestBody;
 use crate::server::http::handler::{CallFuture, CallResponse, Handler, answer, requests_upgrade};
+use crate::server::http::request_limits::MAX_IN_FLIGHT;
 use crate::server::http::timeouts::ConnectionState;
 
 const LOG_TARGET: &str = "raft_node::server::http::short::calls";
 
 /// The path of the request that asks for this protocol.
 const UPGRADE_PATH: &str = "/livez";
-/// The maximum number of calls of one connection that are in flight. The others wait in the client's socket.
-const MAX_IN_FLIGHT: usize = 1024;
 /// No further calls begin while those in flight have as many bytes.
 const MAX_IN_FLIGHT_BYTES: usize = 1 << 20;
 /// About how many bytes of short answers are sent at once.

@@ -1,0 +1,96 @@
+"""etcd's API and --max-buffer-mib: calls authenticate first, and wait for memory instead of failing."""
+
+import struct
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from raft_harness import MakeCluster, Node, eventually
+from raft_harness.etcd_api import DATA, WINDOW_UPDATE, GrpcConnection, encode
+
+BUDGET = 16 << 20
+ARGUMENTS = ("--max-buffer-mib", "16", "--request-timeout", "60000")
+RANGE, PUT, TXN = (f"/etcdserverpb.KV/{name}" for name in ("Range", "Put", "Txn"))
+VALUE = bytes(1_000_000)
+BINARY = {"content-type": "application/octet-stream"}
+
+
+@pytest.fixture
+def node(make_cluster: MakeCluster) -> Node:
+    return make_cluster(1, arguments=ARGUMENTS).start()[0]
+
+
+@pytest.fixture
+def grpc(node: Node) -> Iterator[GrpcConnection]:
+    with closing(GrpcConnection(node)) as connection:
+        yield connection
+
+
+def used(node: Node, limit: str) -> float:
+    return node.metrics()[f'raft_limit_used{{limit="{limit}"}}']
+
+
+def open_watches(grpc: GrpcConnection, count: int) -> list[int]:
+    streams = [grpc.begin("/etcdserverpb.Watch/Watch") for _ in range(count)]
+    for stream in streams:
+        grpc.send(stream, encode({1: encode({1: b"w"})}))
+    for stream in streams:
+        grpc.messages(stream, 1)
+    return streams
+
+
+def test_a_call_without_a_token_is_refused_before_its_body(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    (tmp_path / "token").write_text("the-first-token-of-all")
+    node = make_cluster(1, arguments=["--token-file", tmp_path / "token"]).start()[0]
+    with closing(GrpcConnection(node)) as grpc:
+        for path, error in [(PUT, "user name is empty"), ("/etcdserverpb.Auth/Authenticate", "too large")]:
+            stream = grpc.begin(path)
+            grpc.frame(DATA, 0, stream, struct.pack(">BI", 0, 1 << 20))
+            assert error in grpc.status(stream)[1]
+    with closing(node.http.connect()) as gateway:
+        gateway.sendall(b"POST /v3/kv/put HTTP/1.1\r\nhost: localhost\r\ncontent-length: 1000000\r\n\r\n")
+        assert gateway.recv(12) == b"HTTP/1.1 400"
+
+
+def test_ranges_larger_than_the_budget_are_answered_one_at_a_time(node: Node, grpc: GrpcConnection) -> None:
+    for n in range(18):
+        node.http.request("PUT", f"/api/raw/k{n}", VALUE, BINARY).ok()
+    everything = encode({1: b"k", 2: b"l"})
+    with closing(GrpcConnection(node, window=1000)) as slow:
+        first = slow.begin(RANGE)
+        slow.send(first, everything, is_last=True)
+        slow.until(lambda: slow.streams[first].rest)
+        waiting = [grpc.begin(RANGE) for _ in range(3)]
+        for stream in waiting:
+            grpc.send(stream, everything, is_last=True)
+        eventually(lambda: used(node, "read_bytes") == BUDGET, "the other ranges wait")
+        assert grpc.call(RANGE, encode({1: b"small"})) == (0, "")
+        assert not any(grpc.streams[stream].headers for stream in waiting)
+    for stream in waiting:
+        assert grpc.status(stream) == (0, "")
+        assert len(grpc.streams[stream].messages[0][2]) == 18
+
+
+def test_paused_watches_count_and_all_get_a_large_value(node: Node) -> None:
+    with closing(GrpcConnection(node, window=1000)) as grpc:
+        streams = open_watches(grpc, 70)
+        node.http.request("PUT", "/api/raw/w", VALUE, BINARY).ok()
+        eventually(lambda: used(node, "answer_bytes") > BUDGET - len(VALUE), "the events are counted")
+        for stream in streams:
+            grpc.frame(WINDOW_UPDATE, 0, stream, struct.pack(">I", 1 << 21))
+        assert all(11 in grpc.messages(stream, 2)[1] for stream in streams)
+        eventually(lambda: used(node, "answer_bytes") == 0, "the memory is released")
+
+
+def test_a_transaction_with_a_million_operations_is_not_decoded(node: Node, grpc: GrpcConnection) -> None:
+    def peak_mib() -> int:
+        assert node.process is not None
+        status = Path(f"/proc/{node.process.pid}/status").read_text()
+        return int(status.split("VmHWM:")[1].split()[0]) >> 10
+
+    before = peak_mib()
+    assert "too many operations" in grpc.call(TXN, encode({2: b""}) * 1_000_000)[1]
+    refused = node.http.post("/v3/kv/txn", b'{"success":[' + b"{}," * 800_000 + b"{}]}")
+    assert "too many operations" in refused.json()["message"]
+    assert peak_mib() - before < 100

@@ -1,0 +1,117 @@
+"""HTTP/2: it serves all routes, with the limits of HTTP/1.1, and shuts down gracefully."""
+
+import json
+import struct
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+from raft_harness import Cluster, MakeCluster, Node, eventually
+from raft_harness.etcd_api import (
+    DATA,
+    END_STREAM,
+    RST_STREAM,
+    ChunkedResponse,
+    GrpcConnection,
+    GrpcStream,
+    b64,
+    encode,
+)
+
+CLUSTER_ARGUMENTS = ("--head-timeout", "1000", "--body-timeout", "1000")
+RANGE = "/etcdserverpb.KV/Range"
+KEY = encode({1: b"k"})
+
+
+@pytest.fixture
+def node(shared_cluster: Cluster) -> Node:
+    return shared_cluster[0]
+
+
+@pytest.fixture
+def http2(node: Node) -> Iterator[GrpcConnection]:
+    with closing(GrpcConnection(node)) as connection:
+        yield connection
+
+
+def begin(http2: GrpcConnection, method: str, path: str) -> int:
+    return http2.begin(path, {":method": method, "content-type": "application/octet-stream"})
+
+
+def response(http2: GrpcConnection, stream: int) -> GrpcStream:
+    http2.until(lambda: http2.streams[stream].has_ended)
+    return http2.streams[stream]
+
+
+def request(http2: GrpcConnection, method: str, path: str, body: bytes = b"") -> GrpcStream:
+    stream = begin(http2, method, path)
+    http2.frame(DATA, END_STREAM, stream, body)
+    return response(http2, stream)
+
+
+def refused(node: Node, limit: str) -> float:
+    return node.metrics()[f'raft_limit_refused_total{{limit="{limit}"}}']
+
+
+def test_all_routes_share_a_connection_with_grpc(node: Node, http2: GrpcConnection) -> None:
+    watch = begin(http2, "GET", "/api/watch?prefix=k")
+    http2.until(lambda: b"event: progress" in http2.streams[watch].rest)
+    assert request(http2, "PUT", "/api/raw/k", b"value").headers[":status"] == "200"
+    assert request(http2, "GET", "/api/raw/k").rest == b"value"
+    head = request(http2, "HEAD", "/api/raw/k")
+    assert (head.headers["content-length"], head.rest, "date" in head.headers) == ("5", b"", True)
+    assert json.loads(request(http2, "GET", "/nothing").rest)["code"] == "not_found"
+    found = request(http2, "POST", "/v3/kv/range", json.dumps({"key": b64("k")}).encode())
+    assert json.loads(found.rest)["kvs"][0]["value"] == b64("value")
+    assert http2.call(RANGE, KEY, {"content-type": "application/grpc; charset=utf-8"}) == (0, "")
+    http2.until(lambda: b"event: change" in http2.streams[watch].rest)
+    http2.frame(RST_STREAM, 0, watch, struct.pack(">I", 8))
+    eventually(lambda: node.metrics()['raft_limit_used{limit="watchers"}'] == 0, "the watch ends")
+
+
+def test_large_headers_fail_only_their_request(node: Node, http2: GrpcConnection) -> None:
+    code, text = http2.call(RANGE, KEY, {"x": "a" * 40_000})
+    assert (code, "max-head-bytes" in text) == (8, True)
+    assert request(http2, "GET", "/" + "a" * 40_000).headers[":status"] == "431"
+    assert http2.call(RANGE, KEY) == (0, "")
+    assert refused(node, "head_bytes") == 2
+
+
+def test_a_stalled_body_ends_its_request_and_stalled_headers_the_connection(
+    node: Node, http2: GrpcConnection
+) -> None:
+    stalled = begin(http2, "PUT", "/api/raw/stalled")
+    http2.frame(DATA, 0, stalled, b"a part")
+    assert response(http2, stalled).headers[":status"] == "408"
+    http2.socket.sendall(b"\0\0\x20\x01\x04\0\0\0\x03\x83")
+    with pytest.raises(ConnectionError):
+        http2.until(lambda: False)
+    assert (refused(node, "body_milliseconds"), refused(node, "head_milliseconds")) == (1, 1)
+
+
+def test_more_requests_than_a_connection_handles_at_once_are_all_answered(http2: GrpcConnection) -> None:
+    streams = [http2.begin(RANGE) for _ in range(1500)]
+    for stream in streams:
+        http2.send(stream, encode({1: b"none"}), is_last=True)
+    assert {http2.status(stream) for stream in streams} == {(0, "")}
+
+
+def test_the_connection_limit_is_explained_and_exempts_probes(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1, arguments=["--max-connections", "1"]).start()[0]
+    with closing(ChunkedResponse(node, "/v3/watch", {"create_request": {"key": b64("k")}})) as watch:
+        assert watch.next()["result"]["created"]
+        with closing(GrpcConnection(node)) as http2:
+            code, text = http2.call(RANGE, KEY)
+            assert (code, "max-connections" in text) == (14, True)
+        with closing(GrpcConnection(node)) as http2:
+            assert request(http2, "GET", "/livez").headers[":status"] == "200"
+
+
+def test_a_stopping_node_sends_two_goaway_frames(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1).start()[0]
+    with closing(GrpcConnection(node)) as http2, ThreadPoolExecutor(1) as pool:
+        assert http2.call(RANGE, KEY) == (0, "")
+        stopping = pool.submit(node.stop)
+        http2.until(lambda: len(http2.last_streams) >= 2)
+        assert (http2.last_streams, http2.goaway, stopping.result()) == ([2**31 - 1, 1], 0, 0)

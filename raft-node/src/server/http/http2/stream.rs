@@ -1,0 +1,74 @@
+//! Handles one HTTP/2 request: checks the limits, calls the handler and sends the response.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+
+use h2::RecvStream;
+use h2::server::SendResponse;
+use hyper::header::CONTENT_LENGTH;
+use hyper::http::request::Parts;
+use hyper::{Method, Request};
+
+use super::send::{self, Chunk};
+use super::{Http2Body, Shared};
+use crate::server::http::body::{IncomingBody, RequestBody};
+use crate::server::http::handler::{self, Handler};
+use crate::server::http::protocol_errors::{self, MAX_HEADERS};
+use crate::server::http::request_limits;
+use crate::server::http::response::Response;
+
+pub(super) async fn serve<H: Handler>(
+    shared: &Shared<'_, H>,
+    request: Request<RecvStream>,
+    mut respond: SendResponse<Chunk>,
+) {
+    let (mut parts, stream) = request.into_parts();
+    let has_body = parts.method != Method::HEAD;
+    if let Some(refusal) = check_limits(shared, &parts) {
+        return send::response(respond, shared.handler.adapt_refusal(&parts, refusal), has_body).await;
+    }
+    let activity = shared.activity.of_a_call();
+    let is_short = shared.handler.supports_fast_path(parts.uri.path());
+    let in_flight = is_short.then(|| Arc::clone(&shared.in_flight));
+    // The body, or `_permit`, holds the permit until the response is sent.
+    let (mut body, _permit) = match in_flight {
+        Some(in_flight) if stream.is_end_stream() => {
+            (RequestBody::default(), in_flight.acquire_owned().await.ok())
+        }
+        in_flight => {
+            let length = parts.headers.get(CONTENT_LENGTH).and_then(|text| text.to_str().ok()?.parse().ok());
+            let (bounds, memory) = (activity.shared_bounds(), shared.small_bodies.clone());
+            let body = Http2Body::new((stream, length), bounds, memory, in_flight);
+            (RequestBody::Incoming(IncomingBody::Http2(Box::new(body))), None)
+        }
+    };
+    let response = tokio::select! {
+        biased;
+        response = handler::answer(shared.handler, &shared.caller, &activity, (&mut parts, &mut body)) => {
+            response
+        }
+        // A short request keeps its permit until the node has handled it, even if the client cancels it.
+        _ = poll_fn(|cx| respond.poll_reset(cx)), if !is_short => return,
+    };
+    // The headers refer to h2's read buffer.
+    drop(parts);
+    send::response(respond, response, has_body).await;
+}
+
+/// Returns the response to a request that exceeds the connection limit or the header limits.
+fn check_limits<H: Handler>(shared: &Shared<'_, H>, parts: &Parts) -> Option<Response> {
+    if let Some(connections) = shared.over_limit {
+        shared.activity.close();
+        if !shared.handler.is_exempt_from_connection_limit(parts.uri.path()) {
+            connections.count_refusal();
+            return Some(protocol_errors::connection_limit(connections.limit()).response());
+        }
+    }
+    let bounds = shared.activity.bounds();
+    let bytes = request_limits::head_bytes(parts);
+    if bytes > bounds.head_bytes() || parts.headers.len() > MAX_HEADERS {
+        return Some(protocol_errors::head_too_large_response(bounds));
+    }
+    bounds.head.observe(bytes);
+    None
+}
