@@ -22,7 +22,7 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
 RELEASED = ROOT / "testing/rust_api.txt"
-CRATES = ["raft-core", "raft-etcd", "raft-fork", "raft-node", "raft-sim"]
+CRATES = ["raft-client", "raft-core", "raft-etcd", "raft-fork", "raft-node", "raft-sim"]
 UNSTABLE_TRAITS = {"Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"}
 # Keys of the JSON that callers do not depend on, and keys whose name is part of a signature.
 IGNORED = {"const", "expr", "has_body", "is_const", "value"}
@@ -58,7 +58,9 @@ class Api:
         self.paths: dict[int, list[str]] = {}
         self.items: dict[int, tuple[Json, Json]] = {}
         self.facts: Facts = {}
+        self.foreign_traits: dict[int, list[tuple[Json, Json]]] = {}
         for crate in crates:
+            self.collect_foreign_traits(crate)
             root = crate["index"][str(crate["root"])]
             self.visit(crate, root, root["name"])
         for paths in self.paths.values():
@@ -74,6 +76,16 @@ class Api:
             return crate, item
         path = crate["paths"].get(str(number))
         return self.defined.get((*path["path"], path["kind"])) if path else None
+
+    def collect_foreign_traits(self, crate: Json) -> None:
+        """Records the traits that a crate implements for types of the other crates."""
+        for item in crate["index"].values():
+            block = item["inner"].get("impl")
+            if not block or not block["trait"] or block["blanket_impl"]:
+                continue
+            target = block["for"].get("resolved_path")
+            if target and (found := self.find(crate, target["id"])) and found[0] is not crate:
+                self.foreign_traits.setdefault(id(found[1]), []).append((crate, block["trait"]))
 
     def visit(self, crate: Json, item: Json, path: str) -> None:
         kind, inner = kind_of(item)
@@ -146,6 +158,7 @@ class Api:
         blocks = [block["inner"]["impl"] for block in members(crate, inner.get("impls", []))]
         parts += [part for block in blocks if not block["trait"] for part in members(crate, block["items"])]
         traits = {self.text(crate, b["trait"]) for b in blocks if not (b["blanket_impl"] or b["is_negative"])}
+        traits |= {self.text(*trait) for trait in self.foreign_traits.get(id(item), [])}
         if traits:
             yield f"{path} implements", " | ".join(sorted(traits - UNSTABLE_TRAITS - {""}))
         for part in parts:

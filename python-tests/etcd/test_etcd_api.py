@@ -319,7 +319,7 @@ def test_a_password_carries_a_token_over_tls(make_cluster: MakeCluster, tmp_path
     context = cluster.certificates.context()
     context.set_alpn_protocols(["h2", "http/1.1"])
     with context.wrap_socket(Http(http.host, http.port).connect(), server_hostname=http.host) as browser:
-        assert browser.selected_alpn_protocol() == "http/1.1"
+        assert browser.selected_alpn_protocol() == "h2"
 
 
 def test_writes_through_a_follower_happen_once_when_the_leader_dies(cluster: Cluster) -> None:

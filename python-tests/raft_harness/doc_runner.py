@@ -37,7 +37,7 @@ EXAMPLES = build_directory() / "examples"
 CARGO = """#!/bin/bash
 case "$1 $2 $3 $4" in
 "run --release -- "*) shift 3; exec raft-server "$@";;
-"run -p raft-node --example") example=$5; shift 5; exec "$EXAMPLES/$example" "${@:2}";;
+"run -p raft-"*" --example") example=$5; shift 5; exec "$EXAMPLES/$example" "${@:2}";;
 esac
 echo "cargo stands for a build that was made already: $*" >&2; exit 2
 """

@@ -112,7 +112,7 @@ pub use server::dashboard;
 pub use server::fuzzing;
 // For `raft-server`, which makes commands from the table. It may change with any release.
 #[doc(hidden)]
+pub use log_targets::SHORT_TARGETS;
+#[doc(hidden)]
 pub use server::store_json::operations;
 pub use settings::config::{self, Config};
-#[doc(hidden)]
-pub use log_targets::SHORT_TARGETS;

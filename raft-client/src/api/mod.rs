@@ -88,4 +88,3 @@ impl<'a> Request<'a> {
         }
     }
 }
-

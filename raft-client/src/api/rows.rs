@@ -95,4 +95,3 @@ pub fn changes_to_json(changes: &Changes) -> String {
 pub fn push_number(out: &mut Vec<u8>, number: u64) {
     serde_json::to_writer(out, &number).expect("writing into memory");
 }
-

@@ -30,9 +30,9 @@ pub use json::JsonStore;
 #[doc(hidden)]
 pub use lock::Locker;
 pub use lock::{Lock, Locks};
+pub use requests::Requests;
 #[doc(hidden)]
 pub use requests::{AdministrationByRequests, MEMBERS};
-pub use requests::Requests;
 #[doc(hidden)]
 pub use watch::ChangeSource;
 pub use watch::Watcher;
@@ -160,4 +160,3 @@ pub trait Administration {
     /// As [`Administration::add_member`].
     fn remove_member(&self, node_id: &str, force: bool, call: Call<'_>) -> Result<u64, Failure>;
 }
-

@@ -10,8 +10,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::wait::{AtHome, Waiter};
 use super::{Call, Changes, Failure, FailureCode, MAX_TIMEOUT};
-use crate::client;
 use crate::api::rows::changes_to_json;
+use crate::client;
 
 /// Follows the changes of selected keys, through a node or a client. Several threads may share it: each
 /// change goes to one of them. Dropping it ends the watch.

@@ -20,8 +20,8 @@ use super::error::{ClientError, EndpointFailure};
 use super::journey::{Journey, Pause, Place};
 use super::silence::noticing;
 use crate::api::protocol::{PROBLEM_TYPE, SESSION_EXPIRED};
-use crate::network::tls::Connector;
 use crate::client::Token;
+use crate::network::tls::Connector;
 
 /// How long the client is patient after an endpoint that seemed silent has answered. So a slow cluster does
 /// not get all requests several times.

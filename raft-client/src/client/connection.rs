@@ -24,9 +24,9 @@ use super::line::Line;
 use super::silence::{Silence, noticing};
 use crate::api::protocol::RAFT_REVISION;
 use crate::api::protocol::percent::{self, Plus};
-use crate::network::tls::{Connector, Stream, of_refusal};
-use crate::network::address::split as split_address;
 use crate::client::Token;
+use crate::network::address::split as split_address;
+use crate::network::tls::{Connector, Stream, of_refusal};
 use crate::system::under_way::UnderWay;
 
 const LOG_TARGET: &str = "raft_node::client::connection";

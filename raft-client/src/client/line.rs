@@ -15,8 +15,8 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::connection::{Answer, Lost, MAX_ANSWER, media_type};
 use crate::api::protocol::calls::{self, CALLS, Frame};
-use crate::network::tls::Stream;
 use crate::client::Token;
+use crate::network::tls::Stream;
 
 const LOG_TARGET: &str = "raft_node::client::line";
 
@@ -54,11 +54,7 @@ struct Job {
 impl Line {
     /// Asks a node for a connection of this kind. Returns `None` if the node does not know them. The token
     /// is for all calls.
-    pub async fn open(
-        mut stream: Stream,
-        endpoint: &str,
-        token: Option<&Token>,
-    ) -> io::Result<Option<Line>> {
+    pub async fn open(mut stream: Stream, endpoint: &str, token: Option<&Token>) -> io::Result<Option<Line>> {
         let mut ask =
             format!("GET /livez HTTP/1.1\r\nhost: {endpoint}\r\nconnection: upgrade\r\nupgrade: {CALLS}\r\n")
                 .into_bytes();

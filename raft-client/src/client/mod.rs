@@ -50,13 +50,13 @@ pub use administration::{is_for_operators, removal};
 pub use backup::BackupDownload;
 #[doc(hidden)]
 pub use connection::{Answer, Lost};
-#[doc(hidden)]
-pub use line::Line;
 pub use download::Download;
 pub use error::{ClientError, EndpointFailure};
 #[doc(hidden)]
 pub use history::Followed;
 pub use history::MemberHistory;
+#[doc(hidden)]
+pub use line::Line;
 #[doc(hidden)]
 pub use probe::{Probe, Unanswered};
 #[doc(hidden)]
@@ -81,8 +81,8 @@ use tokio::time::Instant;
 
 use crate::api::protocol::NOT_SET;
 use crate::client::session::Sessions;
-use crate::network::tls::Connector;
 use crate::network::address::documented_cluster;
+use crate::network::tls::Connector;
 use crate::system::text::{meant, variable};
 use administration::order;
 use ask::Ask;

@@ -8,8 +8,8 @@ use tokio::time::Instant;
 use super::ask::Ask;
 use super::connection::{Answer, Endpoint, Lost};
 use super::error::ClientError;
-use crate::network::tls::Connector;
 use crate::client::Token;
+use crate::network::tls::Connector;
 
 /// A node to ask.
 #[derive(Debug)]
@@ -34,11 +34,7 @@ impl Probe {
     ///
     /// # Errors
     /// `InvalidInput`.
-    pub fn new(
-        address: &str,
-        connector: &Connector,
-        tokens: Vec<Token>,
-    ) -> Result<Probe, ClientError> {
+    pub fn new(address: &str, connector: &Connector, tokens: Vec<Token>) -> Result<Probe, ClientError> {
         let mut endpoint = Endpoint::parse(address, connector)?;
         endpoint.tokens = tokens;
         Ok(Probe(endpoint))
@@ -58,11 +54,7 @@ impl Probe {
     ///
     /// # Errors
     /// When no readable answer arrived in time.
-    pub async fn ask<T: DeserializeOwned>(
-        &self,
-        target: &str,
-        timeout: Duration,
-    ) -> Result<T, Unanswered> {
+    pub async fn ask<T: DeserializeOwned>(&self, target: &str, timeout: Duration) -> Result<T, Unanswered> {
         let end = Instant::now() + timeout;
         let ask = Ask::report(target);
         let unreadable = |error: String| Unanswered { timed_out: false, refused: false, error };

@@ -46,11 +46,7 @@ pub async fn acquire(
 }
 
 /// Returns the oldest contender.
-pub async fn leader(
-    backend: &dyn Backend,
-    name: &str,
-    timeout: Duration,
-) -> Result<Option<Leader>, Failure> {
+pub async fn leader(backend: &dyn Backend, name: &str, timeout: Duration) -> Result<Option<Leader>, Failure> {
     check_name(name)?;
     let (queue, _) = contenders(backend, name, true, timeout).await?;
     Ok(queue.first().map(|row| Leader { value: row.value(), token: row.created }))

@@ -55,4 +55,3 @@ fn is_zone(text: &str) -> bool {
     let unreserved = |b: u8| b.is_ascii_alphanumeric() || b"-._~".contains(&b);
     !text.is_empty() && text.bytes().all(unreserved)
 }
-

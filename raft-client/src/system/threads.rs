@@ -121,10 +121,7 @@ pub struct JobThread<J> {
 
 impl<J: Send + 'static> JobThread<J> {
     /// Starts the thread. `work` takes jobs from the queue until it ends.
-    pub fn spawn(
-        name: &str,
-        work: impl FnOnce(Receiver<J>) + Send + 'static,
-    ) -> io::Result<JobThread<J>> {
+    pub fn spawn(name: &str, work: impl FnOnce(Receiver<J>) + Send + 'static) -> io::Result<JobThread<J>> {
         let (jobs, queue) = channel();
         let thread = spawn_inside(name, move || work(queue))?;
         Ok(JobThread { jobs: Some(jobs), thread: Some(thread) })

@@ -10,7 +10,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::wait::{self, AtHome, Waiter};
 use super::{
-    Call, Deleted, Failure, FailureCode, Item, Lock, Locker, Locks, Store, Value, WatchRequest, Watcher, Written,
+    Call, Deleted, Failure, FailureCode, Item, Lock, Locker, Locks, Store, Value, WatchRequest, Watcher,
+    Written,
 };
 use crate::api::error::StartError;
 use crate::embedded::{LocalClient, MAX_TIMEOUT, document};

@@ -7,8 +7,8 @@ use futures_util::future::BoxFuture;
 use raft_core::types::LogIndex;
 
 use super::{
-    AdministrationByRequests, Call, ChangeSource, Changes, Cluster, Failure, MEMBERS, Node, Request, Requests,
-    WatchRequest,
+    AdministrationByRequests, Call, ChangeSource, Changes, Cluster, Failure, MEMBERS, Node, Request,
+    Requests, WatchRequest,
 };
 use crate::embedded::document;
 use crate::node;

@@ -10,13 +10,13 @@ use serde::Serialize;
 
 use crate::api::Request;
 use crate::api::error::RequestError;
+use crate::client::options::Options;
 use crate::client::session::{Sessions, Ticket};
 use crate::failure::{Failure, FailureCode};
 use crate::node::{
     ClientId, Consistency, Deleted, Item, Key, ListRequest, Node, ReadOptions, Sequence, SessionStep, Value,
     WatchRequest, Watcher, WriteOptions, Written, within,
 };
-use crate::client::options::Options;
 use crate::server::endpoints::in_process::InProcessRequest;
 
 /// How much longer than its deadline a call waits for the node's own response.

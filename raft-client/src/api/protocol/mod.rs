@@ -12,8 +12,7 @@ pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key
 /// The number of a write in the session.
 pub const IDEMPOTENCY_SEQUENCE: HeaderName = HeaderName::from_static("idempotency-sequence");
 /// The client has received the answers to all lower numbers.
-pub const IDEMPOTENCY_ANSWERED_BELOW: HeaderName =
-    HeaderName::from_static("idempotency-answered-below");
+pub const IDEMPOTENCY_ANSWERED_BELOW: HeaderName = HeaderName::from_static("idempotency-answered-below");
 
 /// The revision of a raw value.
 pub const RAFT_REVISION: HeaderName = HeaderName::from_static("raft-revision");

@@ -96,11 +96,12 @@ impl Door {
         }
     }
 
-    /// Finds out what the caller speaks, and performs the handshake.
+    /// Detects whether the client uses TLS, and performs the handshake. A server that would refuse HTTP/2
+    /// passes `false`, so that a client that offers both versions can still get an HTTP/1.1 response.
     ///
     /// # Errors
     /// When the handshake fails.
-    pub async fn open(&self, stream: TcpStream) -> io::Result<Opened> {
+    pub async fn open(&self, stream: TcpStream, prefers_http2: bool) -> io::Result<Opened> {
         let Some(files) = &self.files else {
             return Ok(Opened::Stream(Stream::Plain(stream), Caller::default()));
         };
@@ -112,7 +113,8 @@ impl Door {
             });
         }
         let callers = files.latest().await;
-        let stream = TlsAcceptor::from(Arc::clone(&callers.server)).accept(Unvectored(stream)).await?;
+        let config = if prefers_http2 { &callers.server } else { &callers.http1_server };
+        let stream = TlsAcceptor::from(Arc::clone(config)).accept(Unvectored(stream)).await?;
         callers.check_resumed(stream.get_ref().1).map_err(io::Error::other)?;
         let caller = Caller { nodes: nodes_of(stream.get_ref().1) };
         Ok(Opened::Stream(Stream::Tls(Box::new(TlsStream::Server(stream))), caller))

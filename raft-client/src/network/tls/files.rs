@@ -224,13 +224,15 @@ impl<T: Made + Send + Sync + 'static> Reloading<T> {
                 Some(fault) if thing.is_worse_than(&state.thing) => fault.reason,
                 fault => {
                     match fault {
-                        None if thing.is_strange_to(&state.thing) => tracing::warn!(target: LOG_TARGET, 
+                        None if thing.is_strange_to(&state.thing) => tracing::warn!(target: LOG_TARGET,
                             files = ?self.files,
                             "read the new certificates, which are of another authority than the earlier \
                              ones: members and clients that do not have it in their file refuse this node"
                         ),
-                        None => tracing::info!(target: LOG_TARGET, files = ?self.files, "read the new certificates"),
-                        Some(Fault { reason, .. }) => tracing::error!(target: LOG_TARGET, 
+                        None => {
+                            tracing::info!(target: LOG_TARGET, files = ?self.files, "read the new certificates")
+                        }
+                        Some(Fault { reason, .. }) => tracing::error!(target: LOG_TARGET,
                             reason,
                             "uses the new certificates, although others refuse them: the earlier ones are no \
                              better"
@@ -267,6 +269,8 @@ fn stamps(files: &[PathBuf]) -> Vec<Option<Stamp>> {
 /// How a node speaks with callers and, as a caller, with other members.
 pub(super) struct OfNode {
     pub(super) server: Arc<ServerConfig>,
+    /// As `server`, but prefers HTTP/1.1 in ALPN.
+    pub(super) http1_server: Arc<ServerConfig>,
     pub(super) client: Arc<ClientConfig>,
     /// What expires first: the node's certificate or that of its authority. The path is that of its file.
     pub(super) ends: Option<(Validity, PathBuf)>,
@@ -301,9 +305,10 @@ impl OfNode {
                 config.with_single_cert(chain.clone(), key.clone_key())
             })
             .map_err(unusable)?;
-        // The server's order counts. So only clients of gRPC, which offer nothing else, get HTTP/2.
-        server.alpn_protocols = vec![b"http/1.1".to_vec()];
-        server.alpn_protocols.extend(cfg!(feature = "etcd").then(|| b"h2".to_vec()));
+        // The server's order decides.
+        server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        let mut http1_server = server.clone();
+        http1_server.alpn_protocols.reverse();
         let client = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .and_then(|config| {
@@ -320,10 +325,10 @@ impl OfNode {
         let ends = [(Some(&chain[..]), &tls.cert), (signer, &tls.ca)].into_iter();
         let ends = ends.filter_map(|(chain, file)| Some((Validity::of_chain(chain?)?, file.clone())));
         let ends = ends.min_by_key(|(validity, _)| validity.end);
-        let server = Arc::new(server);
+        let (server, http1_server) = (Arc::new(server), Arc::new(http1_server));
         let client = Arc::new(client);
         let files = tls.clone();
-        Ok(OfNode { server, client, ends, chain, callers, members, files })
+        Ok(OfNode { server, http1_server, client, ends, chain, callers, members, files })
     }
 
     /// The file with the authorities.

@@ -174,7 +174,7 @@ async fn refused(connector: &Connector, host: &str, files: &Files) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let speech = Speech::of(&files.tls(), &a()).unwrap();
-    let accept = async { speech.door.open(listener.accept().await.unwrap().0).await };
+    let accept = async { speech.door.open(listener.accept().await.unwrap().0, true).await };
     let (_, connected) = tokio::join!(accept, connector.connect(host, port, None));
     connected.unwrap_err().to_string()
 }

@@ -9,7 +9,7 @@ use super::events::Outcome;
 use crate::blocking::wait::Waiter;
 use crate::blocking::{ChangeSource, Failure, Request, Value, WatchRequest};
 use crate::client::Client;
-use crate::embedded::{MAX_TIMEOUT, LocalClient, Options, parse_key};
+use crate::embedded::{LocalClient, MAX_TIMEOUT, Options, parse_key};
 use crate::node::Key;
 use crate::server::endpoints::in_process::InProcessRequest;
 

@@ -9,10 +9,10 @@ use tokio::time::sleep;
 use super::events::{Outcome, Reporter};
 use super::target::Target;
 use crate::api::error::RequestError;
+use crate::api::rows::changes_to_json;
 use crate::blocking::{Failure, FailureCode, Leadership, WatchRequest};
 use crate::client::{Client, Status};
 use crate::node::Node;
-use crate::api::rows::changes_to_json;
 
 /// How long a watch pauses after an outage, and between a client's questions for the leader.
 const PAUSE: Duration = Duration::from_millis(250);

@@ -10,8 +10,8 @@ use raft_fork::sync::RwLock;
 
 use super::{Caller, NodeTokens, TokenOwner, constant_time_eq, hash};
 use crate::api::error::StartError;
-use crate::settings::access::Access;
 use crate::client::Token;
+use crate::settings::access::Access;
 
 /// A node's authentication state.
 #[derive(Debug)]

@@ -11,17 +11,17 @@ use serde::de::IgnoredAny;
 
 use super::dispatch::{Api, RequestContext};
 use crate::api::protocol::{NOT_SET, RAFT_REVISION};
+use crate::api::rows::push_number;
+use crate::api::rows::push_written;
 use crate::api::value::{BytesAs, push_json, push_string};
 use crate::node::{
     Consistency, Deleted, Item, Key, ListRequest, Node, ReadOptions, Value, WriteOptions, Written,
 };
 use crate::server::http::input::{self, Media};
-use crate::api::rows::push_number;
 use crate::server::http::memory_budget::{LISTING_BYTES, SMALL_BODY_BYTES};
 use crate::server::http::problem::{Code, Problem};
 use crate::server::http::query::Query;
 use crate::server::http::response::{self, Body, Response};
-use crate::api::rows::push_written;
 use crate::server::store_json::operations::OperationSpec;
 use crate::server::store_json::{self, Conditional};
 

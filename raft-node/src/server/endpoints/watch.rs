@@ -9,12 +9,12 @@ use tokio::time::timeout;
 use super::dispatch::RequestContext;
 use crate::api::error::RequestError;
 use crate::api::protocol::{LAST_EVENT_ID, RAFT_CLUSTER, WATCH_BEAT};
+use crate::api::rows::push_changes;
+use crate::api::rows::push_number;
 use crate::api::value::BytesAs;
 use crate::node::{WatchRequest, Watcher};
-use crate::api::rows::push_number;
 use crate::server::http::problem::Problem;
 use crate::server::http::response::{self, LazyStream, Response};
-use crate::api::rows::push_changes;
 use crate::server::store_json::selected;
 
 /// Events are sent together up to about this many bytes.

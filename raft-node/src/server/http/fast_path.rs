@@ -22,12 +22,12 @@ use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _, Interest
 use super::body::RequestBody;
 use super::date;
 use super::handler::{Handler, answer};
-use crate::api::rows::push_number;
 use super::memory_budget::Reservation;
 use super::request_limits::RequestPart;
 use super::response::Response;
 use super::timeouts::{ConnectionState, ConnectionTimer, SHUTDOWN_GRACE, TimerAction};
 use crate::api::protocol::{IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE};
+use crate::api::rows::push_number;
 use crate::network::tls::{Caller, Stream};
 
 const LOG_TARGET: &str = "raft_node::server::http::short";

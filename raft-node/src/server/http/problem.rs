@@ -10,9 +10,9 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::response::{Body, Response};
-use crate::api::rows::row_or_null;
 use crate::api::error::RequestError;
 use crate::api::protocol::{PROBLEM_TYPE, SESSION_EXPIRED};
+use crate::api::rows::row_or_null;
 use crate::record::RecordingError;
 
 /// The media type of a problem.

@@ -10,9 +10,9 @@ use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use hyper::header::{CONNECTION, CONTENT_DISPOSITION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use tokio::sync::mpsc;
 
-use crate::api::rows::push_number;
 use super::memory_budget::Reservation;
 use super::segments::Segments;
+use crate::api::rows::push_number;
 
 /// How many bytes of a body hyper gets at once. It copies them, and asks for more once most are sent.
 const CHUNK_BYTES: usize = 32 << 10;

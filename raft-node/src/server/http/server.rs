@@ -126,7 +126,7 @@ fn admit<H: Handler>(
     let handler = Arc::clone(handler);
     tokio::spawn(scheduler.run(async move {
         let _slot = slot;
-        match timeout(FIRST_BYTE_TIMEOUT, door.open(stream)).await {
+        match timeout(FIRST_BYTE_TIMEOUT, door.open(stream, handler.accepts_http2())).await {
             Ok(Ok(Opened::Stream(stream, caller))) => {
                 serve_connection(stream, caller, activity, handler).await;
             }
@@ -154,7 +154,7 @@ fn reject<H: Handler>(
     let connections = Arc::clone(connections);
     tokio::spawn(async move {
         let _permit = permit;
-        let Ok(Ok(opened)) = timeout(SHUTDOWN_GRACE, door.open(stream)).await else {
+        let Ok(Ok(opened)) = timeout(SHUTDOWN_GRACE, door.open(stream, handler.accepts_http2())).await else {
             return connections.count_refusal();
         };
         let (stream, read) = match opened {

@@ -15,4 +15,3 @@ pub(crate) fn watch_request(target: &str) -> Result<WatchRequest, RequestError> 
     let query = Query::parse(query, WATCH).map_err(|problem| wrong(problem.detail))?;
     Ok(WatchRequest { keys: selected(&query)?, since: query.since, previous: query.previous })
 }
-

@@ -1,6 +1,6 @@
 //! first_write.rs: sets a key in the cluster on 127.0.0.1, ports 12000 to 12002.
-use raft_node::blocking::{Client, Failure, JsonStore};
-use raft_node::client::ClientConfig;
+use raft_client::blocking::{Client, JsonStore};
+use raft_client::{ClientConfig, Failure};
 
 fn main() -> Result<(), Failure> {
     let client = Client::new(ClientConfig::default())?;
